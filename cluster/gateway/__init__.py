@@ -54,6 +54,9 @@ with `events.py` and writes it.
 | `guard.py` | rejects cross-site and oversized HTTP requests |
 | `hosting.py` | maps the URLs at a space's host name to its page, files and documents |
 | `http.py` | converts HTTP requests to operations, and replies to responses |
+| `http_replies.py` | converts a handler's reply to a response |
+| `http_static.py` | serves static files |
+| `page_policy.py` | the Content Security Policy and other security headers |
 | `http_direct.py` | the fast path for common requests, without a task or ASGI |
 | `http_whole.py` | a fast parser for complete, common HTTP/1.1 requests |
 | `http_watch.py` | watches as Server-Sent Events |

@@ -37,17 +37,14 @@ import msgspec
 from cluster.documents.http.conditions import has_content
 from cluster.documents.http.requests import (
     REQUEST_BODY_BYTES_MAX,
-    REQUEST_HEADERS,
     WRITE_METHODS,
     BadRequest,
     Request,
     fields_of,
     payload_of,
 )
-from cluster.documents.http.response_headers import response_of
 from cluster.documents.http.routes import ADD, AGGREGATE, BLOB, TOKEN, UPLOAD, WATCH, WEBHOOK
-from cluster.documents.http.static_files import STATIC
-from cluster.documents.runtime import HTTP_CHANNEL, PAGE_CHANNEL
+from cluster.documents.runtime import HTTP_CHANNEL
 from cluster.documents.state.blob import is_blob_hash
 from cluster.documents.state.media_types import inline_type
 from cluster.documents.views.indexes import Question
@@ -65,7 +62,6 @@ from cluster.errors import (
 )
 from cluster.gateway import audit
 from cluster.gateway.calls import Identity
-from cluster.gateway.client_files import ICON
 from cluster.gateway.codec import ShownFile, add_operation, find_operation, shown_blob
 from cluster.gateway.grpc_errors import FailedCall, internal_failure
 from cluster.gateway.guard import STRANGER, Receive, Rules, Scope, Send, client_of
@@ -74,10 +70,13 @@ from cluster.gateway.http_errors import HIDDEN, NOT_FOUND, Answer, Headers, answ
 from cluster.gateway.http_files import PATH as UPLOAD_PATH
 from cluster.gateway.http_files import Calls, HttpFiles, Outcome
 from cluster.gateway.http_ranges import extent_of, in_part
+from cluster.gateway.http_replies import Steps, answer_of, redirect, shown_headers
+from cluster.gateway.http_static import hosted_file, may_be_public, public_read
 from cluster.gateway.http_watch import AGGREGATE_PATH, BEGINS_ANEW, Watches, asks_to_follow
 from cluster.gateway.http_watch import PATH as WATCH_PATH
 from cluster.gateway.identity import PLAIN_TOKEN, PRINCIPAL_METADATA, key_of_call, principals_of, whole_name
 from cluster.gateway.limits import IDEMPOTENCY_KEY_BYTES_MAX
+from cluster.gateway.page_policy import SECURITY_HEADERS
 from cluster.gateway.stream_token import StreamToken
 from cluster.gateway.token_identity import MISSING, SCHEME, TOKEN_METADATA, TokenIdentity
 from cluster.gateway.upload_body import UploadBody
@@ -89,8 +88,7 @@ from cluster.http2.protocol import peer_name
 from cluster.http2.unfinished import Unfinished
 from cluster.ids import DocumentId, check_key, check_space
 from cluster.session.failures import failure_of
-from cluster.session.operations import Consistency, Failure, Kind, Operation, Reply
-from cluster.shard.model.entries import NOBODY
+from cluster.session.operations import Failure, Kind, Operation, Reply
 
 AS: Final = "as"
 """The query parameter that names the principal, for links, which cannot set a header."""
@@ -103,7 +101,6 @@ ADD_PATH: Final = f"/{ADD}/"
 """The path prefix of a document's tallies."""
 ABOUT_PAGES: Final = frozenset(Question.__struct_fields__) - {"where"}
 """The paging parameters of an index query. All other parameters name fields of the index."""
-STATIC_PATH: Final = f"/{STATIC}/"
 TOKEN_PATH: Final = f"/{TOKEN}"
 """The path under a document at which its pages get a token for their space."""
 IF_KNOWN: Final = b"if-known"
@@ -124,20 +121,8 @@ RULES: Final = Rules(
     body_bytes_max=REQUEST_BODY_BYTES_MAX,
     requests_max=REQUESTS_MAX,
     json_only=False,
-    headers=(
-        (
-            b"content-security-policy",
-            b"default-src 'self'; img-src 'self' data: blob:; media-src 'self' blob:; object-src 'none'; "
-            b"base-uri 'none'; form-action 'self'; frame-ancestors 'none'",
-        ),
-        (b"cross-origin-opener-policy", b"same-origin"),
-        (b"cross-origin-resource-policy", b"same-origin"),
-        (b"referrer-policy", b"same-origin"),
-        (b"vary", b"authorization, moot-principal"),
-        (b"x-content-type-options", b"nosniff"),
-    ),
+    headers=SECURITY_HEADERS,
 )
-"""The guard's rules. A page may run only script files from its own bundle: no inline scripts, and none from other sites."""
 
 _REFUSED_BEFORE_THE_GATE: Final = frozenset(error.reason for error in (UnknownRoute, DocumentFrozen, InvalidPayload, TooLarge))
 """The reasons for which a write can be rejected before the document's gate has run."""
@@ -149,12 +134,6 @@ _CONTROL: Final = re.compile("[\\x00-\\x1f]")
 _READ: Final = Kind.READ.value
 _SEND: Final = Kind.SEND.value
 _SESSION: Final = SESSION_PATH.encode()
-_SHOWN: Final = frozenset(REQUEST_HEADERS)
-_decode = msgspec.json.decode
-
-
-Steps = Generator[Operation, Any, Answer]
-"""A sans-I/O request handler: a generator that yields operations, receives the `Outcome` of each, and returns the response."""
 
 
 class _LargeFile(Exception):
@@ -314,25 +293,26 @@ class HttpEdge:
             token = self._identity.page_token(peer_name(scope.get("client")), _proof(headers), space)
             return _kept_by_nobody(token.encode(), b"text/plain; charset=utf-8")
         if HOSTED_FILE in scope:
-            return (yield from self._hosted_file(scope, space, key, Request("GET", path or "/", query, _shown(headers))))
-        if _is_file(method, path) and self._has_page(space):
-            file: Outcome = yield _for_everybody(space, key, Request("GET", path or "/", query, _shown(headers)))
+            request = Request("GET", path or "/", query, shown_headers(headers))
+            return (yield from hosted_file(scope, space, key, request, headers, has_page=self._has_page(space)))
+        if may_be_public(method, path) and self._has_page(space):
+            file: Outcome = yield public_read(space, key, Request("GET", path or "/", query, shown_headers(headers)))
             if isinstance(file, Reply):
                 if path is None:
-                    return _redirect(raw_path + b"/", scope["query_string"])
-                return in_part(_response(file, headers, reads=True), headers if method == "GET" else {})
+                    return redirect(raw_path + b"/", scope["query_string"])
+                return in_part(answer_of(file, headers, reads=True), headers if method == "GET" else {})
         principal, by_referer = self._principal(scope, headers, query, space)
         if asks_for_token:
             return _kept_by_nobody(f"{PLAIN_TOKEN}{principal}".encode(), b"text/plain; charset=utf-8")
         if path is None:
             if method in ("GET", "HEAD"):
-                return _redirect(raw_path + b"/", scope["query_string"])
+                return redirect(raw_path + b"/", scope["query_string"])
             path = "/"
         if asks_to_deliver:
             return (yield from self._consent(Operation(0, _READ, space, key, principal, HTTP_CHANNEL), path, query))
         if by_referer and method == "GET" and headers.get("sec-fetch-dest") in LOADS_OTHERS:
             own = [scope["query_string"]] if scope["query_string"] else []
-            return _redirect(raw_path, b"&".join([*own, b"as=" + quote(principal).encode()]))
+            return redirect(raw_path, b"&".join([*own, b"as=" + quote(principal).encode()]))
         if method in ("GET", "HEAD") and path.startswith(AGGREGATE_PATH) and self._serves(space, key, AGGREGATE):
             found: Outcome = yield _question(space, path.removeprefix(AGGREGATE_PATH), query, principal)
             return (
@@ -355,7 +335,7 @@ class HttpEdge:
                 raise InvalidRequest("tally increments are not deduplicated: omit the Idempotency-Key")
             return (yield from self._add(add_operation(space, key, path[len(ADD_PATH) :], _amount(query), principal)))
         media_type = headers.get("content-type", "").partition(";")[0].strip().lower()
-        request = Request("GET" if method == "HEAD" else method, path, query, _shown(headers), body, media_type)
+        request = Request("GET" if method == "HEAD" else method, path, query, shown_headers(headers), body, media_type)
         # The document would report the same errors. Raised here, they reveal nothing about the document.
         payload = payload_of(request)
         operation = Operation(0, _READ, space, key, principal, HTTP_CHANNEL, payload)
@@ -366,20 +346,8 @@ class HttpEdge:
         if isinstance(outcome, Failure):
             return error_answer((yield from self._visible_failure(outcome, operation)), accept)
         if operation.kind != _READ:
-            return _response(outcome, headers, reads=False)
-        return in_part(_response(outcome, headers, reads=True), headers if method == "GET" else {})
-
-    def _hosted_file(self, scope: Scope, space: str, key: str, request: Request) -> Steps:
-        """Serve a public file at a space's host name. A request for a missing file never reaches a document."""
-        headers = _headers(scope["headers"])
-        file: Outcome = (yield _for_everybody(space, key, request)) if self._has_page(space) else NOT_FOUND
-        if isinstance(file, Reply):
-            status, lines, body = _response(file, headers, reads=True)
-            lines.append((b"server-timing", b'moot-space;desc="%b"' % space.encode()))  # the page's URL does not name it
-            return in_part((status, lines, body), headers if scope["method"] == "GET" else {})
-        if scope[HOSTED_FILE] == ICON:
-            return 204, [(b"cache-control", b"no-store")], b""
-        return error_answer(file, headers.get("accept", ""))
+            return answer_of(outcome, headers, reads=False)
+        return in_part(answer_of(outcome, headers, reads=True), headers if method == "GET" else {})
 
     def _webhook(self, scope: Scope, document: DocumentId, name: str, headers: Mapping[str, str], body: bytes) -> Steps:
         """Verify and deliver a webhook."""
@@ -393,7 +361,7 @@ class HttpEdge:
         outcome: Outcome = yield operation
         if isinstance(outcome, Failure):
             return error_answer(NOT_FOUND if outcome.reason in HIDDEN else outcome)
-        return _response(outcome, headers, reads=False)
+        return answer_of(outcome, headers, reads=False)
 
     def _consent(self, asked: Operation, path: str, query: dict[str, str]) -> Steps:
         """Respond to the CloudEvents webhook handshake with whether the document accepts a POST at this path.
@@ -489,23 +457,6 @@ class HttpEdge:
         if failure.reason in HIDDEN or (failure.reason == UnknownRoute.reason and not failure.details.get("allow")):
             return NOT_FOUND
         return failure
-
-
-def _is_file(method: str, path: str | None) -> bool:
-    """Whether a request may be for a public file: a document's page or one of its static assets."""
-    return method in ("GET", "HEAD") and (path in (None, "/") or path.startswith(STATIC_PATH))
-
-
-def _for_everybody(space: str, key: str, request: Request) -> Operation:
-    """Build the read of a public file. Any replica can serve it, without running a document."""
-    asked = Operation(0, _READ, space, key, NOBODY, PAGE_CHANNEL, payload_of(request))
-    asked.consistency = Consistency.ANY.value
-    return asked
-
-
-def _shown(headers: Mapping[str, str]) -> dict[str, str]:
-    """The request headers that a handler may see."""
-    return {name: value for name, value in headers.items() if name in _SHOWN}
 
 
 def answer_to_error(scope: Scope, error: Exception) -> Answer:
@@ -652,27 +603,3 @@ def _kept_by_nobody(body: bytes, media_type: bytes) -> Answer:
     """Build a response that must not be cached."""
     headers = [(b"content-type", media_type), (b"cache-control", b"no-store"), (b"content-length", b"%d" % len(body))]
     return 200, headers, body
-
-
-def _redirect(raw_path: bytes, query: bytes) -> Answer:
-    """Redirect to another URL of the same file."""
-    location = b"/" + raw_path.lstrip(b"/") + (b"?" + query if query else b"")
-    return 307, [(b"location", location), (b"content-length", b"0"), (b"cache-control", b"no-store")], b""
-
-
-def _told_to_page(code: str, *, known: bool) -> tuple[bytes, bytes]:
-    """Build the header that gives a page its code version, and whether the request carried credentials, as from a proxy.
-
-    Server-Timing is the only response header that a page's own scripts can read.
-    """
-    return b"server-timing", b'moot;desc="%b"%b' % (code.encode(), b", moot-user" if known else b"")
-
-
-def _response(reply: Reply, asked: Mapping[str, str], *, reads: bool) -> Answer:
-    """Convert a handler's reply to an HTTP response."""
-    plain = _decode(reply.payload)
-    status, headers, body = response_of(plain, asked.get("if-none-match", ""), reads=reads)
-    lines = [(name.encode(), value.encode("ascii")) for name, value in headers.items()]
-    if "code" in plain and (status == 304 or headers.get("content-type", "").startswith("text/html")):
-        lines.append(_told_to_page(plain["code"], known=TOKEN_METADATA in asked))
-    return status, [*lines, (b"moot-position", b"%d.%d" % (reply.epoch, reply.index))], body

@@ -14,10 +14,11 @@ from typing import Final
 from cluster.documents.http.requests import READ_METHODS, WRITE_METHODS
 from cluster.gateway.client_files import ICON
 from cluster.gateway.guard import Guard, Scope
-from cluster.gateway.http import BLOB_PATH, HttpEdge, Steps, answer_to_error
+from cluster.gateway.http import BLOB_PATH, HttpEdge, answer_to_error
 from cluster.gateway.http_date import date
 from cluster.gateway.http_errors import Answer
 from cluster.gateway.http_files import PATH as UPLOAD_PATH
+from cluster.gateway.http_replies import Steps
 from cluster.gateway.http_watch import asks_to_follow
 from cluster.gateway.unary import UnaryCalls
 from cluster.http2.asgi import Exchange
