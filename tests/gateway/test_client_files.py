@@ -14,7 +14,7 @@ import pytest
 from tests.gateway.http_serving import browsing
 from tests.gateway.test_client_js import SERVED, STATIC
 
-COMPRESSED_BYTES_MAX = 15_000
+COMPRESSED_BYTES_MAX = 15_100
 """Every page waits for it."""
 
 

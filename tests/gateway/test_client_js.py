@@ -630,6 +630,38 @@ def test_a_hidden_page_that_waits_for_an_answer_connects_again() -> None:
     assert _told("hidden_read.mjs") == {"count": 1}
 
 
+@pytest.mark.parametrize("loss", ["closes", "hangs", "before the watch"])
+def test_a_hidden_page_with_a_watch_connects_again(loss: str) -> None:
+    """Its room expired while the player was waiting in it."""
+    assert _told("hidden_watch.mjs", loss) == {"idle": 1, "watched": "room"}
+
+
+@pytest.mark.parametrize(
+    ("fault", "reason", "status"),
+    [
+        ("no WebSocket", "WebSocket is not defined", "refused"),
+        ("forbidden address", "insecure connection", "offline"),
+        ("token fails", "token endpoint is down", "offline"),
+        ("token hangs", "the token function timed out", "offline"),
+        ("port closed", "ws://node.example/-/session is unreachable", "offline"),
+        ("no handshake", "ws://node.example/-/session is unreachable", "offline"),
+        ("overloaded", "too many sockets", "offline"),
+    ],
+)
+def test_every_reason_for_not_connecting_is_reported_once(fault: str, reason: str, status: str) -> None:
+    told = _told("connection_failures.mjs", fault)
+    assert (told["warnings"], told["status"]) == ([f"moot: cannot connect: {reason}"], status)
+    assert told["read"] == (reason if status == "refused" else "pending")
+
+
+def test_no_snapshot_changes_without_a_notification() -> None:
+    """React removed the component that showed an error as soon as that component subscribed, in an endless loop."""
+    told = _told("snapshots.mjs")
+    assert told["silent"] == []
+    assert told["changed"] == ["connection", "error", "position", "principal", "status", "unsent", "view"]
+    assert told["errors"] == {"second listener": ["UNKNOWN_DOCUMENT", 1], "show": ["UNKNOWN_DOCUMENT", 2], "view": [None, 2]}
+
+
 def test_a_page_leaves_a_router_that_names_no_gateway() -> None:
     assert _told("partitioned_router.mjs") == ["ws://routers.example/-/session"] * 2
 

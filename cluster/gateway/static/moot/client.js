@@ -33,6 +33,9 @@ const NOTHING = []; // the same for each call, as frameworks want it
 const now = () => performance.now();
 const visible = () => !globalThis.document?.hidden;
 
+/** Whether a page needs a connection. A hidden page with a watch is still a viewer, and keeps its document from expiring. */
+const isActive = (client) => visible() || client.promises.size || client.watches.size;
+
 /** A frame as text. Half a character, as `slice` leaves it of an emoji, becomes U+FFFD as in all that browsers send: JSON would
  * escape it, and no gateway reads that. */
 const encode = (frame) => JSON.stringify(frame).replace(/\\(ud...|.)/g, (escape) => (escape[2] ? "\ufffd" : escape));
@@ -58,6 +61,7 @@ const isKnown = () => isInTab(LOGIN) || (globalThis.document && told("moot-user"
  * back: the gateway that briefly retains this page's watches after a lost connection.
  * hostSpace: the space whose host name served this page, if any.
  * rung: the listeners to notify before the next animation frame.
+ * reported: the reasons for not connecting that have been logged since the last connection.
  * written: messages from before a login that are still in the tab's storage.
  * begun: whether a gateway may have accepted an operation.
  * isOver: whether the client has stopped permanently. `error` does not imply this, because it also reports failed logins.
@@ -76,6 +80,7 @@ export class Client {
     this.hostSpace = globalThis.document && told("moot-space");
     this.principal = "";
     this.rung = new Set();
+    this.reported = new Set();
     this.listeners = new Set();
     this.documents = new Map();
     this.incarnations = new Map();
@@ -130,7 +135,7 @@ export class Client {
     return [...this.promises.values()].filter((promise) => promise.writes).length;
   }
 
-  /** Calls the listener when `status`, `error`, `outdated` or `unsent` changes. Returns a function that unsubscribes. */
+  /** Calls the listener when a public member, such as `status`, changes. Returns a function that unsubscribes. */
   subscribe = (listener) => {
     const own = () => listener();
     this.listeners.add(own);
@@ -195,7 +200,7 @@ export class Client {
       if (!this.intents.length) {
         queueMicrotask(() => {
           this.flush();
-          if (!this.link) this.again();
+          this.again();
         });
       }
       this.intents.push(intent);
@@ -210,7 +215,7 @@ export class Client {
         document.redraw();
       }
       signal?.addEventListener("abort", () => this.promises.has(ticket) && this.step({ type: "withdrawn", ticket }));
-      this.ring(this.listeners);
+      this.update();
     });
   }
 
@@ -245,7 +250,7 @@ export class Client {
     promise.settle(error ? undefined : position, error);
     if (error) promise.reject(error.reason === "WITHDRAWN" ? promise.signal.reason : new Refused(error));
     else promise.resolve({ value: payload, position });
-    this.ring(this.listeners);
+    this.update();
   }
 
   makeSession() {
@@ -255,6 +260,12 @@ export class Client {
   }
 
   // What the page is told
+
+  /** Changes public members. Every change must notify the listeners, because React compares snapshots only then. */
+  update(members) {
+    Object.assign(this, members);
+    this.ring(this.listeners);
+  }
 
   /** Tells listeners about changes, each once for all changes before the next picture. */
   ring(listeners) {
@@ -276,20 +287,22 @@ export class Client {
   /** A document runs this code. Its page came with the same, or is older. */
   runs(document, code) {
     document.code ??= (!this.hostSpace && `${document.space}/${document.key}` === ownName() && told("moot")) || code;
-    if (document.code === code || this.outdated) return;
-    this.outdated = true;
-    this.ring(this.listeners);
+    if (document.code !== code && !this.outdated) this.update({ outdated: true });
   }
 
   show(status) {
-    if (this.status === status) return;
-    this.status = status;
-    this.ring(this.listeners);
+    if (this.status !== status) this.update({ status });
   }
 
   showError(error) {
-    this.error = error && new Refused(error);
-    this.ring(this.listeners);
+    this.update({ error: error && new Refused(error) });
+  }
+
+  /** Logs a reason for not connecting, unless the page already knows it. */
+  report(error) {
+    const reason = error?.message || error?.reason || error;
+    if (!this.reported.has(reason) && reason !== this.error?.message) warn("cannot connect", { reason });
+    this.reported.add(reason);
   }
 
   offlineSoon() {
@@ -304,8 +317,12 @@ export class Client {
     this.back = undefined;
     const isGiven = this.gateways.given.includes(url);
     const link = (this.next = { url, isGiven, since: now(), heard: 0 });
-    const lost = () => this.lost(link);
-    link.timer = setTimeout(lost, TOKEN_MS);
+    const fail = (error) => {
+      if (!link.isOver && !link.isOpen) this.report(error);
+      this.lost(link);
+    };
+    const lost = () => fail(`${url} is unreachable`);
+    link.timer = setTimeout(() => fail("the token function timed out"), TOKEN_MS);
     if (this.ready) await this.ready;
     try {
       link.metadata = this.token ? { authorization: `Bearer ${await this.token()}` } : this.as ? { "moot-principal": this.as } : {};
@@ -314,8 +331,9 @@ export class Client {
       const rounds = this.failures / this.gateways.order.length;
       link.timer = setTimeout(lost, OPEN_MS * Math.min(1 + rounds, OPEN_MAX));
       link.socket = new WebSocket(url, SUBPROTOCOL);
-    } catch {
-      return lost(); // there is no token at the moment, or the page's policy forbids the address
+    } catch (error) {
+      fail(error); // there is no token at the moment, or the page's policy forbids the address
+      return globalThis.WebSocket || this.end({ reason: "UNAVAILABLE", message: "WebSocket is not defined", applied: "no" });
     }
     link.socket.onopen = () => this.begin(link);
     link.socket.onmessage = ({ data }) => this.take(link, data);
@@ -374,10 +392,9 @@ export class Client {
     if (worked) [this.back] = this.gateways.openTo([link.url], "", now());
   }
 
-  /** Dials again: at once at the next address, and after a pause when all have failed. A hidden page that waits for no answer does
-   * so when it is seen. */
+  /** Dials again: at once at the next address, and after a pause when all have failed. */
   again() {
-    if (this.dialling || this.next || this.isOver || (!visible() && !this.promises.size)) return;
+    if (this.link || this.dialling || this.next || this.isOver || !isActive(this)) return;
     const rounds = Math.floor(this.failures / this.gateways.order.length);
     const [spare] = rounds && !this.isSpare && !this.back ? this.gateways.spare(now()) : [];
     this.isSpare = spare;
@@ -412,10 +429,10 @@ export class Client {
     }, ANSWER_MS * this.patience * (1 + Math.random()));
   }
 
-  /** Asks the gateway after a silence, which is shorter while something has no answer. A hidden page asks only then. */
+  /** Asks the gateway after a silence, which is shorter while something has no answer. */
   listen(link) {
     clearTimeout(link.timer);
-    const limit = this.promises.size ? ANSWER_MS : visible() ? QUIET_MS : Infinity;
+    const limit = this.promises.size ? ANSWER_MS : isActive(this) ? QUIET_MS : Infinity;
     if (now() - link.heard > limit) this.ask(link);
     else link.timer = setTimeout(() => this.listen(link), ANSWER_MS);
   }
@@ -484,7 +501,8 @@ export class Client {
     else this.step({ type: "opened", limits });
     link.isOpen = true;
     this.denied = false;
-    this.principal = principal;
+    this.reported.clear();
+    if (this.principal !== principal) this.update({ principal });
     clearTimeout(this.renewal);
     if (expires) this.renewal = setTimeout(() => this.renew(), Math.min(Math.max(0.75 * (expires - time), RENEWAL_MIN_MS), RENEWAL_MAX_MS));
     clearTimeout(this.offline);
@@ -517,7 +535,7 @@ export class Client {
     } else if (isNew && error.reason === "UNAUTHENTICATED" && !this.token && !this.as && globalThis.location) {
       this.token = this.identify;
     } else {
-      warn("cannot connect", error);
+      this.report(error);
       if (this.endsLogin?.(link, error)) return;
       if (!isNew || error.retryable) this.failed(link);
       else if (link.isGiven) return this.end(error);

@@ -20,7 +20,7 @@ function checkedName(name) {
  *
  * base: the view that the cluster sent, at `position`.
  * drawn: `base` with the optimistic updates applied.
- * error: the error that ended the subscription.
+ * error: the error that ended the subscription. It stays until a new view arrives.
  */
 export class LiveDocument {
   constructor(client, name, wanted) {
@@ -62,7 +62,7 @@ export class LiveDocument {
     const own = () => listener(this.view);
     this.listeners.add(own);
     clearTimeout(this.leaving);
-    this.follow();
+    if (this.listeners.size === 1) this.follow(); // a component that shows the error must not restart the watch
     own();
     return () => {
       this.listeners.delete(own);
@@ -89,7 +89,12 @@ export class LiveDocument {
   redraw() {
     const isOpen = ({ reached }) => !reached || (this.watch && compare(reached, this.position) > 0);
     this.guesses = this.guesses.filter(isOpen);
-    this.drawn = undefined;
+    this.update({ drawn: undefined });
+  }
+
+  /** See `Client.update`. */
+  update(members) {
+    Object.assign(this, members);
     this.client.ring(this.listeners);
   }
 
@@ -179,13 +184,14 @@ export class LiveDocument {
   }
 
   follow() {
-    this.error = this.client.isOver && this.client.error;
-    if (this.watch || this.error || !this.listeners.size) return;
+    if (this.client.isOver) return this.update({ error: this.client.error });
+    if (this.watch || !this.listeners.size) return;
     this.watch = ++this.client.lastTicket;
     this.client.watches.set(this.watch, this);
     const { space, key, query, version } = this;
     this.client.step({ type: "watched", watch: this.watch, space, key, query, arguments: this.arguments, version });
     if (this.presence !== undefined) this.tellPresence();
+    this.client.again();
   }
 
   leave() {
@@ -224,7 +230,7 @@ export class LiveDocument {
   }
 
   named({ connection }) {
-    this.connection = connection;
+    if (connection !== this.connection) this.update({ connection });
   }
 
   /** held: the arguments that are left. version: of those that were refused; 0 for what `present` gave, which has no answer. */
@@ -241,8 +247,7 @@ export class LiveDocument {
     this.watch = undefined;
     this.held = [];
     this.incarnation.failed(error);
-    this.error = new Refused(error);
+    this.update({ error: new Refused(error) });
     this.asked?.reject(this.error);
-    this.client.ring(this.listeners);
   }
 }

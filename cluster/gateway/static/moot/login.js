@@ -69,9 +69,15 @@ function awaitLogin(client) {
   client.hangUp();
 }
 
+/** Does not call `Client.update`, which pages of release 0.4 lack when they load this module from an upgraded node. */
+function setProfile(client, profile) {
+  client.profile = profile;
+  client.ring(client.listeners);
+}
+
 /** Tells the page who has logged in, and other tabs that ask. Only duplicates of this tab store its refresh token. */
 function share(client) {
-  client.profile = kept()?.profile;
+  setProfile(client, kept()?.profile);
   client.endsLogin = (link, error) => endsLogin(client, link, error);
   const offer = async () => {
     if (kept()?.refresh) await ofProvider(client);
@@ -228,7 +234,7 @@ function reportPassing(client, error) {
 /** Somebody has to log in again. Nothing of the old login stays: the operator may have changed what is to be asked for. */
 function giveUp(client, error) {
   forget();
-  client.profile = undefined;
+  setProfile(client);
   report(client, error);
 }
 

@@ -83,6 +83,7 @@ class Kept {
     const last = (this.last = await disk.find("people", this.idOf(client.as)));
     this.outbox = new Outbox(client.session, name);
     client.kept = this;
+    this.relist();
     const { signal } = client.over;
     signal.addEventListener("abort", () => this.stop());
     globalThis.addEventListener("pagehide", () => this.hidden(), { signal });
@@ -106,6 +107,7 @@ class Kept {
     this.flush();
     this.gone.abort();
     this.client.kept = undefined;
+    this.relist();
     this.disk.close();
   }
 
@@ -172,6 +174,12 @@ class Kept {
 
   // Messages
 
+  /** Notes that `client.outbox` has changed. */
+  relist() {
+    this.listed = undefined;
+    this.client.ring(this.client.listeners);
+  }
+
   /** What `client.outbox` is. */
   get messages() {
     this.listed ??= [...this.outbox.records]
@@ -209,7 +217,7 @@ class Kept {
   /** Returns when the disk has these changes. What comes while it is busy goes together. */
   write({ put, drop, isLate = false }) {
     if (!put.length && !drop.length) return;
-    this.listed = undefined;
+    this.relist();
     const { owner } = this;
     if (!owner || this.gone.signal.aborted) return; // nobody knows yet whose they are, or another page has them
     if (!this.next) {
@@ -250,7 +258,6 @@ class Kept {
       if (client.kept !== this || this.owner !== owner) return;
       for (const record of records) this.take(record);
       if (client.session.connected) this.goOn();
-      client.ring(client.listeners);
     };
     const renamed = (records) => outbox.renamed(records);
     const failed = (error) => warn("cannot restore the messages of closed pages", error);
@@ -273,7 +280,7 @@ class Kept {
     answers.set(ticket, answer);
     this.outbox.records.set(ticket, record);
     this.left.push(ticket);
-    this.listed = undefined;
+    this.relist();
   }
 
   /** Gives the session what closed pages have left. time: of the gateway. */
@@ -299,6 +306,6 @@ class Kept {
     for (const ticket of this.left.splice(0)) {
       for (const each of [this.client.promises, this.outbox.records, this.answers]) each.delete(ticket);
     }
-    this.listed = undefined;
+    this.relist();
   }
 }

@@ -31,6 +31,7 @@ const keyOf = (client) => WRITTEN + client.gateways.given[0];
 /** Drops a message that was never sent. The page is told nothing, because another one sends it. */
 export function takeBack(client, ticket) {
   client.promises.delete(ticket);
+  client.ring(client.listeners);
   client.step({ type: "withdrawn", ticket });
 }
 
