@@ -80,7 +80,7 @@ def error_of_rpc(error: RpcError) -> ClusterError:
         return session_error_of(failure)
     code, text = error.code, error.details or error.code.name
     if code is StatusCode.UNIMPLEMENTED and text in _UNKNOWN_METHOD:
-        return RejectedError(f"the server does not implement this call: {text}")
+        return RejectedError(f"the server does not implement this call: {text}", requires="upgrade")
     if code is StatusCode.DEADLINE_EXCEEDED:
         return OutcomeUnknown("the deadline expired before a response arrived")
     unknown = Unauthenticated(text) if code is StatusCode.UNAUTHENTICATED else Unavailable(text)

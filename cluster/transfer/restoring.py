@@ -1,6 +1,8 @@
 """Writes whole states into documents. Every command that copies a document or puts one back uses `Restorer`.
 
 Invariant: a dry run makes the same calls as a real run, and differs only in that the shard's leader does not log the command.
+
+Until an upgrade from release 0.4 is finished, a state is written with that release's calls and within their limits.
 """
 
 from __future__ import annotations
@@ -17,8 +19,9 @@ import msgspec
 
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.blobs import files_of
+from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.execution.program import DocumentProgram
-from cluster.documents.execution.repairs import RepairOrder, WholeState
+from cluster.documents.execution.repairs import RepairOrder, WholeState, check_order
 from cluster.documents.execution.upgrades import carry_over
 from cluster.documents.runtime import REPAIR_CHANNEL, Invocation
 from cluster.documents.seeds import SEED_BYTES
@@ -84,7 +87,7 @@ async def current_snapshot(admin: Admin, document: DocumentId) -> Snapshot:
         raise UnknownDocument(f"{document} does not exist")
     if found[0].problem:
         raise DocumentFrozen(f"cannot read {document}: {found[0].problem}")
-    return Snapshot(document, Position(found[0].position.epoch, found[0].position.index), found[0].code_hash, found[0].state)
+    return Snapshot(document, _position(found[0]), found[0].code_hash, found[0].state)
 
 
 @dataclass(slots=True)
@@ -105,7 +108,13 @@ class Restorer:
     async def create(self, target: DocumentId, snapshot: Snapshot) -> Result:
         """Create a document with the state of a snapshot. Raises DocumentExists."""
         fork = {"source": str(snapshot.source), "position": asdict(snapshot.position), "seen_by": snapshot.seen_by}
-        return Result("created", await self._write(target, snapshot, dry_run=self.dry_run, create=True, **fork))
+        try:
+            return Result("created", await self._write(target, snapshot, dry_run=self.dry_run, create=True, **fork))
+        except RejectedError as error:
+            if self.dry_run or not _requires_upgrade(error):
+                raise
+        state = {"code_hash": snapshot.code_hash, "state": snapshot.state}
+        return Result("created", _position(await self.admin("ForkDocument", document=target._asdict(), **state, **fork)))
 
     async def replace(self, target: DocumentId, snapshot: Snapshot, expected: Position | None = None) -> Result:
         """Give an existing document the fields of a snapshot. Raises UnknownDocument or DocumentDeleted."""
@@ -164,15 +173,25 @@ class Restorer:
         program = await self._program(current)
         if snapshot.code_hash != current.code_hash:
             # Documents are upgraded on use, so this one may still run code that was rolled back. A dry run counts as a use.
-            with suppress(FileGone):
+            try:
                 await self._write(target, current, dry_run=True, reason=self.reason)
+            except RejectedError as error:
+                if not (isinstance(error, FileGone) or _requires_upgrade(error)):
+                    raise
             state, kept = carry_over(program, target, disarmed(snapshot.state), await self._program(snapshot))
             snapshot = snapshot._replace(code_hash=current.code_hash, state=state)
         patch = _preview(program, current, snapshot, kept)
         if not patch and not self.thaw:
             return Result("unchanged", current.position)
-        order = {"reason": self.reason, "thaw": self.thaw, "kept_fields": kept, "expected": expected and asdict(expected)}
-        return Result("restored", await self._write(target, snapshot, dry_run=self.dry_run, **order) or current.position, patch)
+        order = {"reason": self.reason, "thaw": self.thaw, "expected": expected and asdict(expected)}
+        try:
+            position = await self._write(target, snapshot, dry_run=self.dry_run, kept_fields=kept, **order)
+        except RejectedError as error:
+            if not (_requires_upgrade(error) and _is_valid_patch(program, current, patch)):
+                raise
+            request = {"document": target._asdict(), "patch": json.dumps(patch).encode(), **order}
+            position = None if self.dry_run else _position(await self.admin("RepairDocument", **request))
+        return Result("restored", position or current.position, patch)
 
     async def _program(self, snapshot: Snapshot) -> DocumentProgram:
         if snapshot.code_hash not in self._programs:
@@ -188,7 +207,7 @@ class Restorer:
                     await self._copy_file(snapshot.origin, snapshot.source, target, hash, size)
         order |= {"code_hash": snapshot.code_hash, "state": snapshot.state, "idempotency_key": self.entropy(IDENTITY_BYTES)}
         answer = await insist(self.admin, "RestoreDocument", document=target._asdict(), dry_run=dry_run, **order)
-        return None if dry_run else Position(answer.position.epoch, answer.position.index)
+        return None if dry_run else _position(answer)
 
     async def _copy_file(self, origin: Admin, source: DocumentId, target: DocumentId, hash: str, size: int) -> None:
         """Upload a file of another cluster. The upload starts over if its shard's leader changes."""
@@ -204,6 +223,28 @@ class Restorer:
                 await backoff.wait(error)
 
 
+def _position(response: Any) -> Position:
+    return Position(response.position.epoch, response.position.index)
+
+
+def _requires_upgrade(error: RejectedError) -> bool:
+    return error.details.get("requires") == "upgrade"
+
+
+def _is_valid_patch(program: DocumentProgram, current: Snapshot, patch: Patch) -> bool:
+    """Whether an ordinary repair accepts a patch. It accepts neither files nor more than one message can hold."""
+    try:
+        order = check_order(msgspec.json.encode(RepairOrder(patch, "preview", thaw=True)), program.settings)
+        _repair(program.load(current.source, current.state), current, order)
+    except RejectedError:
+        return False
+    return True
+
+
+def _repair(instance: DocumentInstance, current: Snapshot, order: bytes) -> None:
+    instance.repair(Invocation(REPAIR_CHANNEL, order, _PREVIEWER, 0, bytes(SEED_BYTES), current.position.index + 1))
+
+
 def _preview(program: DocumentProgram, current: Snapshot, snapshot: Snapshot, kept: list[str]) -> Patch:
     """Apply a restore to a local copy as a replica would, and return the changed fields. Raises InvalidPatch."""
     if snapshot.state == current.state:
@@ -211,8 +252,7 @@ def _preview(program: DocumentProgram, current: Snapshot, snapshot: Snapshot, ke
     instance = program.load(current.source, current.state)
     before = instance.state()
     order = RepairOrder([], "", state=WholeState(current.code_hash.hex(), snapshot.state, tuple(kept)))
-    index = current.position.index + 1
-    instance.repair(Invocation(REPAIR_CHANNEL, msgspec.json.encode(order), _PREVIEWER, 0, bytes(SEED_BYTES), index))
+    _repair(instance, current, msgspec.json.encode(order))
     return [
         {"op": "replace", "path": f"/{name}", "value": value}
         for name, value in instance.state().items()

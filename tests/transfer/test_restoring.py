@@ -15,9 +15,11 @@ import pytest
 
 from chaos.live.processes import LiveCluster, until
 from cluster.client import connect
+from cluster.client.failures import error_of_rpc
 from cluster.command_errors import Exit
 from cluster.documents.deploy.bundle import from_source
 from cluster.errors import FileGone, InvalidRequest
+from cluster.http2.status import RpcError, StatusCode
 from cluster.ids import DocumentId
 from cluster.shard.model.entries import RULES
 from cluster.storage.engine import Batch
@@ -304,7 +306,27 @@ async def test_a_dropped_file_comes_from_the_archive_or_the_dry_run_fails(tmp_pa
         assert (await client.blob("s", "a", hash)).data == FILM
 
 
-async def test_only_real_forks_are_accepted_while_older_nodes_may_join(tmp_path, monkeypatch):
+@pytest.mark.parametrize("node_is_old", [False, True])
+async def test_what_release_0_4_could_put_back_works_before_the_upgrade_is_finished(tmp_path, monkeypatch, node_is_old):
+    async with wiped_book(tmp_path) as (node, client, snapshot):
+        await client.send("s", "a", "type", {"text": "b"})
+        semantics = node.core.metadata.semantics
+        monkeypatch.setitem(RULES, semantics, RULES[semantics]._replace(restores=False))
+
+        async def admin(method, **fields):
+            if node_is_old and method == "RestoreDocument":
+                raise error_of_rpc(RpcError(StatusCode.UNIMPLEMENTED, "unknown gRPC method"))
+            return await client.admin(method, **fields)
+
+        before = await current_snapshot(admin, snapshot.source)
+        planned = await Restorer(admin, "r", dry_run=True).replace(snapshot.source, snapshot)
+        assert await current_snapshot(admin, snapshot.source) == before
+        assert (await Restorer(admin, "r").replace(snapshot.source, snapshot)).patch == planned.patch != []
+        await Restorer(admin).create(DocumentId("s", "b"), snapshot)
+        assert (await client.read("s", "a")).value == (await client.read("s", "b")).value
+
+
+async def test_a_file_cannot_be_put_back_while_older_nodes_may_join(tmp_path, monkeypatch):
     async with wiped_book(tmp_path) as (node, client, snapshot):
         await client.send("s", "a", "wipe")
         semantics = node.core.metadata.semantics

@@ -304,7 +304,8 @@ async def _check_restores(context: AdminContext) -> None:
     if not RULES[context.core.metadata.semantics].restores:
         await context.system_document.catch_up()
     if not RULES[context.core.metadata.semantics].restores:
-        raise InvalidRequest("cannot restore while nodes of an older release may join; run `moot node finish-upgrade` first")
+        why = "cannot restore this while nodes of an older release may join; run `moot node finish-upgrade` first"
+        raise InvalidRequest(why, requires="upgrade")
 
 
 def _expected(request: Row) -> tuple[int, int] | None:
