@@ -25,7 +25,8 @@ from cluster.errors import InvalidPayload, TooLarge
 INTEGER_MAX: Final = 2**53 - 1
 _NUMBER_CHARACTERS_MAX: Final = 400
 LONG_NUMBER_DIGITS: Final = 16
-_LONG_NUMBER: Final = re.compile(rb"[0-9]{%d}" % LONG_NUMBER_DIGITS)
+_LONG_NUMBER: Final = b"0" * LONG_NUMBER_DIGITS
+_AS_ZEROS: Final = bytes.maketrans(b"123456789", b"0" * 9)
 _NOT_DIGITS: Final = bytes(set(range(256)) - set(b"0123456789"))
 _STRING: Final = re.compile(rb'"(?:[^"\\]++|\\.)*+"?', re.DOTALL)
 _NOT_BRACKETS: Final = bytes(set(range(256)) - set(b"[]{}"))
@@ -58,11 +59,12 @@ def parse(payload: bytes, *, bytes_max: int, depth_max: int, large_floats: bool 
         plain = encode(value) == payload
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise InvalidPayload(f"the payload is not JSON: {error}") from None
-    if large_floats and _LONG_NUMBER.search(payload):
+    has_long_number = _LONG_NUMBER in payload.translate(_AS_ZEROS)  # much faster than a regular expression
+    if large_floats and has_long_number:
         value = _parse_slowly(payload, _LARGE_FLOATS)
     elif not plain:
         value = _parse_slowly(payload, _STRICT)
-    if not has_short_numbers(payload) and _LONG_NUMBER.search(payload) and not in_range(value):
+    if has_long_number and not in_range(value):
         raise InvalidPayload(
             "an integer in the payload exceeds 2**53 - 1; send it as a string if the parameter's type allows that"
         )
@@ -105,7 +107,7 @@ def conversion_steps(value: object) -> int:
 
 
 def has_short_numbers(payload: bytes) -> bool:
-    """Whether the payload has too few digits to contain an out-of-range integer. Counting is much faster than searching."""
+    """Whether the payload has too few digits to contain an out-of-range integer."""
     return len(payload.translate(None, _NOT_DIGITS)) < LONG_NUMBER_DIGITS
 
 
