@@ -31,6 +31,8 @@ _RENAMED: Final = {
     "_UnionGenericAlias": "UnionType",
     "builtin_method": "builtin_function_or_method",
 }
+UNION_TYPES: Final = frozenset((UnionType, type(typing.Optional[int])))  # noqa: UP045
+"""The classes of `int | None` and `Optional[int]`, which Python 3.14 merged."""
 _CLOSED: Final = (type, FunctionType, BuiltinFunctionType, MethodType, ModuleType)
 
 

@@ -18,6 +18,7 @@ from types import BuiltinFunctionType, FunctionType, MappingProxyType, MethodTyp
 from typing import Any, Final, TypeVar
 
 from cluster.documents.meter import ITEMS_PER_STEP, METER, charge, charge_items, charge_since, charge_visited, with_allowance
+from cluster.documents.sandbox.author_types import UNION_TYPES
 from cluster.documents.sandbox.constants import ConstantList
 from cluster.documents.sandbox.costs import (
     COMPARED_PER_STEP,
@@ -148,7 +149,8 @@ def is_same(left: Any, right: Any, /) -> bool:
     if METER.semantics < 2:
         return left is right
     if left.__class__ is not right.__class__:  # `type(price) is Price` after `Price = Decimal` compares by value
-        return bool(left == right) if left.__class__ is FunctionType or right.__class__ is FunctionType else left is right
+        is_guard = left.__class__ is FunctionType or right.__class__ is FunctionType
+        return bool(left == right) if is_guard else _is_one_value(left, right)
     if isinstance(left, str | bytes | tuple) or left.__class__ in TIME_TYPES or _frozen_members(left.__class__) is not None:
         charge_compare(left)
     return _is_one_value(left, right)
@@ -156,6 +158,8 @@ def is_same(left: Any, right: Any, /) -> bool:
 
 def _is_one_value(left: Any, right: Any) -> bool:
     kind = left.__class__
+    if kind in UNION_TYPES and right.__class__ in UNION_TYPES and METER.semantics >= 5:
+        return bool(left == right)  # `typing` caches unions before Python 3.14
     if kind is right.__class__ and isinstance(left, Flag) and METER.semantics >= 4:
         return bool(left.value == right.value)  # which combinations are cached depends on the Python version
     if kind is not right.__class__ or isinstance(left, Enum):

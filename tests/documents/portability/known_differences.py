@@ -85,6 +85,10 @@ EXPRESSIONS = {
     ),
     "operator.truth(NotImplemented)": "True",
     "str(int | str)": "'<UnionType>'",
+    "[callable(each) for each in (typing.Optional[int], int | None, int, len)]": "[False, False, True, True]",
+    "[typing.Union[int, str] is each for each in (typing.Union[int, str], typing.Union[str, int], int | None, int)]": (
+        "[True, True, False, False]"
+    ),
     "isinstance(self.words, typing.Optional[list])": "True",
     "sorted('ab', reverse=None) + 'a\\nb'.splitlines(None)": "['a', 'b', 'a', 'b']",
     "{'a': 1}[1:]": "raises TypeError",
