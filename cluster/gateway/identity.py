@@ -139,11 +139,11 @@ def principals_of(metadata: Iterable[tuple[str, str | bytes]]) -> list[str | byt
     Raises Unauthenticated.
     """
     given = list(metadata)
-    plain, guest = f"Bearer {PLAIN_TOKEN}", f"Bearer {GUEST_TOKEN}"
+    credentials = (value.partition(" ") for name, value in given if name == "authorization" and isinstance(value, str))
     return [value for name, value in given if name == PRINCIPAL_METADATA] or [
-        value.removeprefix(plain) if value.startswith(plain) else guest_of(value.removeprefix("Bearer "))
-        for name, value in given
-        if name == "authorization" and isinstance(value, str) and value.startswith((plain, guest))
+        token.removeprefix(PLAIN_TOKEN) if token.startswith(PLAIN_TOKEN) else guest_of(token)
+        for scheme, _, token in credentials
+        if scheme.lower() == "bearer" and token.startswith((PLAIN_TOKEN, GUEST_TOKEN))
     ]
 
 

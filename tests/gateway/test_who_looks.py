@@ -65,7 +65,8 @@ async def test_a_plain_cluster_gives_a_token_that_is_only_a_name() -> None:
         page = f"http://127.0.0.1:{browser.port}/pages/a/?as=ann@acme"
         token = (await browser.post("/pages/a/-token", headers={"referer": page})).body.decode()
         proof = {"authorization": f"Bearer {token}"}
-        assert (await browser.get("/pages/a/", proof)).body == b"ann@acme sees 0"
+        for scheme in ("Bearer", "bearer", "BEARER"):
+            assert (await browser.get("/pages/a/", {"authorization": f"{scheme} {token}"})).body == b"ann@acme sees 0"
         assert (await browser.get("/pages/a/", {"authorization": "Bearer plain:moot@moot"})).status == 401
     async with serving() as caller, socket(caller.port, first=HELLO | {"metadata": proof}) as page:
         assert (await page.message())["opened"]["principal"] == "ann@acme"
