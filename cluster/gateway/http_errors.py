@@ -59,6 +59,9 @@ TOO_LARGE_STATUSES: Final = {
 }
 """The status codes for TooLarge, by the name of the limit."""
 CONTENT_LENGTH: Final = "content-length"
+CONTENT_ENCODING: Final = "content-encoding"
+HEADER_STATUSES: Final = {CONTENT_LENGTH: 411, CONTENT_ENCODING: 415}
+"""The status codes for InvalidRequest, by the header at fault."""
 NEXT: Final[dict[type[errors.ClusterError], str]] = {
     errors.Unauthenticated: "identify yourself with the header `moot-principal: alice@acme` or with ?as=alice@acme",
     errors.PermissionDenied: "use http://127.0.0.1 or http://localhost from this machine; a proxy must forward `Host`",
@@ -117,8 +120,8 @@ def status_of(failure: Failure) -> int:
         return TOO_LARGE_STATUSES.get(failure.details.get("limit", ""), STATUSES[errors.TooLarge])
     if failure.reason == errors.HandlerRefused.reason and failure.details.get("name") == BadRequest.__name__:
         return 400
-    if failure.reason == errors.InvalidRequest.reason and failure.details.get("header") == CONTENT_LENGTH:
-        return 411
+    if failure.reason == errors.InvalidRequest.reason and failure.details.get("header") in HEADER_STATUSES:
+        return HEADER_STATUSES[failure.details["header"]]
     if failure.reason == errors.UnknownRoute.reason and failure.details.get("allow"):
         return 405
     if failure.reason == errors.OutcomeUnknown.reason and "key" in failure.details:

@@ -23,7 +23,7 @@ from cluster.documents.state.media_types import normalized
 from cluster.errors import InvalidRequest
 from cluster.gateway.grpc_errors import FailedCall
 from cluster.gateway.guard import Send, crowded
-from cluster.gateway.http_errors import CONTENT_LENGTH, Answer, Headers
+from cluster.gateway.http_errors import CONTENT_ENCODING, CONTENT_LENGTH, Answer, Headers
 from cluster.gateway.upload_body import PART_TIMEOUT_S, UploadBody
 from cluster.http2.unfinished import Client, Unfinished
 from cluster.http2.untaken import HELD
@@ -76,6 +76,8 @@ class HttpFiles:
             raise InvalidRequest(f"Content-Type: {error}") from None
         if media_type.startswith("multipart/form-data"):  # the form's framing would be stored with the file
             raise InvalidRequest("the body must be the file itself, not a form: use curl -T FILE instead of curl -F")
+        if headers.get(CONTENT_ENCODING, "").lower() not in ("", "identity"):  # downloads would not declare the encoding
+            raise InvalidRequest("the body must be the file itself, without a Content-Encoding", header=CONTENT_ENCODING)
         if not self._unfinished.enter(stranger):
             raise crowded()
         try:

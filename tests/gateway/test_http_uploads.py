@@ -95,3 +95,9 @@ async def test_parameters_are_accepted_but_never_affect_how_a_file_is_served():
                 headers = (await got(browser, hashlib.sha256(data).hexdigest())).headers
                 assert (headers["content-type"], "content-disposition" in headers) == (expected, expected == download)
         assert (await browser.post(UPLOAD, b"tea", {"content-type": "image/png, text/html"})).status == 400
+
+
+async def test_a_compressed_body_is_not_stored_as_the_file():
+    async with album() as browser:
+        answers = [await browser.post(UPLOAD, b"tea", {"content-encoding": each}) for each in ("gzip", "Identity")]
+        assert [answer.status for answer in answers] == [415, 200]
