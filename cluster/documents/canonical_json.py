@@ -52,8 +52,7 @@ def parse(payload: bytes, *, bytes_max: int, depth_max: int, large_floats: bool 
     """
     if len(payload) > bytes_max:
         raise TooLarge(f"the payload has {len(payload)} bytes, at most {bytes_max} are allowed")
-    if payload.count(b"[") + payload.count(b"{") > depth_max:
-        _check_nesting(payload, depth_max)
+    _check_nesting(payload, depth_max)
     try:
         value = decode(payload)
         plain = encode(value) == payload
@@ -79,15 +78,28 @@ def parse_loosely(payload: bytes) -> dict[str, object]:
     Numbers follow JavaScript: integers beyond 2**53 - 1 become floats, and out-of-range floats become infinite. Strings may
     contain lone surrogates. `parse` has already bounded the nesting. Raises InvalidPayload.
     """
+    value = _decode_loosely(payload, _LOOSE)
+    if not isinstance(value, dict):
+        raise InvalidPayload("the payload must be a JSON object")
+    return value
+
+
+def parse_value(text: bytes, *, depth_max: int, exact: bool) -> object:
+    """Decode any JSON value like `parse_loosely`. Raises TooLarge (nesting) or InvalidPayload.
+
+    exact: for a value that no type will check. Large integers keep their digits, and NaN and Infinity are rejected.
+    """
+    _check_nesting(text, depth_max)
+    return _decode_loosely(text, _EXACT if exact else _LOOSE)
+
+
+def _decode_loosely(payload: bytes, decoder: json.JSONDecoder) -> object:
     try:
-        value = _LOOSE.decode(payload.decode("utf-8-sig"))
+        return decoder.decode(payload.decode("utf-8-sig"))
     except UnicodeDecodeError as error:
         raise InvalidPayload(f"the payload is not UTF-8 at byte {error.start}") from None
     except json.JSONDecodeError as error:
         raise InvalidPayload(f"the payload is not JSON: {error}") from None
-    if not isinstance(value, dict):
-        raise InvalidPayload("the payload must be a JSON object")
-    return value
 
 
 def encodable(text: str) -> str:
@@ -128,6 +140,8 @@ def in_range(value: object) -> bool:
 
 def _check_nesting(payload: bytes, depth_max: int) -> None:
     """Raise TooLarge if brackets are nested too deeply. Avoids a Python loop over the bytes, which would block the node."""
+    if payload.count(b"[") + payload.count(b"{") <= depth_max:
+        return
     levels = _STRING.sub(b"", payload).translate(_LEVELS, _NOT_BRACKETS)
     if max(accumulate(memoryview(levels).cast("b")), default=0) > depth_max:
         raise TooLarge(f"the payload is nested more than {depth_max} levels deep")
@@ -173,6 +187,12 @@ def _any_integer(text: str) -> int | float:
     return value if -INTEGER_MAX <= value <= INTEGER_MAX else _any_float(text)
 
 
+def _exact_integer(text: str) -> int:
+    if len(text) > _NUMBER_CHARACTERS_MAX:
+        raise InvalidPayload("a number in the payload is out of range")
+    return int(text)
+
+
 def _any_float(text: str) -> float:
     return float(text) if len(text) <= _NUMBER_CHARACTERS_MAX else math.inf
 
@@ -183,6 +203,9 @@ _LARGE_FLOATS = json.JSONDecoder(
 )
 _LOOSE = json.JSONDecoder(
     object_pairs_hook=_object_of_pairs, parse_int=_any_integer, parse_float=_any_float, parse_constant=_any_float
+)
+_EXACT = json.JSONDecoder(
+    object_pairs_hook=_object_of_pairs, parse_int=_exact_integer, parse_float=_float, parse_constant=_constant
 )
 
 

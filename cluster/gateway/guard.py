@@ -215,6 +215,7 @@ class Guard:
     for unauthenticated and anonymous callers. Their requests are counted separately, and get only a small share of
     `unfinished`, the budget for incomplete requests.
     is_streamed: returns whether a request is exempt from the body limits, because the application reads the body itself.
+    body_limit: returns a request's own size limit, which applies if it is higher than that of `rules`.
     """
 
     def __init__(
@@ -226,6 +227,7 @@ class Guard:
         *,
         has_account: Callable[[Scope], bool] = lambda scope: True,
         is_streamed: Callable[[Scope], bool] = lambda scope: False,
+        body_limit: Callable[[Scope], int] = lambda scope: 0,
         unfinished: Unfinished | None = None,
     ) -> None:
         self._app = app
@@ -234,6 +236,7 @@ class Guard:
         self._allows = allows
         self._has_account = has_account
         self._is_streamed = is_streamed
+        self._body_limit = body_limit
         self._unfinished = unfinished or Unfinished()
         self._in_progress: dict[bool, set[int]] = {True: set(), False: set()}
         """Requests in progress, keyed by whether the caller has an account.
@@ -337,7 +340,7 @@ class Guard:
             hosting.route(scope, *hosted)
 
     async def _body(self, scope: Scope, receive: Receive, stranger: Client | None) -> bytes:
-        most = self._rules.body_bytes_max
+        most = max(self._rules.body_bytes_max, self._body_limit(scope))
         said = [value for name, value in scope["headers"] if name == b"content-length"]
         size = int(said[0]) if said and said[0].isdigit() and len(said[0]) < 16 else 0  # the parser rejects malformed values
         if size > most:
@@ -355,7 +358,7 @@ class Guard:
                     raise _too_large(most)
                 if not message.get("more_body", False):
                     return bytes(body + part)
-                if not self._unfinished.hold(stranger, len(part)):
+                if not self._unfinished.hold(stranger, len(part), granted=most):
                     raise crowded()
                 body += part
         finally:

@@ -209,6 +209,16 @@ class HttpEdge:
             return True  # `_upload` reports the error
         return self._serves(space, key, UPLOAD)
 
+    def body_limit(self, scope: Scope) -> int:
+        """The size limit of the webhook that a request addresses, or 0."""
+        try:
+            space, _, path = _split_path(scope["raw_path"])
+            name = webhook_in(scope["method"], path)
+            endpoint = self._webhooks.find(space, name) if name else None
+        except ClusterError:
+            return 0  # the handler reports the error later
+        return endpoint.body_bytes_max if endpoint else 0
+
     async def _upload(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle an upload. If it is rejected, drain the body, which the client may still be sending."""
         headers = _headers(scope["headers"])

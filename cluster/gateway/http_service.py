@@ -33,7 +33,14 @@ class HttpService:
         self._watches = Watches(at.backend, at.limits, at.unfinished)
         edge = HttpEdge(at.unary, at.identity, self._watches, known.has_page, at.unfinished, at.webhooks, known.code_keeps)
         guard = Guard(
-            edge, site, RULES, allows, has_account=edge.has_account, is_streamed=edge.is_upload, unfinished=at.unfinished
+            edge,
+            site,
+            RULES,
+            allows,
+            has_account=edge.has_account,
+            is_streamed=edge.is_upload,
+            body_limit=edge.body_limit,
+            unfinished=at.unfinished,
         )
         files = ClientFiles(guard, site, lambda: at.dependencies().sites)
         self.app: App = LoginPath(files, site, at.identity, at.dependencies)

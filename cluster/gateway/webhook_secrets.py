@@ -1,6 +1,7 @@
 """The file of webhook secrets (`webhook_secrets`), which has one TOML table `[SPACE.NAME]` per webhook.
 
 Invariant: secrets exist only in this file and in the gateway's memory. Errors quote no value from the file.
+An invalid table disables only its own webhook.
 """
 
 from __future__ import annotations
@@ -11,9 +12,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from cluster.documents.http.webhooks import WEBHOOK_NAME
+from cluster.documents.http.requests import REQUEST_BODY_BYTES_MAX
+from cluster.documents.http.webhooks import DELIVERY_BYTES_MAX, WEBHOOK_NAME
 from cluster.errors import ConfigurationInvalid, Unavailable
-from cluster.gateway.webhook_signatures import SCHEMES, Scheme
+from cluster.gateway.webhook_signatures import SCHEMES, Key, Scheme
 from cluster.logs import log_event
 from cluster.text_files import InvalidToml, toml_of
 
@@ -26,14 +28,20 @@ _log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """The configuration of one webhook. documents: the keys of the documents that it may reach, or empty for all."""
+    """The configuration of one webhook.
+
+    documents: the keys of the documents that it may reach, or empty for all.
+    body_bytes_max: how much of a request the gateway buffers before it can verify the signature.
+    """
 
     scheme: Scheme
-    keys: tuple[bytes, ...] = field(repr=False)
+    keys: tuple[Key, ...] = field(repr=False)
     documents: frozenset[str]
+    body_bytes_max: int
 
 
-Endpoints = dict[tuple[str, str], Endpoint]
+Endpoints = dict[tuple[str, str], Endpoint | None]
+"""The webhooks by space and name. None stands for an invalid table."""
 
 
 class WebhookSecrets:
@@ -46,7 +54,7 @@ class WebhookSecrets:
         """None while the file is invalid. The old secrets are not kept, because the edit may have revoked one."""
 
     def find(self, space: str, name: str) -> Endpoint | None:
-        """Return a webhook of a space. Raises Unavailable while the file is invalid."""
+        """Return a webhook of a space. Raises Unavailable while its table or the whole file is invalid."""
         version = self._current_version()
         if version != self._version or self._endpoints is None:  # a read error may be transient
             try:
@@ -58,7 +66,10 @@ class WebhookSecrets:
             self._version = version
         if self._endpoints is None:
             raise Unavailable("this node cannot load its webhook secrets; see its log", retry_after_ms=RETRY_MS)
-        return self._endpoints.get((space, name))
+        endpoint = self._endpoints.get((space, name))
+        if endpoint is None and (space, name) in self._endpoints:
+            raise Unavailable("this node's configuration of the webhook is invalid; see its log", retry_after_ms=RETRY_MS)
+        return endpoint
 
     def _current_version(self) -> tuple[int, ...]:
         try:
@@ -84,23 +95,29 @@ def _read(path: str) -> Endpoints:
 
 
 def _endpoints_in(spaces: dict[str, object]) -> Endpoints:
-    found = {}
+    found: Endpoints = {}
     for space, tables in spaces.items():
         if not isinstance(tables, dict) or not all(isinstance(table, dict) for table in tables.values()):
             raise ValueError("each webhook must be a table [SPACE.NAME]")
         for name, table in tables.items():
             if not WEBHOOK_NAME.match(space) or not WEBHOOK_NAME.match(name):
-                raise ValueError("both names in [SPACE.NAME] must match [a-z][a-z0-9_-]*")
+                _report("both names in [SPACE.NAME] must match [a-z][a-z0-9_-]*")
+                continue
             try:
                 found[space, name] = _endpoint(table)
             except ValueError as error:
-                raise ValueError(f"[{space}.{name}]: {error}") from None
+                found[space, name] = None
+                _report(f"[{space}.{name}]: {error}")
     return found
 
 
+def _report(why: str) -> None:
+    _log.error("a webhook is disabled: %(why)s", log_event("webhook_disabled", why=why))
+
+
 def _endpoint(table: dict[str, object]) -> Endpoint:
-    if table.keys() - {"scheme", "secrets", "documents"}:
-        raise ValueError("the only options are scheme, secrets and documents")
+    if table.keys() - {"scheme", "secrets", "documents", "body_bytes_max"}:
+        raise ValueError("the only options are scheme, secrets, documents and body_bytes_max")
     scheme = SCHEMES.get(str(table.get("scheme")))
     if scheme is None:
         raise ValueError(f"scheme must be one of {', '.join(SCHEMES)}")
@@ -108,10 +125,13 @@ def _endpoint(table: dict[str, object]) -> Endpoint:
     try:
         keys = tuple(scheme.key_of(secret) for secret in secrets)
     except ValueError:
-        raise ValueError("a secret of this scheme must be `whsec_` followed by base64") from None
-    if len(keys) > SECRETS_MAX or min(map(len, keys)) < KEY_BYTES_MIN:
+        raise ValueError("a secret of this scheme must be `whsec_` or `whpk_` followed by base64") from None
+    if len(keys) > SECRETS_MAX or any(isinstance(key, bytes) and len(key) < KEY_BYTES_MIN for key in keys):
         raise ValueError(f"a webhook has at most {SECRETS_MAX} secrets, each of at least {KEY_BYTES_MIN} bytes")
-    return Endpoint(scheme, keys, frozenset(_strings(table, "documents") if "documents" in table else ()))
+    limit = table.get("body_bytes_max", REQUEST_BODY_BYTES_MAX)
+    if not isinstance(limit, int) or not REQUEST_BODY_BYTES_MAX <= limit <= DELIVERY_BYTES_MAX:
+        raise ValueError(f"body_bytes_max must be an integer from {REQUEST_BODY_BYTES_MAX} to {DELIVERY_BYTES_MAX}")
+    return Endpoint(scheme, keys, frozenset(_strings(table, "documents") if "documents" in table else ()), limit)
 
 
 def _strings(table: dict[str, object], option: str) -> list[str]:

@@ -1,4 +1,4 @@
-"""The HMAC-SHA256 signature schemes of webhooks: Standard Webhooks, Stripe and GitHub. This module performs no I/O.
+"""The signature schemes of webhooks: Standard Webhooks, Stripe and GitHub. This module performs no I/O.
 
 Invariant: errors quote neither a key nor a signature, and a body is parsed only after it is authenticated.
 """
@@ -7,10 +7,15 @@ from __future__ import annotations
 
 import base64
 import hmac
+import re
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from itertools import product
 from typing import Final, NamedTuple
 
 import msgspec
+from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
 from cluster.decoding import UNDECODABLE
 from cluster.errors import InvalidPayload, Unauthenticated
@@ -18,6 +23,13 @@ from cluster.errors import InvalidPayload, Unauthenticated
 TOLERANCE_S: Final = 300
 """How far a signed timestamp may be from the gateway's clock. The providers' own libraries use the same value."""
 TIMESTAMP_DIGITS_MAX: Final = 16
+ED25519_SIGNATURES_MAX: Final = 4
+"""How many of a delivery's Ed25519 signatures are checked. Each costs one hash of the body per public key."""
+_STANDARD_PREFIX: Final = re.compile(r"(?:v1a?,)?(whsec_|whpk_|)")
+"""Supabase displays its secrets with the version of the signature in front."""
+
+Key = bytes | Ed25519PublicKey
+"""An HMAC-SHA256 key, or a public key."""
 
 
 class Verified(NamedTuple):
@@ -34,12 +46,12 @@ class Verified(NamedTuple):
 class Scheme(NamedTuple):
     """A provider's way of signing deliveries.
 
-    key_of: converts a secret, as the provider displays it, to an HMAC key. Raises ValueError.
+    key_of: converts a secret, as the provider displays it, to a key. Raises ValueError.
     verify: takes the keys, headers, body and Unix time in seconds. Raises Unauthenticated or InvalidPayload.
     """
 
-    key_of: Callable[[str], bytes]
-    verify: Callable[[Sequence[bytes], Mapping[str, str], bytes, float], Verified]
+    key_of: Callable[[str], Key]
+    verify: Callable[[Sequence[Key], Mapping[str, str], bytes, float], Verified]
 
 
 def unverified(cause: str, why: str) -> Unauthenticated:
@@ -47,21 +59,23 @@ def unverified(cause: str, why: str) -> Unauthenticated:
     return Unauthenticated(f"cannot verify the webhook: {why}", webhook=cause)
 
 
-def _standard_key(secret: str) -> bytes:
-    encoded = secret.removeprefix("whsec_")
-    return base64.b64decode(encoded + "=" * (-len(encoded) % 4), validate=True)
+def _standard_key(secret: str) -> Key:
+    _, prefix, encoded = _STANDARD_PREFIX.split(secret, maxsplit=1)
+    key = base64.b64decode(encoded + "=" * (-len(encoded) % 4), validate=True)
+    return Ed25519PublicKey.from_public_bytes(key) if prefix == "whpk_" else key
 
 
-def _standard(keys: Sequence[bytes], headers: Mapping[str, str], body: bytes, now_s: float) -> Verified:
+def _standard(keys: Sequence[Key], headers: Mapping[str, str], body: bytes, now_s: float) -> Verified:
     prefix = "svix" if "svix-id" in headers and "webhook-id" not in headers else "webhook"  # Svix predates the standard
     id, timestamp, signatures = (_header(headers, f"{prefix}-{name}") for name in ("id", "timestamp", "signature"))
     signed = f"{id}.{timestamp}.".encode("latin-1") + body
-    _check_signatures(keys, signed, signatures.split(), lambda mac: f"v1,{base64.b64encode(mac).decode()}")
+    if not _has_ed25519_signature(keys, signed, signatures.split()):
+        _check_signatures(keys, signed, signatures.split(), lambda mac: f"v1,{base64.b64encode(mac).decode()}")
     _check_timestamp(timestamp, now_s)
     return Verified(id)
 
 
-def _stripe(keys: Sequence[bytes], headers: Mapping[str, str], body: bytes, now_s: float) -> Verified:
+def _stripe(keys: Sequence[Key], headers: Mapping[str, str], body: bytes, now_s: float) -> Verified:
     items = [item.strip() for item in _header(headers, "stripe-signature").split(",")]
     timestamp = next((item.removeprefix("t=") for item in items if item.startswith("t=")), "")
     _check_signatures(keys, f"{timestamp}.".encode("latin-1") + body, items, lambda mac: f"v1={mac.hex()}")
@@ -75,7 +89,7 @@ def _stripe(keys: Sequence[bytes], headers: Mapping[str, str], body: bytes, now_
     return Verified(id)
 
 
-def _github(keys: Sequence[bytes], headers: Mapping[str, str], body: bytes, now_s: float) -> Verified:
+def _github(keys: Sequence[Key], headers: Mapping[str, str], body: bytes, now_s: float) -> Verified:
     _check_signatures(keys, body, [_header(headers, "x-hub-signature-256")], lambda mac: f"sha256={mac.hex()}")
     # GitHub does not sign this ID. A hash of the body would be authentic, but would drop distinct events with equal bodies.
     return Verified(_header(headers, "x-github-delivery"), headers.get("x-github-event", ""))
@@ -94,11 +108,20 @@ def _header(headers: Mapping[str, str], name: str) -> str:
     return headers[name]
 
 
-def _check_signatures(keys: Sequence[bytes], signed: bytes, given: Sequence[str], spell: Callable[[bytes], str]) -> None:
-    """Require that some signature matches some key. During a rotation, there may be several of each."""
-    expected = [spell(hmac.digest(key, signed, "sha256")) for key in keys]
+def _check_signatures(keys: Sequence[Key], signed: bytes, given: Sequence[str], spell: Callable[[bytes], str]) -> None:
+    """Require that some signature matches some HMAC key. During a rotation, there may be several of each."""
+    expected = [spell(hmac.digest(key, signed, "sha256")) for key in keys if isinstance(key, bytes)]
     if not any(hmac.compare_digest(one, other) for one in given if one.isascii() for other in expected):
         raise unverified("signature", "the signature does not match")
+
+
+def _has_ed25519_signature(keys: Sequence[Key], signed: bytes, given: Sequence[str]) -> bool:
+    signatures = [each.removeprefix("v1a,") for each in given if each.startswith("v1a,")][:ED25519_SIGNATURES_MAX]
+    for key, signature in product([key for key in keys if not isinstance(key, bytes)], signatures):
+        with suppress(InvalidSignature, ValueError):
+            key.verify(base64.b64decode(signature, validate=True), signed)
+            return True
+    return False
 
 
 def _check_timestamp(text: str, now_s: float) -> None:

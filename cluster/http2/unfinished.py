@@ -32,11 +32,14 @@ class Shares:
         self._taken: Counter[Client | str] = Counter()
         self.all = 0
 
-    def take(self, client: Client, amount: int) -> bool:
-        """Acquire `amount` for a client. Returns False if that would exceed a limit."""
+    def take(self, client: Client, amount: int, granted: int = 0) -> bool:
+        """Acquire `amount` for a client. Returns False if that would exceed a limit.
+
+        granted: replaces the limit per connection if it is higher. The other limits still apply.
+        """
         taken, address = self._taken, client[0]
         if (
-            taken[client] + amount > self._connection_max
+            taken[client] + amount > max(self._connection_max, granted)
             or taken[address] + amount > self._address_max
             or self.all + amount > self._all_max
         ):
@@ -86,9 +89,9 @@ class Unfinished:
         if stranger is not None:
             self.requests.give_back(stranger, 1)
 
-    def hold(self, stranger: Client | None, size: int) -> bool:
-        """Try to reserve `size` bytes. On success, the caller must call `release` later."""
-        if self.is_full or (stranger is not None and not self.bytes.take(stranger, size)):
+    def hold(self, stranger: Client | None, size: int, granted: int = 0) -> bool:
+        """Try to reserve `size` bytes. On success, the caller must call `release` later. granted: as for `Shares.take`."""
+        if self.is_full or (stranger is not None and not self.bytes.take(stranger, size, granted)):
             return False
         self.held_bytes += size
         return True

@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import base64
 import hmac
+import inspect
 import traceback
 from pathlib import Path
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from cluster.documents.http.requests import decoded
+from chaos.sim.documents import payee
+from cluster.documents.http.requests import REQUEST_BODY_BYTES_MAX, decoded
 from cluster.errors import ConfigurationInvalid, InvalidPayload, Unauthenticated, Unavailable
 from cluster.gateway.webhook_secrets import WebhookSecrets
-from cluster.gateway.webhook_signatures import SCHEMES
+from cluster.gateway.webhook_signatures import ED25519_SIGNATURES_MAX, SCHEMES
 from cluster.gateway.webhooks import verified_operation
 from cluster.ids import DocumentId
+from tests.gateway.http_serving import browsing
 
 OLD, NEW = (f"whsec_{base64.b64encode(text * 2).decode()}" for text in (b"the old secret", b"the new secret"))
 BODY = '{"id": "evt_1", "text": "café"}'.encode()
@@ -31,8 +35,9 @@ def signed(scheme: str, secret: str, body: bytes = BODY, at: int = NOW) -> dict[
     return {"x-hub-signature-256": f"sha256={hmac.digest(secret.encode(), body, 'sha256').hex()}", "x-github-delivery": "evt_1"}
 
 
-def write_secrets(folder: Path, scheme: str, *secrets: str) -> str:
-    (folder / "new").write_text(f"[payee.payments]\nscheme = {scheme!r}\nsecrets = {list(secrets)}\ndocuments = ['main']\n")
+def write_secrets(folder: Path, scheme: str, *secrets: str, more: str = "") -> str:
+    table = f"[payee.payments]\nscheme = {scheme!r}\nsecrets = {list(secrets)}\ndocuments = ['main']\n"
+    (folder / "new").write_text(table + more)
     return str((folder / "new").replace(folder / "webhooks.toml"))
 
 
@@ -87,22 +92,74 @@ def test_secrets_rotate_and_a_broken_file_fails_closed(tmp_path: Path, caplog: p
     assert OLD[6:20] not in caplog.text
 
 
-@pytest.mark.parametrize(
-    ("text", "cause"),
-    [
-        ("secret = '%s'", "must be a table"),
-        ("[a.'%s']", "both names"),
-        ("[a.b]\nsecrets = [%s]", "line 2"),
-        ("[a.b]\n'%s' = 1", "only options"),
-        ("[a.b]\nscheme = '%s'", "scheme must be"),
-        ("[a.b]\nscheme = 'github'\nsecrets = '%s'", "list of strings"),
-        ("[a.b]\nscheme = 'github'\nsecrets = ['%s', '']", "at least 16 bytes"),
-        ("[a.b]\nscheme = 'github'\nsecrets = ['%s']\ndocuments = []", "documents must be"),
-        ("[a.b]\nscheme = 'standard'\nsecrets = ['%s!']", "base64"),
-    ],
-)
+@pytest.mark.parametrize(("text", "cause"), [("secret = '%s'", "must be a table"), ("[a.b]\nsecrets = [%s]", "line 2")])
 def test_errors_name_the_cause_but_not_the_secret(tmp_path: Path, text: str, cause: str) -> None:
     (tmp_path / "file").write_text(text % OLD)
     with pytest.raises(ConfigurationInvalid, match=cause) as raised:
         WebhookSecrets(str(tmp_path / "file"))
     assert OLD[6:20] not in "".join(traceback.format_exception(raised.value))
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        ("[a.b]\n[a.'%s']", "both names"),
+        ("[a.b]\n'%s' = 1", "only options"),
+        ("[a.b]\nscheme = '%s'", "scheme must be"),
+        ("[a.b]\nscheme = 'github'\nsecrets = '%s'", "list of strings"),
+        ("[a.b]\nscheme = 'github'\nsecrets = ['%s', '']", "at least 16 bytes"),
+        ("[a.b]\nscheme = 'github'\nsecrets = ['%s']\ndocuments = []", "documents must be"),
+        ("[a.b]\nscheme = 'github'\nsecrets = ['%s']\nbody_bytes_max = 1048577", "body_bytes_max must be"),
+        ("[a.b]\nscheme = 'standard'\nsecrets = ['%s!']", "base64"),
+        ("[a.b]\nscheme = 'standard'\nsecrets = ['%s', 'whpk_AAAA']", "base64"),
+    ],
+)
+def test_an_invalid_table_disables_only_its_webhook(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, text: str, cause: str
+) -> None:
+    running = WebhookSecrets(write_secrets(tmp_path, "github", NEW))
+    restarted = WebhookSecrets(write_secrets(tmp_path, "github", NEW, more=text % OLD))
+    for secrets in (running, restarted):
+        assert verdict(secrets, signed("github", NEW)) == "evt_1"
+        with pytest.raises(Unavailable):
+            secrets.find("a", "b")
+    assert caplog.text.count(cause) == 2
+    assert OLD[6:20] not in caplog.text
+
+
+@pytest.mark.parametrize("secret", [OLD, OLD.removeprefix("whsec_"), f"v1,{OLD}"])
+def test_a_standard_secret_is_accepted_as_providers_display_it(tmp_path: Path, secret: str) -> None:
+    assert verdict(WebhookSecrets(write_secrets(tmp_path, "standard", secret)), signed("standard", OLD)) == "evt_1"
+
+
+def test_a_public_key_verifies_only_ed25519_signatures(tmp_path: Path) -> None:
+    key = Ed25519PrivateKey.generate()
+    public = base64.b64encode(key.public_key().public_bytes_raw()).decode()
+    secrets = WebhookSecrets(write_secrets(tmp_path, "standard", f"whpk_{public}", OLD))
+
+    def headers(signer: Ed25519PrivateKey, before: str = "", at: int = NOW) -> dict[str, str]:
+        signature = base64.b64encode(signer.sign(b"evt_1.%d.%b" % (at, BODY))).decode()
+        return signed("standard", NEW, at=at) | {"webhook-signature": f"{before} v1a,{signature}"}
+
+    assert verdict(secrets, headers(key, "v1a,AAAA v1a,\xff v1,AAAA")) == verdict(secrets, signed("standard", OLD)) == "evt_1"
+    assert verdict(secrets, headers(key, at=NOW - 301)) == "timestamp"
+    assert verdict(secrets, headers(key), BODY + b" ") == "signature"
+    too_many = headers(key, "v1a,AAAA " * ED25519_SIGNATURES_MAX)
+    for wrong in (headers(Ed25519PrivateKey.generate()), signed("standard", f"whsec_{public}"), too_many):
+        assert verdict(secrets, wrong) == "signature"
+
+
+async def test_only_its_own_table_raises_the_size_limit_of_a_webhook(tmp_path: Path) -> None:
+    file, limit = write_secrets(tmp_path, "github", OLD), 1_000_000
+    async with browsing(webhooks=WebhookSecrets(file)) as browser:
+        browser.backend.deploy("payee", inspect.getsource(payee))
+
+        async def deliver(size: int, secret: str = OLD, name: str = "payments") -> int:
+            body = BODY.ljust(size)
+            return (await browser.post(f"/payee/main/-webhook/{name}", body, signed("github", secret, body))).status
+
+        assert await deliver(REQUEST_BODY_BYTES_MAX + 1) == 413
+        write_secrets(tmp_path, "github", OLD, more=f"body_bytes_max = {limit}")
+        assert [await deliver(limit + 1), await deliver(limit, name="other"), await deliver(limit, NEW)] == [413, 413, 401]
+        assert browser.backend.commands() == 0
+        assert await deliver(limit) == 204

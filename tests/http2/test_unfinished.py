@@ -44,3 +44,11 @@ async def test_the_unfinished_messages_of_all_connections_have_one_bound() -> No
         unfinished.held_bytes -= 1_000_001
         assert await unary(channel, "Echo")(bytes(300_000)) == bytes(300_000)
     await eventually(lambda: not unfinished.held_bytes)
+
+
+def test_a_grant_raises_only_the_limit_per_connection() -> None:
+    shares = Shares(2, 5, 7)
+    assert not shares.take(("a", 1), 3)
+    assert not shares.take(("a", 1), 4, granted=3)
+    clients = [("a", 1), ("a", 2), ("b", 1), ("c", 1)]
+    assert [shares.take(client, 3, granted=100) for client in clients] == [True, False, True, False]

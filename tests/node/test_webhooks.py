@@ -57,6 +57,8 @@ async def test_deliveries_run_once_and_the_secret_is_stored_nowhere(tmp_path: Pa
             await operator.admin("DeploySpace", space="payee", files=CODE)
             async with a_router(join, router_credential=credential, webhook_secrets=file) as (_, router):
                 assert await deliver(router, OLD, b"evt_1") == await deliver(member, OLD, b"evt_1", 200_000) == 204
+                write_secrets(tmp_path, "stripe", OLD, more="body_bytes_max = 1_048_576")
+                assert await deliver(router, OLD, b"evt_1", 1_000_000) == 204
                 write_secrets(tmp_path, "stripe", NEW)
                 token = {"authorization": f"Bearer {own.token('')()}", "ce-id": "unsigned"}
                 for address in (member, router):

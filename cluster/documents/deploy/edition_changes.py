@@ -89,6 +89,10 @@ def _adoptions(program: DocumentProgram) -> list[Place]:
     return [*_nodes(ast.Attribute, r"on\.adopt$")(program), *_manifest(r'"adopt": ?\{')(program)]
 
 
+def _json_bodies(program: DocumentProgram) -> list[Place]:
+    return [*_nodes(ast.Call, r"request\.json\(")(program), *_manifest(r'"body": ?"(?!form"|")')(program)]
+
+
 def _feature(since: int, names: str) -> EditionChange:
     what = ", ".join(f"`ctx.{name}`" for name in names.split()) + " can be used"
     return EditionChange(since, what, _nodes(ast.Attribute, rf"ctx\.({'|'.join(names.split())})$"), is_feature=True)
@@ -141,6 +145,7 @@ CHANGES: Final = (
         "in TypeScript, a table in `before` or from a link is a read-only table instead of its JSON",
         _manifest(r'(?s)\A(?=.*Table\[).*"(upgrades|links)":'),
     ),
+    EditionChange(5, "an HTTP body accepts the same values as a message, and JSON in a form's field `payload`", _json_bodies),
     EditionChange(5, "an adoption also runs if the gate admits only the guest", _adoptions),
     EditionChange(
         5,

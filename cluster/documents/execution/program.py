@@ -173,7 +173,7 @@ class DocumentProgram:
         settings = self._settings
         if channel == HTTP_CHANNEL:
             given = canonical_json.parse(payload, bytes_max=settings.payload_bytes_max, depth_max=settings.payload_depth_max)
-            return encoded(self.declaration.routes.check(given))
+            return encoded(self.declaration.routes.check(given, self.semantics))
         if channel == ADDED_CHANNEL:
             additions = decode_additions(payload)
             self.tally(additions.tally)

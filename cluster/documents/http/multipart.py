@@ -64,12 +64,16 @@ class _Part(NamedTuple):
     content: bytes
 
 
-def parts_of(body: bytes) -> dict[str, str | SentFile]:
+def parts_of(body: bytes, *, nested: bool = True) -> dict[str, str | SentFile]:
     """Parse a form into its parts by name.
 
     The last of a repeated name wins. Raises ValueError with a message for the client.
+
+    nested: whether to unpack `multipart/mixed` parts, which bundle format 4 reads as text.
     """
     parts = [_part(raw) for raw in _split(body)]
+    if nested:
+        parts = [inner for part in parts for inner in _unpacked(part)]
     charset = next((part.content for part in parts if part.disposition.get("name") == "_charset_"), b"")
     codec = _codec(charset.decode("latin-1"))
     return dict(_field(part, codec) for part in parts)
@@ -121,6 +125,15 @@ def _part(raw: bytes) -> _Part:
     elif encoding == "quoted-printable":
         content = _QUOTED_PRINTABLE.sub(_octet, content)
     return _Part(_parameters(headers.get("content-disposition", "")), headers.get("content-type", ""), content)
+
+
+def _unpacked(part: _Part) -> list[_Part]:
+    """Replace a group of files (RFC 7578, section 4.3) with its files, each under the group's field name."""
+    is_file = any(key.startswith("filename") for key in part.disposition)
+    if is_file or without_parameters(part.content_type).lower() != "multipart/mixed":
+        return [part]
+    name = {key: value for key, value in part.disposition.items() if key in ("name", "name*")}
+    return [inner._replace(disposition=inner.disposition | name) for inner in map(_part, _split(part.content))]
 
 
 def _field(part: _Part, codec: str) -> tuple[str, str | SentFile]:

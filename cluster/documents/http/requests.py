@@ -20,10 +20,10 @@ from typing import Any, Final, TypeVar, get_origin, overload
 from cluster.documents import canonical_json
 from cluster.documents.declaration.newer_values import without_unknown
 from cluster.documents.http import multipart, multipart_format3
-from cluster.documents.meter import METER, charge, charge_items, check_newer
+from cluster.documents.meter import METER, charge, charge_items, charge_since, check_newer
 from cluster.documents.sandbox.author_types import TYPES_BY_GUARD
 from cluster.documents.sandbox.messages import AUTHORED
-from cluster.documents.state import Blob, Refused, StateType, state_type
+from cluster.documents.state import Blob, Refused, StateType, spellings, state_type
 from cluster.documents.state.dicts import DictType
 from cluster.documents.state.errors import known_as
 from cluster.documents.state.types import MembersType
@@ -179,7 +179,9 @@ class Request:
             raise BadRequest(f"the body is no form with files: {self.media_type or 'it has no media type'}")
         charge(len(self.body))
         try:
-            return multipart.parts_of(self.body) if METER.semantics >= 4 else multipart_format3.parts_of(self.body)
+            if METER.semantics < 4:
+                return multipart_format3.parts_of(self.body)
+            return multipart.parts_of(self.body, nested=METER.semantics >= 5)
         except ValueError as error:
             raise BadRequest(str(error)) from None
 
@@ -190,8 +192,9 @@ class Request:
     def json(self, kind: type[T]) -> T: ...
 
     def json(self, kind: Any = Any) -> Any:
-        """The body, parsed as JSON and converted to the state type `kind` if one is given. When converting to a Record, JSON
-        members that the record does not declare are ignored.
+        """The body, parsed as JSON and converted to the state type `kind` if one is given. Values are converted like the
+        parameters of a message, except that members that a Record does not declare are ignored. Of a form whose first field is
+        `payload`, as GitHub sends it, that field is parsed.
 
         Raises BadRequest if the body is not in this format.
         """
@@ -199,17 +202,11 @@ class Request:
         plain = METER.semantics >= 3 and _is_plain(kind)
         wanted = None if plain else state_type(kind, owner=Request)
         charge(1 + len(self.body) // 4)
-        large_floats = wanted is not None and METER.semantics >= 4
         try:
-            given = canonical_json.parse(
-                b'{"value":%b}' % self.body, bytes_max=len(self.body) + 16, depth_max=JSON_DEPTH_MAX, large_floats=large_floats
-            )
+            value = self._json_value(exact=plain) if METER.semantics >= 5 else _json_before_format_5(self.body, typed=not plain)
         except (InvalidPayload, TooLarge):
             # Omit the parser's message: it may differ between Python versions, and the result must replay identically.
             raise BadRequest("the body is not JSON") from None
-        if len(given) > 1 and METER.semantics >= 3:  # older formats treat this body as null
-            raise BadRequest("the body is not JSON")
-        value = given["value"] if given.keys() == {"value"} else None
         if wanted is None:
             sent = get_origin(kind) or kind
             if sent is not Any and type(value) is not sent:
@@ -218,10 +215,36 @@ class Request:
         if METER.semantics >= 3:
             value = without_unknown(wanted, value)
         try:
-            return wanted.from_json(value)
+            return _converted(wanted, value)
         except (TypeError, ValueError, InvalidName):
             place = _misfit(wanted, value) if METER.semantics >= 3 else ""
             raise BadRequest(f"the body does not fit {wanted.name}{place and f': {place}'}") from None
+
+    def _json_value(self, *, exact: bool) -> Any:
+        text = self.body
+        if self.media_type == FORM_MEDIA_TYPE and text.startswith(b"payload="):
+            charge_since(5, len(text))
+            text = fields_of(text)["payload"].encode()
+        return canonical_json.parse_value(text, depth_max=JSON_DEPTH_MAX - 1, exact=exact)  # as deep as a parameter
+
+
+def _json_before_format_5(body: bytes, *, typed: bool) -> Any:
+    """Decode a body as strictly as the log's own JSON, for the replay of older code. Raises InvalidPayload or TooLarge."""
+    large_floats = typed and METER.semantics >= 4
+    given = canonical_json.parse(
+        b'{"value":%b}' % body, bytes_max=len(body) + 16, depth_max=JSON_DEPTH_MAX, large_floats=large_floats
+    )
+    if len(given) > 1 and METER.semantics >= 3:  # older formats treat this body as null
+        raise InvalidPayload("the body has a member after its value")
+    return given["value"] if given.keys() == {"value"} else None
+
+
+def _converted(kind: StateType, value: Any) -> Any:
+    """Convert decoded JSON to a value of this type. Raises TypeError, ValueError or InvalidName."""
+    if METER.semantics < 5:
+        return kind.from_json(value)
+    charge_since(5, canonical_json.conversion_steps(value))
+    return spellings.read(kind, value)
 
 
 def _is_plain(kind: Any) -> bool:
@@ -241,7 +264,7 @@ def _misfit(kind: StateType, value: Any) -> str:
     for name in value:
         field_type = kind.fields[name] if isinstance(kind, MembersType) else kind.value
         try:
-            field_type.from_json(value[name])
+            _converted(field_type, value[name])
         except (TypeError, ValueError, InvalidName):
             inner = _misfit(field_type, value[name])
             return f"{name}.{inner}" if inner else name
@@ -378,13 +401,13 @@ def canonical(given: Mapping[str, object]) -> bytes:
     return encoded(checked(given))
 
 
-def payload_of(request: Request) -> bytes:
+def payload_of(request: Request, body_bytes_max: int = REQUEST_BODY_BYTES_MAX) -> bytes:
     """Validate an incoming request and encode it as a payload. Raises InvalidPayload or TooLarge."""
-    _check(request)
+    _check(request, body_bytes_max)
     return encoded(request)
 
 
-def checked(given: Mapping[str, object]) -> Request:
+def checked(given: Mapping[str, object], body_bytes_max: int = REQUEST_BODY_BYTES_MAX) -> Request:
     """Validate a decoded payload and return its request. Raises InvalidPayload, or TooLarge with the exceeded limit."""
     for name in given:
         if name not in _MEMBERS:
@@ -392,11 +415,11 @@ def checked(given: Mapping[str, object]) -> Request:
     query, headers, body = _texts(given, "query"), Headers(_texts(given, "headers")), _checked_body(given)
     members: Any = given
     request = Request(members.get("method"), members.get("path"), query, headers, body, members.get("media_type", ""))
-    _check(request)
+    _check(request, body_bytes_max)
     return request
 
 
-def _check(request: Request) -> None:
+def _check(request: Request, body_bytes_max: int) -> None:
     method, path, media_type = request.method, request.path, request.media_type
     if method not in READ_METHODS and method not in WRITE_METHODS:
         raise InvalidPayload(f"no document takes the method {method!r}")
@@ -416,8 +439,8 @@ def _check(request: Request) -> None:
             raise TooLarge(f"{name} must be at most {REQUEST_HEADER_BYTES_MAX} bytes", limit="request_header_bytes_max")
         if not _is_header(value):
             raise InvalidPayload(f"the header {name} is not printable ASCII")
-    if len(request.body) > REQUEST_BODY_BYTES_MAX:
-        raise TooLarge(f"the body must be at most {REQUEST_BODY_BYTES_MAX} bytes", limit="request_body_bytes_max")
+    if len(request.body) > body_bytes_max:
+        raise TooLarge(f"the body must be at most {body_bytes_max} bytes", limit="request_body_bytes_max")
 
 
 def _texts(given: Mapping[str, object], member: str) -> dict[str, str]:

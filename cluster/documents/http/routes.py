@@ -24,6 +24,7 @@ from cluster.documents.handlers.context import Command
 from cluster.documents.http.requests import (
     JSON_MEDIA_TYPE,
     READ_METHODS,
+    REQUEST_BODY_BYTES_MAX,
     RESPONSE_ITEMS,
     TEXT_MEDIA_TYPE,
     WRITE_METHODS,
@@ -35,7 +36,7 @@ from cluster.documents.http.requests import (
     decoded,
 )
 from cluster.documents.http.static_files import STATIC, StaticFile
-from cluster.documents.http.webhooks import WEBHOOK_NAME
+from cluster.documents.http.webhooks import DELIVERY_BYTES_MAX, WEBHOOK_NAME
 from cluster.documents.meter import METER, charge_items
 from cluster.documents.runtime import HTTP_CHANNEL, WEBHOOK_PATH
 from cluster.documents.state import StateType
@@ -327,9 +328,13 @@ class Routes:
             why = f"the document's package has no file {request.path[1:]}"
         return UnknownRoute(why, allow=", ".join(sorted(methods)))
 
-    def check(self, given: Mapping[str, object]) -> Request:
-        """Validate the payload of a write and return its request. Raises InvalidPayload, TooLarge or UnknownRoute."""
-        request = checked(given)
+    def check(self, given: Mapping[str, object], semantics: int) -> Request:
+        """Validate the payload of a write and return its request. Raises InvalidPayload, TooLarge or UnknownRoute.
+
+        semantics: the code's bundle format. Replicas repeat this check after an upgrade, so its limits belong to the format.
+        """
+        may_be_large = semantics >= 5 and str(given.get("path")).startswith(WEBHOOK_PATH)
+        request = checked(given, DELIVERY_BYTES_MAX if may_be_large else REQUEST_BODY_BYTES_MAX)
         if request.method not in WRITE_METHODS:
             raise self.unknown(request)
         self.route_of(request)

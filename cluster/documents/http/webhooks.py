@@ -23,6 +23,8 @@ WEBHOOK_NAME: Final = re.compile(r"[a-z][a-z0-9_-]{0,62}\Z")
 ID_HEADER: Final = "ce-id"
 TYPE_HEADER: Final = "ce-type"
 """The CloudEvents attributes that carry a delivery's ID and, if the body does not have it, its event type."""
+DELIVERY_BYTES_MAX: Final = 1024 * 1024
+"""The maximum size of a delivery's body from bundle format 5 on. Its encoding must also fit the limit on payloads."""
 DELIVERIES_FIELD: Final = "-deliveries"
 DELIVERIES_MAX: Final = 50_000
 DELIVERY_KEPT_MS: Final = 30 * 86_400_000
@@ -46,7 +48,7 @@ def webhook_of(principal: str) -> str:
 
 def delivery_payload(request: Request, id: str) -> bytes:
     """Encode a verified request with its delivery ID. Raises InvalidPayload or TooLarge."""
-    return payload_of(replace(request, headers=request.headers | {ID_HEADER: id}))
+    return payload_of(replace(request, headers=request.headers | {ID_HEADER: id}), DELIVERY_BYTES_MAX)
 
 
 def delivery_fields() -> dict[str, FieldSpec]:

@@ -11,6 +11,9 @@ writes times with microseconds, and browsers write base64 without padding. The l
     5.0, for an int                    5
     12.5, for a Decimal                "12.5"                       at most 15 digits, which no program rounds
 
+From bundle format 5 on, replicas convert HTTP bodies in the same way (`Request.json`). A change to what `read` returns or
+accepts therefore needs a new format. Its error messages are not replicated.
+
 Invariant: an ambiguous value is never converted. The error states what is missing.
 """
 
@@ -23,11 +26,12 @@ import re
 import sys
 import uuid
 from collections.abc import Callable
-from datetime import date, datetime, timedelta
+from datetime import date, timedelta
 from decimal import Decimal
 from typing import Any, Final
 
 from cluster.documents.canonical_json import encode
+from cluster.documents.portable.iso_8601 import datetime_from
 from cluster.documents.state.blob import BlobType
 from cluster.documents.state.dicts import DictType
 from cluster.documents.state.lists import ListType
@@ -208,7 +212,7 @@ def _moment(value: str) -> str:
         raise ValueError(f"expected a time as in RFC 3339, such as 2026-01-31T12:00:00Z, got {value[:40]!r}")
     if match[1] is None:
         raise ValueError("the time has no time zone: end it with Z for UTC, or with an offset such as +01:00")
-    moment = datetime.fromisoformat(text[: match.start(1)].rstrip() + match[1])
+    moment = datetime_from(text[: match.start(1)].rstrip() + match[1])
     spelt: str = _DATETIME.plain_to_json(_DATETIME.to_plain(moment))
     return spelt
 

@@ -51,6 +51,7 @@ SAMPLES = {
     + "from cluster import Aggregate, measure\n"
     + "class Polls(Aggregate, source=Poll.count):\n    gate = anyone\n    every = measure.index()\n",
     "`import a.b`": PASS + "import collections.abc\n",
+    "an HTTP body": "        request = Request('POST')\n        request.json()\n",
     "an adoption": PASS + "    @on.adopt\n    def take(self, ctx: Command, guest: Principal) -> None:\n" + PASS,
 }
 (RECORD_STRINGS,) = [change for change in CHANGES if "string of a record" in change.what]

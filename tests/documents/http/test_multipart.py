@@ -100,3 +100,12 @@ def test_only_new_code_reads_unquoted_names():
 def test_an_invalid_media_type_is_refused_in_the_words_of_release_0_3():
     refusal = answer_to(part('name="a"; filename="b"', "Content-Type: png") + END, 3)
     assert refusal["message"] == "a media type is like image/png, in lower case, of at most 127 characters"
+
+
+def test_a_group_of_files_is_a_repeated_name_from_format_5_on():
+    files = b"".join(part(f"filename={name}", content=name.encode() * 2) for name in "bc") + END
+    group = files.replace(b"--x", b"--y").replace(b"form-data", b"attachment")
+    body = part("name=a", "Content-Type: Multipart/Mixed; boundary=y", content=group) + END
+    assert parts_of(body) == {"a": ("c", Blob(b"cc"))}
+    assert [answer_to(body, format) for format in (4, 5)] == [group.decode(), "c"]
+    assert parts_of(body.replace(b"name=a", b"name=a; filename=mail")) == {"a": ("mail", Blob(group, "multipart/mixed"))}

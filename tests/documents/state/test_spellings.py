@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import functools
 import json
-from typing import Any
+from typing import Any, get_type_hints
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.documents.canonical_json import parse_loosely
-from cluster.documents.runtime import Program
+from cluster.documents.execution.program import DocumentProgram
+from cluster.documents.http.requests import BadRequest, Request
 from cluster.errors import InvalidPayload
 from tests.documents.conftest import loaded
 
@@ -63,7 +64,7 @@ CHANNELS = ("number", "count", "at", "lasts", "keep", "show", "name", "say", "pa
 
 
 @functools.cache
-def compiled() -> Program:
+def compiled() -> DocumentProgram:
     return loaded(SOURCE)
 
 
@@ -122,6 +123,8 @@ REFUSED = {
     "NaN": ("number", "NaN", "finite number"),
     "no zone": ("at", '"2026-01-31T12:00:00"', "no time zone"),
     "a day that is none": ("at", '"2026-02-31T12:00:00.1234Z"', "day"),
+    "the hour 24": ("at", '"2026-01-31T24:00:00.0000Z"', "hour"),
+    "before the year 1 in UTC": ("at", '"0001-01-01 00:00:00+01:00"', "years 1 to 9999"),
     "a date of a spreadsheet": ("at", '"31/01/2026 12:00"', "such as 2026-01-31T12:00:00Z"),
     "half of an emoji": ("say", '"tea \\ud83c"', "lone surrogate at offset 4"),
     "a data URL": ("keep", '"data:image/png;base64,QUJD"', 'send what follows "base64,"'),
@@ -144,6 +147,20 @@ def test_what_could_mean_two_things_is_refused_by_name(spelling: str) -> None:
     assert raised.value.message.startswith(f"{channel}.x: ")
     assert reason in raised.value.message
     assert raised.value.details == {"field": "x"}
+
+
+@pytest.mark.parametrize("spelling", READ | REFUSED)
+def test_a_value_is_a_body_exactly_if_it_is_a_parameter(spelling: str) -> None:
+    channel, sent, _ = (READ | REFUSED)[spelling]
+    handler = compiled().channel(channel)
+    request, kind = Request("POST", body=sent.encode()), handler.parameters[0].type
+    annotation = get_type_hints(handler.function)["x"]
+    if spelling in REFUSED:
+        with pytest.raises(BadRequest, match="does not fit"):
+            request.json(annotation)
+    else:
+        parameter = handler.arguments(compiled().check_sent(channel, f'{{"x":{sent}}}'.encode()))["x"]
+        assert kind.same(request.json(annotation), parameter)
 
 
 anything = st.recursive(
