@@ -108,6 +108,8 @@ def scan_bytes(engine: Engine, family: Family, start: bytes, end: bytes, limit_b
             if found and size > limit_bytes:
                 return found
             found.append(pair)
+            if size >= limit_bytes:
+                return found
         if len(found) - before < SCAN_PAIRS:
             return found
         start = found[-1][0] + b"\0"

@@ -226,12 +226,11 @@ class HistoryStore:
     def give(self, batch: Batch, document: DocumentId, heir: ShardId, limit_bytes: int) -> int:
         """Move up to `limit_bytes` of a document's history to another shard on this node.
 
-        Returns the number of rows moved, which is 0 when none are left. Raises StorageDamaged.
+        Returns the number of rows moved, which is 0 when none are left. Raises StorageDamaged before it moves any.
         """
         prefix = keys.history_document(self._shard, document)
         pairs = scan_bytes(self._engine, _HISTORY, prefix, keys.after_prefix(prefix), limit_bytes)
-        for key, value in pairs:
-            body = keys.unseal(_HISTORY, key, value)
+        for key, body in [(key, keys.unseal(_HISTORY, key, value)) for key, value in pairs]:
             theirs = keys.history_shard(heir) + key[len(keys.history_shard(self._shard)) :]
             batch.put(_HISTORY, theirs, keys.seal(_HISTORY, theirs, body))
             batch.delete(_HISTORY, key)

@@ -667,8 +667,9 @@ def _pairs(cursor: RdictIter, start: bytes, end: bytes, limit: int | None, rever
         if at < start:  # with an empty range, seek_to_last may end before the lower bound
             break
         yield at, value()
-        step()
         left -= 1
+        if left != 0:  # a step reads the next value, which may have megabytes
+            step()
     if left != 0:
         try:
             cursor.status()
