@@ -179,7 +179,10 @@ class CodeMissing(RetryableError):
 
 
 class RejectedError(ClusterError):
-    """The request was rejected and had no effect; retrying it unchanged will not help."""
+    """The request was rejected and had no effect; retrying it unchanged will not help.
+
+    requires: `upgrade` if the request needs a newer release on the node, or a finished upgrade.
+    """
 
 
 class InvalidName(RejectedError):
@@ -193,6 +196,7 @@ class InvalidRequest(RejectedError):
         are present if they contradict each other.
     ahead_ms: how far ahead the client's clock is, if the timestamp in its session ID is in the future.
     header: the HTTP header that the request lacks.
+    requires: `upgrade` if the request needs a finished upgrade.
     """
 
 
