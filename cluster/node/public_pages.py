@@ -3,7 +3,8 @@
 The gateway checks this before it forwards an unauthenticated request. The document code makes the final decision about what is
 public. This node may not have compiled that code, so the check only searches its source.
 
-Invariant: unauthenticated requests never reach a leader of a space whose code has no `page=` option.
+Invariant: unauthenticated requests never reach a leader of a space whose code, as far as this node has it, has no `page=`
+option.
 """
 
 from __future__ import annotations
@@ -34,18 +35,26 @@ class PublicPages:
         self._known: OrderedDict[bytes, bool] = OrderedDict()
 
     def may_have(self, space: str) -> bool:
-        """Whether any code that is being served to this space's documents has the `page` option."""
+        """Whether any code that is being served to this space's documents has the `page` option.
+
+        A router learns of a deployment before it has the bundle. Meanwhile the previous code decides, so pages stay up.
+        """
         known = self._metadata.find_space(space)
         if known is None or self._metadata.current.bundle_format < SINCE_FORMAT:
             return False
-        return any(map(self._has_option, known.served_codes))
+        served = [self._has_option(code_hash) for code_hash in known.served_codes]
+        if None in served:
+            newest_first = (self._has_option(deployment.code_hash) for deployment in reversed(known.walked))
+            served.append(next((found for found in newest_first if found is not None), False))
+        return any(served)
 
-    def _has_option(self, code_hash: bytes) -> bool:
+    def _has_option(self, code_hash: bytes) -> bool | None:
+        """Return None if the bundle has not reached this node yet."""
         found = self._known.get(code_hash)
         if found is None:
             bundle = self._bundle(code_hash)
             if bundle is None:
-                return False  # the bundle has not reached this node yet
+                return None
             found = self._known[code_hash] = _OPTION.search(bundle) is not None
             if len(self._known) > KNOWN_MAX:
                 self._known.popitem(last=False)

@@ -37,6 +37,7 @@ def may_have(*deployments: Deployment, bundle_format: int = 3) -> bool:
         ((Deployment(b"open", 2, "", 0, withdrawn=True),), False),
         ((Deployment(b"open", 2, "", 0), Deployment(b"closed", 3, "", 0)), False),
         ((Deployment(b"unknown", 2, "", 0),), False),
+        ((Deployment(b"open", 2, "", 0), Deployment(b"unknown", 3, "", 0)), True),
     ],
 )
 def test_only_code_that_documents_get_counts(newer: tuple[Deployment, ...], found: bool) -> None:
