@@ -1001,6 +1001,11 @@ class Program(Protocol):
         """What the class uses its links for."""
         ...
 
+    @property
+    def has_page(self) -> bool:
+        """Whether the code has a public page, which makes all its static files public."""
+        ...
+
     def public_file(self, payload: bytes) -> bytes:
         """Serve an HTTP request for a public static file. Raises UnknownRoute if there is no such file."""
         ...

@@ -22,7 +22,7 @@ with `events.py` and writes it.
 | `websocket_sessions.py` | browser sessions over WebSockets, which survive a reconnect |
 | `websocket_protocol.py`, `frames.py` | the WebSocket protocol, and the JSON encoding of session messages |
 | `client_files.py`, `static/moot` | the JavaScript client for browsers |
-| `login_path.py`, `logins.py` | login discovery for web pages, and the Content Security Policy that it needs |
+| `login_path.py`, `logins.py` | login discovery for web pages |
 | `following.py` | streams one document's deltas, for gRPC's Watch and for HTTP |
 | `npm_package.py` | writes the browser client as an npm package |
 | `worker_leases.py` | leases asks to workers |
@@ -56,6 +56,7 @@ with `events.py` and writes it.
 | `http.py` | converts HTTP requests to operations, and replies to responses |
 | `http_replies.py` | converts a handler's reply to a response |
 | `http_static.py` | serves static files |
+| `compression.py` | compresses static files in a thread |
 | `page_policy.py` | the Content Security Policy and other security headers |
 | `http_direct.py` | the fast path for common requests, without a task or ASGI |
 | `http_whole.py` | a fast parser for complete, common HTTP/1.1 requests |

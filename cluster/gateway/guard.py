@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, 
 from dataclasses import dataclass
 from typing import Any, Final
 
+from cluster.documents.http.response_headers import PUBLIC_FOREVER
 from cluster.errors import ClusterError, InvalidRequest, Overloaded, PermissionDenied, TooLarge, Unavailable
 from cluster.gateway import audit, hosting
 from cluster.gateway.http_errors import answer_to
@@ -34,6 +35,10 @@ DISCARD_BYTES_MAX: Final = 4 * 1024 * 1024
 DISCARD_MS: Final = 1_000
 """How much of a rejected body is read and discarded, and for how long."""
 POLICY: Final = b"content-security-policy"
+BY_ENCODING: Final = (b"vary", b"accept-encoding")
+_PUBLIC: Final = (b"cache-control", PUBLIC_FOREVER.encode())
+_OWN_POLICY: Final = (b"text/html", b"text/javascript")
+"""The media types of pages and workers. A worker runs under the policy of its script instead of that of its page."""
 CROWDED_RETRY_MS: Final = 1_000
 STRANGER: Final = "moot.stranger"
 """A key in the ASGI scope: the client's connection if the caller has no account, and otherwise None."""
@@ -210,7 +215,7 @@ class Guard:
     """ASGI middleware that rejects cross-site, oversized and slow requests, and adds security headers to responses.
 
     site: the accepted hosts and origins.
-    allows: returns additional Content Security Policy directives for a page, given its path.
+    policy: returns the Content Security Policy of a page or worker, given its path. It replaces the one in `rules`.
     has_account: authenticates the headers before the body is read, and raises if the credentials are invalid. It returns False
     for unauthenticated and anonymous callers. Their requests are counted separately, and get only a small share of
     `unfinished`, the budget for incomplete requests.
@@ -223,7 +228,7 @@ class Guard:
         app: App,
         site: Site,
         rules: Rules,
-        allows: Callable[[str], bytes] = lambda path: b"",
+        policy: Callable[[str], bytes] | None = None,
         *,
         has_account: Callable[[Scope], bool] = lambda scope: True,
         is_streamed: Callable[[Scope], bool] = lambda scope: False,
@@ -233,7 +238,7 @@ class Guard:
         self._app = app
         self._rules = rules
         self.site = site
-        self._allows = allows
+        self._policy = policy
         self._has_account = has_account
         self._is_streamed = is_streamed
         self._body_limit = body_limit
@@ -312,11 +317,14 @@ class Guard:
         """The headers to add to a response. The application's own Content Security Policy takes precedence."""
         if any(name == POLICY for name, _ in given):
             return [(name, value) for name, value in self._rules.headers if name != POLICY]
+        headers: Headers = self._rules.headers
+        if BY_ENCODING in given and _PUBLIC in given:  # a static file that is the same for everybody
+            headers = [(name, value) for name, value in headers if name != b"vary"]
         # A browser applies the headers of a 304 response to its cached page.
-        if status != 304 and not any(name == b"content-type" and value.startswith(b"text/html") for name, value in given):
-            return self._rules.headers
-        allowed = self._allows(path)
-        return [(name, value + allowed if name == POLICY else value) for name, value in self._rules.headers]
+        runs = status == 304 or any(name == b"content-type" and value.startswith(_OWN_POLICY) for name, value in given)
+        if self._policy is None or not runs:
+            return headers
+        return [(name, self._policy(path) if name == POLICY else value) for name, value in headers]
 
     def _begin(self, scope: Scope, *, has_account: bool) -> None:
         if not self.enter(scope, has_account=has_account):

@@ -63,6 +63,7 @@ from cluster.errors import (
 from cluster.gateway import audit
 from cluster.gateway.calls import Identity
 from cluster.gateway.codec import ShownFile, add_operation, find_operation, shown_blob
+from cluster.gateway.compression import Compress, Compressor
 from cluster.gateway.grpc_errors import FailedCall, internal_failure
 from cluster.gateway.guard import STRANGER, Receive, Rules, Scope, Send, client_of
 from cluster.gateway.hosting import HOSTED_FILE
@@ -71,7 +72,7 @@ from cluster.gateway.http_files import PATH as UPLOAD_PATH
 from cluster.gateway.http_files import Calls, HttpFiles, Outcome
 from cluster.gateway.http_ranges import extent_of, in_part
 from cluster.gateway.http_replies import Steps, answer_of, redirect, shown_headers
-from cluster.gateway.http_static import hosted_file, may_be_public, public_read
+from cluster.gateway.http_static import STATIC_PATH, hosted_file, may_be_public, public_read, static_answer
 from cluster.gateway.http_watch import AGGREGATE_PATH, BEGINS_ANEW, Watches, asks_to_follow
 from cluster.gateway.http_watch import PATH as WATCH_PATH
 from cluster.gateway.identity import PLAIN_TOKEN, PRINCIPAL_METADATA, key_of_call, principals_of, whole_name
@@ -166,6 +167,7 @@ class HttpEdge:
     ) -> None:
         self._calls = calls
         self._files = HttpFiles(calls, unfinished or Unfinished())
+        self._compressor = Compressor()
         self._watches = watches
         self._webhooks = webhooks or WebhookSecrets()
         self._identity = identity
@@ -268,18 +270,24 @@ class HttpEdge:
         """Whether the principal is a specific user rather than the anonymous principal."""
         return not (isinstance(self._identity, TokenIdentity) and self._identity.is_anyone(principal))
 
-    async def run(self, steps: Steps, outcome: Outcome | None = None, parent: str = "") -> Answer:
-        """Run the operations of a request.
+    async def run(self, steps: Steps, outcome: Outcome | bytes | None = None, parent: str = "") -> Answer:
+        """Run the steps of a request.
 
-        outcome: the result of the first operation, if it has already run.
+        outcome: the result of the last step that `steps` has yielded, if any.
         parent: the caller's `traceparent`.
         """
         try:
             while True:
-                outcome = await self._calls.run(steps.send(outcome), None, parent=parent)
+                outcome = await self.perform(steps.send(outcome), parent)
         except StopIteration as end:
             answer: Answer = end.value
             return answer
+
+    async def perform(self, step: Operation | Compress, parent: str) -> Outcome | bytes | None:
+        """Run one step of a request, and return its outcome."""
+        if isinstance(step, Compress):
+            return await self._compressor.compress(step.body)
+        return await self._calls.run(step, None, parent=parent)
 
     def steps(self, scope: Scope, body: bytes) -> Steps:
         """Handle any request except a watch. Pass exceptions from this generator to `answer_to_error`."""
@@ -310,7 +318,7 @@ class HttpEdge:
             if isinstance(file, Reply):
                 if path is None:
                     return redirect(raw_path + b"/", scope["query_string"])
-                return in_part(answer_of(file, headers, reads=True), headers if method == "GET" else {})
+                return (yield from static_answer(file, method, headers))
         principal, by_referer = self._principal(scope, headers, query, space)
         if asks_for_token:
             return _kept_by_nobody(f"{PLAIN_TOKEN}{principal}".encode(), b"text/plain; charset=utf-8")
@@ -357,6 +365,8 @@ class HttpEdge:
             return error_answer((yield from self._visible_failure(outcome, operation)), accept)
         if operation.kind != _READ:
             return answer_of(outcome, headers, reads=False)
+        if path.startswith(STATIC_PATH):
+            return (yield from static_answer(outcome, method, headers))
         return in_part(answer_of(outcome, headers, reads=True), headers if method == "GET" else {})
 
     def _webhook(self, scope: Scope, document: DocumentId, name: str, headers: Mapping[str, str], body: bytes) -> Steps:

@@ -9,7 +9,9 @@ Invariant: the ASGI application would send the same response.
 from __future__ import annotations
 
 import asyncio
-from typing import Final
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any, Final
 
 from cluster.documents.http.requests import READ_METHODS, WRITE_METHODS
 from cluster.gateway.client_files import ICON
@@ -55,6 +57,7 @@ class DirectAnswers:
         except Exception as error:
             self._answer(scope, exchange, answer_to_error(scope, error))
             return True
+        assert isinstance(operation, Operation), "only a reply is compressed"
         if not self._guard.enter(scope, has_account=self._edge.knows(operation.principal)):
             return False
 
@@ -63,17 +66,20 @@ class DirectAnswers:
 
         def answered(reply: Reply) -> None:
             if reply.failure is not None:
-                rest = exchange.go_on(self._go_on(scope, steps, operation, reply, began_s, parent, exchange))
+                retry = partial(self._calls.run, operation, None, reply, began_s, parent=parent)
+                rest = exchange.go_on(self._go_on(scope, steps, retry, parent, exchange))
                 rest.add_done_callback(lambda _: self._guard.leave(scope))
                 return
             self._guard.leave(scope)
             try:
-                steps.send(reply)
+                step = steps.send(reply)
             except StopIteration as end:
                 reply.payload = b""  # otherwise it stays in memory alongside the body until the end of this turn
                 self._answer(scope, exchange, end.value)
             except Exception as error:
                 self._answer(scope, exchange, answer_to_error(scope, error))
+            else:
+                exchange.go_on(self._go_on(scope, steps, partial(self._edge.perform, step, parent), parent, exchange))
 
         if self._calls.start(operation, None, answered, parent):
             return True
@@ -81,19 +87,11 @@ class DirectAnswers:
         return False
 
     async def _go_on(
-        self,
-        scope: Scope,
-        steps: Steps,
-        operation: Operation,
-        first: Reply,
-        began_s: float,
-        parent: str,
-        exchange: Exchange,
+        self, scope: Scope, steps: Steps, pending: Callable[[], Awaitable[Any]], parent: str, exchange: Exchange
     ) -> None:
-        """Retry a failed operation, or determine which error the caller may see."""
+        """Finish a request that needs more than one attempt or step. pending: runs the step that `steps` has yielded."""
         try:
-            outcome = await self._calls.run(operation, None, first, began_s, parent=parent)
-            answer = await self._edge.run(steps, outcome, parent)
+            answer = await self._edge.run(steps, await pending(), parent)
         except asyncio.CancelledError:
             # The client has disconnected and nothing awaits this task. A stored exception would keep the body alive until the
             # next garbage collection.

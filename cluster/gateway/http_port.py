@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from cluster.access import Access
 from cluster.gateway.entrance import Entrance
-from cluster.gateway.logins import allowed
+from cluster.gateway.page_policy import policy_of
 from cluster.gateway.token_identity import TokenIdentity
 from cluster.http2.asgi import Exchange
 
@@ -76,10 +76,10 @@ class SharedPort:
         if self._protocols is not None:
             self._protocols.stop(reason)
 
-    def _allows(self, path: str) -> bytes:
+    def _policy(self, path: str) -> bytes:
         scheme, dependencies = "ws" if self._names is None else "wss", self._entrance.dependencies()
         nodes = [f"{scheme}://{address}" for address in dependencies.nodes]
-        return allowed(path, dependencies.logins, nodes)
+        return policy_of(path, dependencies.page_policies, dependencies.logins, nodes)
 
     async def _loaded(self) -> HttpProtocols:
         if self._protocols is None:
@@ -95,7 +95,7 @@ class SharedPort:
 
         at = self._entrance
         site = Site(self._port, self._names, self._origins, space_at=known.space_at)
-        service = HttpService(at, site, known, self._allows, is_further=False)
+        service = HttpService(at, site, known, self._policy, is_further=False)
         if self._metrics is not None and isinstance(at.identity, TokenIdentity):
             service.app = MetricsPath(service.app, self._metrics, at.identity, self._access)
         return HttpProtocols(service, lambda: at.backend.ready)

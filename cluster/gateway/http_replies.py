@@ -9,6 +9,7 @@ import msgspec
 
 from cluster.documents.http.requests import REQUEST_HEADERS
 from cluster.documents.http.response_headers import response_of
+from cluster.gateway.compression import Compress
 from cluster.gateway.http_errors import Answer
 from cluster.gateway.token_identity import TOKEN_METADATA
 from cluster.session.operations import Operation, Reply
@@ -16,8 +17,8 @@ from cluster.session.operations import Operation, Reply
 _SHOWN: Final = frozenset(REQUEST_HEADERS)
 _decode = msgspec.json.decode
 
-Steps = Generator[Operation, Any, Answer]
-"""A sans-I/O request handler: a generator that yields operations, receives the `Outcome` of each, and returns the response."""
+Steps = Generator[Operation | Compress, Any, Answer]
+"""A sans-I/O request handler: a generator that yields steps, receives the outcome of each, and returns the response."""
 
 
 def shown_headers(headers: Mapping[str, str]) -> dict[str, str]:

@@ -32,7 +32,7 @@ from cluster.gateway.http_health import HealthPaths
 from cluster.gateway.http_service import HttpService
 from cluster.gateway.identity import InsecureHeader
 from cluster.gateway.limits import Limits
-from cluster.gateway.logins import allowed
+from cluster.gateway.page_policy import policy_of
 from cluster.gateway.session import STOPPING, Clock, Dependencies
 from cluster.gateway.token_identity import TokenIdentity
 from cluster.gateway.webhook_secrets import WebhookSecrets
@@ -413,11 +413,12 @@ class HttpGateway(_OwnPort):
     def _settings(self, port: int) -> uvicorn.Config:
         at = self._entrance
         site = Site(port, listed=self._origins, space_at=at.dependencies().space_at)
-        self._service = service = HttpService(at, site, at.dependencies(), self._allows, is_further=True)
+        self._service = service = HttpService(at, site, at.dependencies(), self._policy, is_further=True)
         return settings_of(Dated(service.app), min(CONNECTIONS_MAX, at.limits.connections_max), service.live, service.direct)
 
-    def _allows(self, path: str) -> bytes:
-        return allowed(path, self._entrance.dependencies().logins)
+    def _policy(self, path: str) -> bytes:
+        known = self._entrance.dependencies()
+        return policy_of(path, known.page_policies, known.logins)
 
     async def stop(self) -> None:
         """Give the requests in progress GRACE_S to finish. The outcome of the others is unknown."""

@@ -23,12 +23,12 @@ class HttpService:
     """The complete HTTP stack for documents on one port: the ASGI application, its fast path, and WebSocket sessions.
 
     known: what the node knows about the code of its spaces.
-    allows: returns additional Content Security Policy directives for a page, given its path.
+    policy: returns the Content Security Policy of a page, given its path.
     is_further: whether this is a separate HTTP port, which other nodes do not know.
     """
 
     def __init__(
-        self, at: Entrance, site: Site, known: Dependencies, allows: Callable[[str], bytes], *, is_further: bool
+        self, at: Entrance, site: Site, known: Dependencies, policy: Callable[[str], bytes], *, is_further: bool
     ) -> None:
         self._watches = Watches(at.backend, at.limits, at.unfinished)
         edge = HttpEdge(at.unary, at.identity, self._watches, known.has_page, at.unfinished, at.webhooks, known.code_keeps)
@@ -36,7 +36,7 @@ class HttpService:
             edge,
             site,
             RULES,
-            allows,
+            policy,
             has_account=edge.has_account,
             is_streamed=edge.is_upload,
             body_limit=edge.body_limit,

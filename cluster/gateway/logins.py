@@ -1,17 +1,11 @@
-"""The identity providers for logins from web pages, and the Content Security Policy directives that they need."""
+"""The identity providers for logins from web pages."""
 
 from __future__ import annotations
 
-from bisect import bisect_right
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass
-from itertools import accumulate
-from typing import Final
 
 from cluster.access import Access, Login, origin_of
-
-SOURCES_BYTES_MAX: Final = 1280
-"""The space for addresses in a page's policy. It leaves a handler half of the 4 KiB of headers that nginx buffers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,18 +34,3 @@ def providers(access: Access, logins: Iterable[Login]) -> list[LoginProvider]:
             reach = tuple(dict.fromkeys((origin_of(issuer.url), *login.reach)))
             found.append(LoginProvider(login.authority, issuer.url, issuer.audience, login.client_id, reach, issuer.spaces))
     return found
-
-
-def allowed(path: str, known: Iterable[LoginProvider], nodes: Sequence[str] = ()) -> bytes:
-    """The Content Security Policy directives that let a page fail over to other nodes and reach its space's providers.
-
-    path: the page's path.
-    nodes: the WebSocket URLs of the nodes. As many are listed as fit into `SOURCES_BYTES_MAX`.
-    """
-    space = path.lstrip("/").partition("/")[0]
-    origins = [origin for each in known if not each.spaces or space in each.spaces for origin in each.reach]
-    room = SOURCES_BYTES_MAX - 2 * len(" ".join(origins))
-    listed = nodes[: bisect_right(list(accumulate(len(node) + 1 for node in nodes)), room)]
-    connect = f"; connect-src 'self' {' '.join([*listed, *origins])}" if listed or origins else ""
-    frames = f"; frame-src 'self' {' '.join(origins)}" if origins else ""
-    return (connect + frames).encode()

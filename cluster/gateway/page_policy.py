@@ -1,21 +1,37 @@
-"""The security headers of responses about documents, including the Content Security Policy of their pages.
-
-A page may run only script files from its own bundle: no inline scripts, and none from other sites.
-"""
+"""The security headers of responses about documents, including the Content Security Policy of their pages."""
 
 from __future__ import annotations
 
+from bisect import bisect_right
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import accumulate
 from typing import Final
 
+from cluster.documents.http.content_policy import DEFAULT_POLICY, extended_policy
+from cluster.gateway.logins import LoginProvider
+
+SOURCES_BYTES_MAX: Final = 1280
+"""The space for additions to a page's policy. It leaves a handler half of the 4 KiB of headers that nginx buffers."""
 SECURITY_HEADERS: Final = (
-    (
-        b"content-security-policy",
-        b"default-src 'self'; img-src 'self' data: blob:; media-src 'self' blob:; object-src 'none'; "
-        b"base-uri 'none'; form-action 'self'; frame-ancestors 'none'",
-    ),
+    (b"content-security-policy", DEFAULT_POLICY.encode()),
     (b"cross-origin-opener-policy", b"same-origin"),
     (b"cross-origin-resource-policy", b"same-origin"),
     (b"referrer-policy", b"same-origin"),
     (b"vary", b"authorization, moot-principal"),
     (b"x-content-type-options", b"nosniff"),
 )
+
+
+def policy_of(path: str, extensions: Mapping[str, str], logins: Iterable[LoginProvider], nodes: Sequence[str] = ()) -> bytes:
+    """The policy of a page: the default, what its space adds, the space's identity providers, and the nodes for failover.
+
+    path: the page's path.
+    extensions: the setting `page_policy`, by space.
+    nodes: the WebSocket URLs of the nodes. As many are listed as fit into `SOURCES_BYTES_MAX`.
+    """
+    space = path.lstrip("/").partition("/")[0]
+    extension = extensions.get(space, "")
+    origins = " ".join(origin for each in logins if not each.spaces or space in each.spaces for origin in each.reach)
+    room = SOURCES_BYTES_MAX - len(extension) - 2 * len(origins)
+    listed = " ".join(nodes[: bisect_right(list(accumulate(len(node) + 1 for node in nodes)), room)])
+    return extended_policy(f"connect-src {listed} {origins}; frame-src {origins}; {extension}").encode()

@@ -70,6 +70,7 @@ class Dependencies:
     leader_gateway: returns the address of the node that leads a space and key, or "" if that is this node or unknown.
     space_at: returns the space to which a host name is assigned, or "".
     code_keeps: returns whether the code for a space and key has its own handlers at a reserved name. Raises CodeMissing.
+    page_policies: the additions to the Content Security Policy, by space.
     """
 
     cluster_id: str = ""
@@ -81,6 +82,7 @@ class Dependencies:
     leader_gateway: Callable[[str, str], str] = lambda space, key: ""
     space_at: Callable[[str], str] = lambda host: ""
     code_keeps: Callable[[str, str, str], bool] = lambda space, key, name: False
+    page_policies: Mapping[str, str] = field(default_factory=dict)
 
 
 EVENT_OVERHEAD_BYTES: Final = 64

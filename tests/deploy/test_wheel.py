@@ -22,6 +22,7 @@ ROOT = Path(__file__).parents[2]
 PACKAGES = {"cluster": "moot", "chaos": "moot/harness"}
 """Folders of the repository, and what they are called in the wheel."""
 RUNTIME_MODULES = {
+    "content_types",
     "cryptography",
     "google",
     "google_crc32c",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 from collections.abc import AsyncIterator
 from typing import Any
 
@@ -11,6 +12,7 @@ from cluster.documents.deploy.bundle import Bundle
 from cluster.gateway import Limits
 from cluster.gateway.http_direct import DirectAnswers
 from cluster.gateway.session import Dependencies
+from cluster.shard.model.deployments import RECENT_CODES_MAX
 from tests.gateway.http_serving import Browser, MemoryBackend
 from tests.gateway.live_serving import HELLO, session, socket
 from tests.gateway.secure import TRUSTING, serving_securely, token_of
@@ -33,16 +35,24 @@ HOSTS = {QUIZ: "quiz", "moot.example": "shop"}
 """The second is also one of the gateway's own names."""
 
 
-def site(name: str, *files: str) -> Bundle:
+GATED = SOURCE.replace('page="static/index.html", ', "")
+HASHED = "assets/index-B7xq2LmA.js"
+TEXT = b"All work and no play. " * 100
+
+
+def site(name: str, *files: str, source: str = SOURCE) -> Bundle:
     static = {f"room/static/{file}": f"{name} {file}".encode() for file in ("index.html", "assets/app.js", *files)}
-    return Bundle("room", tuple(sorted({"room/__init__.py": SOURCE.encode(), **static}.items())))
+    large = {"room/static/large.txt": TEXT, "room/static/large.png": TEXT}
+    return Bundle("room", tuple(sorted({"room/__init__.py": source.encode(), **static, **large}.items())))
 
 
 def backend() -> MemoryBackend:
     made = MemoryBackend()
-    made.deploy("quiz", site("quiz", "favicon.ico"))
+    made.deploy("quiz", site("quiz", "favicon.ico", "docs/index.html", "notes/done.md", "LICENSE", HASHED))
     made.deploy("shop", site("shop"))
+    made.deploy("vault", site("vault", HASHED, source=GATED))
     made.create("quiz", "a", "alice@staff")
+    made.create("vault", "a", "alice@staff")
     return made
 
 
@@ -74,6 +84,91 @@ async def test_routes_get_the_page_and_missing_files_do_not(browser: SecureBrows
     assert [(await browser.get("/favicon.ico", host=host)).status for host in HOSTS] == [200, 204]
     assert (await browser.get("/-/moot.js", host=QUIZ)).status == 200
     assert (await browser.get("/quiz/a/score", host=QUIZ)).status == 401
+
+
+async def test_a_file_or_a_directory_wins_over_a_route(browser: SecureBrowser) -> None:
+    for path, file in {
+        "/docs/": "docs/index.html",
+        "/quiz/a/static/docs/": "docs/index.html",
+        "/notes/done.md": "notes/done.md",
+        "/LICENSE": "LICENSE",
+        "/notes/todo.md": "index.html",
+        "/notes/": "index.html",
+        "/" + "long" * 500: "index.html",
+    }.items():
+        assert (await browser.get(path, host=QUIZ, accept="text/html")).body == f"quiz {file}".encode(), path
+    assert (await browser.get("/blob/main/app.js", host=QUIZ, sec_fetch_dest="document")).body == b"quiz index.html"
+    assert (await browser.get("/notes/todo.md", host=QUIZ)).status == 404
+    assert (await browser.get("/docs?page=2", host=QUIZ)).headers["location"] == "/docs/?page=2"
+
+
+@pytest.mark.parametrize("path", ["/", "/room/AB", "/large.txt", "/none.js", "/quiz/a/score"])
+async def test_head_has_the_headers_of_get(browser: SecureBrowser, path: str) -> None:
+    get, head = [await browser.get(path, method, host=QUIZ, accept_encoding="gzip") for method in ("GET", "HEAD")]
+    assert (head.status, head.headers | {"date": ""}, head.body) == (get.status, get.headers | {"date": ""}, b"")
+
+
+async def test_shared_caches_may_keep_only_public_files_with_a_hash(browser: SecureBrowser) -> None:
+    asset = await browser.get(f"/{HASHED}", host=QUIZ)
+    assert asset.headers["cache-control"] == "public, max-age=31536000, immutable"
+    assert b"authorization" not in browser.received
+    tag = (await browser.get(f"/vault/a/static/{HASHED}")).headers["etag"].strip('"')
+    for path, caching in {
+        "/quiz/a/": "private, no-cache",
+        "/quiz/a/static/assets/app.js": "private, no-cache",
+        f"/vault/a/static/{HASHED}": "private, no-cache",
+        f"/vault/a/static/{HASHED}?v={tag}": "private, max-age=31536000, immutable",
+    }.items():
+        assert (await browser.get(path)).headers["cache-control"] == caching, path
+        assert b"vary: authorization" in browser.received
+
+
+@pytest.mark.parametrize("space", ["quiz", "vault"])
+async def test_text_is_compressed_unless_a_range_is_requested(browser: SecureBrowser, space: str) -> None:
+    path = f"/{space}/a/static/large.txt"
+    plain, packed = await browser.get(path), await browser.get(path, accept_encoding="gzip")
+    assert b"vary: accept-encoding" in browser.received
+    assert plain.body == gzip.decompress(packed.body) == TEXT
+    assert (packed.headers["content-encoding"], packed.headers["content-length"]) == ("gzip", str(len(packed.body)))
+    strong, weak = plain.headers["etag"], packed.headers["etag"]
+    assert weak == f"W/{strong}"
+    for tag in (strong, weak):
+        cached = await browser.get(path, accept_encoding="gzip", if_none_match=tag)
+        assert (cached.status, cached.headers["etag"]) == (304, tag)
+    for tag, status, body in ((strong, 206, TEXT[4:8]), (weak, 200, TEXT)):
+        part = await browser.get(path, accept_encoding="gzip", range="bytes=4-7", if_range=tag)
+        assert (part.status, part.body, part.headers.get("content-encoding")) == (status, body, None)
+    assert (await browser.get(f"/{space}/a/static/large.png", accept_encoding="gzip")).body == TEXT
+
+
+async def test_public_assets_outlive_their_deployment_for_a_while() -> None:
+    node, secret = backend(), "assets/admin-Dk93pWzC.js"
+    async with serving(node, dependencies=hosting) as caller:
+
+        async def served(*files: str) -> list[bool]:
+            return [(await Browser(caller.port, node).get(f"/{file}", {"host": QUIZ})).status == 200 for file in files]
+
+        node.deploy("quiz", site("gated", secret, source=GATED))
+        assert await served(HASHED, secret) == [False, False]
+        for number in range(RECENT_CODES_MAX - 1):
+            node.deploy("quiz", site(f"version {number}"))
+        assert await served(HASHED, secret, "notes/done.md") == [True, False, False]
+        node.deploy("quiz", site("one too many"))
+        assert await served(HASHED) == [False]
+
+
+async def test_a_space_extends_the_policy_of_its_own_pages_and_workers() -> None:
+    known = hosting(page_policies={"quiz": "style-src 'unsafe-inline'; script-src https://cdn.example"})
+    async with serving(backend(), dependencies=lambda: known) as caller:
+
+        async def policy(path: str) -> set[str]:
+            return set((await Browser(caller.port, MemoryBackend()).get(path)).headers["content-security-policy"].split("; "))
+
+        default = await policy("/shop/a/")
+        assert "script-src 'self' 'wasm-unsafe-eval'" in default
+        for path in ("/quiz/a/", "/quiz/a/static/assets/app.js"):
+            added = {"style-src 'self' 'unsafe-inline'", "script-src 'self' 'wasm-unsafe-eval' https://cdn.example"}
+            assert await policy(path) - default == added
 
 
 async def test_a_host_name_serves_no_other_space(browser: SecureBrowser) -> None:

@@ -121,7 +121,7 @@ async def test_a_page_may_go_on_at_other_nodes_also_when_the_browser_has_it_alre
     again = await browser.get("/pages/a/page", {"if-none-match": first.headers["etag"]})
     assert (first.status, again.status) == (200, 304)
     for answer in (first, again):
-        assert "connect-src 'self' ws://10.0.0.2:7400" in answer.headers["content-security-policy"]
+        assert "connect-src 'self' blob: data: ws://10.0.0.2:7400" in answer.headers["content-security-policy"]
 
 
 async def test_other_sites_are_kept_out_in_both_versions(browser: Browser) -> None:

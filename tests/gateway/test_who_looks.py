@@ -10,8 +10,10 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.access import Access, Authority, Issuer, Login
+from cluster.documents.http.content_policy import DEFAULT_POLICY
 from cluster.gateway.login_path import page_of
-from cluster.gateway.logins import allowed, providers
+from cluster.gateway.logins import providers
+from cluster.gateway.page_policy import policy_of
 from cluster.gateway.session import Dependencies
 from tests.gateway.http_serving import MemoryBackend, browsing
 from tests.gateway.live_serving import HELLO, socket
@@ -114,8 +116,10 @@ def test_the_policy_of_a_page_names_the_providers_of_its_space() -> None:
     known = providers(KNOWN, [LOGIN])
     origins = "https://login.example https://api.login.example"
     nodes = ["wss://n2.example:7400"]
-    assert allowed("/kanban/red/", known, nodes).decode() == (
-        f"; connect-src 'self' wss://n2.example:7400 {origins}; frame-src 'self' {origins}"
+    connect = "connect-src 'self' blob: data:"
+    with_node = DEFAULT_POLICY.replace(connect, f"{connect} {nodes[0]}")
+    assert policy_of("/kanban/red/", {}, known, nodes).decode() == (
+        f"{with_node.replace(nodes[0], f'{nodes[0]} {origins}')}; frame-src 'self' {origins}"
     )
-    assert allowed("/chat/red/", known, nodes) == b"; connect-src 'self' wss://n2.example:7400"
-    assert allowed("/chat/red/", known) == allowed("/", []) == b""
+    assert policy_of("/chat/red/", {}, known, nodes).decode() == with_node
+    assert policy_of("/chat/red/", {}, known) == policy_of("/", {}, []) == DEFAULT_POLICY.encode()

@@ -14,7 +14,11 @@ from cluster.transfer.settings import settings_of
 from tests.cli.terminal import called
 
 SOURCE = "from moot import Document, anyone\n\nclass Site(Document):\n    gate = anyone\n"
-VALUES = {"http_origins": "https://a.example,https://b.example", "hosts": "a.localhost,b.localhost"}
+VALUES = {
+    "http_origins": "https://a.example,https://b.example",
+    "hosts": "a.localhost,b.localhost",
+    "page_policy": shlex.quote("style-src 'unsafe-inline'; img-src https://a.example"),
+}
 """The values of the settings that are not numbers. The others get their default as an explicit value."""
 
 

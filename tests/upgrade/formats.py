@@ -124,6 +124,7 @@ _SINCE_4 = {
 _SINCE_5 = {
     "Update.overdraws": "0.5.0: only with log semantics 5, which older releases refuse",
     **dict.fromkeys(("RepairOrder.state", "WholeState*"), "0.5.0: only with log semantics 5, which older releases refuse"),
+    **dict.fromkeys(("Configure.page_policy", "SpaceSettings.page_policy"), "0.5.0: left out until log semantics 5 allow it"),
     "Update.doubt": "0.5.0: older releases ignore it or omit it; their values count as confirmed",
     "Held.labels": "0.5.0: older releases ignore it or drop it; it is then read from the copy's data again",
     "Held.healthy_ms": "0.5.0: older releases ignore it or drop it; the copy's time until expiry then starts again",

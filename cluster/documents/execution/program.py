@@ -149,6 +149,11 @@ class DocumentProgram:
         """See runtime.Program."""
         return self.declaration.missing is not None
 
+    @property
+    def has_page(self) -> bool:
+        """See runtime.Program."""
+        return bool(self.declaration.routes.page)
+
     def public_file(self, payload: bytes) -> bytes:
         """See runtime.Program."""
         return public_file(self.declaration.routes, self._settings, payload)

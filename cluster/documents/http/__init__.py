@@ -8,6 +8,8 @@ webhooks.py           the sender of verified webhooks, and the deduplication of 
 conditions.py         conditional requests (If-None-Match)
 get_requests.py       serves GET requests from read handlers and static files
 static_files.py       the files of a bundle that are served unchanged
+hashed_names.py       recognizes the content hashes in the names of a bundler's files
+content_policy.py     the Content Security Policy of pages, and how a space extends it
 response_headers.py   converts a handler's result to an HTTP status, headers and body
 calls.py              an HTTP client interface for tests
 """

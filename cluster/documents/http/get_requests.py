@@ -16,6 +16,7 @@ from cluster.documents import canonical_json
 from cluster.documents.execution.author_errors import refusal_body
 from cluster.documents.http.conditions import has_content
 from cluster.documents.http.requests import Request, checked
+from cluster.documents.http.response_headers import PRIVATE_FOREVER, PUBLIC_FOREVER, REVALIDATE
 from cluster.documents.http.routes import Route, Routes
 from cluster.documents.http.static_files import StaticFile
 from cluster.documents.meter import METER, Exhausted
@@ -45,7 +46,7 @@ def respond(evaluator: Evaluator, routes: Routes, settings: Settings, who: Princ
     if request.method != "GET":
         raise routes.unknown(request)
     if (file := routes.file_of(request.path)) is not None:
-        return _file(file, request)
+        return _file(file, request, PRIVATE_FOREVER if request.query.get("v") == file.tag else REVALIDATE)
     route = routes.route_of(request)
     if route.allow is not None and not evaluator.allows(route.allow, who):
         raise PermissionDenied(NOT_ALLOWED, by="allow")
@@ -58,7 +59,7 @@ def public_file(routes: Routes, settings: Settings, payload: bytes) -> bytes:
     file = routes.file_of(request.path) if routes.page and request.method == "GET" else None
     if file is None:
         raise routes.unknown(request)
-    return _file(file, request)
+    return _file(file, request, PUBLIC_FOREVER if file.is_immutable or request.query.get("v") == file.tag else REVALIDATE)
 
 
 def _run(evaluator: Evaluator, route: Route, settings: Settings, who: Principal, request: Request) -> bytes:
@@ -106,9 +107,7 @@ def _run(evaluator: Evaluator, route: Route, settings: Settings, who: Principal,
     raise HandlerFailed("the document's code failed", error_id=error_id)
 
 
-def _file(file: StaticFile, request: Request) -> bytes:
-    """Serve a static file. If the request includes the file's tag (`?v=`), the client may cache the response indefinitely."""
-    caching = "private, max-age=31536000, immutable" if request.query.get("v") == file.tag else "private, no-cache"
+def _file(file: StaticFile, request: Request, caching: str) -> bytes:
     if has_content(request.headers.get("if-none-match", ""), f'"{file.tag}"'):
         return canonical_json.encode({"status": NOT_MODIFIED, "headers": _headers_of(file, caching)})
     return _whole(file, caching)

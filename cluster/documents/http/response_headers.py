@@ -14,6 +14,10 @@ from cluster.documents.http.conditions import has_content
 from cluster.documents.http.requests import body_of
 
 TAG_BYTES: Final = 16
+REVALIDATE: Final = "private, no-cache"
+PRIVATE_FOREVER: Final = "private, max-age=31536000, immutable"
+PUBLIC_FOREVER: Final = "public, max-age=31536000, immutable"
+"""The values of Cache-Control for reads. The last two are for URLs that determine their content."""
 
 
 def response_of(plain: Mapping[str, Any], if_none_match: str, *, reads: bool) -> tuple[int, dict[str, str], bytes]:
@@ -21,7 +25,7 @@ def response_of(plain: Mapping[str, Any], if_none_match: str, *, reads: bool) ->
     status: int = plain["status"]
     headers: dict[str, str] = dict(plain.get("headers", {}))
     body = body_of(plain)
-    headers.setdefault("cache-control", "private, no-cache" if reads else "no-store")
+    headers.setdefault("cache-control", REVALIDATE if reads else "no-store")
     if reads and status == 200:
         if not headers.get("etag"):
             headers["etag"] = '"' + blake2b(body, digest_size=TAG_BYTES, person=b"moot body").hexdigest() + '"'

@@ -312,8 +312,10 @@ class Routes:
         return found
 
     def file_of(self, path: str) -> StaticFile | None:
-        """The static file at a path."""
-        return self.files.get(self.page if path == "/" else path)
+        """The static file at a path. A directory's path ends with a slash, and stands for its `index.html`."""
+        if path == "/":
+            return self.files.get(self.page)
+        return self.files.get(f"{path}index.html" if path.endswith("/") else path)
 
     def unknown(self, request: Request | _Line) -> UnknownRoute:
         """Build the error for a request that matches no route. Its `allow` lists the methods that the path supports."""

@@ -13,46 +13,28 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
+from cluster.documents.http.hashed_names import hashed_paths
+
 STATIC: Final = "static"
 """The name of the directory in a package, and the first component of the URL paths of its files."""
+WELL_KNOWN: Final = ".well-known"
+"""The directory in which other systems look for a site's metadata (RFC 8615)."""
 TAG_BYTES: Final = 16
-HTML: Final = "text/html; charset=utf-8"
 
-MEDIA_TYPES: Final = {
-    "avif": "image/avif",
-    "bin": "application/octet-stream",
-    "css": "text/css; charset=utf-8",
-    "csv": "text/csv; charset=utf-8",
-    "gif": "image/gif",
-    "htm": HTML,
-    "html": HTML,
-    "ico": "image/vnd.microsoft.icon",
-    "jpeg": "image/jpeg",
-    "jpg": "image/jpeg",
-    "js": "text/javascript; charset=utf-8",
-    "json": "application/json",
-    "map": "application/json",
-    "md": "text/markdown; charset=utf-8",
-    "mjs": "text/javascript; charset=utf-8",
-    "mp3": "audio/mpeg",
-    "mp4": "video/mp4",
-    "ogg": "audio/ogg",
-    "otf": "font/otf",
-    "pdf": "application/pdf",
-    "png": "image/png",
-    "svg": "image/svg+xml",
-    "ttf": "font/ttf",
-    "txt": "text/plain; charset=utf-8",
-    "wasm": "application/wasm",
-    "wav": "audio/wav",
-    "webm": "video/webm",
-    "webmanifest": "application/manifest+json",
-    "webp": "image/webp",
-    "woff": "font/woff",
-    "woff2": "font/woff2",
-    "xml": "application/xml",
+_MORE_MEDIA_TYPES: Final = {
+    "apng": "image/apng",
+    "apple-app-site-association": "application/json",
+    "atom": "application/atom+xml",
+    "cjs": "text/javascript",
+    "geojson": "application/geo+json",
+    "ics": "text/calendar",
+    "jsonld": "application/ld+json",
+    "ktx2": "image/ktx2",
+    "mpd": "application/dash+xml",
+    "rss": "application/rss+xml",
+    "xhtml": "application/xhtml+xml",
 }
-"""Media types by extension. The operating system's table is not used, because it differs between machines."""
+"""What the table of `content_types` lacks, by extension or by the name of a file that has none."""
 DEFAULT_MEDIA_TYPE: Final = "application/octet-stream"
 
 
@@ -61,11 +43,13 @@ class StaticFile:
     """A file from a bundle that is served unchanged over HTTP.
 
     tag: the ETag of the content, without quotes.
+    is_immutable: whether its name has a hash of its content, so that no deployment serves other content under that name.
     """
 
     content: bytes
     media_type: str
     tag: str
+    is_immutable: bool
 
 
 def is_static(path: str) -> bool:
@@ -75,15 +59,21 @@ def is_static(path: str) -> bool:
 
 def static_files(files: Iterable[tuple[str, bytes]], package: str) -> dict[str, StaticFile]:
     """Return the static files of one package in a bundle, by URL path, such as /static/page.css."""
-    found = {}
-    for path, content in files:
-        top, _, inside = path.partition("/")
-        if top == package and is_static(path):
-            tag = hashlib.blake2b(content, digest_size=TAG_BYTES, person=b"moot static").hexdigest()
-            found[f"/{inside}"] = StaticFile(content, media_type_of(path), tag)
-    return found
+    contents = {path.removeprefix(package): content for path, content in files if path.startswith(f"{package}/{STATIC}/")}
+    immutable = hashed_paths(contents)
+    return {
+        path: StaticFile(content, media_type_of(path), _tag(content), path in immutable) for path, content in contents.items()
+    }
+
+
+def _tag(content: bytes) -> str:
+    return hashlib.blake2b(content, digest_size=TAG_BYTES, person=b"moot static").hexdigest()
 
 
 def media_type_of(path: str) -> str:
-    """The media type for the extension of a path."""
-    return MEDIA_TYPES.get(path.rpartition("/")[2].rpartition(".")[2].lower(), DEFAULT_MEDIA_TYPE)
+    """The media type of the file at a path. Python's `mimetypes` is not used, because it differs between machines."""
+    from content_types import EXTENSION_TO_CONTENT_TYPE  # most commands never need it, and its import is slow
+
+    _, dot, extension = path.rpartition("/")[2].lower().rpartition(".")
+    known = _MORE_MEDIA_TYPES.get(extension) or (dot and EXTENSION_TO_CONTENT_TYPE.get(extension)) or DEFAULT_MEDIA_TYPE
+    return f"{known}; charset=utf-8" if known.startswith("text/") else known

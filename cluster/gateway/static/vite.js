@@ -17,14 +17,15 @@ const nodes = new Set(); // processes of `moot dev`, which shall not outlive thi
 process.on("exit", () => nodes.forEach((node) => node.kill()));
 for (const signal of ["SIGINT", "SIGHUP"]) process.on(signal, () => process.exit(1));
 
-/** Nodes show static/index.html at /SPACE/KEY/. Names without hashes keep it as it is from build to build. */
+/** Vite would inline small files, including scripts for worklets, and the policy of nodes blocks scripts in `data:` URLs. */
+const BUILD_AT_ROOT = { build: { assetsInlineLimit: 0 } };
+/** Nodes show static/index.html at /SPACE/KEY/. It stays the same from build to build, because the files that it names have no
+    hashes. Chunks keep theirs, so that an open page loads those of its own build after a deployment. */
 const BUILD = {
   base: "./",
-  build: { rollupOptions: { output: { entryFileNames: "[name].js", chunkFileNames: "[name].js", assetFileNames: "[name][extname]" } } },
+  build: { ...BUILD_AT_ROOT.build, rollupOptions: { output: { entryFileNames: "[name].js", assetFileNames: "[name][extname]" } } },
   experimental: { renderBuiltUrl: (file, { hostType }) => (hostType === "html" ? `static/${file}` : { relative: true }) },
 };
-/** The content security policy of nodes blocks fonts and sounds in `data:` URLs. */
-const BUILD_AT_ROOT = { build: { assetsInlineLimit: 0 } };
 
 /** Whether a request comes from a page that Vite has served. */
 const isOwn = ({ headers }) => headers.origin?.split("://")[1] === (headers.host ?? headers[":authority"]);

@@ -10,8 +10,8 @@ from cluster.decoding import UNDECODABLE
 from cluster.errors import InvalidRequest, InvalidSetting
 from cluster.node.admin import access, hosts, spaces
 from cluster.node.admin.context import AdminContext, Row
-from cluster.shard.model.entries import SEMANTICS_MIN
-from cluster.shard.model.settings import NEWER, SETTINGS, given_settings, parse
+from cluster.shard.model.entries import RULES, SEMANTICS_MIN
+from cluster.shard.model.settings import NEWER, PAGE_POLICY, SETTINGS, given_settings, parse
 from cluster.shard.model.usage import ACCOUNTS
 from cluster.shard.system.hosts import AssignHosts
 from cluster.shard.system.program import CONFIGURE_CHANNEL
@@ -41,11 +41,22 @@ async def configure_space(context: AdminContext, request: Row) -> Row:
             "the cluster may still have nodes of release 0.1, which do not support space settings; first deploy new code "
             "with this release"
         )
+    if PAGE_POLICY in given:
+        await _check_page_policies(context)
     answer = await context.system_document.decide(
         CONFIGURE_CHANNEL, {"space": space.name, **given, "reason": request["reason"]}
     )
     await spaces.wait_until_known(context, answer["version"])
     return {"changed": answer["changed"]}
+
+
+async def _check_page_policies(context: AdminContext) -> None:
+    """Raise InvalidRequest while a node may join that would not apply the setting."""
+    await context.system_document.catch_up()
+    if not RULES[context.core.metadata.semantics].extends_page_policy:
+        raise InvalidRequest(
+            f"cannot set {PAGE_POLICY} while nodes of an older release may join; run `moot node finish-upgrade` first"
+        )
 
 
 async def _restrict_code(context: AdminContext, request: Row) -> Row:

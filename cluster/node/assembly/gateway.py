@@ -119,6 +119,7 @@ class _SessionSource:
             self._leader_gateway,
             space_at=self._core.metadata.space_at,
             code_keeps=self._reserved.code_keeps,
+            page_policies=self._core.metadata.settings.page_policies,
         )
 
     def _leader_gateway(self, space: str, key: str) -> str:

@@ -16,6 +16,8 @@ from msgspec import Struct
 DEPLOYMENTS_KEPT_MAX = 128
 """The number of deployments retained per space. For documents with older code, see `cluster.shard.model.unlisted_code`."""
 PLAN_KEYS_MAX = 256
+RECENT_CODES_MAX = 10
+"""The number of replaced versions whose assets stay available to open pages."""
 
 
 class Plan(Struct, frozen=True, array_like=True):
@@ -108,6 +110,12 @@ class Space(Struct, frozen=True, array_like=True):
         standing = [deployment for deployment in self.walked if not deployment.withdrawn]
         fitting = [deployment for deployment in standing if deployment.plan.includes(self.name, key)]
         return [deployment.code_hash for deployment in reversed(fitting or standing[:1])]
+
+    def recent_codes(self, key: str) -> list[bytes]:
+        """Return the last code hashes that a key had before its current one, newest first, even if they were rolled back."""
+        current = self.code_for(key)
+        codes = (each.code_hash for each in reversed(self.walked) if each.plan.includes(self.name, key))
+        return [code for code in dict.fromkeys(codes) if code != current][:RECENT_CODES_MAX]
 
     def _newest(self, key: str) -> int:
         walked = self.walked

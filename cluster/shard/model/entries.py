@@ -57,6 +57,7 @@ class Rules(NamedTuple):
     revokes_guests: an operator may revoke a guest, although guests have no registered authority.
     moves_connections: the connection of a client that resumes its watches has the same name at every gateway.
     restores: leaders may log repairs that carry a whole state, and they support dry runs of repairs and forks.
+    extends_page_policy: a space may have the setting `page_policy`.
     """
 
     keeps_keys: bool = True
@@ -81,10 +82,17 @@ class Rules(NamedTuple):
     revokes_guests: bool = True
     moves_connections: bool = True
     restores: bool = True
+    extends_page_policy: bool = True
 
 
 _RULES_4 = Rules(
-    cuts_batches=False, awaits_debts=False, overdraws=False, revokes_guests=False, moves_connections=False, restores=False
+    cuts_batches=False,
+    awaits_debts=False,
+    overdraws=False,
+    revokes_guests=False,
+    moves_connections=False,
+    restores=False,
+    extends_page_policy=False,
 )
 _RULES_3 = _RULES_4._replace(
     keeps_split_plans=False, isolates=False, imports=False, heals=False, purges=False, pins=False, knows_guests=False

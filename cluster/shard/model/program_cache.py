@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterable
 from typing import Protocol
 
+from cluster.documents.deploy.bundle import decode
+from cluster.documents.http.static_files import is_static
 from cluster.documents.runaways import unguarded
 from cluster.documents.runtime import Loader, Program
 from cluster.errors import ApplyHalted, CodeMissing, InvalidBundle, StorageDamaged
@@ -17,6 +20,9 @@ PROGRAMS_MAX = 256
 """The number of compiled programs to keep in memory. The least recently used is evicted, and recompiled on demand."""
 BUNDLES_BYTES_MAX = 128 * 1024 * 1024
 """The limit on the total size of their bundles, whose static files and modules they keep in memory."""
+LISTINGS_MAX = 4_096
+LISTINGS_BYTES_MAX = 16 * 1024 * 1024
+"""The limits on the cached lists of the static files of bundles."""
 
 
 class Bundles(Protocol):
@@ -37,6 +43,7 @@ class ProgramCache:
         self._loader = loader
         self._builtin = builtin
         self._programs: SizedCache[bytes, Program] = SizedCache(BUNDLES_BYTES_MAX, PROGRAMS_MAX)
+        self._listings: SizedCache[bytes, frozenset[str]] = SizedCache(LISTINGS_BYTES_MAX, LISTINGS_MAX)
         self.compilations = Compilations()
         """Which nodes have compiled which code."""
         self.missing: set[bytes] = set()
@@ -68,10 +75,7 @@ class ProgramCache:
         program = self._programs.get(code_hash)
         if program is not None:
             return program
-        try:
-            bundle = self._bundles.get(code_hash)
-        except StorageDamaged:  # bundles are not part of a replica, so a snapshot would not repair it
-            bundle = None
+        bundle = self._bundle(code_hash)
         if bundle is None:
             self.missing.add(code_hash)
             raise CodeMissing(f"the bundle {code_hash.hex()[:12]} is not on this node yet", retry_after_ms=50)
@@ -84,6 +88,23 @@ class ProgramCache:
         self._programs.add(code_hash, program, len(bundle))
         self.missing.discard(code_hash)
         return program
+
+    def static_paths(self, code_hash: bytes) -> frozenset[str]:
+        """Return the URL paths of a bundle's static files without compiling it. There are none if it is not on this node."""
+        paths = self._listings.get(code_hash)
+        if paths is None:
+            bundle = self._bundle(code_hash)
+            if bundle is None:
+                return frozenset()
+            paths = frozenset(path[path.index("/") :] for path, _ in decode(bundle).files if is_static(path))
+            self._listings.put(code_hash, paths, sum(map(sys.getsizeof, (paths, *paths))))
+        return paths
+
+    def _bundle(self, code_hash: bytes) -> bytes | None:
+        try:
+            return self._bundles.get(code_hash)
+        except StorageDamaged:  # bundles are not part of a replica, so a snapshot would not repair it
+            return None
 
     def drop_unused(self) -> None:
         """Evict excess programs. Call this only between turns, because an entry's programs must stay until it is applied."""

@@ -4,6 +4,7 @@ steps_max, state_bytes_max, asks_bytes_max    the shard's leader puts them into 
 file_bytes_max, files_bytes_max               the shard's leader checks them before it accepts an upload
 history_days                                  each node uses it when it deletes old history
 http_origins                                  each gateway checks it for cross-origin requests
+page_policy                                   each gateway adds it to the Content Security Policy of pages
 """
 
 from __future__ import annotations
@@ -20,10 +21,12 @@ from msgspec.structs import astuple
 from cluster.access import Change
 from cluster.archive.names import DAY_MS
 from cluster.config import Range, is_origin, number_of
+from cluster.documents.http.content_policy import checked_extension
 from cluster.documents.runtime import Limits, Settings
 from cluster.documents.state.blob import FILE_BYTES_MAX
 from cluster.errors import InvalidSetting
 
+PAGE_POLICY: Final = "page_policy"
 ORIGINS_MAX: Final = 32
 STEPS_MIN: Final = 1_000
 STEPS_MAX: Final = 2_000_000
@@ -55,6 +58,7 @@ class SpaceSettings(Struct, frozen=True, array_like=True):
     asks_bytes_max: int | None = None
     file_bytes_max: int | None = None
     files_bytes_max: int | None = None
+    page_policy: str | None = None
 
     def encodable(self) -> tuple[Any, ...]:
         """Return the fields as every release encodes them: trailing defaults from `asks_bytes_max` onward are omitted."""
@@ -79,6 +83,7 @@ class KnownSettings:
     by_space: the settings of each space that has any.
     limits: the limits of each space that overrides the defaults.
     sites: the spaces that each cross-origin site may use.
+    page_policies: the `page_policy` of each space that has one.
     history_ms: the minimum history retention for spaces that do not set their own.
     """
 
@@ -86,6 +91,7 @@ class KnownSettings:
         self.by_space: dict[str, SpaceSettings] = {}
         self.limits: dict[str, Limits] = {}
         self.sites: dict[str, frozenset[str]] = {}
+        self.page_policies: dict[str, str] = {}
         self.history_ms = history_ms
         self._kept_ms: dict[str, float] = {}
         self._some_cut = False
@@ -100,6 +106,7 @@ class KnownSettings:
             each.space: each.history_days * DAY_MS or math.inf for each in settings if each.history_days is not None
         }
         self._some_cut = any(kept_ms < math.inf for kept_ms in self._kept_ms.values())
+        self.page_policies = {each.space: each.page_policy for each in settings if each.page_policy}
         self.sites = {}
         for each in settings:
             for site in each.http_origins or ():
@@ -123,19 +130,19 @@ class KnownSettings:
 class Description(NamedTuple):
     """The definition of one space setting.
 
-    legal: the range of valid numbers, or None if the setting is a list of origins.
+    legal: the range of valid numbers, or a description of the valid values if the setting is not a number.
     usual: the default value, for display.
     about: a human-readable description.
     """
 
-    legal: Range | None
+    legal: Range | str
     usual: str
     about: str
 
     @property
     def shape(self) -> str:
         """A human-readable description of the valid values."""
-        return str(self.legal) if self.legal is not None else f"at most {ORIGINS_MAX} of http[s]://host[:port]"
+        return str(self.legal)
 
 
 SETTINGS: Final[Mapping[str, Description]] = {
@@ -161,7 +168,10 @@ SETTINGS: Final[Mapping[str, Description]] = {
     "history_days": Description(
         Range(0, 36_500), _AS_CONFIGURED, "how long old commands are kept at least; 0 keeps everything"
     ),
-    "http_origins": Description(None, _AS_CONFIGURED, "further web sites whose pages may use the documents"),
+    "http_origins": Description(
+        f"at most {ORIGINS_MAX} of http[s]://host[:port]", _AS_CONFIGURED, "further web sites whose pages may use the documents"
+    ),
+    PAGE_POLICY: Description("DIRECTIVE SOURCE ...; ...", "none", "additions to the Content Security Policy of pages"),
 }
 
 
@@ -175,7 +185,7 @@ def given_settings(of: SpaceSettings | None) -> dict[str, str]:
     return {name: msgspec.json.encode(value).decode() for name, value in values.items() if value is not None}
 
 
-def parse(name: str, encoded: str) -> int | tuple[str, ...] | None:
+def parse(name: str, encoded: str) -> int | str | tuple[str, ...] | None:
     """Parse a setting's value from JSON. Raises InvalidSetting.
 
     A number may also be a string, with a unit if it counts bytes. A list may also be a comma-separated string.
@@ -191,7 +201,14 @@ def parse(name: str, encoded: str) -> int | tuple[str, ...] | None:
         raise _refused(name, described, encoded) from None
     if value is None:
         return None
-    if described.legal is not None:
+    if name == PAGE_POLICY:
+        if not isinstance(value, str):
+            raise _refused(name, described, value)
+        try:
+            return checked_extension(value) or None
+        except ValueError as error:
+            raise _refused(name, described._replace(legal=str(error)), value) from None
+    if isinstance(described.legal, Range):
         number: Any = number_of(name, value) if isinstance(value, str) else value
         if number in described.legal:
             return int(number)

@@ -1,6 +1,7 @@
 """The read path: serves reads and watches from a shard's applied state, on the leader.
 
 reader           serves reads, and queues them until leadership is confirmed
+public_files     serves public pages and their assets
 fanout           sends deltas to viewers
 rounds           the progress of serving one document's viewers
 subscribers      sends exported values to the documents that link to them

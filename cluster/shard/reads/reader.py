@@ -56,6 +56,7 @@ from cluster.shard.proposals.uploaded_files import UploadedFiles, Voters
 from cluster.shard.reads import export_pages, items
 from cluster.shard.reads.connections import Connections
 from cluster.shard.reads.fanout import LARGE_BYTES, Fanout
+from cluster.shard.reads.public_files import public_file
 from cluster.shard.reads.subscribers import Subscribers
 from cluster.shard.reads.totals import Totals
 from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches
@@ -355,9 +356,10 @@ class Reader:
         return Reply(operation.id, live.epoch, live.index, shown)
 
     def _page(self, operation: Operation) -> Reply:
-        """Serve a public file of the latest code. The response does not depend on whether the document exists."""
-        program = self._shared.programs.get(self._shared.metadata.code_for(operation.space, operation.key))
-        return Reply(operation.id, payload=_file_with_code(program.public_file(operation.payload), program.code_hash))
+        """Serve a public file. The response does not depend on whether the document exists."""
+        return Reply(
+            operation.id, payload=_file_with_code(*public_file(operation, self._shared.metadata, self._shared.programs))
+        )
 
     def _with_part(self, shown: bytes, operation: Operation) -> bytes:
         """Add the requested chunk of the file to a blob, unless the blob's contents are stored inline in the state."""

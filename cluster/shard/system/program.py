@@ -214,6 +214,10 @@ class SystemProgram:
     def link_uses(self) -> LinkUses:
         return NO_LINK_USES
 
+    @property
+    def has_page(self) -> bool:
+        return False
+
     def public_file(self, payload: bytes) -> bytes:
         """Raise UnknownRoute, because the system document serves no pages."""
         raise UnknownRoute

@@ -31,6 +31,8 @@ class Configure(Struct, forbid_unknown_fields=True, frozen=True):
     history_days: Number | UnsetType | None = UNSET
     http_origins: Annotated[tuple[Origin, ...], Meta(max_length=1000)] | UnsetType | None = UNSET
     reason: Annotated[str, Meta(max_length=1_000)] = ""
+    page_policy: Annotated[str, Meta(max_length=4_096)] | UnsetType | None = UNSET
+    """Sent only with log version 5."""
 
 
 def needs_newer_nodes(request: Configure) -> bool:
@@ -52,7 +54,7 @@ def decide(request: Configure, known: tuple[SpaceSettings, ...], by: str, now_ms
     return tuple(by_space[name] for name in sorted(by_space))
 
 
-def _shown(value: int | tuple[str, ...] | None) -> str:
+def _shown(value: int | str | tuple[str, ...] | None) -> str:
     if value is None:
         return "as usual"
-    return f"= {value}" if isinstance(value, int) else f"= {', '.join(value) or 'none'}"
+    return f"= {value}" if isinstance(value, int | str) else f"= {', '.join(value) or 'none'}"

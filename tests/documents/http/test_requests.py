@@ -635,7 +635,7 @@ def test_static_files_are_found_by_exact_path_in_the_documents_own_package() -> 
     assert {path: file.media_type for path, file in found.items()} == {
         "/static/X.CSS": "text/css; charset=utf-8",
         "/static/a/b.unknown": "application/octet-stream",
-        "/static/code.py": "application/octet-stream",
+        "/static/code.py": "text/x-python; charset=utf-8",
     }
     source = f"{HEAD}class Site(Document):\n    gate = anyone\n".encode()
     site = Bundle("site", (("site/__init__.py", source), ("site/static/code.py", b"import os; raise SystemExit")))

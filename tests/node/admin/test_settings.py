@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 from typing import cast
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -71,3 +72,10 @@ async def test_a_value_that_python_cannot_read_is_refused_like_other_wrong_ones(
     context = cast(AdminContext, SimpleNamespace(core=SimpleNamespace(metadata=metadata)))
     with pytest.raises(InvalidSetting):
         await configure_space(context, {"space": "chat", "settings": settings, "reason": ""})
+
+
+async def test_a_page_policy_is_not_logged_while_older_nodes_may_apply_it() -> None:
+    metadata = SimpleNamespace(space=lambda name: SimpleNamespace(name=name), semantics=4)
+    context = cast(AdminContext, SimpleNamespace(core=SimpleNamespace(metadata=metadata), system_document=AsyncMock()))
+    with pytest.raises(InvalidRequest, match="finish-upgrade"):
+        await configure_space(context, {"space": "chat", "settings": {"page_policy": '"img-src https:"'}, "reason": ""})

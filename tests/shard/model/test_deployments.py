@@ -153,3 +153,11 @@ def test_code_of_no_space_is_forgotten() -> None:
     compilations.want(b"new")
     compilations.keep([b"new"])
     assert list(compilations.wanted) == [b"new"]
+
+
+def test_recent_codes_are_those_that_a_key_has_had() -> None:
+    space = space_of("site", Deployment(b"first", 1, "", 0))
+    space = space.deployed(Deployment(b"withdrawn", 1, "", 0)).rolled_back("", 0, returns=True)
+    space = space.deployed(Deployment(b"preview", 1, "", 0, Plan(keys=("staff",))))
+    assert space.recent_codes("home") == [b"withdrawn"]
+    assert space.recent_codes("staff") == [b"first", b"withdrawn"]
