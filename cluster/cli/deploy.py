@@ -27,6 +27,7 @@ from cluster.cli.space_deploy import (
 )
 from cluster.command_errors import CommandFailed
 from cluster.documents.deploy.bundle import Bundle
+from cluster.documents.deploy.omitted_files import omission_warnings
 from cluster.documents.deploy.project_spaces import check_distinct, space_paths
 from cluster.errors import ClusterError, UnknownSpace
 from cluster.overview.rows import row_of
@@ -68,7 +69,9 @@ def deploy(
     """
     require_supported_python()
     spaces = _built(project)
-    orders, warnings = [], []
+    orders = []
+    warnings = list(dict.fromkeys(each for space in spaces for each in omission_warnings(space.path, space.files)))
+    say_warnings(warnings)
     for space in spaces:
         order: dict[str, Any] = {"space": space.name, "plan": {}, "force": force}
         if hosts and space is spaces[0]:

@@ -16,6 +16,7 @@ from cluster.cli.space_check import check_code, say_doubts, say_warnings
 from cluster.client import Client
 from cluster.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.documents.deploy.bundle import Bundle, classes_as_typed, code_hash, from_path
+from cluster.documents.deploy.omitted_files import omission_warnings
 from cluster.errors import Applied, ClusterError, CodeMissing, InvalidBundle, OutcomeUnknown, Unavailable, UnknownSpace
 from cluster.overview.rows import row_of
 from cluster.typescript.building import build, is_typescript
@@ -121,7 +122,7 @@ def deploy(
             return check_code(name, checked(cluster, files, order), sample, cluster)
         order |= {"plan": chosen, "hosts": hosts or []}
         agreed = checked(cluster, files, order | {"drop_fields": drop_fields})
-        bundle, judged, warnings = agreed.bundle, agreed.dry_run, list(agreed.warnings())
+        bundle, judged, warnings = agreed.bundle, agreed.dry_run, [*agreed.warnings(), *omission_warnings(file, files)]
         say_warnings(warnings)
         answer = call_deploy(cluster, **order, bundle=bundle, drop_fields=may_drop(judged, drop_fields, force, was))
     row = {**row_of(answer.space), "changed": answer.changed, "fields_dropped": list(answer.fields_dropped)}

@@ -19,8 +19,9 @@ from tests.cli.terminal import Finished, called, until
 from tests.cli.test_new import npm_in
 from tests.seeds import stride
 from tests.typescript.project import needs_node
-from tests.web.browser import Tab, browsing
+from tests.web.browser import CHROMIUM, Tab, browsing
 from tests.web.test_development_node import save
+from tests.web.vite_site import write_site
 
 pytestmark = pytest.mark.slow
 
@@ -78,6 +79,33 @@ def wait_for_page(url: str) -> None:
             return connection.getresponse().status
 
     until(status, lambda found: found == 200)
+
+
+@needs_node
+@pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; this test is about a page in a browser")
+async def test_a_vite_application_keeps_working_in_an_open_tab_across_a_deployment(deploy: Deploy, tmp_path: Path) -> None:
+    project = tmp_path / "project"
+
+    def release(number: int) -> str:
+        write_site(project, number)
+        done = deploy("--host", "vite.localhost", cwd=project)
+        assert done.code == 0, done.out + done.err
+        (warning,) = done.json["warnings"]
+        assert "static/.env is not deployed" in warning
+        wait_for_page(done.json["urls"][0])
+        return done.json["urls"][0]
+
+    write_site(project, 1)
+    npm_in(project)("install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline")
+    url = await asyncio.to_thread(release, 1)
+    async with browsing(url, tmp_path, ready="window.showResults !== undefined") as tab:
+        assert await tab.run("Promise.all([fromWorker, widthOfA])") == [1, 30]
+        await asyncio.to_thread(release, 2)
+        assert await tab.run("showResults()") == [1, "1"]
+        reloaded = await tab.another(await tab.run("location.href"))
+        await reloaded.until("window.showResults !== undefined")
+        assert await reloaded.run("Promise.all([fromWorker, showResults()])") == [2, [2, "2"]]
+        assert tab.complaints + reloaded.complaints == []
 
 
 def test_no_space_changes_unless_the_cluster_accepts_all(deploy: Deploy, tmp_path: Path) -> None:

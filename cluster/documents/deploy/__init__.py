@@ -14,6 +14,7 @@ A document class passes through these stages, in order:
 Helpers of these stages:
 
     project_files.py      distinguishes an author's files from those of editors and tools
+    omitted_files.py      reports the static files that a bundle lacks
     project_spaces.py     finds the code of all spaces of a project
     vendoring.py          copies pure-Python dependencies into a bundle
     allowed_modules.py    the allowlist of standard library modules and names

@@ -22,7 +22,7 @@ import msgspec
 from cluster.decoding import UNDECODABLE
 from cluster.documents.deploy import vendoring
 from cluster.documents.deploy.editions import EDITIONS, pin_in_source, pin_of_project
-from cluster.documents.deploy.project_files import is_authors
+from cluster.documents.deploy.project_files import is_authors, is_servable
 from cluster.documents.deploy.vendoring import module_name
 from cluster.documents.http.static_files import STATIC, is_static
 from cluster.documents.local_time.packing import installed_rules
@@ -266,12 +266,17 @@ def _files(folder: Path, place: PurePosixPath) -> dict[str, bytes]:
     found = {}
     of_links = (folder / "__init__.py").is_symlink()
     for here, folders, names in os.walk(folder, followlinks=of_links):
-        folders[:] = sorted(filter(is_authors, folders))
-        for file in [Path(here, name) for name in sorted(names) if is_authors(name)]:
-            if file.is_file() and (of_links or not file.is_symlink()):
-                content = _read(file)
-                if file.suffix.lower() != ".py" or not has_workers(content):
-                    found[_named(place.joinpath(*file.relative_to(folder).parts))] = content
+        inside = place.joinpath(*Path(here).relative_to(folder).parts)
+        is_served = inside.parts[1:2] == (STATIC,)
+        belongs = is_servable if is_served else is_authors
+        folders[:] = sorted(filter(belongs, folders))
+        for name in sorted(filter(belongs, names)):
+            file, path = Path(here, name), _named(inside / name)
+            if not file.is_file() or (file.is_symlink() and not of_links) or (is_served and _is_misnamed(path)):
+                continue
+            content = _read(file)
+            if not (path.endswith(".py") and has_workers(content)):
+                found[path] = content
     return found
 
 
@@ -413,6 +418,11 @@ def _named(path: PurePosixPath) -> str:
     return str(path.with_suffix(".py") if path.suffix.lower() == ".py" else path)
 
 
+def _is_misnamed(path: str) -> bool:
+    """Whether a path names a Python file that could not be imported. No bundle has one, not even as a static file."""
+    return path.endswith(".py") and not _PYTHON_PATH.match(path)
+
+
 def _check_files(files: Iterable[tuple[str, bytes]], bytes_max: int) -> None:
     before = ""
     count = 0
@@ -421,7 +431,7 @@ def _check_files(files: Iterable[tuple[str, bytes]], bytes_max: int) -> None:
         parts = path.split("/")
         if path <= before or "\\" in path or any(part in ("", ".", "..") for part in parts):
             raise InvalidBundle(f"path {path!r} is not a plain relative path, or the bundle's paths are not sorted")
-        if path.endswith(".py") and not _PYTHON_PATH.match(path):
+        if _is_misnamed(path):
             raise InvalidBundle(f"path {path!r} cannot be imported: its parts must be identifiers")
         if len(path.encode()) > PATH_BYTES_MAX or len(content) > bytes_max:
             raise TooLarge(f"file {path!r} exceeds {bytes_max} bytes, or its path exceeds {PATH_BYTES_MAX} bytes")

@@ -7,15 +7,27 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from cluster.documents.http.static_files import WELL_KNOWN
+
 IGNORED_DIRECTORIES: Final = frozenset({"__pycache__", "tests", "build", "dist", "node_modules"})
 """Project directories that contain no document code."""
+_INSTALLED: Final = ("__pycache__", "node_modules")
 _ENVIRONMENT: Final = "pyvenv.cfg"
 """The file that marks a directory as a virtual environment."""
 
 
 def is_authors(name: str) -> bool:
     """Whether a file or directory name belongs to the project, unlike an editor's backup `game.py~` or autosave `#game.py#`."""
-    return not (name.startswith(".") or name.endswith("~") or name[0] == name[-1] == "#" or name in IGNORED_DIRECTORIES)
+    return not (_is_private(name) or name in IGNORED_DIRECTORIES)
+
+
+def is_servable(name: str) -> bool:
+    """Like `is_authors`, for a name under `static/`. Hidden names stay out, because files such as `.env` hold secrets."""
+    return name == WELL_KNOWN or not (_is_private(name) or name in _INSTALLED)
+
+
+def _is_private(name: str) -> bool:
+    return name.startswith(".") or name.endswith("~") or name[0] == name[-1] == "#"
 
 
 def saved_files(root: Path, suffixes: str | tuple[str, ...] = "", *, below: bool = True) -> dict[Path, int]:
