@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import sys
+import zoneinfo
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -20,7 +23,7 @@ from cluster.transfer.export_file import is_export, verify
 from cluster.transfer.exporting import export_space
 from cluster.transfer.importing import import_export
 from cluster.transfer.row_import import RowOptions, import_rows
-from cluster.transfer.text_input import as_text
+from cluster.transfer.text_input import as_text, rereadable
 
 LISTED_MAX: Final = 1_000
 """The number of problems in the JSON result. All problems are printed to stderr."""
@@ -40,6 +43,13 @@ def _report(space: str) -> tuple[Report, list[dict[str, Any]]]:
             listed.append(problem._asdict())
 
     return Report(on_problem, on_note=warn), listed
+
+
+def _zone(name: str) -> zoneinfo.ZoneInfo | None:
+    try:
+        return zoneinfo.ZoneInfo(name) if name else None
+    except (zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):
+        raise WrongUsage(f"--zone must be a name such as UTC or Europe/Berlin, not {name!r}", state="nothing changed") from None
 
 
 @command
@@ -80,19 +90,26 @@ def export(
 def import_(
     cluster: Cluster,
     name: SpaceName,
-    file: Annotated[Path, typer.Argument(help="An export, or your own data as JSON Lines or CSV.", metavar="FILE")],
+    file: Annotated[Path, typer.Argument(help="An export, or your own data as CSV or JSON. Use - for stdin.", metavar="FILE")],
     key: Annotated[str, typer.Option("--key", help="Column that holds each document's key.", metavar="COLUMN")] = "key",
     ignore: Annotated[list[str] | None, typer.Option("--ignore", help="Column to skip. Repeatable.", metavar="COLUMN")] = None,
     fields: Annotated[bool, typer.Option("--fields", help="Set fields directly instead of calling the constructor.")] = False,
     decimal: Annotated[str, typer.Option("--decimal", help="Decimal separator in CSV: a period or a comma.")] = "",
+    date_order: Annotated[str, typer.Option("--date-order", help="Order in dates such as 1/2/2030: dmy or mdy.")] = "",
+    zone: Annotated[str, typer.Option("--zone", help="Time zone of times without one, such as UTC or Europe/Berlin.")] = "",
+    unix_time: Annotated[str, typer.Option("--unix-time", help="Unit of times that are numbers: s or ms.")] = "",
+    null: Annotated[str | None, typer.Option("--null", help="Cell that means None in CSV, such as NULL, NA or ''.")] = None,
     encoding: Annotated[str, typer.Option("--encoding", help="Encoding of the file. Default: detected.")] = "",
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Validate the file without changing anything.")] = False,
     who: Who = "",
 ) -> Exit:
-    """Create documents from an export, or from your own JSON Lines or CSV.
+    """Create documents from an export, or from your own CSV or JSON.
 
     An export brings its code, and creates the space if necessary. For your own data, deploy the class first. Each row then
     holds the arguments of its constructor or, if it has none, the values of its fields.
+
+    The whole file is checked first. If its numbers, dates or missing values are ambiguous, nothing is imported, and the error
+    names the option to add.
 
     Existing documents are never changed. To resume an interrupted import, or after correcting refused rows, run it again.
 
@@ -102,16 +119,23 @@ def import_(
     Example: moot space import customers customers.csv --key email --dry-run
     """
     checked_space(name)
-    if decimal not in ("", ".", ","):
-        raise WrongUsage(f"--decimal must be a period or a comma, not {decimal!r}", state="nothing changed")
-    options = RowOptions(key, tuple(ignore or ()), fields, decimal, dry_run)
+    for flag, given, allowed, described in (
+        ("--decimal", decimal, (".", ","), "a period or a comma"),
+        ("--date-order", date_order, ("dmy", "mdy"), "dmy or mdy"),
+        ("--unix-time", unix_time, ("s", "ms"), "s or ms"),
+    ):
+        if given and given not in allowed:
+            raise WrongUsage(f"{flag} must be {described}, not {given!r}", state="nothing changed")
+    options = RowOptions(key, tuple(ignore or ()), fields, decimal, date_order, _zone(zone), unix_time, null, dry_run)
     report, listed = _report(name)
-    with named_file("read", file, "nothing changed"):
-        source = file.open("rb")
-    with source, as_text(source, encoding, report.on_note) as text:
+    with ExitStack() as stack:
+        with named_file("read", file, "nothing changed"):
+            source = sys.stdin.buffer if str(file) == "-" else stack.enter_context(file.open("rb"))
+            source = stack.enter_context(rereadable(source))
+        text = stack.enter_context(as_text(source, encoding, report.on_note))
         summary = verify(text) if is_export(text) else None
         if summary is not None and options != RowOptions(dry_run=dry_run):
-            raise WrongUsage("--key, --ignore, --fields and --decimal do not apply to an export", state="nothing changed")
+            raise WrongUsage("options for columns and their values do not apply to an export", state="nothing changed")
 
         async def send(client: Client) -> None:
             if summary is None:

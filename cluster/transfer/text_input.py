@@ -8,7 +8,10 @@ from __future__ import annotations
 import codecs
 import io
 import re
+import shutil
+import tempfile
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import BinaryIO, Final, TextIO
 
 from cluster.command_errors import WrongUsage
@@ -35,10 +38,20 @@ def bad_input(what: str, next_step: str = "") -> WrongUsage:
     return WrongUsage(what, state="nothing changed", next_step=next_step, reason="INVALID_FILE")
 
 
+@contextmanager
+def rereadable(file: BinaryIO) -> Iterator[BinaryIO]:
+    """Yield the file itself or, for a pipe, a temporary copy: the input is checked before it is imported. Raises OSError."""
+    if file.seekable() and file.tell() == 0:
+        yield file
+        return
+    with tempfile.TemporaryFile() as copy:
+        shutil.copyfileobj(file, copy)
+        copy.seek(0)
+        yield copy
+
+
 def as_text(file: BinaryIO, encoding: str, note: Callable[[str], None]) -> TextIO:
-    """Wrap a file for reading. The encoding is detected unless it is given. Raises WrongUsage."""
-    if not file.seekable():
-        raise bad_input("cannot import from a pipe, because the input is checked before it is imported", "save it to a file")
+    """Wrap a seekable file for reading. The encoding is detected unless it is given. Raises WrongUsage."""
     head = file.read(4)
     if head.startswith(_BINARY):
         raise bad_input("the file is compressed or a spreadsheet workbook", "decompress it, or save it as CSV")

@@ -65,7 +65,6 @@ ALLOWED = {
         "documents.wasm": "what the document's own module reads",
         "replay.other_values": "operators' tools",
         "shard.held_values": "defaults in the code",
-        "transfer.cells": "integers in the user's own file",
     },
 }
 CONSTRUCTORS = ALLOWED.keys() - {RAW_JSON}

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import io
+import os
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -10,15 +12,14 @@ import msgspec
 import pytest
 
 from cluster.command_errors import Refused, WrongUsage
-from cluster.documents.deploy.bundle import code_hash, from_source
+from cluster.documents.deploy.bundle import from_source
 from cluster.shard.model.metadata_cache import space_deleted
 from cluster.transfer import state_json
-from cluster.transfer.calls import Problem, Report
-from cluster.transfer.export_file import is_export, verify
+from cluster.transfer.calls import Report
+from cluster.transfer.export_file import verify
 from cluster.transfer.importing import import_export
-from cluster.transfer.row_import import RowOptions, import_rows
-from cluster.transfer.text_input import as_text
-from cluster.v1 import admin_pb2
+from cluster.transfer.text_input import as_text, lines_of, rereadable
+from tests.transfer.importer import import_file
 
 BUNDLE = from_source("""
 from datetime import date
@@ -39,26 +40,7 @@ SAMPLE = Path(__file__).with_name("export-1.jsonl")
 DEFAULTS = {"price": "0", "visits": 0, "active": False, "born": None, "tags": []}
 
 
-async def imported(data: bytes, **options: Any) -> tuple[dict[str, Any], list[Problem]]:
-    """Import a file, and return the states that were sent and the refusals."""
-    states: dict[str, Any] = {}
-    problems: list[Problem] = []
-
-    async def admin(method: str, documents: Any = (), **fields: Any) -> Any:
-        states.update({each["key"]: msgspec.msgpack.decode(each["state"]) for each in documents})
-        answers: dict[str, Any] = {
-            "GetSpace": {"timeline": [{"code_hash": code_hash(BUNDLE), "plan": {"percent": 100}}] if rows else []},
-            "GetBundle": {"bundle": BUNDLE},
-            "ImportDocuments": {"principal": "ann@acme", "results": [{}] * len(documents)},
-        }
-        return getattr(admin_pb2, f"{method}Response")(**answers.get(method, {}))
-
-    text, report = as_text(io.BytesIO(data), "", lambda note: None), Report(problems.append)
-    if rows := not is_export(text):
-        await import_rows(admin, "customer", text, RowOptions(**options), report)
-    else:
-        await import_export(admin, "customer", text, verify(text), report)
-    return states, problems
+imported = partial(import_file, BUNDLE)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "cp1252"])
@@ -78,8 +60,8 @@ async def test_every_way_of_saving_gives_the_same_document(text: str, encoding: 
 @pytest.mark.parametrize(
     ("row", "cause"),
     [
-        (b"b;x;1.234;", "ambiguous"),
-        (b"b;x;1;01/02/2024", "born"),
+        (b"b;x;1.2.3;", "price: expected a number"),
+        (b"b;x;1;31/02/2024", "born: expected a valid date"),
         (b"a;x;1;", "line 2 has the same key"),
         (b"1,23E+11;x;1;", "rounded"),
         (b"b;x", "this row has 2"),
@@ -110,6 +92,14 @@ async def test_options_resolve_ambiguous_numbers_and_unknown_columns() -> None:
     with pytest.raises(WrongUsage, match="line 1: 'note' is not a field"):
         await imported(data, key="id")
     assert (await imported(data, key="id", ignored=("note",), decimal=","))[0]["a"]["price"] == "1234"
+
+
+def test_a_pipe_can_be_read_twice() -> None:
+    reading, writing = os.pipe()
+    os.write(writing, "key\né\n".encode("utf-16"))
+    os.close(writing)
+    with open(reading, "rb") as pipe, rereadable(pipe) as file, as_text(file, "", lambda note: None) as text:
+        assert [*lines_of(text), *lines_of(text)] == ["key\n", "é\n"] * 2
 
 
 async def test_an_export_of_version_1_is_read() -> None:
