@@ -7,6 +7,7 @@ Read in this order:
 
     replica              the replica: step, apply, housekeeping
     applying             the apply loop, which reads committed entries and stops at a fault
+    read_ahead           the sizes of a time slice's reads from the log
     health               the fault conditions of a replica, and what each one forbids
     halted               inspects and isolates a command that has halted its shard
     isolations           the isolated commands in the log, and promises not to run a command

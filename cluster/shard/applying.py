@@ -19,6 +19,7 @@ from cluster.shard.health import HealthEvent
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import EXTENDED_MARK, SPLIT_MARK, Abort, Isolation, decode_entry, isolations_in
 from cluster.shard.model.parked import Parked
+from cluster.shard.read_ahead import read_sizes
 from cluster.shard.split import apply_split
 from cluster.shardmap.map import SYSTEM_KEY
 
@@ -26,15 +27,16 @@ if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica
 
 APPLY_READ_BYTES = 256 * 1024
-"""The number of log bytes that apply reads at a time."""
+"""The maximum number of log bytes that apply reads at a time."""
 
 
 def apply_committed(replica: ShardReplica, now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool]) -> None:
     """Apply committed entries until none remain or `expired()` is true. Parked documents catch up first."""
     if replica.cache.parked:
         _catch_up(replica, now_ms, turn, expired)
+    sizes = read_sizes(APPLY_READ_BYTES)
     while replica.apply_waits:
-        if not _apply_some(replica, now_ms, turn, expired) or expired():
+        if not _apply_some(replica, now_ms, turn, expired, next(sizes)) or expired():
             break
 
 
@@ -65,13 +67,13 @@ def _stop_at(
     _stop_apply(replica, error, now_ms, turn)
 
 
-def _apply_some(replica: ShardReplica, now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool]) -> bool:
+def _apply_some(replica: ShardReplica, now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool], bytes_max: int) -> bool:
     """Read one batch of entries and apply it. Return False if apply must stop for this turn."""
     first = LogIndex(replica.applied + 1)
     last = replica.raft.commit_index if replica.health.may_apply else replica.replay_to
     applied_before = replica.raft.applied_index
     try:
-        runs = replica.raft.entries(first, last, APPLY_READ_BYTES)
+        runs = replica.raft.entries(first, last, bytes_max)
     except StorageDamaged as error:
         replica.silence(error, turn)
         return False

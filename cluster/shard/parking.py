@@ -21,6 +21,7 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import SPLIT_MARK
 from cluster.shard.model.epochs import raise_epoch
 from cluster.shard.model.parked import Parked
+from cluster.shard.read_ahead import read_sizes
 
 if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica
@@ -77,8 +78,9 @@ def catch_up(
         parked.applier = applier.only_for(parked.live, lambda: parked.repeats)
     parked.waits = parked.waits and not is_decided(replica, parked)
     last = LogIndex(parked.command.entry - 1) if parked.waits else replica.applied
+    sizes = read_sizes(READ_BYTES)
     while parked.next_index <= last:
-        for run in raft.entries(parked.next_index, last, READ_BYTES):
+        for run in raft.entries(parked.next_index, last, next(sizes)):
             for payload in run.payloads:
                 if not _apply(replica, parked, run.term, payload, now_ms, turn):
                     return

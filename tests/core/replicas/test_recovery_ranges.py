@@ -224,9 +224,9 @@ def test_entries_that_were_never_committed_are_not_read_in_the_old_epoch() -> No
     (order,) = planned(world, *lost).shards
     apply_some = applying._apply_some
 
-    def stop_before_fork(replica, now_ms, turn, expired):
+    def stop_before_fork(replica, now_ms, turn, expired, bytes_max):
         is_last = replica.id == PARENT and replica.applied == order.last_index
-        return not is_last and apply_some(replica, now_ms, turn, lambda: True)
+        return not is_last and apply_some(replica, now_ms, turn, lambda: True, bytes_max)
 
     with mock.patch.object(applying, "_apply_some", stop_before_fork):
         go_on(world, order)
