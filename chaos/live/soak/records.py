@@ -1,6 +1,6 @@
 """The records of a soak test, stored as JSON lines: a plan, then samples and faults, and an ending.
 
-Times are in seconds since the load started. They are 0 while a run at real size writes its library.
+Times are in seconds since the load started. They stand still before and after the load.
 """
 
 from __future__ import annotations

@@ -83,11 +83,12 @@ class _Soak:
         self._seconds = seconds
         self._save = save
         self._library = load if isinstance(load, LibraryWorkload) else None
-        self._began_s = math.inf
+        self._began_s = self._ended_s = math.inf
 
     @property
     def _now_s(self) -> float:
-        return round(max(0.0, time.monotonic() - self._began_s), 1)
+        """The duration of the load so far. Writing and verifying the library take minutes, which do not count."""
+        return round(max(0.0, min(time.monotonic(), self._ended_s) - self._began_s), 1)
 
     async def prepare(self) -> None:
         """Write the library, if there is one."""
@@ -97,6 +98,7 @@ class _Soak:
     async def run(self) -> None:
         self._began_s = time.monotonic()
         await first_of([self._inject_faults(), self._keep_sampling()])
+        self._ended_s = time.monotonic()
 
     async def _fill(self, library: LibraryWorkload) -> None:
         """Write the library. One node misses the second quarter of it, which is more than logs retain, and needs snapshots."""
