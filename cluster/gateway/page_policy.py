@@ -10,8 +10,8 @@ from typing import Final
 from cluster.documents.http.content_policy import DEFAULT_POLICY, extended_policy
 from cluster.gateway.logins import LoginProvider
 
-SOURCES_BYTES_MAX: Final = 1280
-"""The space for additions to a page's policy. It leaves a handler half of the 4 KiB of headers that nginx buffers."""
+POLICY_BYTES_MAX: Final = 1440
+"""The size up to which nodes are added to a page's policy. A handler then has half of nginx's 4 KiB for headers."""
 SECURITY_HEADERS: Final = (
     (b"content-security-policy", DEFAULT_POLICY.encode()),
     (b"cross-origin-opener-policy", b"same-origin"),
@@ -27,11 +27,11 @@ def policy_of(path: str, extensions: Mapping[str, str], logins: Iterable[LoginPr
 
     path: the page's path.
     extensions: the setting `page_policy`, by space.
-    nodes: the WebSocket URLs of the nodes. As many are listed as fit into `SOURCES_BYTES_MAX`.
+    nodes: the WebSocket URLs of the nodes. As many are listed as fit into `POLICY_BYTES_MAX`.
     """
     space = path.lstrip("/").partition("/")[0]
     extension = extensions.get(space, "")
     origins = " ".join(origin for each in logins if not each.spaces or space in each.spaces for origin in each.reach)
-    room = SOURCES_BYTES_MAX - len(extension) - 2 * len(origins)
+    room = POLICY_BYTES_MAX - len(DEFAULT_POLICY) - len(extension) - 2 * len(origins)
     listed = " ".join(nodes[: bisect_right(list(accumulate(len(node) + 1 for node in nodes)), room)])
     return extended_policy(f"connect-src {listed} {origins}; frame-src {origins}; {extension}").encode()
