@@ -42,8 +42,6 @@ await after("a new token", () => sockets[0].say({ opened: { principal: "ann@acme
 await after("a refusal", () => say({ reply: { id: watch(), error: { reason: "UNKNOWN_DOCUMENT", applied: "no" } } }));
 await after("a second listener", () => room.subscribe(() => {}));
 note("second listener");
-await after("show", () => room.show());
-note("show");
 await after("a view", () => say({ delta: { watch: watch(), position: { epoch: 1, index: 1 }, view: { count: 1 } } }));
 note("view");
 await after("its reply", () => say({ reply: { id: watch(), payload: "ann@acme#1" } }));

@@ -62,7 +62,7 @@ export class LiveDocument {
     const own = () => listener(this.view);
     this.listeners.add(own);
     clearTimeout(this.leaving);
-    if (this.listeners.size === 1) this.follow(); // a component that shows the error must not restart the watch
+    this.follow();
     own();
     return () => {
       this.listeners.delete(own);
