@@ -209,7 +209,7 @@ class WebSocketSessions:
     def resumed(self, name: bytes, caller: Caller) -> Session | None:
         """Take over the session with this ID from its previous connection, or return None. Raises PermissionDenied."""
         earlier = self._resumable.get(name)
-        if earlier is None:
+        if earlier is None or earlier.is_leaving:
             return None
         if not earlier.is_of(caller):
             raise PermissionDenied("this session belongs to another client")
@@ -268,8 +268,8 @@ class WebSocketConnection:
         self._writable = True
         self._taking = False
         self._over = False
-        self._is_leaving = False
-        """Whether the gateway is stopping. It then keeps the session only for a client that says that it resumes elsewhere."""
+        self.is_leaving = False
+        """Whether the client was sent away. Its session then stays only if it says that it resumes, and never resumes here."""
         self._heard = False
         self._unsent = 0
         """The size of the transport's write buffer at the last ping."""
@@ -367,7 +367,7 @@ class WebSocketConnection:
         self._hold(0)
         if self._backlog is not None:
             self._backlog.close()
-        self._end(returning=self._over or not self._is_leaving)
+        self._end(returning=self._over or not self.is_leaving)
         if self._session is None:
             self._gone()
         else:
@@ -535,7 +535,7 @@ class WebSocketConnection:
         if self._over:
             self._gone()
         else:
-            self._is_leaving = True
+            self.is_leaving = True
             told = goaway(reason, self._dependencies().gateways if self.is_open else (), retry_after_ms)
             self._write(Opcode.TEXT, frames.encode_message(told))
             self._loop.call_later(CLOSING_S, self._dismiss)
