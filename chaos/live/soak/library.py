@@ -67,7 +67,7 @@ def check_book(layout: Layout, view: dict[str, Any], acknowledged: Sequence[int]
 class LibraryWorkload(Workload):
     """The clients of a soak test at real size. One session writes all books, so the revisions of a page arrive in order."""
 
-    _SESSION_WRITES = Workload._SESSION_WRITES | {"page"}
+    _TIMEOUTS_S = Workload._TIMEOUTS_S | {"page": None, "cover": 120.0}
 
     def __init__(self, live: LiveCluster, cache_bytes_max: int) -> None:
         super().__init__(live)

@@ -13,7 +13,7 @@ import time
 from collections import Counter, defaultdict, deque
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from websockets.asyncio.client import connect as connect_websocket
 from websockets.exceptions import WebSocketException
@@ -54,8 +54,8 @@ def check_tally(key: str, view: dict[str, Any], acknowledged: int) -> None:
 class Workload(Users):
     """The clients of a soak test. Each tally has a permanent session that writes and watches, and others come and go."""
 
-    _SESSION_WRITES = frozenset({"message"})
-    """The kinds of operation that must never fail, because a session hides every injected fault from its writer."""
+    _TIMEOUTS_S: ClassVar[dict[str, float | None]] = {"message": None}
+    """The timeouts that differ from TIMEOUT_S. A write without one must never fail, because its session hides every fault."""
 
     def __init__(self, live: LiveCluster) -> None:
         super().__init__(live)
@@ -121,13 +121,14 @@ class Workload(Users):
 
     async def _measure(self, kind: str, operation: Operation, number: int) -> None:
         began_s = time.monotonic()
+        timeout_s = self._TIMEOUTS_S.get(kind, TIMEOUT_S)
         try:
-            async with asyncio.timeout(None if kind in self._SESSION_WRITES else TIMEOUT_S):
+            async with asyncio.timeout(timeout_s):
                 answered_s = await operation(number) or time.monotonic()
         except (ClusterError, OSError, WebSocketException) as error:
             transient = not isinstance(error, ClusterError) or error.retryable or isinstance(error, OutcomeUnknown)
             description = f"{kind} {number}: {type(error).__name__}: {error}"
-            if kind in self._SESSION_WRITES or not transient:
+            if timeout_s is None or not transient:
                 raise NotReached(description) from error
             self._errors.append(description)
         else:
