@@ -22,8 +22,10 @@ ROOT = Path(__file__).parents[2]
 PACKAGES = {"cluster": "moot", "chaos": "moot/harness"}
 """Folders of the repository, and what they are called in the wheel."""
 RUNTIME_MODULES = {
+    "bson",
     "content_types",
     "cryptography",
+    "dateutil",
     "google",
     "google_crc32c",
     "grpc",
