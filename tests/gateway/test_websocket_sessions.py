@@ -287,8 +287,11 @@ async def test_a_page_that_reads_nothing_is_not_read_and_ends() -> None:
     """Otherwise answers to its questions would pile up without end."""
     async with serving() as caller, session(caller.port) as page:
         connection = await reading_nothing(caller, page)
-        for _ in range(2):
-            assert len(caller.backend.streams) == 2
+        connection._ping()
+        assert len(caller.backend.streams) == 2
+        taken = None
+        while taken != connection._taken:  # a delayed acknowledgment from the page's kernel counts as reading
+            taken = connection._taken
             connection._ping()
         assert len(caller.backend.streams) == 1
 
