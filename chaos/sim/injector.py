@@ -91,6 +91,7 @@ class Injector:
 
     def _set_clocks(self, by_ms: float) -> None:
         for node in self._world.nodes.values():
+            self.jumped_from_ms = max(self.jumped_from_ms, node.wall_ms)
             node.wall_jump_ms += by_ms
 
     def _begin_network(self, fault: Fault) -> None:
