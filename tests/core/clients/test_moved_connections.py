@@ -10,7 +10,7 @@ import pytest
 from cluster.documents.deploy.bundle import from_source
 from cluster.session.operations import Kind
 from cluster.shard.reads.connections import GRACE_MS
-from tests.core.lobby import SOURCE, leader_of, lobbies, name_of, view, watch
+from tests.core.lobby import DEAF, SOURCE, leader_of, lobbies, name_of, send, view, watch
 from tests.core.world import Client, World
 
 SESSION = b"s" * 16
@@ -99,3 +99,16 @@ def test_connections_are_named_after_their_gateways_while_an_older_node_can_lead
     world, _ = lobbies(replace(from_source(WITH_CURSORS), format=4).encode())
     client = open_at(world, "n1")
     assert [connection(client)] == [name_of(client, 1, "ann")] == view(client)["here"]
+
+
+@pytest.mark.parametrize("first_leaves", [False, True])
+def test_new_code_that_refuses_a_connection_ends_all_its_watches(first_leaves: bool) -> None:
+    world, operator = lobbies(DEAF)
+    clients = [open_at(world, node, "") for node in ("n1", "n2")]
+    assert len({connection(client) for client in clients}) == 1
+    send(operator, "close")
+    if first_leaves:
+        close(clients.pop(0))
+    operator.deploy("lobby", from_source(SOURCE).encode())
+    world.run_until(lambda: all(client.deltas[-1].failure for client in clients))
+    assert {client.deltas[-1].failure.reason for client in clients} == {"HANDLER_REFUSED"}
