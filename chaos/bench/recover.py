@@ -1,6 +1,7 @@
 """Measures the restart time of a cluster that must replay its whole log.
 
-With checkpoints disabled, the benchmark sends many messages to one document, kills all nodes, and restarts them.
+With checkpoints disabled, the benchmark sends many messages to one document, kills all nodes, and restarts them. It
+does so twice: with many messages in flight, which share log entries, and with single messages, which have an entry each.
 
 restart_to_read_s    time from starting the processes until a linearizable read of the last state
 replayed_per_s       replayed commands per second between a gateway's first response and that read. This period includes the
@@ -28,15 +29,20 @@ IN_FLIGHT: Final = 1000
 RECOVER_TIMEOUT_S: Final = 600.0
 
 
-async def bench_recover(folder: Path, say: Say, *, messages: int, nodes: int) -> dict[str, Any]:
+async def bench_recover(folder: Path, say: Say, *, messages: int, single_messages: int, nodes: int) -> dict[str, Any]:
     """Run the benchmark in an empty directory. Raises NotReached if recovery fails, ClusterError if messages are lost."""
-    async with LiveCluster(folder / "moot", nodes, shards=1, settings={"checkpoints": "off"}) as live:
+    batched = await _measure(folder / "batched", say, messages, IN_FLIGHT, nodes)
+    return {**batched, "single": await _measure(folder / "single", say, single_messages, 1, nodes)}
+
+
+async def _measure(folder: Path, say: Say, messages: int, in_flight: int, nodes: int) -> dict[str, Any]:
+    async with LiveCluster(folder, nodes, shards=1, settings={"checkpoints": "off"}) as live:
         await live.deploy(SPACE, example(SPACE))
-        say(f"sending {messages} messages to one document")
+        say(f"sending {messages} messages to one document, {in_flight} at a time")
         async with live.client(settings=Settings(operation_timeout_ms=120_000)) as client:
             await client.create(SPACE, KEY)
             began = time.monotonic()
-            await _send(client, messages)
+            await _send(client, messages, in_flight)
             sent_s = time.monotonic() - began
         await live.converged(SPACE, KEY, messages + 1)
         say("killing all nodes at once, and starting them again")
@@ -62,11 +68,11 @@ async def bench_recover(folder: Path, say: Say, *, messages: int, nodes: int) ->
     }
 
 
-async def _send(client: Client, messages: int) -> None:
+async def _send(client: Client, messages: int, in_flight: int) -> None:
     pending: deque[PendingAnswer] = deque()
     body, sent = payload(), 0
     while sent < messages or pending:
-        while sent < messages and len(pending) < IN_FLIGHT:
+        while sent < messages and len(pending) < in_flight:
             pending.append(client.send_nowait(SPACE, KEY, "put", body))
             sent += 1
         await pending.popleft()

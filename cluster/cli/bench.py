@@ -359,13 +359,17 @@ def watch(
 
 @command
 def recover(
-    messages: Annotated[int, typer.Option("--messages", help="Number of messages to replay.", min=1)] = 100_000,
+    messages: Annotated[int, typer.Option("--messages", help="Number of batched messages to replay.", min=1)] = 100_000,
+    single_messages: Annotated[
+        int, typer.Option("--single-messages", help="Number of single messages to replay, up to --messages.", min=1)
+    ] = 3_000,
     nodes: Nodes = 3,
     folder: InFolder = None,
 ) -> None:
     """Measure how fast nodes recover by replaying their logs.
 
     The benchmark sends messages to one document with checkpoints disabled, kills all nodes simultaneously, and restarts them.
+    It does so twice: with batched messages, which share log entries, and with single messages, which have an entry each.
 
     Exit codes: 0 all data was recovered. 1 it was not.
 
@@ -373,13 +377,14 @@ def recover(
     """
     from chaos.bench.recover import bench_recover
 
-    found = measured(bench_recover, folder, messages=messages, nodes=nodes)
-    sent = f"{counted(found['messages'], 'message')} to one document, sent at {found['sent_per_s']:,}/s"
-    say(f"{sent}; {counted(nodes, 'node')} killed simultaneously")
-    say(f"{found['restart_to_gateway_s']:8.2f} s from start to the first answer of a gateway")
-    say(f"{found['restart_to_read_s']:8.2f} s from start to a linearizable read of the last state")
-    say(f"{found['restart_to_all_replicas_s']:8.2f} s until all replicas had it")
-    say(f"{found['replayed_per_s']:8,} commands replayed per second")
+    found = measured(bench_recover, folder, messages=messages, single_messages=min(single_messages, messages), nodes=nodes)
+    for noun, result in (("batched message", found), ("single message", found["single"])):
+        sent = f"{counted(result['messages'], noun)} to one document, sent at {result['sent_per_s']:,}/s"
+        say(f"{sent}; {counted(nodes, 'node')} killed simultaneously")
+        say(f"{result['restart_to_gateway_s']:8.2f} s from start to the first answer of a gateway")
+        say(f"{result['restart_to_read_s']:8.2f} s from start to a linearizable read of the last state")
+        say(f"{result['restart_to_all_replicas_s']:8.2f} s until all replicas had it")
+        say(f"{result['replayed_per_s']:8,} commands replayed per second")
 
 
 @command

@@ -98,12 +98,12 @@ def test_send_measures_the_cpu_of_every_process_in_a_plain_and_a_secure_cluster(
 
 
 def test_recover_restores_all_messages_by_replay(run: Run) -> None:
-    shown = run("bench", "recover", "--messages", "500")
+    shown = run("bench", "recover", "--messages", "500", "--single-messages", "50")
     assert shown.code == Exit.DONE, shown.err
-    found = shown.json
-    assert (found["messages"], found["lost"]) == (500, 0)
-    assert found["replayed_per_s"] > 0
-    assert 0 < found["restart_to_gateway_s"] <= found["restart_to_read_s"] <= found["restart_to_all_replicas_s"]
+    for messages, found in ((500, shown.json), (50, shown.json["single"])):
+        assert (found["messages"], found["lost"]) == (messages, 0)
+        assert found["replayed_per_s"] > 0
+        assert 0 < found["restart_to_gateway_s"] <= found["restart_to_read_s"] <= found["restart_to_all_replicas_s"]
 
 
 @pytest.mark.extended
