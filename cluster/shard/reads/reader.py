@@ -499,7 +499,7 @@ class Reader:
             if looked_at >= LIST_ROWS_MAX or size >= LIST_BYTES_MAX:
                 more = base64.urlsafe_b64encode(after.encode()).decode()
                 break
-            pairs, whole = self._rows(operation.space, operation.prefix, after, limit + 1)
+            pairs, whole = self._rows(operation.space, operation.prefix, after, limit + 1, LIST_BYTES_MAX)
             looked_at += len(pairs)
             for key, body in pairs:
                 after = key
@@ -522,7 +522,7 @@ class Reader:
         else:
             most = export_pages.PAGE_DOCUMENTS
             limit = operation.page_size if 0 < operation.page_size < most else most
-            rows, last = self._rows(space, "", self._page_start(operation), limit)
+            rows, last = self._rows(space, "", self._page_start(operation), limit, export_pages.PAGE_BYTES)
         page = export_pages.page_of(self._cache, space, rows, last=last)
         return Reply(operation.id, payload=Unredacted(msgspec.json.encode(page)))
 
@@ -546,8 +546,8 @@ class Reader:
             raise self._cache.moved_away(f"shard with hashes up to {operation.shard_end - 1:08x}")
         return after
 
-    def _rows(self, space: str, prefix: str, after: str, count: int) -> tuple[list[tuple[str, bytes]], bool]:
-        """Return the next checkpoints in key order, up to `LIST_BYTES_MAX`, and whether they are the last ones.
+    def _rows(self, space: str, prefix: str, after: str, count: int, bytes_max: int) -> tuple[list[tuple[str, bytes]], bool]:
+        """Return the next checkpoints in key order, up to `bytes_max`, and whether they are the last ones.
 
         Documents created in this turn are included with an empty body: they are in memory, and their checkpoints cannot be read
         until the turn's write.
@@ -557,9 +557,9 @@ class Reader:
         for row in self._records.scan(self._cache.generation, space, prefix, after, count):
             rows.append(row)
             size += len(row[1])
-            if size >= LIST_BYTES_MAX:
+            if size >= bytes_max:
                 break
-        whole = len(rows) < count and size < LIST_BYTES_MAX
+        whole = len(rows) < count and size < bytes_max
         if self._cache.fresh:
             stored = {key for key, _ in rows}
             names = [key for within, key in self._cache.fresh if within == space and key.startswith(prefix)]
