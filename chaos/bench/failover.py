@@ -3,7 +3,7 @@
 The cluster has three real members with one Raft group and fsync enabled. An open-loop client sends small writes to the
 followers at a fixed rate. Each write is sent only once, so client retries do not affect the result.
 
-gap       the longest time without an acknowledged write, from the event until writes are steady again
+gap       the longest time without an acknowledged write, from the last one before the event until writes are steady again
 kill      SIGKILL to the leader at a random moment, followed by a restart
 pause     SIGSTOP to the leader, and SIGCONT after a few seconds
 transfer  a planned leadership transfer
@@ -14,10 +14,12 @@ At the end, the number of applied writes must be at least the number acknowledge
 from __future__ import annotations
 
 import asyncio
+import bisect
+import itertools
 import random
 import signal
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from functools import partial
@@ -64,28 +66,33 @@ class Contender(Protocol):
     async def leader(self) -> int: ...
     async def kill(self, member: int) -> None: ...
     def start(self, member: int) -> None: ...
-    def signal(self, member: int, number: signal.Signals) -> None: ...
+    async def signal(self, member: int, number: signal.Signals) -> None: ...
     async def transfer(self) -> None: ...
     async def healthy(self) -> None: ...
     async def applied(self) -> int: ...
 
 
+def longest_gap_s(acks_s: Sequence[float], from_s: float, to_s: float) -> float:
+    """Return the longest time without an acknowledgement that overlaps an interval. `acks_s` is in ascending order.
+
+    A gap that is open at `from_s` counts from its beginning, and one that is open at `to_s` counts until then.
+    """
+    first, end = bisect.bisect(acks_s, from_s), bisect.bisect(acks_s, to_s)
+    times_s = [acks_s[first - 1] if first else from_s, *acks_s[first:end], to_s]
+    return max(after - before for before, after in itertools.pairwise(times_s))
+
+
 @dataclass(slots=True)
 class Writers:
-    """An open-loop load generator that writes to `members` round-robin and measures the gaps between acknowledgements.
+    """An open-loop load generator that writes to `members` round-robin.
 
-    last_s: the time of the last acknowledgement.
-    longest_s: the longest gap between acknowledgements since the last call to `began`.
-    flowing_since_s: the end of the last gap longer than FLOWING_GAP_S.
+    acks_s: the time of each acknowledgement.
     """
 
     contender: Contender
     members: list[int] = field(default_factory=list)
     sent: int = 0
-    acknowledged: int = 0
-    last_s: float = 0.0
-    longest_s: float = 0.0
-    flowing_since_s: float = 0.0
+    acks_s: list[float] = field(default_factory=list)
     _open: set[asyncio.Task[None]] = field(default_factory=set)
 
     async def run(self) -> None:
@@ -105,29 +112,15 @@ class Writers:
             await write()
         except grpc.RpcError:
             return  # the write may still have been applied
-        now_s = time.monotonic()
-        self.acknowledged += 1
-        gap_s = now_s - self.last_s
-        self.longest_s = max(self.longest_s, gap_s)
-        if gap_s > FLOWING_GAP_S:
-            self.flowing_since_s = now_s
-        self.last_s = now_s
+        self.acks_s.append(time.monotonic())
 
-    def began(self) -> None:
-        """Reset the gap measurement at the start of an event."""
-        self.last_s = self.flowing_since_s = time.monotonic()
-        self.longest_s = 0.0
-
-    async def flow(self, least_s: float) -> float:
-        """Wait at least `least_s`, and until writes are steady. Returns the longest gap since `began`. Raises NotReached."""
-        began_s = time.monotonic()
-        while True:
-            now_s = time.monotonic()
-            steady_s = now_s - self.flowing_since_s if now_s - self.last_s <= FLOWING_GAP_S else 0.0
-            if steady_s >= FLOWING_S and now_s - began_s >= least_s:
-                return self.longest_s
-            if now_s - began_s > RECOVER_TIMEOUT_S:
-                raise NotReached(f"{self.contender.name} took no writes for {now_s - self.last_s:.0f} s")
+    async def flow(self, least_s: float) -> None:
+        """Wait at least `least_s`, and until writes are steady. Raises NotReached."""
+        deadline_s = time.monotonic() + RECOVER_TIMEOUT_S
+        await asyncio.sleep(least_s)
+        while longest_gap_s(self.acks_s, (now_s := time.monotonic()) - FLOWING_S, now_s) > FLOWING_GAP_S:
+            if now_s > deadline_s:
+                raise NotReached(f"{self.contender.name} took no steady writes for {RECOVER_TIMEOUT_S:.0f} s")
             await asyncio.sleep(WRITE_INTERVAL_S)
 
     async def settle(self) -> None:
@@ -182,33 +175,29 @@ async def _measure(
                 found[kind][contender.name] = pauses("gaps_ms", gaps_ms)
     finally:
         await writers.settle()
-    applied = await contender.applied()
-    if not writers.acknowledged <= applied <= writers.sent:
-        raise RunFailed(f"{contender.name}: {writers.acknowledged} acknowledged of {writers.sent} sent, {applied} applied")
+    acknowledged, applied = len(writers.acks_s), await contender.applied()
+    if not acknowledged <= applied <= writers.sent:
+        raise RunFailed(f"{contender.name}: {acknowledged} acknowledged of {writers.sent} sent, {applied} applied")
 
 
 async def _event(contender: Contender, writers: Writers, kind: str, source: random.Random) -> float:
     await contender.healthy()
     leader = await contender.leader()
     writers.members = [member for member in range(3) if member != leader]
-    writers.began()
-    await writers.flow(source.uniform(0, PHASE_S_MAX))
+    await writers.flow(FLOWING_S + source.uniform(0, PHASE_S_MAX))
+    began_s = time.monotonic()
+    async with AsyncExitStack() as repairs:
+        if kind == "kill":
+            await contender.kill(leader)
+        elif kind == "pause":
+            repairs.push_async_callback(contender.signal, leader, signal.SIGCONT)
+            await contender.signal(leader, signal.SIGSTOP)
+        else:
+            await contender.transfer()
+        await writers.flow(PAUSE_S if kind == "pause" else FLOWING_S)
+        gap_s = longest_gap_s(writers.acks_s, began_s, time.monotonic())
     if kind == "kill":
-        await contender.kill(leader)
-        writers.began()
-        gap_s = await writers.flow(FLOWING_S)
         contender.start(leader)
-    elif kind == "pause":
-        contender.signal(leader, signal.SIGSTOP)
-        writers.began()
-        try:
-            gap_s = await writers.flow(PAUSE_S)
-        finally:
-            contender.signal(leader, signal.SIGCONT)
-    else:
-        writers.began()
-        await contender.transfer()
-        gap_s = await writers.flow(FLOWING_S)
     return gap_s
 
 
@@ -242,11 +231,10 @@ class MootContender:
     def start(self, member: int) -> None:
         self._live.local.start(self._live.nodes[member])
 
-    def signal(self, member: int, number: signal.Signals) -> None:
-        if number is signal.SIGSTOP:
-            self._live.local.pause(self._live.nodes[member])
-        else:
-            self._live.local.resume(self._live.nodes[member])
+    async def signal(self, member: int, number: signal.Signals) -> None:
+        # Pausing waits for the process to stop. On the event loop, that would postdate the last acknowledgements.
+        send = self._live.local.pause if number is signal.SIGSTOP else self._live.local.resume
+        await asyncio.to_thread(send, self._live.nodes[member])
 
     async def transfer(self) -> None:
         leader = await self._live.leader_of(SPACE, KEY)
@@ -286,7 +274,7 @@ class EtcdContender:
     def start(self, member: int) -> None:
         self._cluster.restart(member)
 
-    def signal(self, member: int, number: signal.Signals) -> None:
+    async def signal(self, member: int, number: signal.Signals) -> None:
         self._cluster.members[member].process.send_signal(number)
 
     async def transfer(self) -> None:

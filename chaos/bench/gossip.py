@@ -70,8 +70,8 @@ async def _measure(contender: Contender, say: Say, rounds: int, source: random.R
         await asyncio.sleep(SETTLED_S + source.uniform(0, PHASE_S_MAX))
         victim = source.randrange(3)
         others = [member for member in range(3) if member != victim]
-        await contender.kill(victim)
         began_s = time.monotonic()
+        await contender.kill(victim)
 
         async def known(others: list[int] = others, victim: int = victim) -> bool:
             return all([victim in await contender.seen(observer, alive=False) for observer in others])
