@@ -31,6 +31,7 @@ wasm.py       the cost of a document in each language (in-process, no nodes)
 
 Supporting modules and baselines:
 measuring.py  shared utilities, and the interface of a benchmark
+interpreter.py  the interpreter's version, and whether it is an optimized build
 lists.py      the load generator of `query`
 pages.py      the load generator of `watch`: many WebSockets in a separate process
 runaway_clients.py  the clients of `runaways`

@@ -9,7 +9,7 @@ from typing import Annotated, Any, Concatenate, Final, ParamSpec, TypeVar
 
 import typer
 
-from cluster.cli.output import command, err, if_json, out, progress, say, styled, table
+from cluster.cli.output import command, err, out, print_json, progress, say, styled, table, wants_json
 from cluster.cli.reach import run
 from cluster.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.config import SHARDS_MAX
@@ -102,7 +102,7 @@ def measured(
     *arguments: P.args,
     **options: P.kwargs,
 ) -> T:
-    """Run a benchmark in a temporary directory under `folder`, and print its result if --json is set.
+    """Run a benchmark in a temporary directory under `folder`, and pass its result to `_report`.
 
     Raises CommandFailed for expected benchmark failures.
     """
@@ -117,8 +117,22 @@ def measured(
         raise WrongUsage(str(error), state="nothing was measured", reason="PROGRAM_MISSING") from None
     except (RunFailed, NotReached) as error:
         raise CommandFailed(str(error), state="nothing is left running", reason="RUN_FAILED") from None
-    if_json(found)
+    _report(found)
     return found
+
+
+def _report(found: object) -> None:
+    """Name the interpreter, and print a benchmark's result if --json is set."""
+    from chaos.bench.interpreter import describe_interpreter
+
+    interpreter = describe_interpreter()
+    if not wants_json():
+        say(f"{interpreter}\n", "dim")
+    elif isinstance(found, dict):
+        print_json({**found, "interpreter": interpreter})
+    else:  # a list has no place for a key
+        _tell(interpreter)
+        print_json(found)
 
 
 def _tell(text: str) -> None:
@@ -150,7 +164,7 @@ def _show_send(found: dict[str, Any]) -> None:
         f"\n{counted(found['nodes'], 'node')}, fsync on, {found['payload_bytes']} B to "
         f"{counted(found['documents'], 'document')}, medians of "
         f"{found['repeat']} x {found['seconds']:g} s, {counted(found['cores'], 'core')} "
-        f"{found['machine']}, Python {found['python']}{etcd}",
+        f"{found['machine']}{etcd}",
         "dim",
     )
 
@@ -398,8 +412,8 @@ def failover(
     """Measure how long writes are unavailable after a leader is lost.
 
     The leader is killed (kill -9) or paused, or transfers its leadership. Writes go to the two followers at a fixed rate,
-    without retries and without waiting for earlier writes. fsync is enabled. At the end, every acknowledged write must be
-    present.
+    without retries and without waiting for earlier writes. The result is the longest gap between acknowledgements, starting
+    with the last one before the signal. fsync is enabled. At the end, every acknowledged write must be present.
 
     Exit codes: 0 success, nothing lost. 1 a run failed. 2 invalid usage, or a program is missing.
 
@@ -851,7 +865,7 @@ def views(
     from chaos.bench.views import bench_views
 
     found = bench_views(_tell, commands=commands)
-    if_json(found)
+    _report(found)
     shown = table("case", ">size", ">viewers", ">command us", ">deltas us", ">us/viewer", ">delta bytes", ">x small")
     for case in found["cases"]:
         for which in ("small", "large"):
@@ -891,7 +905,7 @@ def steps(
     if not any(only in operation for operation in OPERATIONS):
         raise WrongUsage(f"no benchmark operation has {only!r} in its name")
     found = bench_steps(_tell, steps=budget, only=only)
-    if_json(found)
+    _report(found)
     shown = table("operation", ">seconds")
     for row in found["operations"]:
         shown.add(row["operation"], f"{row['seconds']:.2f}")
@@ -912,7 +926,7 @@ def wasm(commands: Annotated[int, typer.Option("--commands", help="Number of com
     from chaos.bench.wasm import bench_wasm
 
     found = bench_wasm(_tell, commands=commands)
-    if_json(found)
+    _report(found)
     shown = table(
         "counter in", ">module KB", ">compile ms", ">native KB", ">call us", ">command us", ">steps", ">100 operations us"
     )

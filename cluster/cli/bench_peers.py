@@ -75,7 +75,7 @@ def peers(
         versions = ", ".join(dict.fromkeys(system["version"] for system in found["systems"].values()))
         say(
             f"\n{versions}; medians and ranges of {counted(rounds, 'round')} of {seconds:g} s, "
-            f"{counted(found['cores'], 'core')} {found['machine']}, Python {found['python']}",
+            f"{counted(found['cores'], 'core')} {found['machine']}",
             "dim",
         )
     return Exit.NO if found["failed"] or not found["rows"] else Exit.DONE

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from chaos.bench import overload, steps
+from chaos.bench.interpreter import describe_interpreter
 from cluster.cli.bench import _show_send
 from cluster.command_errors import Exit
 from tests.cli.terminal import called
@@ -43,6 +46,17 @@ def test_each_way_of_sending_has_a_row_with_its_ratios_below_their_names(
     ]
     etcd, plain = (head.index(name) + len(name) for name in ("x etcd", "x plain"))
     assert [len(row) for row in rows[:3]] == [etcd, plain, etcd]
+
+
+def test_text_and_json_name_the_interpreter(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("COLUMNS", "200")
+    monkeypatch.setattr(steps, "bench_steps", Mock(return_value={"operations": []}))
+    monkeypatch.setattr(overload, "bench_overload", AsyncMock(return_value=[]))
+    interpreter = describe_interpreter()
+    assert called("bench", "steps", cwd=tmp_path).out.startswith(f"{interpreter}\n\n")
+    assert called("bench", "steps", "--json", cwd=tmp_path).json == {"operations": [], "interpreter": interpreter}
+    listed = called("bench", "crowd", "--overload", "--json", cwd=tmp_path)
+    assert (listed.json, listed.err.strip()) == ([], interpreter)
 
 
 def test_a_folder_that_does_not_exist_is_refused(tmp_path: Path) -> None:
