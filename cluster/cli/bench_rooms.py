@@ -13,18 +13,20 @@ from cluster.cli.output import command, out, say, table
 from cluster.command_errors import WrongUsage
 from cluster.overview.words import counted
 
-RATES: Final = (500, 630, 800, 1000, 1250, 1600, 2000, 2500, 3200, 4000, 5000, 6300, 8000)
+RATES: Final = (500, 1000, 2000, 4000, 8000, 16_000)
+FINER_RATES: Final = tuple(int(round(RATES[0] * 2 ** (step / 6), -1)) for step in range(-7, 30))
+"""Six rates per doubling, about 12% apart."""
 
 
 @command
 def rooms(
-    systems: Annotated[str, typer.Option("--systems", help="Systems to measure, comma-separated.")] = "moot1,workerd",
+    systems: Annotated[str, typer.Option("--systems", help="Systems to measure, comma-separated.")] = "moot1,moot3,workerd",
     builds: Annotated[
         list[str] | None,
         typer.Option("--build", metavar="NAME=PYTHON", help="Name and interpreter of another Moot installation. Repeatable."),
     ] = None,
     rates: Annotated[
-        str, typer.Option("--rates", help="Messages per second, comma-separated. Default: 500 to 8000 in steps of about 25%.")
+        str, typer.Option("--rates", help="Messages per second, comma-separated. Default: a search, to within about 12%.")
     ] = "",
     rounds: Annotated[int, typer.Option("--rounds", help="Number of rounds; each measures every system once.", min=1)] = 5,
     seconds: Seconds = 3.0,
@@ -33,6 +35,9 @@ def rooms(
     settle: Annotated[
         float, typer.Option("--settle", help="Longest wait for nodes to redirect players to their leaders, in seconds.", min=0)
     ] = 300.0,
+    round_robin: Annotated[
+        bool, typer.Option("--round-robin", help="Connect players to the nodes in turn, not to their leaders. Takes minutes.")
+    ] = False,
     programs: Annotated[
         Path | None,
         typer.Option(
@@ -45,8 +50,9 @@ def rooms(
 ) -> None:
     """Compare Moot with workerd (Durable Objects) on many small rooms.
 
-    Each message durably changes one row, which all members of the room receive and verify. The rate rises until a system
-    delivers less than 90% of it. The benchmark needs Node.js, and installs workerd with npm.
+    Each message durably changes one row, which all members of the room receive and verify. The main result is the highest
+    rate that a system delivers with a p99 latency under 100 ms. Its peak under overload is also shown. The benchmark needs
+    Node.js, and installs workerd with npm.
 
     A system is `workerd`, or Moot with a number of nodes: `moot3`. `moot3/12` has 12 shards, and `moot3:old` runs the --build
     named `old`.
@@ -64,8 +70,8 @@ def rooms(
         parsed = {name: parse_system(name, interpreters) for name in systems.split(",")}
     except ValueError as error:
         raise WrongUsage(f"--systems: {error}", state="nothing was started") from None
-    ladder = sorted(set(positive_numbers("--rates", rates))) if rates else RATES
-    workload = Workload(room_count, members, ladder, seconds, settle)
+    ladder, finer = (sorted(set(positive_numbers("--rates", rates))), ()) if rates else (RATES, FINER_RATES)
+    workload = Workload(room_count, members, ladder, finer, seconds, settle, round_robin)
     installed = (programs or default_folder()).absolute()
     _show(measured(bench_rooms, folder, programs=installed, systems=parsed, workload=workload, rounds=rounds))
 
@@ -79,9 +85,9 @@ def _build(text: str) -> tuple[str, Path]:
 
 
 def _show(found: dict[str, Any]) -> None:
-    from chaos.bench.rooms.summary import PEAK_HEADS, RATE_HEADS, peak_cells, rate_cells
+    from chaos.bench.rooms.summary import PEAK_HEADS, RATE_HEADS, SUSTAINED_HEADS, peak_cells, rate_cells, sustained_cells
 
-    for heads, cells in ((RATE_HEADS, rate_cells), (PEAK_HEADS, peak_cells)):
+    for heads, cells in ((SUSTAINED_HEADS, sustained_cells), (PEAK_HEADS, peak_cells), (RATE_HEADS, rate_cells)):
         shown = table(*heads)
         for row in cells(found):
             shown.add(*row)
@@ -90,7 +96,7 @@ def _show(found: dict[str, Any]) -> None:
     for warning in found["warnings"]:
         say(warning)
     say(
-        f"{', '.join(dict.fromkeys(found['versions'].values()))}; {counted(found['rooms'], 'room')} of {found['members']}; "
+        f"{'; '.join(dict.fromkeys(found['versions'].values()))}; {counted(found['rooms'], 'room')} of {found['members']}; "
         f"medians and ranges of {counted(found['rounds'], 'round')}, {found['seconds']:g} s per rate, "
         f"{counted(found['cores'], 'core')} {found['machine']}",
         "dim",

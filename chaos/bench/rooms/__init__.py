@@ -1,9 +1,10 @@
 """`moot bench rooms`: runs many small rooms over WebSockets on Moot and on workerd.
 
 rounds.py     the benchmark: starts each system in turn, warms it up, and raises the rate until it is overloaded
+search.py     chooses the next rate
 systems.py    names the systems and starts them
 generator.py  controls the load generator, and measures the servers' CPU time
-summary.py    computes medians, ranges, peaks and ratios, and formats them
+summary.py    computes medians, ranges, sustained rates, peaks and ratios, and formats them
 room.py       the room as a Moot document; workerd.js (with workerd.capnp) is the same room as a Durable Object
 
 The load generator runs in Node.js and needs no packages:

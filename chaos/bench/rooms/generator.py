@@ -24,6 +24,7 @@ LEAD_IN_S: Final = 0.5
 STALL_S: Final = 60.0
 """Outstanding messages count as lost if none arrives for this long."""
 DELIVERED_SHARE_MIN: Final = 0.9
+P99_MS_MAX: Final = 100
 REPORT_BYTES_MAX: Final = 1 << 30
 
 
@@ -31,7 +32,7 @@ REPORT_BYTES_MAX: Final = 1 << 30
 class Step:
     """The measurement of one offered rate.
 
-    p50_ms, p99_ms: the latency from a sender to another member of its room.
+    p50_ms, p99_ms: the latency from a message's scheduled time until another member of its room has it.
     cpu_us, generator_cpu_us: the CPU time per delivered message, of all servers and of the generator.
     lag_p99_ms: how far the generator was behind its schedule.
     redirects: the number of players that were sent to another node during the measurement.
@@ -50,6 +51,11 @@ class Step:
     def overloaded(self) -> bool:
         """Whether the system clearly failed to keep up."""
         return self.delivered_per_s < DELIVERED_SHARE_MIN * self.offered_per_s
+
+    @property
+    def sustained(self) -> bool:
+        """Whether the system delivered the rate with a p99 latency under P99_MS_MAX."""
+        return not self.overloaded and self.p99_ms < P99_MS_MAX
 
 
 class LoadGenerator:

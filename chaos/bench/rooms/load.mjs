@@ -12,7 +12,7 @@ const POLL_MS = 5;
 const clients = [];
 const now = () => performance.now();
 const report = (value) => console.log(JSON.stringify(value));
-const move = (client, latencies) => client.send(client.player.move(latencies));
+const move = (client, dueAt, latencies) => client.send(client.player.move(dueAt, latencies));
 
 let seed = 1; // MINSTD; each measurement reseeds it, so that all systems get the same schedule
 const random = () => (seed = (seed * 48_271) % 2_147_483_647) / 2_147_483_647;
@@ -45,7 +45,8 @@ async function offer(rate, seconds) {
       elapsed = now() - start;
     }
     samples.lags_ms.push(now() - start - offset);
-    move(clients[Math.floor(random() * clients.length)], samples.latencies_ms);
+    // Latency counts from the schedule, so that a late generator cannot hide a stall (coordinated omission).
+    move(clients[Math.floor(random() * clients.length)], start + offset, samples.latencies_ms);
   }
   return samples;
 }
@@ -61,7 +62,7 @@ const COMMANDS = {
       }
     }
     await joined();
-    for (const client of clients) move(client, []);
+    for (const client of clients) move(client, now(), []);
     await drain(stall_s);
     report({});
   },

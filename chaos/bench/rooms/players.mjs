@@ -15,10 +15,10 @@ export class Player {
     room.players.set(this.name, this);
   }
 
-  /** Returns the payload of the next move. Its latency to each other member will be appended to `latencies`. */
-  move(latencies) {
+  /** Returns the payload of the next move. Its latency from `dueAt` to each other member will be appended to `latencies`. */
+  move(dueAt, latencies) {
     const move = ++this.moves;
-    this.undelivered.set(move, { sentAt: performance.now(), waiting: this.room.players.size, latencies });
+    this.undelivered.set(move, { dueAt, waiting: this.room.players.size, latencies });
     totals.sent++;
     return { x: xOf(this, move), y: yOf(this, move) };
   }
@@ -33,7 +33,7 @@ export class Player {
     if (row.x !== xOf(mover, row.moves) || row.y !== yOf(mover, row.moves)) this.reject(row, "a wrong position");
     for (let move = before + 1; move <= row.moves; move++) {
       const message = mover.undelivered.get(move);
-      if (mover !== this) message.latencies.push(performance.now() - message.sentAt);
+      if (mover !== this) message.latencies.push(performance.now() - message.dueAt);
       if (--message.waiting === 0) {
         mover.undelivered.delete(move);
         totals.delivered++;

@@ -15,6 +15,7 @@ from chaos.bench.measuring import RunFailed, Say, machine
 from chaos.bench.peers.programs import Programs
 from chaos.bench.peers.server import ServerFailed
 from chaos.bench.rooms.generator import LoadGenerator, Step, load_generator
+from chaos.bench.rooms.search import next_rate
 from chaos.bench.rooms.summary import Run, summarize
 from chaos.bench.rooms.systems import Server, System, leaders_of
 from cluster.errors import ClusterError
@@ -30,15 +31,19 @@ class Workload:
     """The load of one run.
 
     rates: the offered rates in ascending order, in messages per second over all rooms.
+    finer_rates: the rates among which the sustained rate is searched, in ascending order.
     seconds: the duration of the warm-up and of each measurement.
     settle_s: the longest wait for a cluster to redirect all players to the leaders of their rooms.
+    round_robin: whether players connect to the nodes in turn, instead of to the leaders of their rooms.
     """
 
     rooms: int
     members: int
     rates: Sequence[int]
+    finer_rates: Sequence[int]
     seconds: float
     settle_s: float
+    round_robin: bool
 
     @property
     def keys(self) -> list[str]:
@@ -62,7 +67,7 @@ async def bench_rooms(
             try:
                 with tempfile.TemporaryDirectory(dir=folder) as own:
                     async with system.start(Path(own), installed) as servers, load_generator(node) as load:
-                        await load.join(system.protocol, [each.address for each in servers], workload.keys, workload.members)
+                        await load.join(system.protocol, await _addresses(servers, workload), workload.keys, workload.members)
                         at_leader = await _settle(load, servers, workload, say)
                         runs.append(Run(name, number, at_leader, await _climb(load, servers, workload, say)))
             except (RunFailed, ServerFailed, ClusterError) as error:
@@ -70,28 +75,35 @@ async def bench_rooms(
     return {"rounds": rounds, **asdict(workload), **machine(), "versions": versions, **summarize(runs)}
 
 
+async def _addresses(servers: Sequence[Server], workload: Workload) -> list[str]:
+    """Return the addresses to which the players connect in turn."""
+    if len(servers) == 1 or workload.round_robin:
+        return [server.address for server in servers]
+    leaders = await leaders_of(workload.keys, servers)
+    return [leaders[key] or servers[0].address for key in workload.keys for _ in range(workload.members)]
+
+
 async def _settle(load: LoadGenerator, servers: Sequence[Server], workload: Workload, say: Say) -> float:
     """Wait until all players are connected to the leaders of their rooms, or time is up. Returns the percentage that are."""
     if len(servers) == 1:
         return 100.0
     deadline = time.monotonic() + workload.settle_s
+    players = await load.warm(SETTLING_PER_S, 0)
     while True:
-        players = await load.warm(SETTLING_PER_S, min(SETTLING_POLL_S, workload.settle_s))
         leaders = await leaders_of(workload.keys, servers)
         settled = sum(leaders[key] == address for key, address in players)
         say(f"  {settled:,} of {len(players):,} players are connected to their room's leader")
         if settled == len(players) or time.monotonic() >= deadline:
             return 100 * settled / len(players)
+        players = await load.warm(SETTLING_PER_S, min(SETTLING_POLL_S, workload.settle_s))
 
 
 async def _climb(load: LoadGenerator, servers: Sequence[Server], workload: Workload, say: Say) -> list[Step]:
-    """Warm up, then measure each rate up to the first that overloads the system."""
+    """Warm up, then measure the rates that `next_rate` chooses."""
     await load.warm(workload.rates[0], workload.seconds)
-    steps = []
-    for rate in workload.rates:
+    steps: list[Step] = []
+    while rate := next_rate(workload.rates, workload.finer_rates, steps):
         step = await load.measure(rate, workload.seconds, [server.pid for server in servers])
         steps.append(step)
-        say(f"  {rate:,}/s offered, {step.delivered_per_s:,.0f}/s delivered")
-        if step.overloaded:
-            break
+        say(f"  {rate:,}/s offered, {step.delivered_per_s:,.0f}/s delivered, p99 {step.p99_ms:,.0f} ms")
     return steps

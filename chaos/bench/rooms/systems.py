@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, ClassVar, Final
 
+from chaos.bench import interpreter
 from chaos.bench.h2load import ToolMissing
 from chaos.bench.measuring import RunFailed
 from chaos.bench.peers.programs import Programs, version_of
@@ -71,10 +72,11 @@ class Moot:
     python: Path | None = None
 
     async def version(self, folder: Path, _programs: Programs) -> str:
-        """Return the version. Raises ToolMissing."""
+        """Return the version, and for another build also its interpreter. Raises ToolMissing."""
         try:
-            return self._run(folder, "--version").strip()
-        except RunFailed as error:
+            version = self._run(folder, "--version").strip()
+            return f"{version} on {_describe(self.python)}" if self.python else version
+        except (RunFailed, subprocess.SubprocessError) as error:
             raise ToolMissing(f"{self.python or sys.executable} cannot run Moot: {error}") from None
 
     @asynccontextmanager
@@ -110,6 +112,10 @@ class Moot:
         if done.returncode:
             raise RunFailed(f"`moot {arguments[0]}` failed: {(done.stderr + done.stdout).strip()[-600:]}")
         return done.stdout
+
+
+def _describe(python: Path) -> str:
+    return subprocess.check_output([python, "-I", interpreter.__file__], text=True, timeout=COMMAND_TIMEOUT_S).strip()
 
 
 System = Moot | Workerd

@@ -18,8 +18,10 @@ from websockets.exceptions import ConnectionClosed
 from chaos.bench.measuring import RunFailed
 from chaos.bench.rooms import generator
 from chaos.bench.rooms.generator import Step, load_generator
-from chaos.bench.rooms.summary import Run, peak_cells, rate_cells, summarize
+from chaos.bench.rooms.search import next_rate
+from chaos.bench.rooms.summary import Run, peak_cells, rate_cells, summarize, sustained_cells
 from chaos.bench.rooms.systems import Moot, parse_system
+from cluster.cli.bench_rooms import FINER_RATES, RATES
 from cluster.command_errors import Exit
 from tests.cli.terminal import called
 
@@ -114,6 +116,35 @@ async def test_a_player_follows_a_goaway_and_resends_its_move() -> None:
         assert await load.warm(1, 0) == [("r0", leader)]
 
 
+# The search
+
+
+def searched(knee: int, capacity: int, finer_rates: tuple[int, ...] = FINER_RATES, stall_at: int = 0) -> Run:
+    """The search on a system that is slow above `knee` and at the rate `stall_at`, and delivers at most `capacity`."""
+    steps: list[Step] = []
+    while rate := next_rate(RATES, finer_rates, steps):
+        assert rate not in [step.offered_per_s for step in steps]
+        p99_ms = 100.0 if rate > knee or rate == stall_at else 99.0
+        steps.append(Step(rate, min(rate, capacity), 2.0, p99_ms, 100.0, 50.0, 1.0, 0))
+    return Run("moot1", 1, 100.0, steps)
+
+
+def test_the_search_finds_the_sustained_rate_and_the_peak_in_few_steps() -> None:
+    for knee in range(250, 7000, 10):
+        found = searched(knee, 2 * knee)
+        assert knee / 1.15 < found.sustained_per_s <= knee
+        assert found.peak.delivered_per_s == 2 * knee
+        assert len(found.steps) <= 9
+
+
+def test_a_stall_at_a_low_rate_does_not_end_the_search() -> None:
+    assert searched(3000, 6000, stall_at=1000).sustained_per_s == 2830
+
+
+def test_given_rates_are_measured_up_to_the_first_overload() -> None:
+    assert [step.offered_per_s for step in searched(700, 1500, ()).steps] == [500, 1000, 2000]
+
+
 # The summary
 
 
@@ -137,6 +168,18 @@ def test_a_rate_is_summarized_over_the_rounds_that_reached_it() -> None:
     rows = list(rate_cells(summarize(RUNS)))
     assert [row[2] for row in rows] == ["3", "3", "2", "3", "1"]
     assert rows[2] == ("moot1", "3,000", "2", "2,050 (1,600 to 2,500)", "2.0", "9.0", "512 (400 to 625)")
+
+
+def test_only_delivered_rates_count_as_sustained() -> None:
+    assert list(sustained_cells(summarize(RUNS))) == [
+        ("moot1", "2,000 (1,000 to 2,000)", ""),
+        ("workerd", "0 (0 to 1,000)", ""),
+    ]
+
+
+def test_sustained_rates_are_compared_within_each_round() -> None:
+    runs = [run("moot1", 1, 1000, 2100), run("workerd", 1, 1000), run("workerd", 2, 1000, 2000), run("moot1", 2, 1000)]
+    assert [row[2] for row in sustained_cells(summarize(runs))] == ["1.25 (0.50 to 2.00)", ""]
 
 
 def test_peaks_are_compared_within_each_round() -> None:
