@@ -132,10 +132,10 @@ class HistoryStore:
         prefix = keys.history_document(self._shard, document)
         batch.delete_range(_HISTORY, prefix, keys.history_entry(prefix, epoch, index))
 
-    def first(self, document: DocumentId) -> StoredCommands | None:
-        """Return a document's oldest row. Raises StorageDamaged."""
+    def first(self, document: DocumentId, start: tuple[int, int] = (0, 0)) -> StoredCommands | None:
+        """Return a document's oldest row from the position `start` on. Raises StorageDamaged."""
         prefix = keys.history_document(self._shard, document)
-        return self._one(prefix, keys.after_prefix(prefix))
+        return self._one(keys.history_entry(prefix, *start), keys.after_prefix(prefix))
 
     def last(self, document: DocumentId) -> StoredCommands | None:
         """Return a document's newest row. Raises StorageDamaged."""
@@ -223,18 +223,22 @@ class HistoryStore:
             return keys.history_document_of(key[len(shard) :])
         return None
 
-    def give(self, batch: Batch, document: DocumentId, heir: ShardId, limit_bytes: int) -> int:
-        """Move up to `limit_bytes` of a document's history to another shard on this node.
+    def give(
+        self, batch: Batch, document: DocumentId, heir: ShardId, start: tuple[int, int], limit_bytes: int
+    ) -> tuple[int, int] | None:
+        """Move up to `limit_bytes` of a document's history to another shard on this node, from the row at `start` on.
 
-        Returns the number of rows moved, which is 0 when none are left. Raises StorageDamaged before it moves any.
+        Returns the position of the next row, or None if there is none. Raises StorageDamaged before it moves any.
         """
         prefix = keys.history_document(self._shard, document)
-        pairs = scan_bytes(self._engine, _HISTORY, prefix, keys.after_prefix(prefix), limit_bytes)
+        end = keys.after_prefix(prefix)
+        pairs = scan_bytes(self._engine, _HISTORY, keys.history_entry(prefix, *start), end, limit_bytes)
+        following = next(self._engine.scan(_HISTORY, pairs[-1][0] + b"\0", end, limit=1), None)
         for key, body in [(key, keys.unseal(_HISTORY, key, value)) for key, value in pairs]:
             theirs = keys.history_shard(heir) + key[len(keys.history_shard(self._shard)) :]
             batch.put(_HISTORY, theirs, keys.seal(_HISTORY, theirs, body))
             batch.delete(_HISTORY, key)
-        return len(pairs)
+        return None if following is None else keys.history_position(following[0])
 
     def delete_corrupt(self, batch: Batch, document: DocumentId, limit_bytes: int) -> bool:
         """Delete the corrupt rows in the first `limit_bytes` of a document's history. Returns whether there were any."""

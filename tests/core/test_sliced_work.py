@@ -7,7 +7,8 @@ repeats adds up. It shows as stored bytes that are read again, or as executed li
 from __future__ import annotations
 
 import itertools
-from collections import Counter
+from bisect import bisect_left
+from collections import Counter, defaultdict
 
 import pytest
 
@@ -23,6 +24,7 @@ from cluster.session.operations import Kind
 from cluster.shard import replica
 from cluster.shard.persistence import cache, split_data
 from cluster.shard.reads import export_pages
+from cluster.shardmap.hashing import HASH_SPACE, key_hash
 from cluster.storage.engine import Batch, Family
 from cluster.storage.memory import MemoryEngine
 from tests.core.archiving.store import Store
@@ -162,11 +164,21 @@ def eviction(*size):
     return run
 
 
-def split(*size):
+def _split(cluster, at):
+    cluster.world.tell_system("split", {"shard": SHARD, "at": at})
+    return cluster.until(lambda: len(cluster.leader.core.replicas) == 3 and not cluster.replica.stored.clears)
+
+
+def split_documents(*size):
     cluster = Cluster(*size)
     cluster.create()
-    cluster.world.tell_system("split", {"shard": SHARD, "at": 1 << 31})
-    return cluster.until(lambda: len(cluster.leader.core.replicas) == 3 and not cluster.replica.stored.clears)
+    return _split(cluster, HASH_SPACE // 2)
+
+
+def split_history(*size):
+    cluster = Cluster(*size)
+    cluster.send()
+    return _split(cluster, key_hash("tally", "one"))
 
 
 def _archived(*size, **settings):
@@ -248,7 +260,8 @@ TASKS = [
     follower_from_snapshot,
     checkpoints,
     eviction,
-    split,
+    split_documents,
+    split_history,
     archived_log,
     archived_base,
     restore,
@@ -280,19 +293,33 @@ def _short_slices(monkeypatch):
 
 
 def measure(run):
-    """Return the lines that a function executes, and how often it reads a byte from storage or the archive on average."""
-    reads = Counter()
-    get, scan, read = MemoryEngine.get, MemoryEngine.scan, Store.read
+    """Return the lines that a function executes, and how often it reads a byte from storage or the archive on average.
+
+    A scan also reads the deleted rows before its first result, because RocksDB must step over their tombstones.
+    """
+    reads, deleted = Counter(), defaultdict(dict)
+    get, scan, write, read = MemoryEngine.get, MemoryEngine.scan, MemoryEngine.write, Store.read
 
     def counted(source, name, value):
         if value and name[0] is not Family.META:
             reads[source, name, len(value)] += 1
         return value
 
-    def counted_scan(engine, family, *bounds, **options):
-        return ((key, counted(engine, (family, key), value)) for key, value in scan(engine, family, *bounds, **options))
+    def counted_scan(engine, family, start, end, **options):
+        pairs = list(scan(engine, family, start, end, **options))
+        tombstones = sorted(deleted[engine, family])
+        for key in tombstones[bisect_left(tombstones, start) : bisect_left(tombstones, pairs[0][0] if pairs else end)]:
+            counted(engine, (family, key), deleted[engine, family][key])
+        return ((key, counted(engine, (family, key), value)) for key, value in pairs)
+
+    def noted_write(engine, batch):
+        for family, key, value, end in batch.operations:
+            if value is None and end is None:
+                deleted[engine, family][key] = get(engine, family, key)
+        write(engine, batch)
 
     with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(MemoryEngine, "write", noted_write)
         patch.setattr(MemoryEngine, "scan", counted_scan)
         patch.setattr(MemoryEngine, "get", lambda engine, *name: counted(engine, name, get(engine, *name)))
         patch.setattr(Store, "read", lambda store, name: counted(store, name, read(store, name)))
