@@ -318,14 +318,15 @@ class Raft:
         term = state.term
         leader = state.leader
         configuration = state.configuration
+        kind = type(event)
         may_sleep = False
-        if state.asleep and type(event) not in _NOT_WAKING:
+        if state.asleep and kind not in _NOT_WAKING:
             quiescence.wake(state, now_ms)
         if type(event) is Receive:
             _receive(state, event.sender, event.message, now_ms)
-        elif type(event) is not Deadline or now_ms >= self.deadline_ms:
-            EVENTS[state.role][type(event)](state, event, now_ms)
-            may_sleep = type(event) is Deadline or type(event) is LivenessChanged
+        elif kind is not Deadline or now_ms >= self.deadline_ms:
+            EVENTS[state.role][kind](state, event, now_ms)
+            may_sleep = kind is Deadline or kind is LivenessChanged
         if state.role is LEADER:
             membership.settle(state, now_ms)
         if state.role is LEADER:

@@ -154,17 +154,17 @@ class Log:
         total = 0
         while first <= last:
             run, size = self._runs[position], self._sizes[position]
-            piece = run
-            if first != run.first_index or run.last_index > last or total + size > bytes_max:
-                piece = _head(run, first, last, bytes_max - total)
-                size = size_of(piece.payloads)
+            run_last = run.last_index
+            if first != run.first_index or run_last > last or total + size > bytes_max:
+                run = _head(run, first, last, bytes_max - total)
+                size = size_of(run.payloads)
                 if total + size > bytes_max and result:
                     break
-            result.append(piece)
+            result.append(run)
             total += size
-            if piece.last_index < run.last_index or total >= bytes_max:
+            first = LogIndex(first + len(run.payloads))
+            if first <= run_last or total >= bytes_max:
                 break
-            first = LogIndex(piece.last_index + 1)
             position += 1
         return result, total
 

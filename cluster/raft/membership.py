@@ -83,7 +83,7 @@ def _append(state: State, wanted: Configuration, now_ms: float) -> None:
 
 def settle(state: State, now_ms: float) -> None:
     """After each leader step, leave a committed joint configuration, or give up leadership if no longer a voter."""
-    joint = bool(state.configuration.outgoing)
+    joint = state.configuration.outgoing
     if not joint and state.replica in state.configuration.voters:
         return
     if state.commit_index < max(state.configured, state.term_start):

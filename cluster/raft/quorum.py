@@ -34,7 +34,7 @@ def majority(voters: int) -> int:
 def majority_value(values: Iterable[Value]) -> Value:
     """Return the highest value that a majority has reached, given one value per voter."""
     ordered = sorted(values)
-    return ordered[len(ordered) - majority(len(ordered))]
+    return ordered[-majority(len(ordered))]
 
 
 def tally(voters: Iterable[ReplicaId], votes: Mapping[ReplicaId, bool]) -> VoteResult:

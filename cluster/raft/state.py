@@ -21,7 +21,7 @@ from cluster.errors import InvalidRequest, LogLost, StorageDamaged
 from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.raft.config import RaftConfig
 from cluster.raft.configuration import decode, others_of, voters_of
-from cluster.raft.effects import Effects, Loss, Role
+from cluster.raft.effects import LEADER, Effects, Loss, Role
 from cluster.raft.events import NEVER, Liveness, LogStorage
 from cluster.raft.log import Log
 from cluster.raft.messages import Configuration, HardState, Message, Run, SnapshotMeta
@@ -359,7 +359,7 @@ class State:
         """Assert the invariants that are cheap to check. `Raft.step` does so after each step."""
         assert self.log.snapshot.index <= self.last_applied <= self.commit_index <= self.log.last_index, "indexes out of order"
         assert self.log.last_term <= self.term, "no entry may have a term above the current term"
-        assert (self.role is Role.LEADER) == (self.leader == self.replica), "the role and the known leader must agree"
+        assert (self.role is LEADER) == (self.leader == self.replica), "the role and the known leader must agree"
         if self.asleep:
             assert self.role in (Role.FOLLOWER, Role.LEADER), "a candidate must not quiesce"
             assert not self.writes, "a quiesced replica must have no pending writes"
@@ -368,7 +368,7 @@ class State:
             assert self.leader is None or self.last_applied == self.log.last_index, (
                 "a quiesced replica must have applied its log"
             )
-        if self.role is Role.LEADER:
+        if self.role is LEADER:
             assert self.term_start <= self.log.last_index, "a leader has its no-op"
             assert self.voted_for == self.replica, "a leader voted for itself"
         else:

@@ -216,9 +216,9 @@ class ShardLog:
         payloads, term, index = run.payloads, run.term, run.first_index
         assert payloads, "a run is never empty"
         assert index == self._last_index + 1, f"run starts at {index}, log ends at {self._last_index}"
-        last_term = self.term(self._last_index)
-        assert term >= last_term, f"term decreases from {last_term} to {term}"
         if not self._terms or term != self._terms[-1]:
+            last_term = self.term(self._last_index)
+            assert term >= last_term, f"term decreases from {last_term} to {term}"
             _put_term_start(self._shard, index, term, batch)
             self._term_starts += (index,)
             self._terms += (term,)
