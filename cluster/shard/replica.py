@@ -646,11 +646,11 @@ class ShardReplica:
 
     def _note_damage(self, turn: ReadyBuilder) -> None:
         """Escalate unreadable state or unrunnable code to the whole replica. The operations that hit it have already failed."""
-        unreadable, self.cache.unreadable = self.cache.unreadable, ""
-        if unreadable:
+        if unreadable := self.cache.unreadable:
+            self.cache.unreadable = ""
             self.found_unreadable(unreadable, turn)
-        unfit, self.cache.unfit = self.cache.unfit, ""
-        if unfit:
+        if unfit := self.cache.unfit:
+            self.cache.unfit = ""
             self._halt(ApplyHalted(unfit), turn)
 
     # -- housekeeping ------------------------------------------------------------------------------------------------

@@ -197,10 +197,9 @@ class RequestTracker:
     @property
     def due_ms(self) -> float:
         """The Unix time in milliseconds at which the next alarm or ask is due. Infinite while nothing can be proposed."""
-        alarms = self.leader_tasks.find(Alarms) if self.leader_tasks is not None else None
-        if alarms is None:
+        if self.leader_tasks is None:
             return math.inf
-        due_ms = alarms.due_ms
+        due_ms = self.leader_tasks.alarms.due_ms
         if self._asks is not None:
             due_ms = min(due_ms, self._asks.due_ms)
         return math.inf if due_ms == math.inf or self._entries_in_flight else due_ms
@@ -271,8 +270,8 @@ class RequestTracker:
     @property
     def _index_unread(self) -> bool:
         """Whether the leader has yet to read the index of due alarms."""
-        alarms = self.leader_tasks.find(Alarms) if self.leader_tasks is not None else None
-        return alarms is not None and alarms.unread and self._replica.serves and self._replica.health.may_propose
+        tasks = self.leader_tasks
+        return tasks is not None and tasks.alarms.unread and self._replica.serves and self._replica.health.may_propose
 
     @property
     def _admission(self) -> Admission | None:
@@ -419,8 +418,8 @@ class RequestTracker:
             self._arrived = commands + self._arrived  # they are proposed later, as one batch
         else:
             self._propose(commands, now_ms, wall_ms, turn)
-            if self._creations is not None:
-                self._serve_created(turn.replies.pop(NOBODY, NO_ITEMS), turn)
+            if self._creations is not None and NOBODY in turn.replies:
+                self._serve_created(turn.replies.pop(NOBODY), turn)
 
     def _take_others(
         self, arrived: list[tuple[StreamKey, list[Operation]]], now_ms: float, time_ms: int, turn: ReadyBuilder
@@ -545,7 +544,7 @@ class RequestTracker:
         for name in cache.next_touched if cache.touched else ():
             if (live := cache.peek(*name)) is not None:
                 self._note(live, leader_tasks, turn)
-        jobs = leader_tasks.take(now_ms, time_ms)
+        jobs = [] if leader_tasks.at_rest else leader_tasks.take(now_ms, time_ms)
         if self._reader.connections is not None:
             jobs += [Job(command, number) for command, number in self._reader.connections.take(now_ms)]
         if cache.touched:
@@ -597,7 +596,7 @@ class RequestTracker:
             return
         for index, (payload, origins, commands) in enumerate(entries, ticket.first):
             returned = grant if index == ticket.last else None
-            self._note_proposed(Proposed(LogIndex(index), ticket.term, origins, commands, returned, len(payload)))
+            self._get_proposals().add(Proposed(LogIndex(index), ticket.term, origins, commands, returned, len(payload)))
         if shelving:
             self._moved_at = ticket.last
         if self._admission is not None:
@@ -724,9 +723,6 @@ class RequestTracker:
         message = f"node {replica.node} is not the leader of shard {replica.id}"
         return NotLeader(message, leader=replica.leader_node or "", shard=replica.id)
 
-    def _note_proposed(self, proposed: Proposed) -> None:
-        self._get_proposals().add(proposed)
-
     def _get_reads(self) -> WaitingReads:
         if self._reads is NO_READS:
             self._reads = WaitingReads(self._reader.waiting_watches)
@@ -756,7 +752,7 @@ class RequestTracker:
         if self._fanout.documents:
             self._answered = [*self._answered, proposed]
         replies = turn.replies.pop(NOBODY, NO_ITEMS)
-        if self._creations is not None:
+        if replies and self._creations is not None:
             self._serve_created(replies, turn)
         for leader_task in self.leader_tasks or ():
             leader_task.concluded(proposed.commands)
@@ -889,7 +885,7 @@ class RequestTracker:
         """Propose the entry that splits the shard. Commands wait until it is applied. Return False if Raft rejects it."""
         ticket = self._replica.handle(Propose([payload]), now_ms, turn).ticket
         if ticket is not None:
-            self._note_proposed(Proposed(ticket.first, ticket.term, [], []))
+            self._get_proposals().add(Proposed(ticket.first, ticket.term, [], []))
         return ticket is not None
 
     def propose_time(self, now_ms: float, wall_ms: float, turn: ReadyBuilder) -> None:
@@ -899,7 +895,7 @@ class RequestTracker:
         payload, origins, commands = self._batcher.entry_of([], self.clock.keep(now_ms, wall_ms))
         ticket = self._replica.handle(Propose([payload]), now_ms, turn).ticket
         if ticket is not None:
-            self._note_proposed(Proposed(ticket.first, ticket.term, origins, commands))
+            self._get_proposals().add(Proposed(ticket.first, ticket.term, origins, commands))
 
     def propose_now(self, commands: list[LogCommand], now_ms: float, turn: ReadyBuilder) -> LogIndex | None:
         """Propose the leader's own commands in a separate entry, even for a held document.
@@ -912,7 +908,7 @@ class RequestTracker:
         ticket = self._replica.handle(Propose([payload]), now_ms, turn).ticket
         if ticket is None:
             return None
-        self._note_proposed(Proposed(ticket.first, ticket.term, origins, commands))
+        self._get_proposals().add(Proposed(ticket.first, ticket.term, origins, commands))
         return ticket.first
 
     def split_applied(self, index: LogIndex, turn: ReadyBuilder, *, moved: bool) -> None:
@@ -981,6 +977,17 @@ class RequestTracker:
         clock: monotonic milliseconds.
         """
         self._reader.upgrades = self._batcher.upgrades
+        if self._reads.answerable(applied):
+            self._answer_confirmed(applied, now_ms, turn, expired)
+        self._fanout.end_batch()
+        while leased := self._reads.ready_by_lease(applied):
+            self._answer_by_lease(leased, now_ms, turn, expired, clock)
+            if len(leased) == READS_AT_ONCE and expired():
+                break
+        self._tell_outbox_relay(turn, now_ms)
+
+    def _answer_confirmed(self, applied: LogIndex, now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool]) -> None:
+        """Answer the reads for which a quorum has confirmed leadership, until the time slice expires."""
         unanswered = Unanswered(confirmed=True)
         while reads := self._reads.ready(applied):
             answered = self._answer_some(reads, turn, now_ms, expired, unanswered)
@@ -989,13 +996,7 @@ class RequestTracker:
                 break
             if len(reads) == READS_AT_ONCE and expired():
                 break
-        self._fanout.end_batch()
         self._keep_waiting(unanswered, turn)
-        while leased := self._reads.ready_by_lease(applied):
-            self._answer_by_lease(leased, now_ms, turn, expired, clock)
-            if len(leased) == READS_AT_ONCE and expired():
-                break
-        self._tell_outbox_relay(turn, now_ms)
 
     def _tell_outbox_relay(self, turn: ReadyBuilder, now_ms: float) -> None:
         """Pass the responses to this leader's queries of its own shard back to the outbox relay."""

@@ -641,10 +641,10 @@ class DocumentInstance:
         settings, journal, meter = self._settings_of(invocation), self._journal, METER
         declaration = self._program.declaration
         meter.begin(settings.steps_max, settings.call_depth_max, declaration.semantics, bool(declaration.zones.rules))
-        journal.end_handles()  # the gate runs before the command
         self._deletes = False
         try:
             if self._command_gate is not None or channel.allow is not None:
+                journal.end_handles()  # the gate runs before the command
                 gated = channel.gated and (trigger is None or trigger.gated)
                 adopts = channel.name == ADOPT_CHANNEL and trigger is None  # only a gateway verifies the guest
                 guest = self.adopted_guest(invocation.payload) if adopts else None

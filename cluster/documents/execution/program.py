@@ -218,14 +218,12 @@ class DocumentProgram:
     def channel(self, name: str) -> Channel:
         """Return the handler of a channel. Raises UnknownChannel."""
         declaration = self.declaration
-        if name == CONSTRUCT_CHANNEL:
-            return declaration.construct or NO_CONSTRUCT
-        if name == MISSING_CHANNEL:
-            found = declaration.missing
-        elif name == ADOPT_CHANNEL:
-            found = declaration.adopt
-        else:
-            found = declaration.delete if name == DELETE_CHANNEL else declaration.channels.get(name)
+        found = declaration.channels.get(name) or {
+            CONSTRUCT_CHANNEL: declaration.construct or NO_CONSTRUCT,
+            MISSING_CHANNEL: declaration.missing,
+            ADOPT_CHANNEL: declaration.adopt,
+            DELETE_CHANNEL: declaration.delete,
+        }.get(name)
         if found is None:
             raise UnknownChannel(f"{declaration.cls.__name__} has no channel {name!r}")
         return found

@@ -232,7 +232,7 @@ def write_field(record: Record, name: str, field_type: StateType, new: Any, jour
     """
     values = record.__dict__
     old = values[name]
-    if field_type.leaf and field_type.exact and old == new:
+    if field_type.exact and old == new:
         return
     tables = tables_of(record, journal)
     for table, _ in tables:

@@ -32,12 +32,13 @@ class LeaderTasks:
     It exists while `RequestTracker.led_term` is set.
     """
 
-    __slots__ = ("_cache", "_held", "_metadata", "_term")
+    __slots__ = ("_cache", "_held", "_metadata", "_term", "alarms")
 
     def __init__(self, cache: DocumentCache, term: Term, metadata: MetadataCache, alarms: Alarms) -> None:
         self._metadata = metadata
         self._cache = cache
         self._term = term
+        self.alarms = alarms
         self._held: tuple[LeaderTask, ...] = (alarms,)
         """A tuple, because a dictionary would take four times the memory in each of thousands of shards."""
 
@@ -72,7 +73,7 @@ class LeaderTasks:
     @property
     def at_rest(self) -> bool:
         """Whether no document has pending work. It is read after every event, so it must be cheap."""
-        return len(self._held) == 1 and self._held[0].at_rest
+        return len(self._held) == 1 and self.alarms.at_rest
 
     @property
     def urgent(self) -> bool:
