@@ -1,4 +1,4 @@
-"""Names the compared systems, and starts each on loopback with its default settings."""
+"""Names the compared systems, and starts each on loopback with its default settings, except for SETTINGS."""
 
 from __future__ import annotations
 
@@ -18,8 +18,9 @@ from chaos.bench.h2load import ToolMissing
 from chaos.bench.measuring import RunFailed
 from chaos.bench.peers.programs import Programs, version_of
 from chaos.bench.peers.systems import serve_workerd
-from chaos.live.processes import PRINCIPAL, patient_client
+from chaos.live.processes import PRINCIPAL, patient_client, until
 from cluster.config import ENVIRONMENT_PREFIX, SHARDS_MAX
+from cluster.ids import SYSTEM_SHARD
 from cluster.local.local_cluster import NODES_MAX
 from cluster.local.ports import HOST
 
@@ -27,6 +28,8 @@ HERE: Final = Path(__file__).parent
 SPACE: Final = "rooms"
 WORKERD: Final = "workerd"
 COMMAND_TIMEOUT_S: Final = 180
+SETTINGS: Final = {f"{ENVIRONMENT_PREFIX}PLACEMENT_BALANCE_AFTER_MS": "1000"}
+"""By default, a new cluster first balances its leaders after 30 s, which would be in the middle of the measurements."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +97,7 @@ class Moot:
 
     def _run(self, folder: Path, *arguments: str) -> str:
         """Run a `moot` command, and return its output. It blocks and ignores Ctrl-C, so `down` never races with `up`."""
-        environment = {name: text for name, text in os.environ.items() if not name.startswith(ENVIRONMENT_PREFIX)}
+        environment = {name: text for name, text in os.environ.items() if not name.startswith(ENVIRONMENT_PREFIX)} | SETTINGS
         if self.python:
             environment.pop("PYTHONPATH", None)  # it could make the other interpreter import this build
         try:
@@ -135,6 +138,19 @@ def parse_system(name: str, builds: Mapping[str, Path]) -> System:
     if build and build not in builds:
         raise ValueError(f"{name} needs --build {build}=PYTHON")
     return Moot(int(nodes), int(shards) if shards else None, builds.get(build))
+
+
+async def until_balanced(nodes: Sequence[Server]) -> None:
+    """Wait until every shard has a leader, and the Moot nodes lead about equally many. Raises NotReached."""
+    async with patient_client([node.address for node in nodes], {"principal": PRINCIPAL}) as client:
+
+        async def probe() -> bool:
+            listed: Any = await client.admin("ListShards")
+            leaders = [shard.leader for shard in listed.shards if shard.shard_id != SYSTEM_SHARD]
+            counts = [leaders.count(node.name) for node in nodes]
+            return all(leaders) and max(counts) - min(counts) <= 1
+
+        await until(probe, "balanced leaders", COMMAND_TIMEOUT_S)
 
 
 async def leaders_of(keys: Sequence[str], nodes: Sequence[Server]) -> dict[str, str]:
