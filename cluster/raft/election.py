@@ -10,13 +10,14 @@ list it as a voter (trap 16).
 
 from __future__ import annotations
 
+from cluster.empty import NO_ENTRIES
 from cluster.ids import ReplicaId, Term
 from cluster.raft import lease, quorum, roles
 from cluster.raft.effects import Loss, Role
 from cluster.raft.events import Campaign, Deadline, LeaderLost, LivenessChanged
 from cluster.raft.messages import RequestVote, RequestVoteReply
 from cluster.raft.quorum import VoteResult, vote_result
-from cluster.raft.state import NOBODY, State
+from cluster.raft.state import NOBODY, RejectedPreVote, State
 
 LOST_RETRIES_MAX = 3
 """The maximum number of fast campaign retries after one LeaderLost. The first campaign may be rejected because voters detect
@@ -129,21 +130,29 @@ def on_campaign(state: State, _: Campaign, now_ms: float) -> None:
 
 
 def on_leader_lost(state: State, _: LeaderLost, now_ms: float) -> None:
-    """Forget the leader, and schedule a campaign according to this replica's rank."""
+    """Forget the leader, and schedule a campaign according to this replica's rank.
+
+    Voters detect a failure at different times. If this one has just rejected a candidate that was faster, it answers again.
+    """
     if state.leader is None and state.lost_leader is not None:
         return  # a duplicate report
     if state.config.lease_reads:
         _hasten_election(state, now_ms)
         return
     _lose_leader(state, now_ms)
+    rank = _rank_without(state, state.lost_leader)
+    rejected, state.rejected_pre_vote = state.rejected_pre_vote, None
+    if rejected is not None and now_ms - rejected.at_ms >= _retry_delay_ms(state):
+        rejected = None  # the candidate has had time to ask again
     if not state.may_campaign:
         roles.arm_election(state, now_ms)
-        return
-    rank = _rank_without(state, state.lost_leader)
-    if rank == 0:
+    elif rank == 0 and rejected is None:
         _stand(state, now_ms)
     else:
-        state.deadline_ms = min(state.deadline_ms, now_ms + rank * state.config.stagger_ms)
+        # Replace the deadline even if it is earlier: a leftover timer would defeat the order.
+        state.deadline_ms = now_ms + max(rank, 1) * state.config.stagger_ms
+    if rejected is not None:
+        _answer_pre_vote(state, rejected.candidate, rejected.request, now_ms)
 
 
 def _lose_leader(state: State, now_ms: float) -> None:
@@ -294,11 +303,18 @@ def _answer_pre_vote(state: State, sender: ReplicaId, request: RequestVote, now_
     granted = request.term > state.term and not sticks and complete
     # A grant echoes the candidate's term. A rejection carries the voter's term, which the candidate adopts (traps 17, 18).
     state.send_now(sender, RequestVoteReply(request.term if granted else state.term, granted, pre=True))
-    if not complete and not sticks and state.role is Role.FOLLOWER and not state.may_campaign:
-        # The candidate's configuration lists this replica as a voter. This log is more up to date, so the candidate can never
-        # get this vote, and may be unable to win without it. This replica must therefore campaign even though it does not
-        # consider itself a voter, or the group could stay leaderless indefinitely (thesis 4.2.2).
-        _stand(state, now_ms)
+    if sticks:
+        state.rejected_pre_vote = RejectedPreVote(sender, request, now_ms)
+    elif not complete and state.role is Role.FOLLOWER and _is_needed(state, now_ms):
+        _stand(state, now_ms)  # the candidate can never get this vote, so waiting for it only prolongs the outage
+
+
+def _is_needed(state: State, now_ms: float) -> bool:
+    """Whether a candidate may be unable to win without this replica's vote.
+
+    A non-voter that is asked to vote must assume so, because the candidate's configuration lists it as a voter (thesis 4.2.2).
+    """
+    return not state.may_campaign or _tally_without_silent(state, {state.replica: False}, now_ms) is VoteResult.LOST
 
 
 def _complete(state: State, request: RequestVote) -> bool:
@@ -323,7 +339,10 @@ def on_pre_candidate_vote(state: State, sender: ReplicaId, reply: RequestVoteRep
     if verdict is VoteResult.WON:
         _campaign(state, now_ms)
     elif verdict is VoteResult.LOST:
+        votes = state.votes
         _give_up(state, now_ms)
+        if state.lost_leader is not None:
+            state.votes = votes  # a voter that has yet to detect the failure will answer again
 
 
 def on_candidate_vote(state: State, sender: ReplicaId, reply: RequestVoteReply, now_ms: float) -> None:
@@ -335,10 +354,16 @@ def on_candidate_vote(state: State, sender: ReplicaId, reply: RequestVoteReply, 
     count_votes(state, now_ms)
 
 
-def on_late_vote(state: State, _: ReplicaId, reply: RequestVoteReply, now_ms: float) -> None:
-    """Handle a vote response after the campaign has ended. A rejection still matters if it carries a higher term."""
+def on_late_vote(state: State, sender: ReplicaId, reply: RequestVoteReply, now_ms: float) -> None:
+    """Handle a vote response after the campaign has ended.
+
+    A rejection still matters if it carries a higher term. A voter that withdraws its rejection restarts the campaign.
+    """
     if not reply.granted and reply.term > state.term:
         roles.become_follower(state, reply.term, None, now_ms)
+    elif reply.granted and reply.pre and reply.term == state.term + 1 and state.votes.get(sender) is False:
+        state.votes = NO_ENTRIES
+        _stand(state, now_ms)
 
 
 def count_votes(state: State, now_ms: float) -> None:
@@ -359,15 +384,24 @@ def _verdict(state: State, now_ms: float) -> VoteResult:
     verdict = vote_result(state.configuration, state.votes)
     if verdict is not VoteResult.PENDING or state.lost_leader is None or all(state.votes.values()):
         return verdict
+    return _tally_without_silent(state, state.votes, now_ms)
+
+
+def _tally_without_silent(state: State, votes: dict[ReplicaId, bool], now_ms: float) -> VoteResult:
+    """Tally the votes, counting a voter on a silent node as a rejection unless it has voted."""
     silent = [
         voter for voter in state.voters if now_ms - state.liveness.heard_ms(voter) >= state.config.election_timeout_ms_min
     ]
-    return vote_result(state.configuration, dict.fromkeys(silent, False) | state.votes)
+    return vote_result(state.configuration, dict.fromkeys(silent, False) | votes)
+
+
+def _retry_delay_ms(state: State) -> float:
+    """The minimum delay before a fast retry, in which every other voter has its turn."""
+    return state.config.stagger_ms * len(state.voters)
 
 
 def _give_up(state: State, now_ms: float) -> None:
     roles.become_follower(state, state.term, None, now_ms)
     if state.lost_leader is not None and state.lost_retries < LOST_RETRIES_MAX:
         state.lost_retries += 1
-        turn_ms = state.config.stagger_ms * len(state.voters)
-        state.deadline_ms = min(state.deadline_ms, now_ms + turn_ms * (1.0 + state.random.random()))
+        state.deadline_ms = min(state.deadline_ms, now_ms + _retry_delay_ms(state) * (1.0 + state.random.random()))

@@ -14,7 +14,7 @@ empty in other roles.
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from cluster.empty import NO_ENTRIES, NO_ITEMS
 from cluster.errors import InvalidRequest, LogLost, StorageDamaged
@@ -24,7 +24,7 @@ from cluster.raft.configuration import decode, others_of, voters_of
 from cluster.raft.effects import LEADER, Effects, Loss, Role
 from cluster.raft.events import NEVER, Liveness, LogStorage
 from cluster.raft.log import Log
-from cluster.raft.messages import Configuration, HardState, Message, Run, SnapshotMeta
+from cluster.raft.messages import Configuration, HardState, Message, RequestVote, Run, SnapshotMeta
 from cluster.raft.progress import Progress
 
 if TYPE_CHECKING:
@@ -36,6 +36,14 @@ NOTHING_ASKED = Effects()
 NO_TERM = Term(0)
 NOBODY = ReplicaId(0)
 """The vote of a replica that has not voted in its term."""
+
+
+class RejectedPreVote(NamedTuple):
+    """A pre-vote that a replica rejected because its leader still seemed alive."""
+
+    candidate: ReplicaId
+    request: RequestVote
+    at_ms: float
 
 
 class State:
@@ -62,8 +70,9 @@ class State:
     stalled: whether the state machine is unable to apply the next committed entry yet.
     lost_leader, lost_ms, lost_retries: the leader that was reported lost, the time of the loss, and the number of fast election
         retries since then.
+    rejected_pre_vote: the latest pre-vote that this replica would answer again if it lost its leader.
     votes: the votes in the current election or pre-vote. The replica's own vote is added once the write numbered
-        `self_vote_sequence` is durable.
+        `self_vote_sequence` is durable. After a leader failure, a follower keeps the votes of the pre-vote that it lost.
 
     Leaders:
     term_start: the index of the term's no-op.
@@ -108,6 +117,7 @@ class State:
         "random",
         "reads_acked",
         "reads_waiting",
+        "rejected_pre_vote",
         "replica",
         "retiring",
         "retry_ms",
@@ -179,6 +189,7 @@ class State:
         self.lost_ms = NEVER
         self.promised_until_ms = NEVER
         self.lost_retries = 0
+        self.rejected_pre_vote: RejectedPreVote | None = None
 
         self.votes: dict[ReplicaId, bool] = NO_ENTRIES
         self.self_vote_sequence = 0
