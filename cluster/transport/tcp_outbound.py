@@ -1,9 +1,9 @@
 """Outbound TCP connections: maintains one per lane to each peer, and reports when peers connect, disconnect or die.
 
-Lost connections are redialed. The first retry comes after 50 ms, because most losses are a restart or a single broken
-connection, and a refused dial within that time triggers fast failover. Later retries back off with jitter, so that nodes do not
-all dial a returning peer at the same time. The heartbeat lane is dialed first: in a secure cluster each dial costs both sides
-milliseconds of CPU time, and a node without heartbeats is considered dead.
+A lost connection is redialed at once, because a refused dial triggers fast failover. The first retry comes after 50 ms, because
+most losses are a restart or a single broken connection. Later retries back off with jitter, so that nodes do not all dial a
+returning peer at the same time. The heartbeat lane is dialed first: in a secure cluster each dial costs both sides milliseconds
+of CPU time, and a node without heartbeats is considered dead.
 """
 
 from __future__ import annotations
@@ -40,6 +40,8 @@ if TYPE_CHECKING:
 
 RETRY_FIRST_MS: Final = 50
 RETRY_MAX_MS: Final = 1000
+PROBE_DELAYS_MS: Final = (1, 2, 4, 8, 16)
+"""The delays between the heartbeat lane's first dials after it lost a stable connection."""
 COMPRESSION_VERSION: Final = 2
 """The first protocol version that accepts compressed frames."""
 STABLE_AFTER_MS: Final = 1000
@@ -123,6 +125,11 @@ class Link:
         self._connected = False
         self._reported_refused = False
         self.lanes = tuple(LaneDialer(self, lane) for lane in Lane)
+
+    @property
+    def reported_dead(self) -> bool:
+        """Whether the peer's process has been reported dead since it was last connected."""
+        return self._reported_refused
 
     def start(self) -> None:
         for lane in self.lanes:
@@ -229,6 +236,7 @@ class LaneDialer:
 
     async def _run(self) -> None:
         loop = asyncio.get_running_loop()
+        lost_stable = False
         while True:
             self._wake.clear()
             first = self.link.lanes[Lane.LIVENESS]
@@ -236,7 +244,7 @@ class LaneDialer:
                 await first._idle.wait()
             dialled_at = loop.time()
             self._idle.clear()
-            outbound = await self._dial()
+            outbound = await (self._probe() if lost_stable and self is first else self._dial())
             self._idle.set()
             if outbound is None:
                 wait_ms = self._backoff.after_failure()
@@ -244,6 +252,7 @@ class LaneDialer:
                 up_at = loop.time()
                 await outbound.closed
                 wait_ms = self._backoff.after_loss(int((loop.time() - up_at) * 1000))
+            lost_stable = not wait_ms
             if wait_ms:
                 handle = loop.call_later(wait_ms / 1000, self._wake.set)
                 try:
@@ -252,6 +261,18 @@ class LaneDialer:
                     handle.cancel()
             # Each dial cancels the peer's backoff, so limit the rate in case both sides keep losing their connections.
             await asyncio.sleep(max(0.0, dialled_at + RETRY_FIRST_MS / 1000 - loop.time()))
+
+    async def _probe(self) -> Outbound | None:
+        """Dial in quick succession until the peer proves to be alive or dead.
+
+        A dying process may close its listener last. It then accepts a dial and resets it, and only a later dial is refused.
+        """
+        for delay_ms in PROBE_DELAYS_MS:
+            outbound = await self._dial()
+            if outbound is not None or self.link.reported_dead:
+                return outbound
+            await asyncio.sleep(delay_ms / 1000)
+        return await self._dial()
 
     async def _dial(self) -> Outbound | None:
         """Make one connection attempt with a timeout. Returns None on failure, which is logged or reported."""

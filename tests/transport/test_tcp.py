@@ -289,6 +289,27 @@ async def test_a_killed_process_is_refused_evidence_at_once(pauses: list[int]) -
         await process.wait()
 
 
+async def test_a_process_that_closes_its_listener_last_is_reported_dead_without_a_backoff(monkeypatch) -> None:
+    monkeypatch.setattr(tcp_outbound, "STABLE_AFTER_MS", 0)
+    monkeypatch.setattr(Backoff, "after_failure", lambda _: 3_600_000)
+    accept, resets = Inbound.connection_made, []
+
+    def reset(inbound, transport) -> None:
+        accept(inbound, transport)
+        transport.abort()
+        resets.append(transport)
+
+    async with Peer("n1") as n1, Peer("n2") as n2:
+        await join(n1, n2)
+        monkeypatch.setattr(tcp_outbound, "PROBE_DELAYS_MS", (1,) * 10_000)
+        monkeypatch.setattr(Inbound, "connection_made", reset)
+        for lane in n1.transport._links[n2.name].lanes:
+            lane.connection.abort()
+        await eventually(lambda: len(resets) > len(Lane))
+        await n2.transport.stop()
+        await n1.events.until(lambda: (n2.name, True) in n1.events.disconnected)
+
+
 async def test_refusal_is_reported_once_for_a_peer_that_was_never_there() -> None:
     async with Peer("n1") as n1:
         n1.transport.connect(NodeId("n2"), HOST, free_port())
