@@ -42,7 +42,7 @@ def run_alone(
     for _ in range(ROUNDS_MAX):
         for step in steps:
             output = compute(step)
-            if output.batch:
+            if output.batch.operations:
                 write(output.batch)
             held.frames += output.frames  # frames may still be addressed to former peers
             held.deliveries += output.deliveries

@@ -679,7 +679,8 @@ class NodeCore:
             raise self.containment.node_wide.error
         if self.failures.failed:
             self.failures.drop_writes()
-        self._lost_logs.take_down()
+        if self._lost_logs.found:
+            self._lost_logs.take_down()
         if self.scheduler.notified:
             self._schedule.ready.update({shard: None for shard in self.scheduler.notified if shard in self.replicas})
             self.scheduler.notified.clear()
@@ -704,7 +705,7 @@ class NodeCore:
         Stepping thousands without yielding would delay heartbeats until peers considered this node dead.
         """
         ready = list(self._schedule.take_ready())
-        expired = self._slice(self._config.step_slice_ms)
+        ends_ms = self._clock() + self._config.step_slice_ms
         for done, shard in enumerate(ready, 1):
             replica = self.replicas[shard]
             self._turn.complete = len(self._turn.batch.operations)
@@ -713,7 +714,7 @@ class NodeCore:
             except Exception as error:
                 self._contain(replica, error)
             self.replica_changed(replica, now_ms)
-            if done < len(ready) and expired():
+            if done < len(ready) and self._clock() >= ends_ms:
                 self._schedule.put_back(self._schedule.ready, ready[done:])
                 break
 
@@ -965,7 +966,7 @@ class NodeCore:
     @property
     def needs_sync(self) -> bool:
         """Whether any message or Raft event is waiting for an fsync."""
-        return self._outbox.needs_sync
+        return bool(self._outbox.unsynced)
 
     @property
     def written(self) -> int:

@@ -61,6 +61,7 @@ class Outbox:
     liveness: messages for the liveness connections, sent with the next output.
     resets: the peers that must be notified that some of this node's responses to them may have been lost.
     written: the sequence number of the latest write batch that was output.
+    unsynced: the batches for whose fsync a message or a Raft event is waiting.
     """
 
     def __init__(self, context: CoreContext, files: Files, streams: Streams) -> None:
@@ -73,7 +74,7 @@ class Outbox:
         """Replies that are delayed until the next heartbeat round, so that idle nodes wake each other half as often."""
         self.resets: set[NodeId] = set()
         self.written = 0
-        self._unsynced: deque[_Unsynced] = deque()
+        self.unsynced: deque[_Unsynced] = deque()
 
     def acknowledge(self, node: NodeId, reply: HeartbeatReply, *, at_once: bool) -> None:
         """Reply to a peer's heartbeat, immediately or with the next round. A newer reply replaces a delayed one."""
@@ -95,20 +96,15 @@ class Outbox:
         """Queue a message for a peer's liveness connection."""
         self.liveness.setdefault(node, []).append(message)
 
-    @property
-    def needs_sync(self) -> bool:
-        """Whether any message or Raft event is waiting for an fsync."""
-        return bool(self._unsynced)
-
     def waits_since_ms(self, now_ms: float) -> float:
         """Return when the oldest unsynced batch was emitted, or `now_ms` if there is none."""
-        return self._unsynced[0].at_ms if self._unsynced else now_ms
+        return self.unsynced[0].at_ms if self.unsynced else now_ms
 
     def synced(self, write: int) -> list[tuple[ShardId, Term, int]]:
         """Release the messages that were waiting for batches up to `write`. Returns the Raft writes in those batches."""
         persisted: list[tuple[ShardId, Term, int]] = []
-        while self._unsynced and self._unsynced[0].write <= write:
-            done = self._unsynced.popleft()
+        while self.unsynced and self.unsynced[0].write <= write:
+            done = self.unsynced.popleft()
             for node, items in done.items.items():
                 self._turn.raft_now.setdefault(node, []).extend(items)
             persisted += done.persisted
@@ -118,9 +114,9 @@ class Outbox:
 
     def forget(self, shard: ShardId) -> None:
         """Drop a stopped replica's pending messages and Raft writes, so that they are not attributed to a successor."""
-        for persisted in (self._turn.persisted, *[waiting.persisted for waiting in self._unsynced]):
+        for persisted in (self._turn.persisted, *[waiting.persisted for waiting in self.unsynced]):
             persisted[:] = [write for write in persisted if write[0] != shard]
-        lanes = (self._turn.raft_now, self._turn.raft_after_sync, *[waiting.items for waiting in self._unsynced])
+        lanes = (self._turn.raft_now, self._turn.raft_after_sync, *[waiting.items for waiting in self.unsynced])
         for items in [items for lane in lanes for items in lane.values()]:
             items[:] = [item for item in items if not _is_vouched_by(item, shard)]
 
@@ -146,12 +142,13 @@ class Outbox:
             self.written += 1
             output.write = self.written
         if turn.persisted or turn.files_kept or turn.sync_needed or (turn.batch.operations and turn.raft_after_sync):
-            self._unsynced.append(_Unsynced(self.written, now_ms, turn.persisted, turn.raft_after_sync, turn.files_kept))
+            self.unsynced.append(_Unsynced(self.written, now_ms, turn.persisted, turn.raft_after_sync, turn.files_kept))
         elif turn.raft_after_sync:
-            waiting = self._unsynced[-1].items if self._unsynced else turn.raft_now
+            waiting = self.unsynced[-1].items if self.unsynced else turn.raft_now
             for node, items in turn.raft_after_sync.items():
                 waiting.setdefault(node, []).extend(items)
-        self._emit_liveness(output)
+        if self.liveness:
+            self._emit_liveness(output)
         for node, items in turn.raft_now.items():
             if node in self.resets:
                 # The reset goes first, because it ends all streams at the receiver and later items may start new ones.
@@ -165,17 +162,17 @@ class Outbox:
         return output
 
     def _emit_liveness(self, output: Ready) -> None:
-        if self.liveness:
-            for node, said in self.liveness.items():
-                output.frames.append((node, Lane.LIVENESS, frames.pack_liveness(said)))
-            self.liveness = {}
+        for node, said in self.liveness.items():
+            output.frames.append((node, Lane.LIVENESS, frames.pack_liveness(said)))
+        self.liveness = {}
 
     def _answer_all(self, turn: ReadyBuilder, now_ms: float) -> None:
         """Route responses and deltas to their client streams, on this node or on others."""
         turn.replies.pop(NOBODY, None)
         turn.replies.pop(ITSELF, None)
-        for stream, deltas in [each for earlier in turn.earlier for each in earlier.items()]:
-            self._answer(stream, deltas, [], turn, now_ms)
+        for earlier in turn.earlier:
+            for stream, deltas in earlier.items():
+                self._answer(stream, deltas, [], turn, now_ms)
         for stream, deltas in turn.deltas.items():
             self._answer(stream, deltas, turn.replies.pop(stream, []), turn, now_ms)
         for stream, replies in turn.replies.items():

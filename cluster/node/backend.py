@@ -27,10 +27,10 @@ class NodeStream:
         self._number = loop.open_stream(deliver)
 
     def submit(self, operations: list[Operation]) -> None:
-        self._loop.on_client(lambda: self._loop.core.submit(self._number, operations, monotonic_ms()))
+        self._loop.on_client(self._loop.core.submit, self._number, operations, monotonic_ms())
 
     def grant(self, watch: int, credit_bytes: int) -> None:
-        self._loop.on_client(lambda: self._loop.core.streams.grant(self._number, watch, credit_bytes))
+        self._loop.on_client(self._loop.core.streams.grant, self._number, watch, credit_bytes)
 
     def submit_to(self, part: int, operation: Operation) -> None:
         """Implements `cluster.gateway.backend.Stream`. `part` is a shard ID."""
@@ -64,8 +64,9 @@ class ClientStream(NodeStream):
         super().__init__(loop, answered)
 
     def submit(self, operations: list[Operation]) -> None:
-        self._calls.arrived(operations, monotonic_ms())
-        super().submit(operations)
+        now_ms = monotonic_ms()
+        self._calls.arrived(operations, now_ms)
+        self._loop.on_client(self._loop.core.submit, self._number, operations, now_ms)
 
 
 class Admin(Protocol):

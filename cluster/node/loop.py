@@ -15,7 +15,7 @@ import time
 from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
+from typing import TypeVar, TypeVarTuple
 
 from cluster.core.alone import run_alone
 from cluster.core.lanes import Lane
@@ -71,6 +71,7 @@ TIMER_LATE_MS = 2
 """Added to timers, because the event loop rounds to whole milliseconds and could fire before anything is due."""
 _log = logging.getLogger(__name__)
 Result = TypeVar("Result")
+Arguments = TypeVarTuple("Arguments")
 
 
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
@@ -198,13 +199,13 @@ class NodeLoop:
         """Pass the result of an archive upload or download to the node core. answer: does so, given the current time."""
         self._handle(lambda: answer(monotonic_ms()))
 
-    def on_client(self, event: Callable[[], None]) -> None:
+    def on_client(self, event: Callable[[*Arguments], None], *arguments: *Arguments) -> None:
         """Pass a client's input to the node core, and schedule a turn.
 
         The core may read from disk. A storage error stops the node, as it does in a turn; other errors propagate to the caller.
         """
         try:
-            event()
+            event(*arguments)
         except StorageError as error:
             self._fail(error)
         self.wake()
@@ -277,7 +278,7 @@ class NodeLoop:
     def _run_turn(self) -> None:
         core = self.core
         now_ms = self._awake_ms = monotonic_ms()
-        self.core.work.begin_turn()
+        core.work.begin_turn()
         self._long_turns.begin(now_ms)
         round_before_ms = core.liveness.full_round_ms
         self.turns += 1

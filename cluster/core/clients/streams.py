@@ -364,9 +364,8 @@ class Streams:
             touched, self._touched = self._touched, {}
             for number in touched:
                 stream = self._streams.get(number)
-                if stream is None or not (stream.out_deltas or stream.out_replies):
+                if stream is None or not (events := stream.out_deltas + stream.out_replies):
                     continue
-                events: list[Event] = [*stream.out_deltas, *stream.out_replies]
                 stream.out_deltas, stream.out_replies = [], []
                 if stream.ended:
                     stream.ended = {watch: shard for watch, shard in stream.ended.items() if shard in self._schedule.ready}
@@ -390,20 +389,17 @@ class Streams:
             return
         self._touched[number] = None
         try:
-            self._take_answers(number, stream, node, deltas, replies, now_ms)
+            if self._crowds.late_groups:  # the client must not see a response before the change that it caused
+                for watch in self._crowds.late_of(number):
+                    self._serve_member(number, watch, now_ms)
+            for delta in deltas:
+                self._on_delta(number, stream, node, delta, now_ms)
+            if replies:
+                self._on_replies(number, stream, node, replies, now_ms)
         except Exception as error:
             self.fail(number, error, replies)
 
-    def _take_answers(
-        self, number: int, stream: LocalStream, node: NodeId, deltas: list[Delta], replies: list[Reply], now_ms: float
-    ) -> None:
-        if self._crowds.busy:
-            for watch in self._crowds.late_of(number):  # the client must not see a response before the change that it caused
-                self._serve_member(number, watch, now_ms)
-        for delta in deltas:
-            self._on_delta(number, stream, node, delta, now_ms)
-        if not replies:
-            return
+    def _on_replies(self, number: int, stream: LocalStream, node: NodeId, replies: list[Reply], now_ms: float) -> None:
         if node != self._router.node:
             replies = self._take_remote(number, stream, node, replies)
         if not (stream.watches or stream.lists or stream.arguments or stream.ended):

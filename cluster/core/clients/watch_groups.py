@@ -53,7 +53,7 @@ class WatchMultiplexer:
 
     def __init__(self) -> None:
         self._crowds: dict[WatchGroupName, WatchGroup] = {}
-        self._late: dict[WatchGroupName, WatchGroup] = {}
+        self.late_groups: dict[WatchGroupName, WatchGroup] = {}
         """The groups with members that are behind."""
         self._by_stream: dict[int, dict[Key, Watch]] = {}
         """For each stream, the watches that are in a group. A stream may have thousands that are not."""
@@ -62,12 +62,12 @@ class WatchMultiplexer:
     @property
     def busy(self) -> bool:
         """Whether there are deltas to fan out or credit to return."""
-        return bool(self._late or self.passed_on)
+        return bool(self.late_groups or self.passed_on)
 
     @property
     def first_late(self) -> Key | None:
         """The watch to serve next."""
-        return next(iter(next(iter(self._late.values())).late)) if self._late else None
+        return next(iter(next(iter(self.late_groups.values())).late)) if self.late_groups else None
 
     def late_of(self, stream: int) -> list[Watch]:
         """Return the watches of a stream that are behind their group."""
@@ -111,7 +111,7 @@ class WatchMultiplexer:
                 continue
             crowd.deltas.append(delta)
             crowd.late.update(dict.fromkeys(crowd.members))
-            self._late[name] = crowd
+            self.late_groups[name] = crowd
 
     def take(self, key: Key, watch: Watch) -> list[Delta]:
         """Return the group's deltas that a watch is missing, addressed to that watch, and mark it as caught up."""
@@ -146,4 +146,4 @@ class WatchMultiplexer:
         if crowd.late.pop(key, crowd) is None and not crowd.late:
             self.passed_on.append((crowd.name, sum([delta.credit_bytes for delta in crowd.deltas])))
             crowd.deltas = []
-            del self._late[crowd.name]
+            del self.late_groups[crowd.name]

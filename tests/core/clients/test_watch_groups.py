@@ -126,7 +126,7 @@ def test_a_leader_gets_its_credit_back_also_when_everybody_has_left() -> None:
         viewer.node.core.submit(viewer.number, [ending], world.now_ms)
     writer.insist(Kind.SEND, "a", "add", {"amount": 1})
     world.run(100)
-    assert (crowds._crowds, crowds._late, crowds.passed_on) == ({}, {}, [])
+    assert (crowds._crowds, crowds.late_groups, crowds.passed_on) == ({}, {}, [])
 
 
 def test_a_viewer_who_takes_no_more_while_the_watch_is_opened_again_goes_on_when_it_does() -> None:
