@@ -18,8 +18,7 @@ from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 from statistics import median
-from types import FrameType
-from typing import Any
+from types import CodeType
 
 import cluster.examples
 from cluster.documents.deploy import bundle
@@ -47,6 +46,7 @@ from cluster.storage.engine import Batch
 from cluster.storage.history import HistoryStore
 from cluster.storage.memory import MemoryEngine
 from cluster.storage.records import RecordStore
+from tests.counting import counted_instructions
 
 SHAPES = [(1, 1), (30, 1), (30, 30), (250, 8), (250, 250)]
 """(commands in an entry, documents that they go to)"""
@@ -109,19 +109,11 @@ class Shard:
         assert all(reply.failure is None for replies in turn.replies.values() for reply in replies)
         return taken
 
-    def instructions(self, payload: bytes, commands: int, *, leads: bool) -> Counter[str]:
-        """How many bytecode instructions the interpreter runs to apply an entry, by file. They do not depend on the machine."""
-        count: Counter[str] = Counter()
-
-        def trace(frame: FrameType, event: str, argument: object) -> Any:
-            frame.f_trace_opcodes = True
-            count[frame.f_code.co_filename] += event == "opcode"
-            return trace
-
-        sys.settrace(trace)
-        self.apply([payload], commands, leads=leads)
-        sys.settrace(None)
-        return count
+    def instructions(self, payload: bytes, commands: int, *, leads: bool) -> Counter[CodeType]:
+        """The bytecode instructions that the interpreter runs to apply an entry. They do not depend on the machine."""
+        with counted_instructions() as counts:
+            self.apply([payload], commands, leads=leads)
+        return counts
 
 
 def serve() -> None:
@@ -148,9 +140,9 @@ def show_parts() -> None:
         for leads in (True, False):
             shard.apply([shard.entry(commands, 1)], commands, leads=leads)
             parts: Counter[str] = Counter()
-            for file, count in shard.instructions(shard.entry(commands, 1), commands, leads=leads).items():
-                inside = Path(file).is_relative_to(package)
-                parts[str(Path(file).parent.relative_to(package)) if inside else "author"] += count
+            for code, count in shard.instructions(shard.entry(commands, 1), commands, leads=leads).items():
+                file = Path(code.co_filename)
+                parts[str(file.parent.relative_to(package)) if file.is_relative_to(package) else "author"] += count
             print("leader" if leads else "follower", round(parts.total() / commands))
             for part, count in parts.most_common():
                 print(f"{count / commands:6.0f}  {part}")

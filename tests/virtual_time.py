@@ -1,0 +1,44 @@
+"""Virtual time for a whole process, so that a real node does the same work however slow or busy the machine is.
+
+Importing this module replaces the clocks of `time`. Import it before Moot, which binds some of them as default arguments, and
+only in a process of its own.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import selectors
+import time
+from typing import Final
+
+ITERATION_NS: Final = 10_000
+"""What an iteration counts for, so that timers fire even in a loop that is never idle."""
+
+_now_ns = 1_800_000_000 * 10**9
+
+for _name in ("time", "monotonic", "perf_counter", "process_time", "thread_time", "clock_gettime"):
+    setattr(time, _name, lambda *_: _now_ns / 1e9)
+    setattr(time, f"{_name}_ns", lambda *_: _now_ns)
+
+
+class _SkippingSelector(selectors.DefaultSelector):
+    """A selector that advances the clocks instead of waiting."""
+
+    def select(self, timeout=None):
+        global _now_ns
+        ready = super().select(0)
+        _now_ns += ITERATION_NS + (0 if ready else int((timeout or 0) * 1e9))
+        return ready
+
+
+class VirtualTimeLoop(asyncio.SelectorEventLoop):
+    """An event loop that skips to its next timer when idle. It runs the work of executors inline, so that takes no time."""
+
+    def __init__(self):
+        super().__init__(_SkippingSelector())
+
+    def run_in_executor(self, executor, func, *args):
+        async def run():
+            return func(*args)
+
+        return self.create_task(run())
