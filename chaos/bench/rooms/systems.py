@@ -1,4 +1,4 @@
-"""Names the compared systems, and starts each on loopback with its default settings, except for SETTINGS."""
+"""Names the compared systems, and starts each on loopback with its default settings."""
 
 from __future__ import annotations
 
@@ -28,8 +28,6 @@ HERE: Final = Path(__file__).parent
 SPACE: Final = "rooms"
 WORKERD: Final = "workerd"
 COMMAND_TIMEOUT_S: Final = 180
-SETTINGS: Final = {f"{ENVIRONMENT_PREFIX}PLACEMENT_BALANCE_AFTER_MS": "1000"}
-"""By default, a new cluster first balances its leaders after 30 s, which would be in the middle of the measurements."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +95,7 @@ class Moot:
 
     def _run(self, folder: Path, *arguments: str) -> str:
         """Run a `moot` command, and return its output. It blocks and ignores Ctrl-C, so `down` never races with `up`."""
-        environment = {name: text for name, text in os.environ.items() if not name.startswith(ENVIRONMENT_PREFIX)} | SETTINGS
+        environment = {name: text for name, text in os.environ.items() if not name.startswith(ENVIRONMENT_PREFIX)}
         if self.python:
             environment.pop("PYTHONPATH", None)  # it could make the other interpreter import this build
         try:
@@ -140,17 +138,26 @@ def parse_system(name: str, builds: Mapping[str, Path]) -> System:
     return Moot(int(nodes), int(shards) if shards else None, builds.get(build))
 
 
-async def until_balanced(nodes: Sequence[Server]) -> None:
-    """Wait until every shard has a leader, and the Moot nodes lead about equally many. Raises NotReached."""
-    async with patient_client([node.address for node in nodes], {"principal": PRINCIPAL}) as client:
+async def balance_leaders(nodes: Sequence[Server]) -> None:
+    """Transfer leaderships until the Moot nodes lead about equally many shards. Raises NotReached.
 
-        async def probe() -> bool:
-            listed: Any = await client.admin("ListShards")
-            leaders = [shard.leader for shard in listed.shards if shard.shard_id != SYSTEM_SHARD]
-            counts = [leaders.count(node.name) for node in nodes]
-            return all(leaders) and max(counts) - min(counts) <= 1
+    A new cluster would do so itself after 30 s, in the middle of the measurements.
+    """
 
-        await until(probe, "balanced leaders", COMMAND_TIMEOUT_S)
+    async def ask(node: Server, method: str, **fields: Any) -> Any:
+        async with patient_client([node.address], {"principal": PRINCIPAL}) as client:
+            return await client.admin(method, **fields)
+
+    async def balanced() -> bool:
+        shards = [shard for shard in (await ask(nodes[0], "ListShards")).shards if shard.shard_id != SYSTEM_SHARD]
+        led = {node: [shard for shard in shards if shard.leader == node.name] for node in nodes}
+        least, *_, most = sorted(nodes, key=lambda node: len(led[node]))
+        if len(led[most]) - len(led[least]) <= 1:
+            return all(shard.leader for shard in shards)
+        await ask(most, "TransferLeader", shard_id=led[most][0].shard_id, to_node=least.name)
+        return False
+
+    await until(balanced, "balanced leaders", COMMAND_TIMEOUT_S)
 
 
 async def leaders_of(keys: Sequence[str], nodes: Sequence[Server]) -> dict[str, str]:
