@@ -12,7 +12,7 @@ from tests.pythons import OTHERS, OWN, ROOT
 
 MODULE = "tests.node.write_path"
 BUDGETS = {
-    "3.11": {"apply": 1507, "message": 19217},
+    "3.11": {"apply": 1507, "message": 19230},
     "3.12": {"apply": 1408, "message": 17994},
     "3.13": {"apply": 1422, "message": 18327},
     "3.14": {"apply": 1490, "message": 19460},

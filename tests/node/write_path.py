@@ -13,6 +13,7 @@ from tests.virtual_time import VirtualTimeLoop  # isort: split
 import asyncio
 import base64
 import json
+import random
 import re
 import sys
 import tempfile
@@ -108,6 +109,12 @@ def _by_function(counts, share=1):
     return named
 
 
+def _seed_random_sources():
+    """Give new sources a fixed default seed. The node's timeouts are random, and the end of a turn depends on the next one."""
+    seed = random.Random.seed
+    random.Random.seed = lambda source, value=None: seed(source, value or 0)
+
+
 async def _count_move(mover, others):
     frame = mover.move()
     with counted_instructions() as counts:
@@ -123,6 +130,7 @@ async def count_message(folder):
     """The instructions of a lone room message, by function."""
     client, peer, gossip = choose_ports(1, 3)[0]
     ports = {"client_port": client, "peer_port": peer, "gossip_port": gossip}
+    _seed_random_sources()
     node = Node(NodeConfig(node_id="n1", data_dir=str(folder / "n1"), init="on", disk_free_bytes_min=0, **ports))
     try:
         async with asyncio.timeout(60):
