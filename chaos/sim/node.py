@@ -210,6 +210,7 @@ class SimulatedNode:
         ]
         self.up = True
         self.world.booted(self)
+        self.core.campaign_if_alone(self.clock_ms)
         self.wake()
 
     def dependencies(self) -> CoreDependencies:

@@ -91,7 +91,7 @@ from cluster.errors import RejectedError
 from cluster.ids import NodeId, ShardId, Term, is_router
 from cluster.placement.surveys import Continuation
 from cluster.raft.effects import Loss
-from cluster.raft.events import Persisted
+from cluster.raft.events import Campaign, Persisted
 from cluster.router import Router
 from cluster.session.operations import Operation
 from cluster.shard.compaction import CompactionConfig
@@ -386,6 +386,13 @@ class NodeCore:
         self._parts: tuple[BackgroundTask, ...] = (*self._parts_before, *self._parts_after)
         for replica in replicas.values():
             self.cluster_time.raise_to(replica.time_ms, now_ms)
+            self.replica_changed(replica, now_ms)
+
+    def campaign_if_alone(self, now_ms: float) -> None:
+        """Elect the replicas of a single-node cluster now, because no other node can have a leader to wait for."""
+        for replica in () if self.peers else list(self.replicas.values()):
+            with self._work_for(replica):
+                replica.handle(Campaign(), now_ms, self._turn)
             self.replica_changed(replica, now_ms)
 
     # -- input from peers --------------------------------------------------------------------------------------------

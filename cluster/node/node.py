@@ -215,6 +215,8 @@ class Node:
         )
         await self._start_gateways()
         self._serve()
+        self.core.campaign_if_alone(monotonic_ms())
+        self.loop.wake()
 
     def _open_storage(self, opened: Bootstrap) -> None:
         self.config = opened.config

@@ -432,3 +432,13 @@ def test_a_replica_that_had_passed_an_isolated_command_is_rebuilt_from_one_that_
     world.run_until(lambda: ahead.core.replicas[ShardId(1)].cache.generation == 1)
     world.run_until(lambda: len(set(world.records("a"))) == 1)
     assert failure_of(world.client(ahead.name).insist(Kind.SEND, "a", "add", {"amount": 1})).reason == "DOCUMENT_FROZEN"
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_only_a_single_node_campaigns_without_waiting_for_an_election_timeout(nodes):
+    world, _ = tallies("one", nodes=nodes)
+    world.restart_all()
+    for node in world.nodes.values():
+        node.core.campaign_if_alone(world.now_ms)
+    world.run(20)
+    assert world.settled() == (nodes == 1)
