@@ -22,7 +22,8 @@ from cluster.command_errors import CommandFailed, WrongUsage
 from cluster.documents.deploy import bundle
 from cluster.documents.deploy.loader import BundleLoader, Loadable
 from cluster.documents.runtime import Code, Invocation
-from cluster.documents.wasm.guest import Ended, Guest, Program, engine
+from cluster.documents.wasm.compiling import engine
+from cluster.documents.wasm.guest import Ended, Guest, Program
 from cluster.documents.wasm.loading import CompiledManifest, module_of
 from cluster.gateway import npm_package
 from cluster.ids import DocumentId, Principal

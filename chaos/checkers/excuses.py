@@ -9,13 +9,12 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.holdings import Command, Run
 from cluster.core.replicas import custody
-from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId
+from cluster.ids import SYSTEM_SHARD, SYSTEM_SPACE, DocumentId, NodeId
 from cluster.placement.recovery_plan import ShardRecovery
 from cluster.shard.messages.copies import Label
 from cluster.shard.model.entries import CommandKind, Entry, ExtendedEntry
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from cluster.shardmap.hashing import key_hash
-from cluster.shardmap.map import SYSTEM_SPACE
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

@@ -143,7 +143,7 @@ BOUNDS: Final = (
         "shard.proposals.leader_task",
         "PREPARED_AT_ONCE",
         1,
-        ("shard.reads.connections", *[f"shard.proposals.{name}" for name in ("alarms", "links", "outbox_relay")]),
+        ("shard.request_tracker", "shard.proposals.alarms", "shard.proposals.links", "shard.proposals.outbox_relay"),
     ),
     Bound("shard.scheduling.read_scheduler", "DIRECT_MS", 0),
     Bound("shard.scheduling.read_scheduler", "TURN_MS", 0, ("shard.persistence.cache",)),

@@ -19,9 +19,8 @@ from chaos.sim.clients import UnaryCall
 from chaos.sim.late_deployment import BUNDLE
 from chaos.sim.older_code import as_of_0_2
 from cluster.documents.deploy.bundle import decode
-from cluster.ids import Principal
+from cluster.ids import SYSTEM_SPACE, Principal
 from cluster.session.operations import Kind, Operation, Reply
-from cluster.shardmap.map import SYSTEM_SPACE
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

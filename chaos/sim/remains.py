@@ -22,7 +22,8 @@ from chaos.sim import documents
 from cluster.documents.deploy import bundle as bundles
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.program import DocumentProgram
-from cluster.documents.wasm.guest import Ended, Guest, Program, ReadState, engine
+from cluster.documents.wasm.compiling import engine
+from cluster.documents.wasm.guest import Ended, Guest, Program, ReadState
 from cluster.documents.wasm.loading import CompiledManifest
 
 if TYPE_CHECKING:

@@ -24,7 +24,7 @@ from chaos.sim.bare_admin import places_of, run_command
 from chaos.sim.lone_node import LoneNode
 from cluster.core.node_core import NodeCore
 from cluster.errors import ArchiveDamaged, ClusterError, CodeMissing, StorageDamaged
-from cluster.ids import SYSTEM_SHARD, NodeId
+from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE, NodeId
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
 from cluster.placement.recovery_plan import RecoveryPlan
 from cluster.restore.catalog import Archive
@@ -36,7 +36,6 @@ from cluster.shard.model.epochs import EPOCHS_SKIPPED, as_cut
 from cluster.shard.replica import ShardReplica
 from cluster.shard.system.held_alarms import Release
 from cluster.shard.system.program import OPERATOR, RELEASE_CHANNEL
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from cluster.shardmap.nodes import RegisteredNode, Standing
 from cluster.storage.memory import MemoryEngine
 

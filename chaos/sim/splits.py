@@ -14,12 +14,12 @@ import msgspec
 from chaos.checkers.history import Name
 from chaos.sim.clients import UnaryCall
 from chaos.sim.observer import Observer
-from cluster.ids import LogIndex, Principal, ShardId
+from cluster.ids import SYSTEM_SPACE, LogIndex, Principal, ShardId
 from cluster.raft.messages import Configuration
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.model.entries import SplitEntry
 from cluster.shardmap.hashing import key_hash
-from cluster.shardmap.map import SYSTEM_SPACE, Placement, ShardMap, bootstrap
+from cluster.shardmap.map import Placement, ShardMap, bootstrap
 from cluster.shardmap.split import apply_split
 
 if TYPE_CHECKING:

@@ -6,8 +6,7 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from cluster.cli.authority import Reason
-from cluster.cli.output import changing, command, if_json, out, say, table
+from cluster.cli.output import Reason, changing, command, if_json, out, say, table
 from cluster.cli.reach import Cluster
 from cluster.cli.space import checked_space
 from cluster.command_errors import WrongUsage

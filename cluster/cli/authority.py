@@ -8,16 +8,13 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from cluster.cli.output import changing, err, if_json, say, styled
+from cluster.cli.output import Reason, changing, err, if_json, say, styled
 from cluster.cli.reach import Cluster
 from cluster.cli.space import checked_space
 from cluster.client.credentials import certificate_of
 from cluster.command_errors import WrongUsage
 from cluster.errors import InvalidRequest
 from cluster.text_files import json_of, utf8_of
-
-Reason = Annotated[str, typer.Option("--reason", help="Reason for the change, for the audit log.", metavar="TEXT")]
-
 
 EVERY_CLIENT: Final = "account"
 """The audience that Keycloak puts in the tokens of every client."""

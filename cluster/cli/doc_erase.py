@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
 from typing import Annotated
 
 import typer
@@ -11,7 +10,7 @@ from cluster.cli.doc import Address, place
 from cluster.cli.output import changing, if_json, say
 from cluster.cli.reach import Cluster, Who, document_of
 from cluster.ids import Position
-from cluster.overview.words import moment
+from cluster.overview.words import day, moment
 
 
 @changing("moot doc log {document}")
@@ -60,8 +59,3 @@ def erase(
             "the bucket keeps deleted objects as old versions until its lifecycle rule for noncurrent versions expires them",
             "yellow",
         )
-
-
-def day(at_ms: int) -> str | None:
-    """Format a Unix time in milliseconds as a date, or return None for 0."""
-    return str(datetime.fromtimestamp(at_ms / 1000, UTC).date()) if at_ms else None

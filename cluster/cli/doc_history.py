@@ -19,6 +19,7 @@ from cluster.cli.output import (
     named_file,
     one_line,
     out,
+    print_failure,
     print_json,
     progress,
     say,
@@ -29,7 +30,6 @@ from cluster.cli.output import (
     wants_json,
 )
 from cluster.cli.reach import Cluster, document_of, run
-from cluster.cli.space import print_failure
 from cluster.command_errors import Exit, Unreachable, WrongUsage
 from cluster.errors import ClusterError, InvalidName
 from cluster.ids import DocumentId, Position

@@ -14,6 +14,7 @@ import typer
 from cluster.cli.output import command, if_json, say
 from cluster.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.gateway import npm_package
+from cluster.ids import SYSTEM_SPACE
 from cluster.projects.scaffold import (
     GUESTS,
     Language,
@@ -25,7 +26,6 @@ from cluster.projects.scaffold import (
     template_text,
     typescript_files,
 )
-from cluster.shardmap.map import SYSTEM_SPACE
 
 NAME: Final = re.compile(r"[a-z][a-z0-9_]{0,62}\Z")
 IGNORED: Final = "__pycache__/\n.venv/\n.moot/\n"

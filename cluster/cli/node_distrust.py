@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from cluster.cli.authority import Reason
 from cluster.cli.node_drain import NodeName
-from cluster.cli.output import changing, if_json, out, say, table
+from cluster.cli.output import Reason, changing, if_json, out, say, table
 from cluster.cli.reach import Cluster, ask_first, run
 from cluster.cli.secrets import NEW_FILES, say_lacking
 from cluster.command_errors import Exit

@@ -46,6 +46,7 @@ from cluster.errors import (
     Unavailable,
 )
 from cluster.overview.next_steps import Unreached, next_step
+from cluster.overview.words import moment
 
 WIDTH_MAX: Final = 10_000
 COLOURED_MAX: Final = 50_000
@@ -123,6 +124,7 @@ Command = Callable[..., "Exit | None"]
 
 
 AsJson = Annotated[bool, typer.Option("--json", help="Print one JSON value with stable keys instead of text.")]
+Reason = Annotated[str, typer.Option("--reason", help="Reason for the change, for the audit log.", metavar="TEXT")]
 
 
 @contextlib.contextmanager
@@ -431,3 +433,10 @@ def shortened_apart(one: str, other: str, length: int = 60) -> tuple[str, str]:
         if begin > 1:
             one, other = f"…{one[begin:]}", f"…{other[begin:]}"
     return shortened(one, length), shortened(other, length)
+
+
+def print_failure(error_id: str, time_ms: int, what: str, traceback: str) -> None:
+    """Print one failure of author code. `what` describes the failed command."""
+    out.print(styled(error_id, "bold red") + f"  {moment(time_ms)} UTC", end="  ")
+    out.print(what)
+    out.print(Text(traceback.rstrip() + "\n", style="dim"))

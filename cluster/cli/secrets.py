@@ -9,9 +9,8 @@ from typing import Annotated, Final
 
 import typer
 
-from cluster.cli.authority import Reason
 from cluster.cli.config import ConfigurationFile
-from cluster.cli.output import changing, command, if_json, say, without_json
+from cluster.cli.output import Reason, changing, command, if_json, say, without_json
 from cluster.cli.reach import Cluster, ask_first, run
 from cluster.cli.target_options import chosen
 from cluster.command_errors import Exit, WrongUsage

@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 from rich.text import Text
 
-from cluster.cli.output import command, if_json, out, say, styled, table
+from cluster.cli.output import command, if_json, out, print_failure, say, styled, table
 from cluster.cli.reach import Cluster, run
 from cluster.command_errors import Exit, WrongUsage
 from cluster.errors import ClusterError, InvalidName
@@ -219,13 +219,6 @@ def errors(
     if len(rows) < limit:
         say(f"earlier failures: moot doc replay {name}/KEY", "dim")
     return Exit.NO if error_id and not rows else Exit.DONE
-
-
-def print_failure(error_id: str, time_ms: int, what: str, traceback: str) -> None:
-    """Print one failure of author code. `what` describes the failed command."""
-    out.print(styled(error_id, "bold red") + f"  {moment(time_ms)} UTC", end="  ")
-    out.print(what)
-    out.print(Text(traceback.rstrip() + "\n", style="dim"))
 
 
 def _errors(cluster: Cluster, name: str, error_id: str, limit: int) -> list[dict[str, Any]]:

@@ -7,11 +7,11 @@ from typing import Annotated, Final
 
 import typer
 
-from cluster.cli.doc_erase import day
 from cluster.cli.output import changing, if_json, in_terminal, note, say, wants_json
 from cluster.cli.reach import Cluster
 from cluster.cli.space import SpaceName, checked_space
 from cluster.command_errors import CommandFailed, Exit, WrongUsage
+from cluster.overview.words import day
 
 POLL_S: Final = 0.25
 

@@ -7,8 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
-from cluster.cli.authority import Reason
-from cluster.cli.output import changing, if_json, out, say, table
+from cluster.cli.output import Reason, changing, if_json, out, say, table
 from cluster.cli.reach import Cluster
 from cluster.cli.space import SpaceName, checked_space
 from cluster.command_errors import WrongUsage

@@ -8,8 +8,7 @@ from typing import Annotated, Any
 import typer
 from rich.text import Text
 
-from cluster.cli.authority import Reason
-from cluster.cli.output import changing, command, if_json, out, say, table
+from cluster.cli.output import Reason, changing, command, if_json, out, say, table
 from cluster.cli.reach import Cluster
 from cluster.cli.space import SpaceName, checked_space
 from cluster.command_errors import WrongUsage

@@ -7,9 +7,8 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from cluster.cli.authority import Reason
 from cluster.cli.lengths import length_ms
-from cluster.cli.output import changing, command, if_json, note, say
+from cluster.cli.output import Reason, changing, command, if_json, note, say
 from cluster.cli.reach import Cluster
 from cluster.cli.space import checked_space
 from cluster.client.context_file import Context, check_address

@@ -21,7 +21,7 @@ from cluster.core.outbox import Outbox
 from cluster.documents.http.webhooks import webhook_of
 from cluster.documents.runtime import HTTP_CHANNEL
 from cluster.errors import InvalidRequest, PermissionDenied
-from cluster.ids import MOOT_AUTHORITY, NodeId
+from cluster.ids import MOOT_AUTHORITY, SYSTEM_SPACE, NodeId
 from cluster.session.operations import Kind, Operation
 from cluster.shard.messages.ready import (
     BundleRequest,
@@ -33,7 +33,6 @@ from cluster.shard.messages.ready import (
     ResetItem,
 )
 from cluster.shard.model.entries import ADDERS, FILES, NOBODY
-from cluster.shardmap.map import SYSTEM_SPACE
 
 ROUTER_ITEMS: Final = frozenset((ForwardItem, GrantItem, CloseItem, ResetItem, ReachRequest, MetadataRequest, BundleRequest))
 """The only items that a member accepts from a router."""

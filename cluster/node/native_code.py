@@ -19,7 +19,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.documents.deploy.bundle import Bundle
-from cluster.documents.wasm.guest import Guest, Program, UnfitModule, engine
+from cluster.documents.wasm.compiling import engine
+from cluster.documents.wasm.guest import Guest, Program, UnfitModule
 from cluster.documents.wasm.loading import CompiledManifest, module_of, unfit
 from cluster.wasm.compiler import CPU_SECONDS_MAX, DATA_BYTES_MAX, UNFIT
 

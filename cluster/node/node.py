@@ -30,7 +30,7 @@ from cluster.core.node_core import NodeCore
 from cluster.errors import ClusterError, OperatorError, StorageDamaged, StorageFull
 from cluster.gateway.identity import is_loopback_host
 from cluster.gossip.messages import Load
-from cluster.ids import SYSTEM_SHARD, NodeId, is_router
+from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE, NodeId, is_router
 from cluster.logs import log_event
 from cluster.node.admin.drain import ask_for_copies, remove_empty_nodes
 from cluster.node.assembly.core import Core, build_core, placement_rules
@@ -68,7 +68,6 @@ from cluster.python_support import require_supported_python
 from cluster.session.operations import Kind, Operation
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.system.program import OPERATOR
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from cluster.transport.introduction import Introduced
 from cluster.transport.peer_wire import Introduction
 from cluster.transport.tcp import TcpPeerTransport

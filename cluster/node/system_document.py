@@ -29,14 +29,13 @@ from cluster.errors import (
     UnknownDocument,
     UnknownNode,
 )
-from cluster.ids import Principal
+from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE, Principal
 from cluster.rewording import reworded
 from cluster.session.failures import error_of
 from cluster.session.identity import IDENTITY_BYTES
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.system.program import OPERATOR
 from cluster.shardmap import nodes as registry
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from cluster.shardmap.nodes import Nodes, RegisteredNode
 
 COMMAND_TIMEOUT_MS = 10_000.0

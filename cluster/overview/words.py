@@ -54,3 +54,8 @@ def moment(milliseconds: int, *, seconds: bool = False) -> str:
     """Format a Unix time in UTC, or return an empty string for 0."""
     form = "%Y-%m-%d %H:%M:%S" if seconds else "%Y-%m-%d %H:%M"
     return datetime.fromtimestamp(milliseconds / 1000, UTC).strftime(form) if milliseconds else ""
+
+
+def day(at_ms: int) -> str | None:
+    """Format a Unix time in milliseconds as a date, or return None for 0."""
+    return str(datetime.fromtimestamp(at_ms / 1000, UTC).date()) if at_ms else None

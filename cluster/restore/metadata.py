@@ -15,7 +15,7 @@ from cluster.access import SecretsInForce
 from cluster.archive.names import code_name
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import ArchiveDamaged
-from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId
+from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE, LogIndex, NodeId, ReplicaId, ShardId
 from cluster.raft.lineage import LINES_PROTOCOL_VERSION, Lineage
 from cluster.restore.catalog import Archive, Catalog, sound
 from cluster.restore.forks import forks_by_shard
@@ -39,7 +39,7 @@ from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.system.program import SYSTEM_CODE, SystemInstance, SystemProgram
 from cluster.shard.system.recoveries import Recover, Row, decide
 from cluster.shardmap.hashing import Interval
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, MapState
+from cluster.shardmap.map import MapState
 from cluster.shardmap.nodes import PlacementSettings, RegisteredNode
 from cluster.shardmap.recoveries import Recovery
 from cluster.storage.bundles import BundleStore, bundle_hash

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from cluster.empty import NO_ENTRIES
 from cluster.errors import ApplyHalted, CodeMissing, StorageDamaged
-from cluster.ids import LogIndex, Term
+from cluster.ids import SYSTEM_KEY, LogIndex, Term
 from cluster.shard import parking
 from cluster.shard.apply.purges import is_purge
 from cluster.shard.halted import discard_if_overruled
@@ -21,7 +21,6 @@ from cluster.shard.model.entries import EXTENDED_MARK, SPLIT_MARK, Abort, Isolat
 from cluster.shard.model.parked import Parked
 from cluster.shard.read_ahead import read_sizes
 from cluster.shard.split import apply_split
-from cluster.shardmap.map import SYSTEM_KEY
 
 if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica

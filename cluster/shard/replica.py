@@ -16,7 +16,7 @@ from collections.abc import Callable, Collection
 
 from cluster.empty import NO_ENTRIES, NO_ITEMS
 from cluster.errors import ApplyHalted, CodeMissing, InvalidRequest, PositionRewound, StorageDamaged
-from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, NodeId, ReplicaId, ShardId, Term
+from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE, DocumentId, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.raft.configuration import members_of
 from cluster.raft.core import Raft
 from cluster.raft.effects import LEADER, Effects
@@ -63,7 +63,7 @@ from cluster.shard.removal import is_on_disk, short_log_of, tell_removed
 from cluster.shard.request_tracker import RequestTracker, TrackerDependencies
 from cluster.shard.slewed_clock import SlewedClock
 from cluster.shard.split import Child, is_unconfirmed
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, Shard
+from cluster.shardmap.map import Shard
 from cluster.storage.log import ShardLog
 
 _NEVER = float("inf")

@@ -42,6 +42,7 @@ from cluster.shard.proposals.asks import Asks, Progress, QueueName
 from cluster.shard.proposals.batcher import Batcher
 from cluster.shard.proposals.cold_storage import ColdStorageQueue
 from cluster.shard.proposals.in_flight import NOTHING_PROPOSED, InflightProposals, Proposed
+from cluster.shard.proposals.leader_task import PREPARED_AT_ONCE
 from cluster.shard.proposals.leader_tasks import LeaderTasks
 from cluster.shard.proposals.link_guard import LinkGuard
 from cluster.shard.proposals.outbox_relay import OutboxRelay
@@ -546,7 +547,7 @@ class RequestTracker:
                 self._note(live, leader_tasks, turn)
         jobs = [] if leader_tasks.at_rest else leader_tasks.take(now_ms, time_ms)
         if self._reader.connections is not None:
-            jobs += [Job(command, number) for command, number in self._reader.connections.take(now_ms)]
+            jobs += [Job(command, number) for command, number in self._reader.connections.take(now_ms, PREPARED_AT_ONCE)]
         if cache.touched:
             checked = cache.next_touched
             jobs = self._batcher.upgrade_jobs() + jobs

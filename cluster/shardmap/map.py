@@ -19,12 +19,10 @@ from msgspec import Struct
 from cluster.config import SHARDS_MAX
 from cluster.empty import NO_ENTRIES
 from cluster.errors import ConfigurationInvalid
-from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId
+from cluster.ids import SYSTEM_SHARD, SYSTEM_SPACE, LogIndex, NodeId, ReplicaId, ShardId
 from cluster.shardmap.first_voters import first_voters
 from cluster.shardmap.hashing import HASH_SPACE, key_hash
 
-SYSTEM_SPACE = "system"
-SYSTEM_KEY = "cluster"
 BOOTSTRAP_NODES_MAX = 7
 PLACES_SHARED_MAX = 1024
 """The size of the cache that interns replica placements. Thousands of shards have only a few distinct ones."""

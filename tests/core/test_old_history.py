@@ -8,13 +8,12 @@ import pytest
 from cluster.core import old_history
 from cluster.core.config import CoreConfig
 from cluster.errors import StorageDamaged
-from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
+from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE, DocumentId, NodeId, ShardId
 from cluster.session.operations import Kind
 from cluster.shard.model import settings
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import decode_first_row
 from cluster.shard.replica import ShardReplica
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from cluster.storage.engine import Family
 from cluster.storage.keys import history_shard
 from cluster.storage.memory import MemoryEngine

@@ -12,7 +12,7 @@ import pytest
 from cluster.core.node_core import CoreConfig
 from cluster.core.outbox import Ready
 from cluster.core.schedule import STANDING_MAX, Schedule
-from cluster.ids import LogIndex, NodeId, ShardId
+from cluster.ids import SYSTEM_KEY, LogIndex, NodeId, ShardId
 from cluster.raft.effects import Role
 from cluster.session.operations import Kind
 from cluster.shard.compaction import CompactionConfig
@@ -20,7 +20,6 @@ from cluster.shard.messages.ready import StreamKey
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.persistence import cache
 from cluster.shard.request_tracker import RequestTracker as ShardRequestTracker
-from cluster.shardmap.map import SYSTEM_KEY
 from cluster.storage.engine import Batch
 from tests.core.world import World, tallies
 

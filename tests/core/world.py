@@ -22,7 +22,7 @@ from cluster.core.lanes import Lane
 from cluster.core.node_core import CoreConfig
 from cluster.documents.runtime import Loader
 from cluster.errors import ApplyHalted
-from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE, NodeId, ShardId
 from cluster.raft.config import RaftConfig
 from cluster.session.operations import Delta, Failure, Kind, Operation, Reply
 from cluster.shard.compaction import CompactionConfig
@@ -31,7 +31,6 @@ from cluster.shard.model.failures import HandlerFailure
 from cluster.shard.reads.viewers import USUAL_CROWDS, WatchGroupLimits
 from cluster.shard.system.program import OPERATOR
 from cluster.shardmap import nodes as registry
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from cluster.simulate.driver import CoreDriver
 from cluster.storage.memory import MemoryEngine
 from tests.core.tally import BUNDLE, TallyLoader

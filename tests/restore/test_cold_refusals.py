@@ -15,13 +15,13 @@ from cluster.archive.objects import Download
 from cluster.cli.backup_plan import cut_fields
 from cluster.core.archiving.config import ArchiveConfig
 from cluster.core.config import CoreConfig
+from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE
 from cluster.restore.catalog import Archive
 from cluster.restore.restore import plan_restore
 from cluster.session.operations import Kind
 from cluster.shard import applying
 from cluster.shard.proposals.links import Links
 from cluster.shard.replica import ShardReplica
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from tests.core.archiving.store import Store, ask, started
 from tests.core.archiving.test_shelving import is_shelved
 from tests.core.waiting import AnyLoader, authored

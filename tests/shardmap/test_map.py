@@ -9,9 +9,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.errors import ConfigurationInvalid
-from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
+from cluster.ids import SYSTEM_SHARD, SYSTEM_SPACE, LogIndex, NodeId, ShardId
 from cluster.shardmap.hashing import HASH_SPACE, key_hash
-from cluster.shardmap.map import SYSTEM_SPACE, ShardMap, bootstrap, with_replicas
+from cluster.shardmap.map import ShardMap, bootstrap, with_replicas
 
 NODES = [NodeId(name) for name in ("n1", "n2", "n3", "n4", "n5")]
 node_counts = st.integers(1, 5)

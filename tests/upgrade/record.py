@@ -28,13 +28,15 @@ from pathlib import Path
 from typing import Any, Final
 
 import cluster
-from cluster.config import InitialNode
 from cluster.errors import HandlerFailed
 from cluster.ids import DocumentId, NodeId
-from cluster.session.operations import Kind, Operation
-from tests.upgrade.formats import ENUMERATIONS, Format, at, formats
+from tests.upgrade.formats import ENUMERATIONS, Format, formats
+from tests.upgrade.old_names import at
 from tests.upgrade.schema import Descriptions, Hidden, nothing_hidden, shown
 from tests.upgrade.showcase import Showcase
+
+InitialNode = at("cluster.config:InitialNode")
+Kind, Operation = at("cluster.session.operations:Kind"), at("cluster.session.operations:Operation")
 
 SAMPLES: Final = Path(__file__).parent / "samples"
 WITHOUT_FLOWS: Final = ("0.1.0", "0.2.0")
@@ -52,7 +54,7 @@ def described(known: Sequence[Format], renamed: Mapping[str, str], hidden: Hidde
     lines = {f"format {each.name}": [each.family.name, each.described(names)] for each in known if not hidden(each.name)}
     for place in ENUMERATIONS:
         names.enum(at(place))
-    constants = vars(importlib.import_module("cluster.storage.keys"))
+    constants = vars(at("cluster.storage.keys"))
     keys = [name for name in constants if name.startswith(("SHARD_", "META_")) and not hidden(name)]
     stored = [f"{name} = {constants[name]!r}" for name in keys]
     return {**lines, **dict(sorted(names.types.items())), "keys of the store": stored}

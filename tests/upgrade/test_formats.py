@@ -31,7 +31,8 @@ from cluster.replay.verify import replay
 from cluster.storage.engine import Batch, Family
 from cluster.storage.memory import MemoryEngine
 from cluster.v1 import admin_pb2
-from tests.upgrade.formats import ENUMERATIONS, FAMILIES, INTERNAL, PEER, RENAMED, WIDENED, Format, at, formats, is_added
+from tests.upgrade.formats import ENUMERATIONS, FAMILIES, INTERNAL, PEER, WIDENED, Format, formats, is_added
+from tests.upgrade.old_names import RENAMED, at
 from tests.upgrade.record import (
     DOCUMENT,
     OWNER,

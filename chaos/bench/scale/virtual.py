@@ -29,7 +29,7 @@ from cluster.gossip.config import GossipConfig
 from cluster.gossip.core import Gossip
 from cluster.gossip.effects import Datagram, DataPath, Event, StreamFailed, StreamReplied, StreamRequested, Tick
 from cluster.gossip.messages import Address, Tags
-from cluster.ids import SYSTEM_SHARD, NodeId
+from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE, NodeId
 from cluster.node.assembly.core import NOTICE_AFTER_MS
 from cluster.node.membership.gossip import DATA_PATH_FRESH_MS, GossipLiveness
 from cluster.placement.rules import PlacementRules
@@ -37,7 +37,7 @@ from cluster.raft.config import RaftConfig
 from cluster.session.operations import Delta, Kind, Operation, Reply
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.system.program import OPERATOR
-from cluster.shardmap.map import BOOTSTRAP_NODES_MAX, SYSTEM_KEY, SYSTEM_SPACE
+from cluster.shardmap.map import BOOTSTRAP_NODES_MAX
 from cluster.shardmap.nodes import DIRECTORY_BYTES
 from cluster.simulate.driver import CoreDriver
 from cluster.storage.memory import MemoryEngine

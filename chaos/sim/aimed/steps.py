@@ -22,7 +22,7 @@ from chaos.checkers.history import Name
 from cluster.archive import names
 from cluster.core import frames
 from cluster.core.lanes import Lane
-from cluster.ids import NodeId, ShardId
+from cluster.ids import SYSTEM_SPACE, NodeId, ShardId
 from cluster.raft.configuration import TAG
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, Message
 from cluster.session.operations import Kind, Operation
@@ -30,7 +30,6 @@ from cluster.shard.messages.divergence import AppliedItem
 from cluster.shard.messages.ready import AnswerItem, BulkLaneItem, CloseItem, GrantItem, RaftItem, RaftLaneItem
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, LogCommand, decode_entry
 from cluster.shard.system.program import _CHANNELS
-from cluster.shardmap.map import SYSTEM_SPACE
 from cluster.storage import keys
 from cluster.storage.engine import Batch, Family
 

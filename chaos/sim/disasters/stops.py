@@ -9,9 +9,8 @@ from chaos.sim.disasters.stage import Stage
 from chaos.sim.disasters.strikes import LOOK_S, until
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from chaos.sim.disasters.world import Halt
-from cluster.ids import DocumentId, LogIndex, NodeId
+from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE, DocumentId, LogIndex, NodeId
 from cluster.shard.replica import ShardReplica
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from cluster.storage import keys
 from cluster.storage.engine import Family
 

@@ -17,13 +17,12 @@ from chaos.sim.clients import UnaryCall
 from chaos.sim.documents import journal
 from cluster.documents.deploy.bundle import from_path
 from cluster.errors import BudgetExceeded, ClusterError
-from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE, NodeId, ShardId
 from cluster.overview.calls import Place, ask_one
 from cluster.session.operations import Consistency, Kind, Operation, Reply
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.system.program import OPERATOR
 from cluster.shardmap.hashing import Interval
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from cluster.storage.bundles import bundle_hash
 
 if TYPE_CHECKING:

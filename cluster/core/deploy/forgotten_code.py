@@ -14,9 +14,9 @@ import msgspec
 from cluster.core.clients.streams import Streams
 from cluster.core.context import CoreContext
 from cluster.core.deploy.compilations import CompilationExchange
+from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE
 from cluster.session.operations import Delta, Kind, Operation, Reply
 from cluster.shard.system.program import OPERATOR
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 
 RETRY_MS: Final = 250.0
 

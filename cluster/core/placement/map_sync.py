@@ -12,13 +12,13 @@ from __future__ import annotations
 import msgspec
 
 from cluster.core.clients.streams import Streams
-from cluster.ids import ShardId
+from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE, ShardId
 from cluster.raft.messages import Configuration
 from cluster.router import Router
 from cluster.session.operations import Kind, Operation
 from cluster.shard.replica import ShardReplica
 from cluster.shard.system.program import DIVIDED_CHANNEL, OPERATOR, PLACE_CHANNEL, SPLIT_CHANNEL
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, Placement, Split
+from cluster.shardmap.map import Placement, Split
 
 
 class MapSync:

@@ -19,8 +19,7 @@ from cluster.documents.meter import METER, uncounted
 from cluster.documents.sandbox.author_types import TYPES_BY_GUARD
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.state import StateType, state_type
-from cluster.ids import Principal, check_key, check_space
-from cluster.shardmap.map import SYSTEM_SPACE
+from cluster.ids import SYSTEM_SPACE, Principal, check_key, check_space
 
 
 class _Parameter(NamedTuple):

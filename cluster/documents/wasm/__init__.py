@@ -16,4 +16,5 @@ programs.py        handler calls for JavaScript programs, which read the state o
 packing.py         compresses large modules
 source_map.py      maps locations in generated files to the original source
 guest.py           the interface to the engine that runs modules
+compiling.py       loads that engine, and compiles a module
 """

@@ -27,8 +27,9 @@ from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.findings import Finding, invalid
 from cluster.documents.deploy.spelling import spelt
 from cluster.documents.state import Record
+from cluster.documents.wasm.compiling import compile_module
 from cluster.documents.wasm.document_class import DocumentClasses, Place
-from cluster.documents.wasm.guest import Guest, Program, UnfitModule, compile_module
+from cluster.documents.wasm.guest import Guest, Program, UnfitModule
 from cluster.documents.wasm.manifest import Manifest
 from cluster.documents.wasm.packing import unpacked
 from cluster.documents.wasm.source_map import SourceMap

@@ -5,7 +5,7 @@ from __future__ import annotations
 from cluster.archive.names import DAY_MS
 from cluster.archive.retention import CLEAR_AFTER_DAYS
 from cluster.errors import ClusterError, InvalidRequest
-from cluster.ids import SYSTEM_SHARD, ShardId, check_space
+from cluster.ids import SYSTEM_SHARD, SYSTEM_SPACE, ShardId, check_space
 from cluster.node.admin.context import AdminContext, Row, serving_replica
 from cluster.node.admin.leader_messages import FIND_PURGED, FindPurgedRequest, FindPurgedResponse
 from cluster.node.admin.spaces import wait_until_known
@@ -13,7 +13,6 @@ from cluster.shard.model.usage import ACCOUNTS
 from cluster.shard.purging import holds_documents
 from cluster.shard.system.deletions import check_supported
 from cluster.shard.system.program import DELETE_SPACE_CHANNEL
-from cluster.shardmap.map import SYSTEM_SPACE
 
 
 async def delete_space(context: AdminContext, request: Row) -> Row:

@@ -35,7 +35,7 @@ from cluster.errors import (
     Unavailable,
     UnknownDocument,
 )
-from cluster.ids import DocumentId, check_key, check_space
+from cluster.ids import SYSTEM_SPACE, DocumentId, check_key, check_space
 from cluster.node.admin.context import AdminContext, Row, list_limit, make_durable, named_document, no_replica, wait_until
 from cluster.node.system_document import send_until_answered
 from cluster.restore.history import NOTHING_OLDER, OlderPage, read_older, read_packed
@@ -49,7 +49,6 @@ from cluster.shard.model.entries import RULES, CommandKind, HistoryRow, command_
 from cluster.shard.persistence.old_history import first_record
 from cluster.shard.replica import ShardReplica
 from cluster.shard.system.program import OPERATOR
-from cluster.shardmap.map import SYSTEM_SPACE
 from cluster.storage.history import HistoryStore, StoredCommands
 from cluster.storage.keys import EPOCH_MAX
 

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 import msgspec
 
 from cluster.errors import ClusterError, InvalidRequest, OutcomeUnknown
-from cluster.ids import ShardId
+from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE, ShardId
 from cluster.logs import log_event
 from cluster.node.admin.leader_messages import LeaderMethod, RequestT, ResponseT
 from cluster.node.admin.node_loop import AdminLoop
@@ -22,7 +22,6 @@ from cluster.session.failures import error_of, failure_of
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.messages.ready import StreamKey
 from cluster.shard.system.program import OPERATOR
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 
 LEADER_TIMEOUT_MS = 12_000.0
 """Longer than the slowest call on a leader; see TRANSFER_WAIT_MS."""

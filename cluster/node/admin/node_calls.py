@@ -14,12 +14,11 @@ import msgspec
 from msgspec import Struct
 
 from cluster.errors import ClusterError, OutcomeUnknown
-from cluster.ids import NodeId
+from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE, NodeId
 from cluster.node.admin.leader_calls import LeaderCalls
 from cluster.session.failures import error_of, failure_of
 from cluster.session.operations import Failure, Kind, Operation, Reply
 from cluster.shard.system.program import OPERATOR
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 
 ASK_NODE: Final = "AskNode"
 NODE_TIMEOUT_MS: Final = 9_000.0

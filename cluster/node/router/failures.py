@@ -14,13 +14,12 @@ import msgspec
 
 from cluster.core.routers import REPORT_FAILURE
 from cluster.documents.runtime import CodeFailure
-from cluster.ids import DocumentId
+from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE, DocumentId
 from cluster.node.admin.leader_calls import LeaderCalls
 from cluster.node.system_document import Ask
 from cluster.session.operations import Kind, Operation
 from cluster.shard.model.failures import HandlerFailure, OnFailure, record_failure
 from cluster.shard.model.metadata_cache import MetadataCache
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 
 TIMEOUT_MS: Final = 5_000.0
 PAUSE_S: Final = 0.1

@@ -12,6 +12,7 @@ from cluster.access import Authority
 from cluster.core.node_core import NodeCore
 from cluster.core.routers import REFRESH_ISSUER
 from cluster.errors import ClusterError, Unavailable
+from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE
 from cluster.logs import log_event
 from cluster.node.admin.leader_calls import LeaderCalls
 from cluster.node.issuer_keys import KeyRefresher
@@ -19,7 +20,6 @@ from cluster.node.system_document import Ask, SystemDocumentClient, send_until_a
 from cluster.security.issuers import ASKED_AGAIN_S
 from cluster.session.operations import Kind, Operation
 from cluster.shard.model.metadata_cache import MetadataCache
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 
 _log = logging.getLogger(__name__)
 

@@ -48,7 +48,7 @@ from cluster.errors import (
     UploadLost,
 )
 from cluster.guests import guest_in
-from cluster.ids import MOOT_AUTHORITY, DocumentId, Name, Principal, check_key, check_space
+from cluster.ids import MOOT_AUTHORITY, SYSTEM_KEY, SYSTEM_SPACE, DocumentId, Name, Principal, check_key, check_space
 from cluster.session.failures import failure_of
 from cluster.session.identity import IDENTITY_BYTES
 from cluster.session.operations import Cause, Failure, Kind, Operation, Reply
@@ -90,7 +90,6 @@ from cluster.shard.refusals import compared, failure_for_clients, refuse
 from cluster.shard.scheduling.handler_costs import HandlerCost
 from cluster.shard.scheduling.permits import Job, MustWait, Permits, Wait
 from cluster.shard.scheduling.scheduler import Scheduler
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 
 ENTRIES_AT_ONCE = 4
 """The maximum number of entries built in one step. Thousands of operations arrive together after a failover."""

@@ -52,7 +52,7 @@ from cluster.errors import (
     UnknownRoute,
     UnknownSpace,
 )
-from cluster.ids import SHARD_ID_MAX, DocumentId, LogIndex, Principal, ShardId, check_node, check_space
+from cluster.ids import SHARD_ID_MAX, SYSTEM_SPACE, DocumentId, LogIndex, Principal, ShardId, check_node, check_space
 from cluster.payloads import Redacted, Unredacted
 from cluster.raft.configuration import MEMBERS_MAX
 from cluster.shard.model.cluster_metadata import ClusterMetadata, Isolated
@@ -63,7 +63,7 @@ from cluster.shard.system import access, balances, deletions, held_alarms, hosts
 from cluster.shard.system.parts import PART_BYTES_MAX, PARTS_FORMAT_MIN, PARTS_MAX, DeployParts, Part
 from cluster.shard.system.spaces import SPACES_MAX, Deploy, Retry, Rollback
 from cluster.shardmap.hashing import HASH_SPACE
-from cluster.shardmap.map import BOOTSTRAP_NODES_MAX, SYSTEM_SPACE, MapState, Placement, ShardMap, Split, with_replicas
+from cluster.shardmap.map import BOOTSTRAP_NODES_MAX, MapState, Placement, ShardMap, Split, with_replicas
 from cluster.shardmap.nodes import PlacementSettings
 from cluster.shardmap.split import apply_split, plan_split
 

@@ -10,13 +10,12 @@ import pytest
 
 from cluster.core.lanes import Lane
 from cluster.documents.deploy.bundle import from_source
-from cluster.ids import DocumentId
+from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE, DocumentId
 from cluster.session.operations import Kind
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.messages.ready import ForwardItem
 from cluster.shard.reads.connections import GRACE_MS, Connections
 from cluster.shard.system.program import OPERATOR
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from tests.core.lobby import (
     DEAF,
     SOURCE,

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from cluster.core.clients.control import WAITING_MAX, ControlCalls
-from cluster.ids import SYSTEM_SHARD
+from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.messages.ready import ReadyBuilder
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from tests.core.world import tallies
 
 

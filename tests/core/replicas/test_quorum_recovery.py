@@ -25,7 +25,7 @@ from cluster.errors import (
     UnknownNode,
     UnknownShard,
 )
-from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
+from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.node.admin import recovery as admin_recovery
 from cluster.overview.recovery_messages import fields_of
 from cluster.placement.recovery_plan import Origin
@@ -40,7 +40,7 @@ from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from cluster.shard.persistence.split_data import SplitLeftovers
 from cluster.shard.system.program import OPERATOR
 from cluster.shardmap.hashing import HASH_SPACE, key_hash
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, Shard
+from cluster.shardmap.map import Shard
 from cluster.shardmap.nodes import Standing, find
 from tests.core.recoveries import command, go_on, names, planned, recover, recovered_epoch, surveys
 from tests.core.replicas.test_lost_logs import lose_store

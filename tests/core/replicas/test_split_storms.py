@@ -10,11 +10,10 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.ids import SYSTEM_SHARD, ShardId
+from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE, ShardId
 from cluster.session.operations import Kind
 from cluster.shard.system.program import OPERATOR
 from cluster.shardmap.hashing import key_hash
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from cluster.storage import keys
 from cluster.storage.engine import Family
 from tests.core.actors import Actor, ReaderOf, Watcher, Writer, settle

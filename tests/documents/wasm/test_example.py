@@ -11,7 +11,7 @@ import pytest
 pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
 from cluster.documents.handlers.context import Stream
-from cluster.documents.wasm.guest import compile_module
+from cluster.documents.wasm.compiling import compile_module
 from cluster.pytest_plugin import Simulate
 from cluster.simulate import Simulation
 from cluster.wasm import moot

@@ -11,7 +11,7 @@ from cluster.documents.canonical_json import INTEGER_MAX
 from cluster.documents.runtime import Limits
 from cluster.empty import NO_ENTRIES
 from cluster.errors import ClusterError, CodeMissing, StorageDamaged
-from cluster.ids import NodeId
+from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE, NodeId
 from cluster.session.operations import Kind, Operation
 from cluster.shard.apply.forks import ForkOrder
 from cluster.shard.apply.thaws import ThawOrder
@@ -27,7 +27,7 @@ from cluster.shard.proposals.batcher import ENTRIES_AT_ONCE
 from cluster.shard.scheduling.permits import Permits
 from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.system.program import OPERATOR, SYSTEM_CODE, bundle_hash
-from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, bootstrap
+from cluster.shardmap.map import bootstrap
 from tests.core.tally import BUNDLE, TallyInstance, TallyLoader, TallyProgram, session_id
 from tests.core.world import failure_of
 from tests.shard.parts import SHARD, STREAM, TALLY, Parts, with_tally
