@@ -16,7 +16,7 @@ demo/       `moot demo`
 play/       `moot play`
 """
 
-from cluster.python_support import require_supported_python
+from cluster.foundation.python_support import require_supported_python
 
 # Every harness runs nodes, real or simulated. Fail here, before a submodule imports a package that only nodes have.
 require_supported_python()

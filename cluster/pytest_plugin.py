@@ -28,11 +28,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pytest
 
-from cluster.other_name import PACKAGE
+from cluster.foundation.import_alias import PACKAGE
 
 if TYPE_CHECKING:
     from cluster.chaos import Chaos
-    from cluster.documents.declaration.document import Document
+    from cluster.documents.api.document import Document
     from cluster.documents.runtime import Settings
     from cluster.simulate import Simulation
 

@@ -2,7 +2,7 @@
 
 The hook maps `cluster/` to `moot` and `chaos/` to `moot.harness`. It rewrites only imports and string literals that are exactly
 a module name, so line numbers match the repository. `checkout/moot.py` becomes `cluster.py`, an alias of the package
-(`cluster.other_name`) that keeps `import cluster` working.
+(`cluster.foundation.import_alias`) that keeps `import cluster` working.
 
 The `moot-client` wheel contains only the modules listed under `only` in its pyproject.toml, and their imports. Its sdist cannot
 refer to the repository, so it contains the same renamed modules and a pyproject.toml that needs no hook.

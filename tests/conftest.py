@@ -25,21 +25,7 @@ pytest_plugins = [
 
 COMPUTE = ("tests/documents/portability/", "tests/chaos/")
 """The folders with the longest files among those that keep a core busy."""
-_WAIT = (
-    "smoke",
-    "end_to_end",
-    "manual",
-    "cli",
-    "web",
-    "harness",
-    "node",
-    "transport",
-    "simulate",
-    "storage",
-    "upgrade",
-    "foreign",
-    "stubs",
-)
+_WAIT = ("smoke", "end_to_end", "manual", "cli", "tools", "harness", "node", "simulate", "upgrade", "foreign")
 WAIT = tuple(f"tests/{name}" for name in _WAIT)
 """Suites that mostly wait for processes, sockets and disks, the longest first. Some of their files take half a minute."""
 YOUNG_OBJECTS_MAX = 20_000

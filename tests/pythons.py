@@ -12,7 +12,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from cluster.python_support import VERSIONS
+from cluster.foundation.python_support import VERSIONS
 from tests.prerequisites import skip_outside_ci
 
 ROOT = Path(__file__).parents[1]

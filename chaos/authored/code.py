@@ -7,9 +7,9 @@ from functools import cache
 from typing import Final, NamedTuple
 
 from cluster.chaos.declaration import Declaration
-from cluster.documents.declaration.document import Document
+from cluster.documents.api.document import Document
+from cluster.documents.deploy.checks.used_names import names_used, reached
 from cluster.documents.deploy.edition_choice import choose
-from cluster.documents.deploy.used_names import names_used, reached
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.http.requests import Request
 from cluster.errors import UnknownRoute

@@ -15,7 +15,7 @@ from chaos.authored.payloads import decoded, operation_of
 from cluster.chaos.actor import DONE, UNKNOWN, Call
 from cluster.documents.runtime import Code, Program
 from cluster.errors import ClusterError
-from cluster.session.operations import Kind
+from cluster.foundation.session.operations import Kind
 from cluster.shard.model.entries import CommandKind
 
 

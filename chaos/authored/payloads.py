@@ -11,7 +11,7 @@ from cluster.documents import sent_values
 from cluster.documents.http.calls import answer_of
 from cluster.documents.http.requests import READ_METHODS
 from cluster.documents.runtime import HTTP_CHANNEL
-from cluster.session.operations import Kind
+from cluster.foundation.session.operations import Kind
 
 
 def encoded(value: Any) -> bytes:

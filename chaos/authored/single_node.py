@@ -44,10 +44,10 @@ from cluster.documents.handlers.context import EPOCH
 from cluster.documents.runtime import OpenAsk
 from cluster.documents.state import Refused, apply_patch
 from cluster.errors import ClusterError
+from cluster.foundation.session.failures import error_of
+from cluster.foundation.session.operations import Kind
 from cluster.ids import Position, Principal
 from cluster.replay.verify import instance_in
-from cluster.session.failures import error_of
-from cluster.session.operations import Kind
 from cluster.shard.model.entries import LogCommand
 from cluster.simulate import Screen, Visitor, simulate
 from cluster.simulate.document import LIVING
@@ -157,12 +157,12 @@ class _Run:
 
     @property
     def due(self) -> datetime | None:
-        """See `cluster.simulate.working.Answering`."""
+        """See `cluster.simulate.workers.Answering`."""
         due_ms = self._workers.timetable.due_ms
         return None if math.isinf(due_ms) or self.failure is not None else EPOCH + timedelta(milliseconds=due_ms)
 
     def run(self) -> bool:
-        """See `cluster.simulate.working.Answering`."""
+        """See `cluster.simulate.workers.Answering`."""
         if self._answering or self.failure is not None:
             return False
         self._answering = True

@@ -24,7 +24,7 @@ from chaos.bench.measuring import RunFailed, Say
 from chaos.live.processes import LiveCluster
 from chaos.sim.documents import score
 from cluster.client import Client, Counted
-from cluster.session.client_events import Settings
+from cluster.foundation.session.client_events import Settings
 
 NODES: Final = 3
 SPACE: Final = "score"

@@ -14,7 +14,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from cluster.session.operations import Kind, Operation
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.v1 import documents_pb2
 
 PAYLOAD = b'{"text":"' + b"x" * 89 + b'"}'

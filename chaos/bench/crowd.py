@@ -21,10 +21,10 @@ import psutil
 from chaos.bench.measuring import Say, cpu_s, do_job, generate
 from chaos.live.processes import LiveCluster
 from cluster.client import Client, connect
-from cluster.client.connection import Connection
-from cluster.client.users import UserConnection
+from cluster.client.connection.driver import Connection
+from cluster.client.connection.users import UserConnection
 from cluster.errors import ClusterError
-from cluster.local.examples import example
+from cluster.tools.local.examples import example
 
 SPACE: Final = "counter"
 CHANNEL: Final = "add"

@@ -30,7 +30,7 @@ import psutil
 from chaos.bench import h2load
 from chaos.bench.h2load import Load, Shape
 from chaos.bench.measuring import RunFailed, cpu_s
-from cluster.local.ports import choose_ports
+from cluster.tools.local.ports import choose_ports
 
 PUT = "etcdserverpb.KV/Put"
 RANGE = "etcdserverpb.KV/Range"

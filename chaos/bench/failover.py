@@ -34,7 +34,7 @@ from chaos.bench.load import PRINCIPAL, SPACE, payload
 from chaos.bench.measuring import RunFailed, Say, machine, pauses
 from chaos.live.processes import LiveCluster, NotReached, until
 from chaos.live.tasks import meanwhile
-from cluster.local.examples import example
+from cluster.tools.local.examples import example
 from cluster.v1 import documents_pb2 as wire
 
 KINDS: Final = ("kill", "pause", "transfer")

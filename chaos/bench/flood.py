@@ -22,8 +22,8 @@ from chaos.bench.send import load
 from chaos.live.processes import LiveCluster
 from cluster.client import connect
 from cluster.errors import DocumentExists
-from cluster.local.examples import example
-from cluster.session.client_events import Settings
+from cluster.foundation.session.client_events import Settings
+from cluster.tools.local.examples import example
 
 SPACE: Final = "counter"
 SETTING: Final = "principal_operations_per_second"

@@ -18,8 +18,8 @@ import msgspec
 import zstandard
 
 from cluster import errors
-from cluster.core.frames import pack_bulk, pack_raft
 from cluster.ids import LogIndex, ReplicaId, ShardId, Term
+from cluster.node.core.peers.frames import pack_bulk, pack_raft
 from cluster.raft.messages import AppendEntries, Run
 from cluster.shard.messages.ready import RaftItem, SnapshotChunk
 from cluster.shard.model.entries import SEMANTICS, CommandKind, Entry, LogCommand, encode_entry

@@ -19,7 +19,7 @@ from chaos.bench.h2load import require
 from chaos.bench.measuring import Say, machine, pauses
 from chaos.live.processes import LiveCluster, until
 from cluster.errors import ClusterError
-from cluster.local.ports import choose_ports
+from cluster.tools.local.ports import choose_ports
 from cluster.v1 import admin_pb2
 
 POLL_S: Final = 0.03

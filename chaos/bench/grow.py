@@ -35,12 +35,12 @@ from chaos.bench.measuring import Say
 from chaos.bench.send import load
 from chaos.live.processes import LiveCluster, until
 from cluster.client import Client
-from cluster.command_errors import CommandFailed, Exit
+from cluster.foundation.command_errors import CommandFailed, Exit
+from cluster.foundation.session.client_events import Settings
 from cluster.ids import SYSTEM_SHARD
-from cluster.local.examples import example
-from cluster.local.local_cluster import LocalNode
-from cluster.overview.leader import ShardLeader
-from cluster.session.client_events import Settings
+from cluster.tools.local.examples import example
+from cluster.tools.local.local_cluster import LocalNode
+from cluster.tools.rpc.leader import ShardLeader
 from cluster.v1 import admin_pb2
 
 NODES: Final = 3

@@ -23,10 +23,10 @@ from typing import Any, Final
 
 from chaos.bench.measuring import Say, cpu_s
 from chaos.live.processes import LiveCluster, NotReached, until
-from cluster.command_errors import CommandFailed
 from cluster.errors import ClusterError
-from cluster.local.examples import example
-from cluster.local.local_cluster import exited
+from cluster.foundation.command_errors import CommandFailed
+from cluster.tools.local.examples import example
+from cluster.tools.local.local_cluster import exited
 
 FEW: Final = 3
 """Groups in the baseline."""

@@ -18,11 +18,11 @@ import psutil
 
 from chaos.bench.measuring import cpu_of, do_job, percentile
 from cluster.client import Client, PendingAnswer, connect
-from cluster.client.channel import open_channel
+from cluster.client.connection.channel import open_channel
 from cluster.client.credentials import Credentials, Metadata
 from cluster.errors import DocumentExists
-from cluster.http2.client import Http2Channel
-from cluster.session.client_events import Settings
+from cluster.foundation.http2.client.channel import Http2Channel
+from cluster.foundation.session.client_events import Settings
 from cluster.v1 import documents_pb2 as wire
 
 SPACE: Final = "counter"

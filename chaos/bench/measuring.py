@@ -1,7 +1,7 @@
 """Utilities that the benchmarks share: CPU times, percentiles, machine details, and load generator subprocesses.
 
 A benchmark is a coroutine `bench_NAME(folder, say, **options)`. It receives an empty directory and returns the value that
-`--json` prints. Its options, their defaults and its output table are in `cluster/cli/bench.py`.
+`--json` prints. Its options, their defaults and its output table are in `cluster/cli/bench/commands.py`.
 """
 
 from __future__ import annotations

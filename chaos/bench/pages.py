@@ -29,7 +29,7 @@ import psutil
 from chaos.bench.measuring import cpu_of, do_job, percentile
 from chaos.live.tasks import end
 from cluster.client import Client, connect
-from cluster.session.identity import RANDOM_BYTES, new_identity
+from cluster.foundation.session.identity import RANDOM_BYTES, new_identity
 
 SPACE: Final = "counter"
 KEY_PREFIX: Final = "watched-"

@@ -21,8 +21,8 @@ from chaos.bench.measuring import Say
 from chaos.live.processes import LiveCluster, until
 from cluster.client import Client, PendingAnswer
 from cluster.errors import ClusterError
-from cluster.local.examples import example
-from cluster.session.client_events import Settings
+from cluster.foundation.session.client_events import Settings
+from cluster.tools.local.examples import example
 
 KEY: Final = "recover"
 IN_FLIGHT: Final = 1000

@@ -19,9 +19,9 @@ from cluster.client.client import DOCUMENTS_SERVICE
 from cluster.client.watch import Watch
 from cluster.documents.runtime import ADOPT_CHANNEL, HTTP_CHANNEL
 from cluster.errors import ClusterError
-from cluster.local.local_cluster import LocalNode
-from cluster.local.ports import HOST
-from cluster.session.operations import Kind
+from cluster.foundation.session.operations import Kind
+from cluster.tools.local.local_cluster import LocalNode
+from cluster.tools.local.ports import HOST
 from cluster.v1 import documents_pb2 as wire
 
 WEBHOOK_SECRET: Final = "the secret of a benchmark"

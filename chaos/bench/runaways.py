@@ -24,9 +24,9 @@ from chaos.runaways.recipes import NEIGHBOUR_KEY, OTHER_SPACE, PROBES, SPACE, Pr
 from cluster.client import Client
 from cluster.documents.runtime import Settings as Limits
 from cluster.errors import BudgetExceeded, ClusterError
-from cluster.local.local_cluster import exited
-from cluster.session.client_events import Settings
-from cluster.session.operations import Kind
+from cluster.foundation.session.client_events import Settings
+from cluster.foundation.session.operations import Kind
+from cluster.tools.local.local_cluster import exited
 
 GAUGE_SPACE: Final = "gauge"
 PAUSE_S: Final = 0.1

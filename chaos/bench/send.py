@@ -18,7 +18,7 @@ from chaos.bench.etcd import EtcdCluster
 from chaos.bench.load import KEY_PREFIX, PRINCIPAL, SPACE, Job
 from chaos.bench.measuring import Say, generate, machine
 from chaos.live.processes import LiveCluster
-from cluster.local.examples import example
+from cluster.tools.local.examples import example
 
 UNLIMITED: Final = {"principal_operations_per_second": 1 << 30}
 """The settings that lift a secure node's per-principal rate limit."""

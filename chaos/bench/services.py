@@ -35,8 +35,8 @@ from chaos.bench.measuring import RunFailed, Say, cpu_of, machine, percentile
 from chaos.live.processes import LiveCluster
 from cluster.client.watch import Watch
 from cluster.examples import shop
-from cluster.local.local_cluster import environment_of_children
-from cluster.shardmap.hashing import key_hash
+from cluster.shard.map.hashing import key_hash
+from cluster.tools.local.local_cluster import environment_of_children
 
 FORMS: Final = {
     "one_node": "documents in one process, one copy",

@@ -26,15 +26,15 @@ from websockets.frames import Frame, Opcode
 
 from chaos.bench.measuring import Say
 from chaos.live.processes import LiveCluster
-from cluster.http2 import frames
-from cluster.http2.client_connection import ClientConnection
-from cluster.http2.endpoint import DataReceived, Event, Stream
-from cluster.http2.headers import ResponseHead, literal
-from cluster.http2.limits import OF_CLIENTS
-from cluster.http2.link import Link
-from cluster.local.examples import example
-from cluster.local.folder_secrets import FolderSecrets
-from cluster.session.identity import RANDOM_BYTES, new_identity
+from cluster.foundation.http2 import frames
+from cluster.foundation.http2.client.connection import ClientConnection
+from cluster.foundation.http2.endpoint import DataReceived, Event, Stream
+from cluster.foundation.http2.headers import ResponseHead, literal
+from cluster.foundation.http2.limits import OF_CLIENTS
+from cluster.foundation.http2.link import Link
+from cluster.foundation.session.identity import RANDOM_BYTES, new_identity
+from cluster.tools.local.cluster_secrets import FolderSecrets
+from cluster.tools.local.examples import example
 
 SPACE: Final = "visitors"
 PAGE: Final = f"/{SPACE}/book/"

@@ -19,7 +19,7 @@ from chaos.bench.measuring import RunFailed, Say, cpu_s, percentile
 from chaos.live.processes import LiveCluster, turned
 from cluster.client import Client
 from cluster.examples import article
-from cluster.session.client_events import Settings
+from cluster.foundation.session.client_events import Settings
 
 SPACE: Final = "article"
 KEY: Final = "home"

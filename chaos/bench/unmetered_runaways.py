@@ -18,9 +18,9 @@ from chaos.bench.measuring import RunFailed, Say
 from chaos.live.processes import LiveCluster
 from cluster.client import Client
 from cluster.errors import BudgetExceeded, PermissionDenied
-from cluster.local.examples import example
-from cluster.local.local_cluster import exited
-from cluster.overview.status import overview_data
+from cluster.tools.local.examples import example
+from cluster.tools.local.local_cluster import exited
+from cluster.tools.status.status import overview_data
 
 SPACE: Final = "bug"
 NEIGHBOUR: Final = ("counter", "neighbour")

@@ -18,18 +18,18 @@ from pathlib import Path
 from typing import Any, Final
 
 from chaos.bench.measuring import machine
-from cluster.command_errors import CommandFailed, WrongUsage
 from cluster.documents.deploy import bundle
 from cluster.documents.deploy.loader import BundleLoader, Loadable
+from cluster.documents.deploy.wasm_loading import CompiledManifest, module_of
 from cluster.documents.runtime import Code, Invocation
+from cluster.documents.typescript import building
 from cluster.documents.wasm.compiling import engine
 from cluster.documents.wasm.guest import Ended, Guest, Program
-from cluster.documents.wasm.loading import CompiledManifest, module_of
-from cluster.gateway import npm_package
+from cluster.foundation.command_errors import CommandFailed, WrongUsage
 from cluster.ids import DocumentId, Principal
-from cluster.projects.compilers import build_command, esbuild_package
-from cluster.projects.scaffold import GUESTS, Language, Template, guest_files, project_files, typescript_files
-from cluster.typescript import building
+from cluster.tools.projects import npm_package
+from cluster.tools.projects.compilers import build_command, esbuild_package
+from cluster.tools.projects.scaffold import GUESTS, Language, Template, guest_files, project_files, typescript_files
 
 NAME: Final = "tally"
 WORK: Final = Path(__file__).with_name("work")
@@ -117,7 +117,7 @@ def bench_wasm(tell: Callable[[str], None], *, commands: int) -> dict[str, Any]:
     command with OPERATIONS operations. Raises InvalidBundle if the WebAssembly engine is not installed.
     """
     engine()
-    from cluster.wasm import settings
+    from cluster.documents.wasm.engine import settings
 
     settings.caches = False  # otherwise a module is compiled only on the first run
     counters: dict[str, Timed] = {}

@@ -9,7 +9,7 @@ from typing import Any, Final
 from chaos.bench.measuring import Say, generate, machine
 from chaos.bench.pages import KEY_PREFIX, OPEN_TIMEOUT_S, SPACE, STUCK_TIMEOUT_S, Job
 from chaos.live.processes import LiveCluster
-from cluster.local.examples import example
+from cluster.tools.local.examples import example
 
 SPARE_S: Final = 60
 TIMES: Final = ("p50_ms", "p99_ms", "max_ms", "own_p50_ms", "own_p99_ms")

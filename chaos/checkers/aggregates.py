@@ -19,8 +19,8 @@ from chaos.checkers.history import Call, Name
 from chaos.checkers.violation import Violation
 from cluster.documents.runtime import Total
 from cluster.errors import CodeMissing, StorageError
+from cluster.foundation.session.operations import Counted, Kind
 from cluster.ids import DocumentId, ShardId
-from cluster.session.operations import Counted, Kind
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.replica import ShardReplica
 

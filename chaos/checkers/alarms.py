@@ -19,11 +19,11 @@ from chaos.checkers.history import Call, Name
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
 from cluster.errors import StorageDamaged
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import DocumentId
-from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.model.document import waiting_of
 from cluster.shard.replica import ShardReplica
-from cluster.storage.records import NOT_WAITING, Waiting
+from cluster.shard.storage.records import NOT_WAITING, Waiting
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

@@ -20,8 +20,8 @@ from chaos.checkers.history import NOWHERE, Call, Name, Place
 from chaos.checkers.violation import Violation
 from chaos.sim import random_documents, remains
 from cluster.errors import BalanceExhausted, Overloaded
-from cluster.session.client_events import OVERLOADED_MS, Settings
-from cluster.session.operations import Consistency, Failure, Kind
+from cluster.foundation.session.client_events import OVERLOADED_MS, Settings
+from cluster.foundation.session.operations import Consistency, Failure, Kind
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

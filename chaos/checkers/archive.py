@@ -14,15 +14,15 @@ from typing import TYPE_CHECKING
 from chaos.checkers import erasures
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
-from cluster.archive.bases import decode_records
-from cluster.archive.erased import parse_erased_name
-from cluster.archive.logs import LogPart, decode_log
-from cluster.archive.names import BASES, CODE, ERASED, LOGS, PACKS, parse_base_name, parse_log_name
-from cluster.core.archiving.logs import CODE_PATIENCE_MS
 from cluster.ids import NodeId, ReplicaId, ShardId
+from cluster.node.core.archiving.logs import CODE_PATIENCE_MS
 from cluster.raft.configuration import TAG
 from cluster.raft.messages import Run
 from cluster.shard.apply.kinds import NEED_CODE
+from cluster.shard.archive.bases import decode_records
+from cluster.shard.archive.erased import parse_erased_name
+from cluster.shard.archive.logs import LogPart, decode_log
+from cluster.shard.archive.names import BASES, CODE, ERASED, LOGS, PACKS, parse_base_name, parse_log_name
 from cluster.shard.archived import LogHold
 from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.replica import ShardReplica

@@ -22,8 +22,8 @@ from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import ALARM_CHANNEL, CONSTRUCT_CHANNEL, Invocation
 from cluster.errors import BalanceExhausted
+from cluster.foundation.session.operations import Reply
 from cluster.ids import DocumentId, LogIndex, Principal, ShardId
-from cluster.session.operations import Reply
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.usage import MESSAGE_STEPS
 

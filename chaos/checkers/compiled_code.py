@@ -15,7 +15,7 @@ from chaos.sim import old_code
 from cluster.documents.deploy.bundle import code_hash
 from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.raft.quorum import majority
-from cluster.shard.model.compilations import Compilations
+from cluster.shard.model.code.compilations import Compilations
 from cluster.shard.model.entries import CommandKind, LogCommand
 
 if TYPE_CHECKING:

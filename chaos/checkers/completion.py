@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.checker import Checker
 from cluster.shard.replica import ShardReplica
-from cluster.storage import keys
-from cluster.storage.engine import Family
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Family
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

@@ -17,7 +17,7 @@ from cluster.raft import configuration
 from cluster.raft.core import Raft
 from cluster.raft.messages import Configuration
 from cluster.raft.quorum import majority
-from cluster.shardmap.map import ShardMap
+from cluster.shard.map.map import ShardMap
 
 FIRST = LogIndex(0)
 """The index assigned to a shard's initial configuration, which has no log entry."""

@@ -13,7 +13,7 @@ from typing import Any
 from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.history import Name
 from chaos.checkers.violation import Violation
-from cluster.session.operations import Failure
+from cluster.foundation.session.operations import Failure
 
 SPACE = "lobby"
 REFUSALS = ("HANDLER_REFUSED",)

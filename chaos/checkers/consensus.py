@@ -27,13 +27,13 @@ from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.raft.configuration import TAG, voters_of
 from cluster.raft.effects import LEADER, Role
 from cluster.raft.messages import AppendEntriesReply, Configuration, HardState, RequestVote, RequestVoteReply, SnapshotMeta
+from cluster.shard.map.map import bootstrap
 from cluster.shard.messages.ready import RaftItem
 from cluster.shard.model.entries import SPLIT_MARK, LogCommand, SplitEntry, decode_entry, decode_split
 from cluster.shard.replica import ShardReplica
 from cluster.shard.split import voters_alone
-from cluster.shardmap.map import bootstrap
-from cluster.storage import keys
-from cluster.storage.engine import Batch, Family
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Batch, Family
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

@@ -5,7 +5,7 @@ from __future__ import annotations
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
 from cluster.node.admin.status import voters_by_shard
-from cluster.placement.tolerance import Tolerance
+from cluster.shard.placement.tolerance import Tolerance
 
 
 class Copies(Checker):

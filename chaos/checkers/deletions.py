@@ -20,9 +20,9 @@ from chaos.checkers.holdings import Applied, Command, Holdings, document_in, ent
 from chaos.checkers.violation import Violation
 from chaos.sim.disk import Disk
 from cluster.ids import DocumentId, NodeId, ShardId
-from cluster.shardmap.nodes import PlacementSettings
-from cluster.storage import keys
-from cluster.storage.engine import Batch, Family
+from cluster.shard.map.nodes import PlacementSettings
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Batch, Family
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

@@ -18,9 +18,9 @@ from cluster.errors import CodeMissing, StorageDamaged
 from cluster.ids import DocumentId
 from cluster.shard.model.document import DocumentCheckpoint
 from cluster.shard.replica import ShardReplica
-from cluster.storage import keys
-from cluster.storage.engine import Family
-from cluster.storage.memory import MemoryEngine
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Family
+from cluster.shard.storage.memory import MemoryEngine
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

@@ -8,13 +8,13 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from chaos.checkers.holdings import Command, Run
-from cluster.core.replicas import custody
 from cluster.ids import SYSTEM_SHARD, SYSTEM_SPACE, DocumentId, NodeId
-from cluster.placement.recovery_plan import ShardRecovery
+from cluster.node.core.replicas import custody
+from cluster.shard.map.hashing import key_hash
 from cluster.shard.messages.copies import Label
 from cluster.shard.model.entries import CommandKind, Entry, ExtendedEntry
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
-from cluster.shardmap.hashing import key_hash
+from cluster.shard.recovery.plan import ShardRecovery
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
-from cluster.shardmap.nodes import Standing
+from cluster.shard.map.nodes import Standing
 
 
 def avoidable_risk(shard: ShardId, voters: Collection[NodeId], domains: Mapping[NodeId, str], factor: int) -> str:

@@ -12,22 +12,22 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
-from cluster.archive.files import decode_piece, parse_file_name
-from cluster.archive.names import FILES
-from cluster.documents.execution.blobs import files_of
-from cluster.documents.state.blob import uploads_in
+from cluster.documents.state.blob_store import files_of
+from cluster.documents.state.values.blob import uploads_in
 from cluster.errors import StorageDamaged
 from cluster.ids import LogIndex, NodeId, ShardId
+from cluster.shard.archive.files import decode_piece, parse_file_name
+from cluster.shard.archive.names import FILES
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import CommandKind, LogCommand
-from cluster.storage import keys
-from cluster.storage.engine import Batch, Family
-from cluster.storage.files import RECEIPT_BYTES, part_count
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Batch, Family
+from cluster.shard.storage.files import RECEIPT_BYTES, part_count
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
     from chaos.sim.world import World
-    from cluster.core.node_core import NodeCore
+    from cluster.node.core.node_core import NodeCore
     from cluster.shard.replica import ShardReplica
 
 SPACE = "album"

@@ -25,7 +25,7 @@ from chaos.sim.clients import UnaryCall
 from chaos.sim.documents import clock
 from cluster.documents.deploy.bundle import decode, from_path
 from cluster.errors import StorageDamaged
-from cluster.session.operations import Kind, Operation, Reply
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.shard.replica import ShardReplica
 
 if TYPE_CHECKING:

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
 from cluster.errors import StorageFull
+from cluster.foundation.session.operations import COMMAND_KINDS, Delta, Kind, Operation, Reply
 from cluster.ids import NodeId
-from cluster.session.operations import COMMAND_KINDS, Delta, Kind, Operation, Reply
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

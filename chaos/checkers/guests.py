@@ -6,7 +6,7 @@ from collections import Counter
 
 from chaos.checkers.violation import Violation
 from cluster.errors import PermissionDenied
-from cluster.session.operations import Operation, Reply
+from cluster.foundation.session.operations import Operation, Reply
 
 
 def check_admission(operation: Operation, reply: Reply, *, admitted: bool) -> None:

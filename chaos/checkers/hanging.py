@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
-from cluster.session.client_liveness import SHARE
+from cluster.foundation.session.client_liveness import SHARE
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

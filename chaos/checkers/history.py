@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from cluster.session.operations import Consistency, Kind, Reply
+from cluster.foundation.session.operations import Consistency, Kind, Reply
 
 Name = tuple[str, str]
 """(space, key) of a document."""

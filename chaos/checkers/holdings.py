@@ -8,14 +8,14 @@ from functools import cached_property
 from typing import NamedTuple
 
 from chaos.sim.disk import Disk
-from cluster.documents.execution.blobs import files_of
+from cluster.documents.state.blob_store import files_of
 from cluster.errors import StorageDamaged
 from cluster.ids import DocumentId, ShardId
 from cluster.raft.configuration import TAG
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
 from cluster.shard.model.entries import CHAIN_MARK_BYTES, SPLIT_MARK, Entry, decode_entry, decode_row
-from cluster.storage import keys
-from cluster.storage.engine import Family
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Family
 
 _TERM_BYTES = 8
 _STORAGE_BYTES = 4

@@ -28,8 +28,8 @@ from chaos.sim.fault_plan import COSTLY
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ReplicaId, ShardId
 from cluster.shard.model.document import NO_CHAIN, decode_record
 from cluster.shard.model.entries import CHAIN_MARK_BYTES, CommandKind, HistoryRow, decode_row
-from cluster.storage import keys
-from cluster.storage.engine import Family
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Family
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Final
 from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.violation import Violation
 from chaos.sim.faults import ClocksAhead, WrongClock
-from cluster.core.clocks import ROUND_TRIP_MS_MAX
 from cluster.ids import ShardId
+from cluster.node.core.clocks import ROUND_TRIP_MS_MAX
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

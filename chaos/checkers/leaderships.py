@@ -10,9 +10,9 @@ from statistics import median
 
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
-from cluster.core.clocks import RESIGN_OFF_MS
-from cluster.placement.plan import Cause, Plan, Transfer
-from cluster.placement.view import ClusterView
+from cluster.node.core.clocks import RESIGN_OFF_MS
+from cluster.shard.placement.plan import Cause, Plan, Transfer
+from cluster.shard.placement.view import ClusterView
 
 
 class Leaderships(Checker):

@@ -16,7 +16,7 @@ from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.history import Call, Name, Place
 from chaos.checkers.linearizability import Interval, Verdict, search
 from chaos.checkers.violation import Violation
-from cluster.session.operations import Consistency, Kind
+from cluster.foundation.session.operations import Consistency, Kind
 
 State = tuple[int, int]
 """A ledger: the number of its entries, and a digest of them in order. NOTHING: the document does not exist."""

@@ -20,8 +20,8 @@ from chaos.checkers.history import Name, Place
 from chaos.checkers.violation import Violation
 from chaos.sim.workload import Work
 from cluster.errors import StorageDamaged
+from cluster.foundation.session.operations import Kind
 from cluster.ids import NodeId, Principal
-from cluster.session.operations import Kind
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.proposals.links import pause_after

@@ -15,7 +15,7 @@ import msgspec
 
 from chaos.checkers.history import Call, Name, Place
 from chaos.checkers.violation import Violation
-from cluster.session.operations import Kind
+from cluster.foundation.session.operations import Kind
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

@@ -15,9 +15,9 @@ import msgspec
 from chaos.checkers.aggregates import SPACE
 from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.violation import Violation
-from cluster.documents.state.patch import apply_patch
+from cluster.documents.state.patches.patch import apply_patch
 from cluster.errors import StorageDamaged
-from cluster.session.operations import Delta, Kind
+from cluster.foundation.session.operations import Delta, Kind
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

@@ -1,4 +1,4 @@
-"""Checks that the Raft logs of a node stay within their budget in bytes (`cluster.core.replicas.log_budget`).
+"""Checks that the Raft logs of a node stay within their budget in bytes (`cluster.node.core.retention.log_budget`).
 
 The checker measures the entries on the disk, so it does not depend on the node's own accounting.
 """
@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Final
 
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
-from cluster.core.replicas.log_budget import RETRY_MS
 from cluster.ids import NodeId
+from cluster.node.core.retention.log_budget import RETRY_MS
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.replica import ShardReplica
-from cluster.storage import keys
-from cluster.storage.engine import Family
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Family
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
-from cluster.session.identity import AHEAD_MS_MAX
+from cluster.foundation.session.identity import AHEAD_MS_MAX
 
 
 class Newcomers(Checker):

@@ -19,8 +19,8 @@ from chaos.checkers.configurations import is_quorum
 from chaos.checkers.history import Call, Name, Place
 from chaos.checkers.violation import Violation
 from cluster.documents.deploy.bundle import code_hash
+from cluster.foundation.session.operations import Consistency, Delta, Kind
 from cluster.ids import NodeId
-from cluster.session.operations import Consistency, Delta, Kind
 from cluster.shard.apply.upgrades import QUORUM_WAIT_MS
 from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.replica import ShardReplica

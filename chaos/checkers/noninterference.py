@@ -15,7 +15,7 @@ import msgspec
 from chaos.checkers.history import Name
 from chaos.checkers.violation import Violation
 from chaos.sim.privacy.plan import CONTROL_SPACE, VIEWER
-from cluster.session.operations import Delta, Reply
+from cluster.foundation.session.operations import Delta, Reply
 
 Channel = tuple[str, str, str]
 """A space, a key or query, and the event type: Reply or Delta."""

@@ -21,12 +21,12 @@ from chaos.sim.faults import ClocksAhead
 from cluster.documents.runtime import Code
 from cluster.errors import CodeMissing, HistoryTrimmed, StorageError
 from cluster.ids import DocumentId
-from cluster.restore.history import read_older
+from cluster.node.restore.catalog.history import read_older
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import CHAIN_MARK_BYTES, CommandKind, HistoryRow, decode_first_row, decode_row, is_cut
 from cluster.shard.persistence.old_history import first_record
 from cluster.shard.replica import ShardReplica
-from cluster.storage.history import StoredCommands
+from cluster.shard.storage.history import StoredCommands
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

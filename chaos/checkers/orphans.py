@@ -13,7 +13,7 @@ from chaos.checkers.checker import Checker
 from cluster.shard.messages.ready import StreamKey
 
 if TYPE_CHECKING:
-    from cluster.core.clients.streams import LocalStream
+    from cluster.node.core.clients.streams import LocalStream
     from cluster.shard.replica import ShardReplica
 
 

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Final
 from chaos.checkers.checker import Checker
 from chaos.checkers.history import Name
 from chaos.checkers.violation import Violation
+from cluster.foundation.session.operations import Delta, Kind, Operation, Reply
 from cluster.ids import NodeId, ShardId
-from cluster.session.operations import Delta, Kind, Operation, Reply
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Final
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
 from chaos.sim.node import TIMER_MS_MIN, SimulatedNode
-from cluster.core.archiving.archiver import Archiver
-from cluster.core.clients.live_queries import LiveQueries
-from cluster.core.clients.streams import Streams
-from cluster.core.lanes import Lane
 from cluster.ids import NodeId
-from cluster.storage.engine import Batch
+from cluster.node.core.archiving.archiver import Archiver
+from cluster.node.core.clients.live_queries import LiveQueries
+from cluster.node.core.clients.streams import Streams
+from cluster.node.core.peers.lanes import Lane
+from cluster.shard.storage.engine import Batch
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

@@ -14,7 +14,7 @@ import msgspec
 from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.history import Call, Name, Place
 from chaos.checkers.violation import Violation
-from cluster.session.operations import Delta, Kind
+from cluster.foundation.session.operations import Delta, Kind
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
-from cluster.session.operations import Reply
-from cluster.storage import keys
-from cluster.storage.engine import Family
+from cluster.foundation.session.operations import Reply
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Family
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

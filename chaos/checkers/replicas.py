@@ -13,16 +13,16 @@ from typing import TYPE_CHECKING, TypeVar
 from chaos.checkers.checker import Checker
 from chaos.checkers.history import NOWHERE, Name, Place
 from chaos.checkers.violation import Violation
-from cluster.archive.bases import Records
 from cluster.errors import CodeMissing, StorageDamaged, StorageError
 from cluster.ids import DocumentId, NodeId, ShardId
+from cluster.shard.archive.bases import Records
 from cluster.shard.model.document import decode_head, decode_record
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.persistence.split_data import GENERATION
 from cluster.shard.replica import ShardReplica
-from cluster.storage import keys
-from cluster.storage.engine import Family
-from cluster.storage.records import RecordStore
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Family
+from cluster.shard.storage.records import RecordStore
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
 from cluster.ids import is_router
-from cluster.shard.model.traces import Traces
+from cluster.shard.accounting.traces import Traces
 from cluster.shard.replica import ShardReplica
 
 if TYPE_CHECKING:

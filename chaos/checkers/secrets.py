@@ -11,7 +11,7 @@ import re
 from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.history import Call
 from chaos.checkers.violation import Violation
-from cluster.session.operations import Delta
+from cluster.foundation.session.operations import Delta
 
 SPACE = "hands"
 _SECRET = re.compile(rb"for (\w+@sim)")

@@ -17,15 +17,15 @@ from typing import TYPE_CHECKING
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
 from chaos.sim.faults import Divergence
-from cluster.archive.packs import decode_pack
 from cluster.ids import Name, NodeId, ShardId
+from cluster.shard.apply.cold_storage import shelve_order
 from cluster.shard.apply.kinds import Trait, kinds_with
-from cluster.shard.apply.shelving import shelve_order
+from cluster.shard.archive.packs import decode_pack
 from cluster.shard.model.document import STUB_FORMAT, decode_head, decode_record
 from cluster.shard.model.entries import CommandKind, LogCommand
-from cluster.storage import keys
-from cluster.storage.engine import Batch, Family
-from cluster.storage.keys import document_of
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Batch, Family
+from cluster.shard.storage.keys import document_of
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

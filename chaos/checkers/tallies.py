@@ -13,7 +13,7 @@ from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.history import Call, Name, Place
 from chaos.checkers.violation import Violation
 from cluster.documents.runtime import ADDED_CHANNEL
-from cluster.session.operations import Kind
+from cluster.foundation.session.operations import Kind
 from cluster.shard.model.entries import LogCommand
 
 if TYPE_CHECKING:

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Final
 
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
+from cluster.foundation.session.operations import COMMAND_KINDS, Operation
+from cluster.foundation.session.trace_context import CONTEXT_BYTES
 from cluster.ids import NodeId
-from cluster.session.operations import COMMAND_KINDS, Operation
-from cluster.session.trace_context import CONTEXT_BYTES
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

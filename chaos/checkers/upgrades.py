@@ -17,7 +17,7 @@ from chaos.checkers.history import Name
 from chaos.checkers.violation import Violation
 from cluster.documents.deploy.bundle import code_hash
 from cluster.errors import StorageDamaged
-from cluster.session.operations import Kind, Reply
+from cluster.foundation.session.operations import Kind, Reply
 from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.replica import ShardReplica
 

@@ -18,8 +18,8 @@ from chaos.checkers.checker import Checker
 from chaos.checkers.connections import may_end_so
 from chaos.checkers.history import NOWHERE, Name, Place
 from chaos.checkers.violation import Violation
-from cluster.documents.state.patch import apply_patch
-from cluster.session.operations import Delta, Failure
+from cluster.documents.state.patches.patch import apply_patch
+from cluster.foundation.session.operations import Delta, Failure
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

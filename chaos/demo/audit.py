@@ -15,7 +15,7 @@ from typing import Any, Final
 from chaos.live.processes import LiveCluster
 from cluster.client import Consistency
 from cluster.ids import Position
-from cluster.local.local_cluster import LocalNode
+from cluster.tools.local.local_cluster import LocalNode
 
 PAGE: Final = 500
 CONVERGED_TIMEOUT_S: Final = 60.0

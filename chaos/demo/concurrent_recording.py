@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from chaos.demo.recording import NotARecording, Patch, patch_of, unpacked
-from cluster.text_files import json_of
+from cluster.foundation.text_files import json_of
 
 CONCURRENT: Final = "concurrent"
 AUTHORS: Final = 2

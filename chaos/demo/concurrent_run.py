@@ -22,10 +22,10 @@ from chaos.demo.run import KEY, PATIENT, SPACE, Progress, Spectator, Victim
 from chaos.live.processes import LiveCluster
 from cluster.client import Client, Consistency, TextEditor
 from cluster.client.local_text import Splice
-from cluster.config import SHARDS_DEFAULT
+from cluster.foundation.config import SHARDS_DEFAULT
 from cluster.ids import Position
-from cluster.local.examples import example
-from cluster.local.local_cluster import LocalNode
+from cluster.tools.local.examples import example
+from cluster.tools.local.local_cluster import LocalNode
 
 FIELD: Final = "body"
 STROKES_A_SLICE: Final = 8

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.text_files import json_of
+from cluster.foundation.text_files import json_of
 
 DEFAULT: Final = Path(__file__).parent / "recording.json.gz"
 BYTES_MAX: Final = 256 * 1024 * 1024

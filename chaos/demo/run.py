@@ -24,9 +24,9 @@ from chaos.demo.audit import Audit, audit
 from chaos.demo.recording import Patch, Recording
 from chaos.live.processes import LiveCluster
 from cluster.client import Client, PendingAnswer
-from cluster.config import SHARDS_DEFAULT
-from cluster.local.examples import example
-from cluster.session.client_events import Settings
+from cluster.foundation.config import SHARDS_DEFAULT
+from cluster.foundation.session.client_events import Settings
+from cluster.tools.local.examples import example
 
 SPACE: Final = "text"
 KEY: Final = "demo"

@@ -25,18 +25,20 @@ class Search:
     tests: str = ""
 
 
-_PRIVACY = ("documents/declaration", "documents/deploy", "documents/views", "shard/reads")
+_PRIVACY = ("documents/api", "documents/declaration", "documents/deploy", "documents/views", "shard/reads")
+_RESTORE = ("node/restore", "shard/archive")
+_RECOVERY = ("shard/recovery", "tools/admin", "tools/status")
 SEARCHES = (
-    Search("ordinary", 4, ("core", "raft", "session", "shard", "shardmap", "storage", "workers")),
-    Search("aimed", 2, ("core", "placement", "shard", "shardmap", "storage", "transfer")),
-    Search("disasters", 2, ("archive", "core/archiving", "core/replicas", "overview", "placement", "restore")),
-    Search("composed", 0, ("archive", "restore")),
-    Search("fuzz", 3, ("client", "documents", "gateway", "http2", "node", "security", "transport"), "tests"),
+    Search("ordinary", 4, ("foundation/session", "node/core", "raft", "shard", "workers")),
+    Search("aimed", 2, ("node/core", "shard", "tools/transfer")),
+    Search("disasters", 2, (*_RESTORE, *_RECOVERY, "node/core/archiving", "node/core/replicas", "shard/placement")),
+    Search("composed", 0, _RESTORE),
+    Search("fuzz", 3, ("client", "documents", "foundation/http2", "foundation/security", "node", "router"), "tests"),
     Search("matrix", 0, _PRIVACY, "tests/chaos/privacy/test_matrix.py::test_all_pairs_keep_their_secrets"),
     Search("prices", 0, ("documents/sandbox", "documents/state"), "tests/documents/prices"),
     Search("programs", 0, ("documents",), "tests/chaos/programs/test_programs.py::test_generated_programs_pass_every_check"),
     Search("privacy", 0, _PRIVACY),
-    Search("large", 0, ("gossip", "placement", "router")),
+    Search("large", 0, ("gossip", "shard/placement", "router/routing")),
 )
 
 

@@ -19,7 +19,7 @@ from chaos.live.processes import WITHIN_S, LiveCluster, NotReached, until
 from chaos.live.users import Users
 from chaos.live.viewers import KEY, SPACE, Crowd
 from cluster.client import Client, PendingAnswer
-from cluster.session.client_events import Settings
+from cluster.foundation.session.client_events import Settings
 
 TALLY: Final = Path(tally.__file__)
 WRITERS: Final = {KEY: 5.0, "steady": 0.4, "calm": 0.4}

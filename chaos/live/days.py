@@ -16,9 +16,9 @@ from chaos.live.load import LEDGER, Load
 from chaos.live.processes import LiveCluster, NotReached, until
 from chaos.sim.days import MEANING, NODES_AT_START, ZONES, Story
 from chaos.sim.days_batch import figures
-from cluster.command_errors import CommandFailed
 from cluster.errors import ClusterError
-from cluster.local.local_cluster import LocalNode
+from cluster.foundation.command_errors import CommandFailed
+from cluster.tools.local.local_cluster import LocalNode
 from cluster.v1 import admin_pb2
 
 SHARDS = 2

@@ -24,8 +24,8 @@ from chaos.live.tasks import every_second
 from chaos.live.usage import Sample, Trend, sample, trends
 from chaos.live.viewers import KEY, SPACE, Stalls
 from chaos.sim.days import ZONES, Story
-from cluster.command_errors import CommandFailed
 from cluster.errors import ClusterError
+from cluster.foundation.command_errors import CommandFailed
 
 FROZEN_S: Final = 2.0
 REST_S: Final = 25.0

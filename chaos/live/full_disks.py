@@ -26,9 +26,9 @@ from chaos.live.tasks import every_second, first_of
 from chaos.live.users import Users
 from cluster.client import Client, PendingAnswer, connect
 from cluster.client.client import DOCUMENTS_SERVICE
-from cluster.command_errors import CommandFailed
 from cluster.errors import ClusterError, OutcomeUnknown, RetryableError, StorageFull
-from cluster.session.client_events import Settings
+from cluster.foundation.command_errors import CommandFailed
+from cluster.foundation.session.client_events import Settings
 from cluster.v1 import documents_pb2 as wire
 
 SPACE: Final = "tally"

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from cluster.local.launcher import Child, Launcher
+from cluster.tools.local.launcher import Child, Launcher
 
 # Python only warns about an ordinary exception in `sitecustomize`.
 _CALL: Final = """

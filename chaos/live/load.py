@@ -18,7 +18,7 @@ from chaos.live.processes import WITHIN_S, LiveCluster, NotReached, until
 from chaos.live.users import Users
 from chaos.sim.documents import ledger
 from cluster.client import Client, PendingAnswer
-from cluster.session.client_events import Settings
+from cluster.foundation.session.client_events import Settings
 
 SPACE: Final = "ledger"
 LEDGER: Final = Path(ledger.__file__)

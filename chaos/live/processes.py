@@ -18,16 +18,16 @@ import psutil
 
 from chaos.live.pauses import Fault
 from cluster.client import connect
-from cluster.command_errors import CommandFailed
-from cluster.config import SHARDS_DEFAULT
 from cluster.documents.deploy.bundle import FORMAT, from_path
 from cluster.errors import ClusterError, CodeMissing
-from cluster.local.connections import way_of_local
-from cluster.local.local_cluster import NODES_MAX, LocalCluster, LocalNode, exited, last_words
-from cluster.local.routers import wait_for_router
-from cluster.overview.calls import Place, ask_one
-from cluster.overview.readiness import is_healthy
-from cluster.session.client_events import Settings
+from cluster.foundation.command_errors import CommandFailed
+from cluster.foundation.config import SHARDS_DEFAULT
+from cluster.foundation.session.client_events import Settings
+from cluster.tools.local.connections import way_of_local
+from cluster.tools.local.local_cluster import NODES_MAX, LocalCluster, LocalNode, exited, last_words
+from cluster.tools.local.routers import wait_for_router
+from cluster.tools.rpc.calls import Place, ask_one
+from cluster.tools.status.readiness import is_healthy
 from cluster.v1 import admin_pb2
 
 HEALTHY_TIMEOUT_S: Final = 60.0

@@ -17,9 +17,9 @@ from typing import Final
 from chaos.live.load import LEDGER, SPACE, Load
 from chaos.live.processes import LiveCluster, NotReached, until
 from cluster.errors import ClusterError
-from cluster.local.local_cluster import LocalNode
-from cluster.overview.findings import SLOW
-from cluster.overview.status import overview_data
+from cluster.tools.local.local_cluster import LocalNode
+from cluster.tools.status.findings import SLOW
+from cluster.tools.status.status import overview_data
 
 ROUTERS: Final = 3
 KEYS: Final = ["a", "b", "c", "d"]

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from chaos.live.processes import LiveCluster
-from cluster.command_errors import CommandFailed, Exit
+from cluster.foundation.command_errors import CommandFailed, Exit
 
 CHUNK: Final = bytes(64 * 1024)
 SMALLEST: Final = 4096

@@ -10,7 +10,7 @@ from typing import Self
 from chaos.live.processes import LiveCluster, turned
 from chaos.live.tasks import Work, end
 from cluster.client import Client
-from cluster.session.client_events import Settings
+from cluster.foundation.session.client_events import Settings
 
 
 class Users(ABC):

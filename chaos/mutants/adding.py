@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import TALLIES
-from cluster.core.clients.tallies import TallyCoalescer, _Sum
-from cluster.session.client_events import Event
-from cluster.session.operations import Operation
+from cluster.foundation.session.client_events import Event
+from cluster.foundation.session.operations import Operation
+from cluster.node.core.clients.tallies import TallyCoalescer, _Sum
 
 MUTANTS, mutant = collector()
 

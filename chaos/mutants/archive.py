@@ -19,29 +19,30 @@ from chaos.mutants.reach import (
     RESTORED_CLOCKS,
     RESTORED_ERASURES,
 )
-from cluster.archive.logs import LogPart, Piece
-from cluster.archive.names import LOGS
-from cluster.archive.objects import Upload
-from cluster.core.archiving import logs
-from cluster.core.archiving.archiver import Archiver
-from cluster.core.archiving.history import HistoryShipper
-from cluster.core.archiving.logs import READ_BYTES, LogShipper
-from cluster.core.archiving.uploads import Uploads
-from cluster.core.replicas import archived_replicas
-from cluster.core.snapshot.sender import SnapshotSender
 from cluster.errors import Unavailable
 from cluster.ids import DocumentId, LogIndex, NodeId, ReplicaId, Term
-from cluster.node.object_store import Created, ObjectStore
+from cluster.node.archive.object_store import Created, ObjectStore
+from cluster.node.core.archiving import logs
+from cluster.node.core.archiving.archiver import Archiver
+from cluster.node.core.archiving.history import HistoryShipper
+from cluster.node.core.archiving.logs import READ_BYTES, LogShipper
+from cluster.node.core.archiving.uploads import Uploads
+from cluster.node.core.replicas import archived_replicas
+from cluster.node.core.snapshot.sender import SnapshotSender
+from cluster.node.restore import restore
+from cluster.node.restore.catalog import history as archived_history
+from cluster.node.restore.planning import metadata
+from cluster.node.restore.planning.erased import Erased
 from cluster.raft.messages import AppendEntries, Run
-from cluster.restore import history as archived_history
-from cluster.restore import metadata, restore
-from cluster.restore.erased import Erased
+from cluster.shard.archive.logs import LogPart, Piece
+from cluster.shard.archive.names import LOGS
+from cluster.shard.archive.objects import Upload
 from cluster.shard.archived import Archived, LogHold
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.cluster_metadata import NOTHING_HELD
 from cluster.shard.replica import ShardReplica
+from cluster.shard.storage.history import HistoryStore, StoredCommands
 from cluster.shard.system import held_alarms
-from cluster.storage.history import HistoryStore, StoredCommands
 
 MUTANTS, mutant = collector()
 

@@ -7,10 +7,10 @@ from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import TILLS
-from cluster.core.clients.balances import Balances
 from cluster.documents.runtime import Code, Outcome
+from cluster.foundation.session.operations import Operation, Reply
 from cluster.ids import DocumentId
-from cluster.session.operations import Operation, Reply
+from cluster.node.core.clients.balances import Balances
 from cluster.shard.apply.applier import Applier
 from cluster.shard.apply.task import Task
 from cluster.shard.messages.ready import ReadyBuilder

@@ -9,11 +9,11 @@ import msgspec
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import ERASURES, ERASURES_IN_QUIET_LOGS, OPERATOR_EDITS, PURGES, THAWS
-from cluster.core.replicas.log_retention import LogRetention
-from cluster.core.replicas.purger import Purger
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.runtime import Outcome
-from cluster.session.table import SessionTable
+from cluster.foundation.session.table import SessionTable
+from cluster.node.core.retention.log_age import LogRetention
+from cluster.node.core.retention.purger import Purger
 from cluster.shard.apply import forks, incarnations, purges, thaws
 from cluster.shard.apply.run import Run
 from cluster.shard.model.document import LiveDocument

@@ -6,11 +6,11 @@ from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import GATEWAY_PARTITION
-from cluster.session import client
-from cluster.session.client import ClientSession
-from cluster.session.client_gateways import Gateways
-from cluster.session.client_liveness import Liveness, Look
-from cluster.session.client_writes import DocumentWrites, Pending, Verdict
+from cluster.foundation.session import client
+from cluster.foundation.session.client import ClientSession
+from cluster.foundation.session.client_gateways import Gateways
+from cluster.foundation.session.client_liveness import Liveness, Look
+from cluster.foundation.session.client_writes import DocumentWrites, Pending, Verdict
 
 MUTANTS, mutant = collector()
 

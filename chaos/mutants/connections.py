@@ -7,11 +7,11 @@ from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import IMPATIENT_VIEWERS, LOBBIES, LOBBIES_AND_LOST_STREAMS, LOBBIES_BEHIND_A_BALANCER
-from cluster.core.clients.streams import Streams
 from cluster.documents.handlers.connections import DocumentConnections, connection_of
 from cluster.documents.runtime import CONNECT_CHANNEL
-from cluster.gateway.session import Session
 from cluster.ids import Principal
+from cluster.node.core.clients.streams import Streams
+from cluster.router.sessions.session import Session
 from cluster.shard.persistence.pending_work import PendingWorkScanner
 from cluster.shard.reads import connections
 from cluster.shard.reads.connections import Connections

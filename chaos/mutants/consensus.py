@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from cluster.core.node_core import NodeCore
 from cluster.ids import LogIndex, ReplicaId, Term
+from cluster.node.core.node_core import NodeCore
 from cluster.raft import core, follower, quorum, replication
 from cluster.raft.log import Log
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, Message, RequestVote, RequestVoteReply

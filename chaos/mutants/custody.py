@@ -8,17 +8,17 @@ from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import CUSTODY, CUSTODY_EXPIRING
-from cluster.core.node_metadata import Held
-from cluster.core.replicas import custody, labels, witnesses
-from cluster.core.replicas.custody import Custody
-from cluster.core.replicas.narrowing import Narrowing
-from cluster.core.replicas.witnesses import Witnesses
-from cluster.core.snapshot.retired_history import RetiredHistory
 from cluster.ids import LogIndex, NodeId, ShardId, Term
+from cluster.node.core.node_metadata import Held
+from cluster.node.core.replicas import custody, labels, witnesses
+from cluster.node.core.replicas.custody import Custody
+from cluster.node.core.replicas.split_cleanup import Narrowing
+from cluster.node.core.replicas.witnesses import Witnesses
+from cluster.node.core.snapshot.retired_history import RetiredHistory
+from cluster.shard.files.state import Files
+from cluster.shard.map.map import Shard
 from cluster.shard.messages.copies import Label
-from cluster.shard.model.files import Files
 from cluster.shard.replica import ShardReplica
-from cluster.shardmap.map import Shard
 
 MUTANTS, mutant = collector()
 

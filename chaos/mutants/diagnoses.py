@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import in_episode
-from cluster.node.admin import replays
-from cluster.overview import blocked_shards, model, verdict
-from cluster.overview.model import ClusterModel
-from cluster.overview.rows import Row
+from cluster.node.admin.shards import replays
+from cluster.tools.rpc.rows import Row
+from cluster.tools.status import blocked_shards, model, verdict
+from cluster.tools.status.model import ClusterModel
 
 MUTANTS, mutant = collector()
 CHECKER = "diagnoses"

@@ -11,48 +11,56 @@ from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import from_seed
 from chaos.mutants.reach import in_episode as _in
 from chaos.sim.batch import DISASTERS
-from cluster.core import node_metadata
-from cluster.core.archiving.lost_code import LostCode
-from cluster.core.deploy import metadata
-from cluster.core.deploy.bundles import BundleFetch
-from cluster.core.node_core import NodeCore
-from cluster.core.replicas import aborts, halts, held, lifecycle, quorum_recovery
-from cluster.core.replicas.archived_replicas import ArchivedReplicas
-from cluster.core.replicas.aside import CopiesAside
-from cluster.core.replicas.custody import Custody
-from cluster.core.replicas.failures import ReplicaFailures
-from cluster.core.replicas.lifecycle import ReplicaLifecycle, Vacancy
-from cluster.core.replicas.lost_logs import LostLogs
-from cluster.core.replicas.narrowing import Narrowing
-from cluster.core.replicas.survivors import Survivors
-from cluster.core.snapshot.history import HistoryPuller
 from cluster.documents.deploy.version_check import fields_dropped
 from cluster.errors import ApplyHalted, LossIncomplete
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
-from cluster.overview import recovery, recovery_messages, recovery_safety, remedies
-from cluster.placement import recovery as planner
-from cluster.placement import recovery_omissions, recovery_ranges, recovery_sources, recovery_timelines, surveys
-from cluster.placement.recovery_plan import ShardRecovery
-from cluster.placement.recovery_sources import Sources
-from cluster.placement.surveys import Continuations, StoredCopy, SurvivingReplica
-from cluster.restore import omissions
-from cluster.restore.survivors import ArchiveSource
-from cluster.router import Router
-from cluster.shard import applying, parking
+from cluster.node.core import node_metadata
+from cluster.node.core.archiving.lost_code import LostCode
+from cluster.node.core.deploy import metadata
+from cluster.node.core.deploy.bundles import BundleFetch
+from cluster.node.core.node_core import NodeCore
+from cluster.node.core.replicas import aborts, halts, lifecycle, quorum_recovery
+from cluster.node.core.replicas import registry as held
+from cluster.node.core.replicas.archived_replicas import ArchivedReplicas
+from cluster.node.core.replicas.custody import Custody
+from cluster.node.core.replicas.failures import ReplicaFailures
+from cluster.node.core.replicas.lifecycle import ReplicaLifecycle, Vacancy
+from cluster.node.core.replicas.lost_logs import LostLogs
+from cluster.node.core.replicas.retired_store import CopiesAside
+from cluster.node.core.replicas.split_cleanup import Narrowing
+from cluster.node.core.replicas.survivors import Survivors
+from cluster.node.core.snapshot.history import HistoryPuller
+from cluster.node.restore.planning import omissions
+from cluster.node.restore.survivors import ArchiveSource
+from cluster.router.routing import Router
+from cluster.shard import apply_loop as applying
 from cluster.shard.apply import heals, incarnations
 from cluster.shard.apply.applier import Applier
+from cluster.shard.faults import parking
 from cluster.shard.messages.halts import Progress
 from cluster.shard.messages.ready import ReadyBuilder, RemovedItem
-from cluster.shard.model import epochs, unlisted_code
+from cluster.shard.model import epochs
+from cluster.shard.model.code import unlisted_code
 from cluster.shard.model.parked import Parked
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.proposals import expiry
+from cluster.shard.recovery import omissions as recovery_omissions
+from cluster.shard.recovery import planner as planner
+from cluster.shard.recovery import ranges as recovery_ranges
+from cluster.shard.recovery import sources as recovery_sources
+from cluster.shard.recovery import surveys
+from cluster.shard.recovery import timelines as recovery_timelines
+from cluster.shard.recovery.plan import ShardRecovery
+from cluster.shard.recovery.sources import Sources
+from cluster.shard.recovery.surveys import Continuations, StoredCopy, SurvivingReplica
 from cluster.shard.replica import ShardReplica
+from cluster.shard.storage import shard_copy
+from cluster.shard.storage.history import erase_history
+from cluster.shard.storage.records import RecordStore
 from cluster.shard.system import recoveries
-from cluster.storage import shard_copy
-from cluster.storage.history import erase_history
-from cluster.storage.records import RecordStore
+from cluster.tools.admin import recovery, recovery_messages, recovery_safety
+from cluster.tools.status import remedies
 
 MUTANTS, mutant = collector()
 

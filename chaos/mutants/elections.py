@@ -8,17 +8,17 @@ import msgspec
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import DEPLOYMENTS, FAULTY_LEADERS, HUNG_LEADERS, RIVALS, WIPES
-from cluster.core import liveness
-from cluster.core.heartbeats import Heartbeats
-from cluster.core.outbox import Outbox
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
+from cluster.node.core.heartbeats import Heartbeats
+from cluster.node.core.outbox import Outbox
+from cluster.node.core.peers import liveness
 from cluster.raft import core, election, quorum, replication, roles
 from cluster.raft.effects import Role
 from cluster.raft.messages import AppendEntriesReply, HardState, RequestVote, RequestVoteReply
 from cluster.raft.progress import Progress
 from cluster.raft.state import NOBODY, State
 from cluster.shard.replica import ShardReplica
-from cluster.storage.log import ShardLog
+from cluster.shard.storage.log import ShardLog
 
 MUTANTS, mutant = collector()
 

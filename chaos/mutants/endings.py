@@ -7,8 +7,8 @@ from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import ENDINGS, ENDINGS_AND_SLOW_VIEWERS
-from cluster.core.clients.streams import Streams
-from cluster.core.clients.watches import Watch
+from cluster.node.core.clients.streams import Streams
+from cluster.node.core.clients.watches import Watch
 from cluster.shard.model import document
 from cluster.shard.proposals.expiry import Expiry
 

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import ARCHIVED_UPLOADS, DAMAGED_FILES, RESTORED_UPLOADS, UPLOADS, UPLOADS_AND_MOVES
-from cluster.core.archiving.files import FileShipper, _Shipment
-from cluster.core.archiving.lost_files import LostFiles
-from cluster.core.files.catch_up import FileCatchUpTracker
-from cluster.core.files.fetcher import FileFetcher
-from cluster.core.files.reconciler import FileReconciler
+from cluster.node.core.archiving.files import FileShipper, _Shipment
+from cluster.node.core.archiving.lost_files import LostFiles
+from cluster.node.core.files.catch_up import FileCatchUpTracker
+from cluster.node.core.files.fetcher import FileFetcher
+from cluster.node.core.files.reconciler import FileReconciler
 from cluster.shard.assembly import _Voters
-from cluster.shard.model.files import Files
-from cluster.shard.model.uploads import Uploads
+from cluster.shard.files.state import Files
+from cluster.shard.files.uploads import Uploads
 from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.replica import ShardReplica
 from cluster.shard.request_tracker import RequestTracker
-from cluster.storage.files import FileStore
+from cluster.shard.storage.files import FileStore
 
 MUTANTS, mutant = collector()
 

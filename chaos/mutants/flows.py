@@ -10,8 +10,8 @@ from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import FLOWS, FLOWS_AND_FORKS
 from cluster.documents.execution import upgrades
 from cluster.documents.handlers.alarms import FLOWS_FIELD
-from cluster.documents.handlers.flows import DocumentFlows, Running
-from cluster.documents.handlers.kept_values import Packing
+from cluster.documents.handlers.flows.runtime import DocumentFlows, Running
+from cluster.documents.handlers.flows.values import Packing
 from cluster.shard.apply import forks
 
 MUTANTS, mutant = collector()

@@ -6,11 +6,11 @@ import math
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import SCORES
-from cluster.core.clients.live_parts import LiveParts
-from cluster.core.clients.live_queries import LiveQueries
 from cluster.documents.runtime import Followed
 from cluster.documents.views.indexes import Index, Reach
-from cluster.session.operations import Failure, Reply
+from cluster.foundation.session.operations import Failure, Reply
+from cluster.node.core.clients.live_parts import LiveParts
+from cluster.node.core.clients.live_queries import LiveQueries
 from cluster.shard.reads.live_queries import LiveQueryRegistry
 from cluster.shard.reads.totals import Totals, _Count
 from cluster.shard.reads.waiting_watches import Waiting

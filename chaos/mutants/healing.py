@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import ONE_DIVERGES
-from cluster.core.divergence import detector
-from cluster.core.divergence.comparison import ShardComparison
-from cluster.core.divergence.follower import FollowerComparer
-from cluster.core.divergence.new_epoch import EpochPlan
+from cluster.node.core.divergence import detector
+from cluster.node.core.divergence.comparison import ShardComparison
+from cluster.node.core.divergence.follower import FollowerComparer
+from cluster.node.core.divergence.new_epoch import EpochPlan
 from cluster.shard import divergence
 
 MUTANTS, mutant = collector()

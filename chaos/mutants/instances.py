@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import REMAINS
-from cluster.documents.declaration.document import Document
+from cluster.documents.api.document import Document
 from cluster.documents.views.evaluator import ReadTrackingRoot
+from cluster.documents.wasm.engine import instance_cache as kept
+from cluster.documents.wasm.engine import program_instance, reusable
+from cluster.documents.wasm.engine.instance import Instance
+from cluster.documents.wasm.engine.instance_cache import _Kept
+from cluster.documents.wasm.engine.interpreter import JavaScript
+from cluster.documents.wasm.engine.pages import Pages
 from cluster.documents.wasm.guest import Ended, ReadState
 from cluster.documents.wasm.programs import ProgramFunction
-from cluster.wasm import kept, program_instance, reusable
-from cluster.wasm.instance import Instance
-from cluster.wasm.interpreter import JavaScript
-from cluster.wasm.kept import _Kept
-from cluster.wasm.pages import Pages
 
 MUTANTS, mutant = collector()
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import RENEWALS, RENEWALS_WITH_WHOLE_HISTORY, SPLITS_WITH_WHOLE_HISTORY
-from cluster.core.placement.confchange import ConfigurationChanges
-from cluster.core.snapshot.history import HistoryPuller
-from cluster.shard.model.program_cache import ProgramCache
+from cluster.node.core.placement.confchange import ConfigurationChanges
+from cluster.node.core.snapshot.history import HistoryPuller
+from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.persistence.split_data import SplitLeftovers
 

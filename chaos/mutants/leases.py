@@ -10,8 +10,8 @@ from chaos.mutants.reach import (
     LEASES_AND_DELAYS,
     LEASES_AND_PAUSES,
 )
-from cluster.core.liveness import NodeLiveness
 from cluster.ids import NodeId
+from cluster.node.core.peers.liveness import NodeLiveness
 from cluster.raft import lease
 from cluster.raft.state import State
 from cluster.shard.request_tracker import RequestTracker

@@ -7,9 +7,9 @@ import msgspec
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import GUESTS, WEBHOOKS
 from chaos.sim.webhooks import NAME
-from cluster.access import Access
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.http import webhooks
+from cluster.foundation.access import Access
 from cluster.shard.system import access
 from cluster.shard.system.access import ReplaceKeys, RevokeTokens
 

@@ -7,11 +7,11 @@ from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import LINKS, LINKS_IN_RINGS, LINKS_THAT_WAKE, TOO_MANY_LINKS
-from cluster.core.clients.document_streams import DocumentStreams
-from cluster.documents.declaration.document import Document
+from cluster.documents.api.document import Document
 from cluster.documents.declaration.links import Linked
 from cluster.documents.handlers.links import LINKS_FIELD, DocumentLinks, Update, decode_update
 from cluster.ids import ShardId
+from cluster.node.core.clients.document_streams import DocumentStreams
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.proposals import links
 from cluster.shard.proposals.leader_task import LeaderTask

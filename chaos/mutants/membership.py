@@ -8,14 +8,14 @@ import msgspec
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import HANDOVERS, MOVES
-from cluster.core.placement import confchange
-from cluster.core.placement.map_sync import MapSync
-from cluster.core.replicas.lifecycle import ReplicaLifecycle
 from cluster.ids import LogIndex, ReplicaId
+from cluster.node.core.placement import confchange
+from cluster.node.core.placement.map_sync import MapSync
+from cluster.node.core.replicas.lifecycle import ReplicaLifecycle
 from cluster.raft import configuration, election, membership, quorum, transfer
 from cluster.raft.messages import Configuration, HardState, SnapshotMeta
 from cluster.raft.state import State
-from cluster.storage.log import ShardLog
+from cluster.shard.storage.log import ShardLog
 
 MUTANTS, mutant = collector()
 

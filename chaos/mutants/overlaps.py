@@ -5,9 +5,9 @@ from __future__ import annotations
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import Reach
 from chaos.sim.batch import AIMED
-from cluster.core.replicas.splits import SplitExecutor
-from cluster.core.snapshot.history import HistoryPuller
 from cluster.ids import NodeId
+from cluster.node.core.replicas.splits import SplitExecutor
+from cluster.node.core.snapshot.history import HistoryPuller
 
 MUTANTS, mutant = collector()
 _ALL = Reach("aimed", lambda scenario: True, AIMED)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import COUNTED_WORK, FLOODS, OVERLOADS, PATIENT_CLIENTS
-from cluster.gateway.session import Session
-from cluster.http2 import spare_files
+from cluster.foundation.http2.server import descriptor_reserve as spare_files
+from cluster.router.sessions.session import Session
 from cluster.shard import request_tracker
-from cluster.shard.model.fair_shares import FairShareAccounting
+from cluster.shard.accounting.fair_shares import FairShareAccounting
 from cluster.shard.proposals.admission import Admission, Arrived, Refused
 from cluster.shard.proposals.batcher import Batcher
 

@@ -8,10 +8,10 @@ import msgspec
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import NOTES
-from cluster.core.clients.presence import PresenceForwarder
-from cluster.core.clients.watches import Watch
 from cluster.documents.runtime import Emission
-from cluster.session.client_watch import WatchState
+from cluster.foundation.session.client_watch import WatchState
+from cluster.node.core.clients.presence import PresenceForwarder
+from cluster.node.core.clients.watches import Watch
 from cluster.shard.apply.events import EventBuffer
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.presence import PresenceValues

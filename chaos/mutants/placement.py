@@ -16,17 +16,17 @@ from chaos.mutants.reach import (
     SHARD_GROWTH,
     WRONG_CLOCKS,
 )
-from cluster.core.placement import controller as core_controller
-from cluster.core.placement.orders import OrderExecutor
-from cluster.core.placement.reports import PlacementReporter
 from cluster.gossip.suspicion import Suspicion
 from cluster.ids import NodeId
-from cluster.placement import controller, repair, splits
-from cluster.placement.draft import Crowding, Draft
-from cluster.placement.plan import Order
-from cluster.placement.tolerance import Tolerance
-from cluster.placement.view import ClusterView, Place
+from cluster.node.core.placement import controller as core_controller
+from cluster.node.core.placement.orders import OrderExecutor
+from cluster.node.core.placement.reports import PlacementReporter
 from cluster.shard.messages.placement import OrderedMove, OrderedTransfer, OrderItem
+from cluster.shard.placement import controller, repair, splits
+from cluster.shard.placement.draft import Crowding, Draft
+from cluster.shard.placement.plan import Order
+from cluster.shard.placement.tolerance import Tolerance
+from cluster.shard.placement.view import ClusterView, Place
 
 MUTANTS, mutant = collector()
 

@@ -9,21 +9,22 @@ from msgspec import json, structs
 
 from chaos.mutants.documents import hidden_fields_shown, viewers_share_a_view
 from chaos.mutants.mutant import Patch, collector
-from cluster.core.clients import aggregates as queries
-from cluster.documents.declaration import aggregates, class_reader, policies, refusals
-from cluster.documents.declaration.policies import Resolved
+from cluster.documents.api import policies
+from cluster.documents.api.policies import Resolved
+from cluster.documents.declaration import aggregates, class_reader
 from cluster.documents.deploy import privacy_check
 from cluster.documents.execution import program
+from cluster.documents.execution.answers import AnswerRedactor
 from cluster.documents.execution.instance import DocumentInstance
-from cluster.documents.handlers import events
+from cluster.documents.handlers import events, refusals
 from cluster.documents.handlers.links import DocumentLinks
-from cluster.documents.state import trace
 from cluster.documents.state.journal import ADD, REPLACE
-from cluster.documents.state.patch import pointer
-from cluster.documents.state.trace import Trace
-from cluster.documents.views.answers import AnswerRedactor
+from cluster.documents.state.patches import trace
+from cluster.documents.state.patches.patch import pointer
+from cluster.documents.state.patches.trace import Trace
 from cluster.documents.views.evaluator import Evaluator
 from cluster.documents.views.interval import Interval
+from cluster.node.core.clients import aggregates as queries
 from cluster.shard.apply.events import EventBuffer
 from cluster.shard.model.entries import SUBSCRIBER
 from cluster.shard.reads import fanout

@@ -30,10 +30,10 @@ from chaos.sim.local_time import has_local_time
 from chaos.sim.purges import has_purges
 from chaos.sim.scenario import PATIENT_MS, Scenario, deafens
 from chaos.sim.webhooks import has_webhooks
-from cluster.session.operations import Kind
+from cluster.foundation.session.operations import Kind
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.reads.viewers import USUAL_CROWDS
-from cluster.storage.engine import Family
+from cluster.shard.storage.engine import Family
 
 READS_MANY = 150
 ENTRIES_MANY = 64

@@ -9,58 +9,45 @@ from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import in_episode as _in
-from cluster.archive import packs
-from cluster.core import node_metadata
-from cluster.core.archiving import archiver as archiving
-from cluster.core.archiving import bases, logs, ownership
-from cluster.core.archiving.archiver import Archiver
-from cluster.core.archiving.audit import Auditor
-from cluster.core.archiving.base_queue import BaseQueue
-from cluster.core.archiving.bases import Base
-from cluster.core.archiving.code import CodeShipper
-from cluster.core.archiving.files import FileShipper, _is_unchecked, _Shipment
-from cluster.core.archiving.history import HistoryShipper
-from cluster.core.archiving.identity import ArchiveIdentity
-from cluster.core.archiving.logs import LogObject
-from cluster.core.archiving.lost_packs import LostPacks
-from cluster.core.archiving.ownership import Ownership
-from cluster.core.archiving.scrub import Scrubber
 from cluster.ids import LogIndex
-from cluster.node import retention
-from cluster.node.base_checks import BaseChecks
-from cluster.overview import recovery
+from cluster.node.archive import retention
+from cluster.node.archive.base_checks import BaseChecks
+from cluster.node.core import node_metadata
+from cluster.node.core.archiving import archiver as archiving
+from cluster.node.core.archiving import bases, logs
+from cluster.node.core.archiving.archiver import Archiver
+from cluster.node.core.archiving.audit import Auditor
+from cluster.node.core.archiving.base_queue import BaseQueue
+from cluster.node.core.archiving.bases import Base
+from cluster.node.core.archiving.code import CodeShipper
+from cluster.node.core.archiving.files import FileShipper, _is_unchecked, _Shipment
+from cluster.node.core.archiving.history import HistoryShipper
+from cluster.node.core.archiving.identity import ownership
+from cluster.node.core.archiving.identity.detection import ArchiveIdentity
+from cluster.node.core.archiving.identity.ownership import Ownership
+from cluster.node.core.archiving.logs import LogObject
+from cluster.node.core.archiving.lost_packs import LostPacks
+from cluster.node.core.archiving.scrub import Scrubber
+from cluster.node.restore import restore, survivors
+from cluster.node.restore.catalog import catalog, dependencies, fallback, forks, unreadable
+from cluster.node.restore.catalog import source as restore_source
+from cluster.node.restore.catalog.overlaps import Overlaps
+from cluster.node.restore.catalog.provenance import Provenance
+from cluster.node.restore.catalog.source import LogLineages
+from cluster.node.restore.catalog.stubs import Stub
+from cluster.node.restore.planning import consistency, erased, gaps, layout, omissions, orphans, sources, stale
+from cluster.node.restore.planning.cut import Cut
+from cluster.node.restore.planning.metadata import SystemDocument
+from cluster.node.restore.planning.ownership import ProvenRanges
+from cluster.node.restore.planning.stale import StaleCopies
 from cluster.raft.lineage import Lineage
-from cluster.restore import (
-    catalog,
-    consistency,
-    dependencies,
-    erased,
-    fallback,
-    forks,
-    gaps,
-    layout,
-    omissions,
-    orphans,
-    restore,
-    restore_source,
-    sources,
-    stale,
-    survivors,
-    unreadable,
-)
-from cluster.restore.cut import Cut
-from cluster.restore.metadata import SystemDocument
-from cluster.restore.overlaps import Overlaps
-from cluster.restore.ownership import ProvenRanges
-from cluster.restore.provenance import Provenance
-from cluster.restore.restore_source import LogLineages
-from cluster.restore.stale import StaleCopies
-from cluster.restore.stubs import Stub
+from cluster.shard.archive import packs
 from cluster.shard.archived import Archived, LogHold
 from cluster.shard.model import causes
 from cluster.shard.proposals.batcher import Batcher, Made
 from cluster.shard.purging import Proposer
 from cluster.shard.replica import ShardReplica
+from cluster.tools.admin import recovery
 
 MUTANTS, mutant = collector()
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import ROUTERS, ROUTERS_RESTARTS
-from cluster.core.liveness import NodeLiveness
-from cluster.core.node_core import NodeCore
 from cluster.ids import NodeId
+from cluster.node.core.node_core import NodeCore
+from cluster.node.core.peers.liveness import NodeLiveness
 from cluster.node.router.attachments import Attachments
 
 MUTANTS, mutant = collector()

@@ -11,12 +11,12 @@ from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import SENDS, SENDS_AND_FORKS
 from cluster.documents.handlers.outbox import OUTBOX_FIELD, DocumentOutbox
 from cluster.documents.runtime import ABSENT, Item, ItemId
-from cluster.session.operations import Reply
+from cluster.foundation.session.operations import Reply
 from cluster.shard.apply import forks, kinds, runner
-from cluster.shard.messages.items import Fence, Memory, decode_memory
 from cluster.shard.model.deduplication import DedupTable, Verdict
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
+from cluster.shard.model.outbox_queries import Fence, Memory, decode_memory
 from cluster.shard.persistence.pending_work import PendingWorkScanner
 from cluster.shard.proposals import outbox_relay
 from cluster.shard.proposals.dedup_gc import DedupGC

@@ -6,15 +6,15 @@ from collections.abc import Callable
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import COLD_DOCUMENTS, in_episode
-from cluster.archive.names import PACKS
-from cluster.archive.objects import Upload
-from cluster.archive.packs import Pack
-from cluster.core.archiving.packing import Packer, _Search
-from cluster.core.archiving.uploads import Uploads
-from cluster.core.divergence import detector
 from cluster.documents.runtime import Program
-from cluster.session.table import SessionTable
-from cluster.shard.apply import shelving
+from cluster.foundation.session.table import SessionTable
+from cluster.node.core.archiving.packing import Packer, _Search
+from cluster.node.core.archiving.uploads import Uploads
+from cluster.node.core.divergence import detector
+from cluster.shard.apply import cold_storage as shelving
+from cluster.shard.archive.names import PACKS
+from cluster.shard.archive.objects import Upload
+from cluster.shard.archive.packs import Pack
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.persistence import last_rows

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import PACED_JOINS, WIPES
-from cluster.core.liveness import NodeLiveness
-from cluster.core.replicas.unquiesce import Unquiescer
-from cluster.core.schedule import Schedule
 from cluster.ids import ShardId
+from cluster.node.core.peers.liveness import NodeLiveness
+from cluster.node.core.replicas.unquiesce import Unquiescer
+from cluster.node.core.schedule import Schedule
 from cluster.raft import quiescence
 from cluster.raft.effects import Role
 from cluster.raft.messages import Places

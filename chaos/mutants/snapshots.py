@@ -8,23 +8,23 @@ import msgspec
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import OLD_HISTORY, SMALL_LOGS
-from cluster.core.snapshot import sender as snapshot_sender
-from cluster.core.snapshot.receiver import SnapshotReceiver
-from cluster.core.snapshot.sender import SnapshotSender
+from cluster.foundation.session.table import StoredTable
 from cluster.ids import DocumentId, LogIndex, ReplicaId
+from cluster.node.core.snapshot import sender as snapshot_sender
+from cluster.node.core.snapshot.receiver import SnapshotReceiver
+from cluster.node.core.snapshot.sender import SnapshotSender
 from cluster.raft import follower, replication
 from cluster.raft.lineage import Lineage
 from cluster.raft.progress import Progress, ProgressState
 from cluster.raft.state import State
-from cluster.session.table import StoredTable
 from cluster.shard.log_size import LogSize
 from cluster.shard.model.document import decode_record
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.old_history import OldHistory
 from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.replica import ShardReplica
-from cluster.storage.engine import Batch
-from cluster.storage.records import RecordStore
+from cluster.shard.storage.engine import Batch
+from cluster.shard.storage.records import RecordStore
 
 MUTANTS, mutant = collector()
 

@@ -6,9 +6,9 @@ from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import SPLITS
-from cluster.core.replicas import lifecycle
-from cluster.core.replicas.splits import SplitExecutor
 from cluster.ids import DocumentId, LogIndex, ShardId
+from cluster.node.core.replicas import lifecycle
+from cluster.node.core.replicas.splits import SplitExecutor
 from cluster.raft.messages import HardState, SnapshotMeta
 from cluster.shard import split
 from cluster.shard.model.document import LiveDocument

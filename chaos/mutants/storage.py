@@ -17,27 +17,27 @@ from chaos.mutants.reach import (
     POWER_CUTS,
     TORN_LOGS,
 )
-from cluster.core.clients.routes import Routes
-from cluster.core.inbox import Inbox
-from cluster.core.node_core import NodeCore
-from cluster.core.outbox import Ready
-from cluster.core.snapshot.receiver import SnapshotReceiver
 from cluster.documents.runtime import Program
 from cluster.errors import StorageDamaged, StorageError, StorageFull
+from cluster.foundation.session.failures import failure_of
+from cluster.foundation.session.operations import Operation, Reply
 from cluster.ids import DocumentId, LogIndex, NodeId, ShardId, Term
+from cluster.node.core.clients.routes import Routes
+from cluster.node.core.inbox import Inbox
+from cluster.node.core.node_core import NodeCore
+from cluster.node.core.outbox import Ready
+from cluster.node.core.snapshot.receiver import SnapshotReceiver
 from cluster.raft.effects import Persist
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, HardState
-from cluster.session.failures import failure_of
-from cluster.session.operations import Operation, Reply
 from cluster.shard import refusals
 from cluster.shard.messages.ready import RaftItem, ReadyBuilder, StreamKey
-from cluster.shard.model.program_cache import ProgramCache
+from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.replica import ShardReplica
+from cluster.shard.storage import keys, wal_recovery
+from cluster.shard.storage.engine import Batch, Engine, Family
+from cluster.shard.storage.log import ShardLog, _prefix_and_seed
+from cluster.shard.storage.records import RecordStore
 from cluster.simulate import driver
-from cluster.storage import keys, wal_recovery
-from cluster.storage.engine import Batch, Engine, Family
-from cluster.storage.log import ShardLog, _prefix_and_seed
-from cluster.storage.records import RecordStore
 
 MUTANTS, mutant = collector()
 

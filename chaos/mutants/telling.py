@@ -20,30 +20,30 @@ from chaos.mutants.reach import (
     SMALL_CROWDS,
     SMALL_CROWDS_AND_CREDIT,
 )
-from cluster.core.clients.directory import DocumentDirectory
-from cluster.core.clients.streams import Streams
-from cluster.core.clients.unreachable_leaders import UnreachableLeaders
-from cluster.core.clients.watch_failover import WatchFailover
-from cluster.core.clients.watch_groups import WatchMultiplexer
-from cluster.core.clients.watches import Watch
-from cluster.core.inbox import Inbox
-from cluster.core.liveness import NodeLiveness
-from cluster.core.node_core import NodeCore
 from cluster.documents.views.evaluator import Evaluator
+from cluster.foundation.session import spreading
+from cluster.foundation.session.operations import Consistency, Kind, Operation
+from cluster.foundation.session.steering import Steering
 from cluster.ids import DocumentId, NodeId
+from cluster.node.core.clients.directory import DocumentDirectory
+from cluster.node.core.clients.streams import Streams
+from cluster.node.core.clients.unreachable_leaders import UnreachableLeaders
+from cluster.node.core.clients.watch_failover import WatchFailover
+from cluster.node.core.clients.watch_groups import WatchMultiplexer
+from cluster.node.core.clients.watches import Watch
+from cluster.node.core.inbox import Inbox
+from cluster.node.core.node_core import NodeCore
+from cluster.node.core.peers.liveness import NodeLiveness
 from cluster.raft import core, reads
 from cluster.raft.state import State
-from cluster.session import spreading
-from cluster.session.operations import Consistency, Kind, Operation
-from cluster.session.steering import Steering
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.proposals.in_flight import InflightProposals
 from cluster.shard.reads import fanout as fanout_module
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.reader import Reader, WaitingReads
 from cluster.shard.reads.watched import WatchedDocument
-from cluster.storage.history import HistoryStore
-from cluster.storage.keys import INDEX_MAX
+from cluster.shard.storage.history import HistoryStore
+from cluster.shard.storage.keys import INDEX_MAX
 
 MUTANTS, mutant = collector()
 

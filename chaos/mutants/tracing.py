@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
 from cluster.ids import LogIndex, NodeId, ShardId, Term
-from cluster.shard.model.traces import Traces
+from cluster.shard.accounting.traces import Traces
 
 MUTANTS, mutant = collector()
 

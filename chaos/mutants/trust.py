@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import STOLEN_NODES
-from cluster.access import Access
-from cluster.security.certificates import Proof
+from cluster.foundation.access import Access
+from cluster.foundation.security.certificates import Proof
 
 MUTANTS, mutant = collector()
 

@@ -11,8 +11,8 @@ from chaos.mutants.reach import OLDER_CODE, REMADE, ROLLOUTS, UPGRADES
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.runtime import UPGRADE_CHANNEL, Outcome
 from cluster.errors import StorageDamaged
-from cluster.session.operations import Kind, Operation
-from cluster.session.table import SessionTable
+from cluster.foundation.session.operations import Kind, Operation
+from cluster.foundation.session.table import SessionTable
 from cluster.shard.apply import applier as applier_module
 from cluster.shard.apply import upgrades
 from cluster.shard.apply.applier import Applier
@@ -20,13 +20,13 @@ from cluster.shard.apply.run import Run
 from cluster.shard.apply.runner import CommandRunner
 from cluster.shard.apply.upgrades import Upgrades
 from cluster.shard.messages.ready import StreamKey
-from cluster.shard.model.deployments import Plan, Space
+from cluster.shard.model.code.deployments import Plan, Space
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.proposals.batcher import Batcher
 from cluster.shard.reads.reader import Reader
-from cluster.storage.bundles import BundleStore
-from cluster.storage.engine import Batch
+from cluster.shard.storage.bundles import BundleStore
+from cluster.shard.storage.engine import Batch
 
 MUTANTS, mutant = collector()
 

@@ -15,17 +15,17 @@ from chaos.mutants.reach import (
     LONE_ALARMS,
     ONE_CLOCK_AHEAD,
 )
-from cluster.core import clocks as clocks_module
-from cluster.core.clocks import Clocks
-from cluster.core.cluster_time import ClusterTime
 from cluster.documents.handlers.alarms import PendingHandlers
 from cluster.documents.local_time.cron import Cron
 from cluster.documents.local_time.rules import Timeline
 from cluster.errors import NotArmed
 from cluster.ids import NodeId
+from cluster.node.core import clocks as clocks_module
+from cluster.node.core.clocks import Clocks
+from cluster.node.core.cluster_time import ClusterTime
 from cluster.shard.proposals.alarms import Alarms
 from cluster.shard.slewed_clock import SlewedClock
-from cluster.storage.records import RecordStore
+from cluster.shard.storage.records import RecordStore
 
 MUTANTS, mutant = collector()
 

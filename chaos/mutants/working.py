@@ -7,9 +7,9 @@ from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import KIOSKS
-from cluster.client import working
-from cluster.documents.handlers import flows
-from cluster.documents.handlers.held_answers import HeldAnswers
+from cluster.client import worker_runner as working
+from cluster.documents.handlers.flows import runtime as flows
+from cluster.documents.handlers.flows.held_answers import HeldAnswers
 from cluster.documents.handlers.open_asks import OpenAsks
 from cluster.shard.proposals.ask_leases import AskLeases
 from cluster.shard.proposals.asks import Asks

@@ -41,12 +41,12 @@ from chaos.play.guests import Guests, name_of
 from chaos.play.house import House
 from chaos.play.nodes import Nodes
 from cluster.errors import ClusterError, InvalidRequest, PermissionDenied, Unauthenticated, Unavailable
-from cluster.gateway.client_files import ClientFiles
-from cluster.gateway.frames import encode_error
-from cluster.gateway.guard import Guard, Receive, Rules, Scope, Send, Site
-from cluster.gateway.http_server import Connection
-from cluster.gateway.websocket_sessions import FAILED, PATH, RETURNING, SUBPROTOCOL
-from cluster.session.failures import failure_of
+from cluster.foundation.session.failures import failure_of
+from cluster.router.http.client_files import ClientFiles
+from cluster.router.http.guard import Guard, Receive, Rules, Scope, Send, Site
+from cluster.router.http.websocket_sessions import FAILED, PATH, RETURNING, SUBPROTOCOL
+from cluster.router.http_server import Connection
+from cluster.router.sessions.frames import encode_error
 
 API: Final = "/api/"
 TYPES: Final = {".html": "text/html", ".js": "text/javascript", ".css": "text/css", ".svg": "image/svg+xml"}

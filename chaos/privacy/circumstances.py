@@ -16,7 +16,7 @@ from chaos.privacy.classes import IS_MEMBER, OWNER, RULES, VIEWER, Level, Shape
 from chaos.privacy.model import Script
 from chaos.privacy.watcher import NOWHERE, Watcher
 from chaos.privacy.world import World
-from cluster.documents.declaration.document import Document
+from cluster.documents.api.document import Document
 from cluster.errors import HistoryTrimmed
 from cluster.shard.reads.viewers import USUAL_CROWDS
 

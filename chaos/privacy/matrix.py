@@ -36,12 +36,12 @@ from chaos.privacy.revocation.cells import Cell
 from chaos.privacy.source import source_of
 from chaos.privacy.variants import varied
 from chaos.privacy.world import Code, World, turned_away
-from cluster.documents.declaration.document import Document
+from cluster.documents.api.document import Document
 from cluster.documents.deploy.editions import NEWEST
 from cluster.errors import InvalidBundle
 from cluster.simulate import load
+from cluster.simulate.noninterference import difference
 from cluster.simulate.recording import Recording
-from cluster.simulate.worlds import difference
 
 PIN: Final = f'# moot: edition = "{NEWEST}"\n'
 """Without a pin, the checks for likely mistakes only warn."""

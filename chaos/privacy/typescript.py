@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from chaos.privacy.classes import OWNER, RULES, TYPESCRIPT, VIEWER, Level, Shape
-from cluster.documents.declaration.document import Document
+from cluster.documents.api.document import Document
 from cluster.simulate import load
 
 _PLACES: Final = {

@@ -7,7 +7,7 @@ from typing import Any, Final
 import msgspec
 
 from cluster.documents.state import apply_patch
-from cluster.session.operations import CREDIT_BYTES_MAX, Delta, Kind, Operation, Reply
+from cluster.foundation.session.operations import CREDIT_BYTES_MAX, Delta, Kind, Operation, Reply
 from cluster.simulate import Simulation
 
 WATCH: Final = 1

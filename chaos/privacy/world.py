@@ -15,12 +15,12 @@ from chaos.checkers.violation import Violation
 from chaos.privacy.classes import EXITS, OWNER, PLACES, VIEWER, Shape
 from chaos.privacy.model import Script, Step
 from chaos.privacy.watcher import Watcher
-from cluster.core.clients.presence import PRESENT_INTERVAL_MS
-from cluster.documents.declaration.document import Document
+from cluster.documents.api.document import Document
 from cluster.documents.refusal import Refusal
 from cluster.documents.state import Blob, Refused
 from cluster.errors import PermissionDenied, UnknownBlob
-from cluster.session.operations import Delta, Kind, Operation, Reply
+from cluster.foundation.session.operations import Delta, Kind, Operation, Reply
+from cluster.node.core.clients.presence import PRESENT_INTERVAL_MS
 from cluster.shard.model.entries import CommandKind
 from cluster.shard.scheduling.scheduler import handler_of
 from cluster.shard.system.program import JOIN_CHANNEL

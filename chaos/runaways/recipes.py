@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple, Protocol
 
-from cluster.session.operations import Kind
+from cluster.foundation.session.operations import Kind
 
 SPACE: Final = "bug"
 KEY: Final = "main"

@@ -34,9 +34,9 @@ from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.http import requests as http
 from cluster.documents.http.webhooks import delivery_payload, webhook_sender
 from cluster.documents.runtime import ADOPT_CHANNEL, HTTP_CHANNEL, WEBHOOK_PATH, Program, Settings
-from cluster.guests import guest_of
+from cluster.foundation.guests import guest_of
+from cluster.foundation.session.operations import CREDIT_BYTES_MAX, Delta, Kind, Operation, Reply
 from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE
-from cluster.session.operations import CREDIT_BYTES_MAX, Delta, Kind, Operation, Reply
 from cluster.shard.system.program import JOIN_CHANNEL, OPERATOR
 
 BUDGET_MS: Final = 1_500.0

@@ -16,16 +16,16 @@ from typing import Final, NamedTuple
 from unittest.mock import patch
 
 from chaos.checkers.violation import Violation
-from cluster.core.assembly import CoreDependencies, open_core
-from cluster.core.config import CoreConfig
-from cluster.core.lanes import Lane
 from cluster.documents.meter import Meter
 from cluster.documents.runtime import Loader
 from cluster.ids import NodeId
+from cluster.node.core.assembly import CoreDependencies, open_core
+from cluster.node.core.config import CoreConfig
+from cluster.node.core.peers.lanes import Lane
 from cluster.raft.config import RaftConfig
 from cluster.shard.model.entries import LogCommand
+from cluster.shard.storage.memory import MemoryEngine
 from cluster.simulate.driver import CoreDriver
-from cluster.storage.memory import MemoryEngine
 
 LATENCY_MS: Final = 0.25
 """The delay of a frame, and the pause between two turns."""

@@ -17,7 +17,7 @@ from cluster.documents.handlers.links import KEYS_STEPS_MAX
 from cluster.documents.runtime import ADOPT_CHANNEL, HTTP_CHANNEL, WEBHOOK_PATH
 from cluster.documents.views.budget import ROW_STEPS_MAX
 from cluster.documents.views.exports import EXPORT_STEPS_MAX
-from cluster.session.operations import Kind
+from cluster.foundation.session.operations import Kind
 
 
 @dataclass(frozen=True)

@@ -13,9 +13,9 @@ import msgspec
 from chaos.sim.clients import UnaryCall
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.observer import Observer
-from cluster.access import SigningKey
+from cluster.foundation.access import SigningKey
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import Principal
-from cluster.session.operations import Kind, Operation, Reply
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -52,14 +52,14 @@ from cluster.chaos.declaration import Declaration
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.runtime import OpenAsk
 from cluster.errors import CodeMissing, StorageDamaged
+from cluster.foundation.session.failures import error_of
+from cluster.foundation.session.operations import Delta, Failure, Kind, Operation, Reply
 from cluster.ids import DocumentId, NodeId, Position, Principal, ShardId
-from cluster.session.failures import error_of
-from cluster.session.operations import Delta, Failure, Kind, Operation, Reply
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import HistoryRow, LogCommand, decode_row
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Batch, Family
 from cluster.simulate.document import raised_by
-from cluster.storage import keys
-from cluster.storage.engine import Batch, Family
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

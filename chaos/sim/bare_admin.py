@@ -18,15 +18,15 @@ from google.protobuf.message_factory import GetMessageClass
 
 from chaos.sim.event_loop import SimulatedLoop
 from chaos.sim.safety_copies import MemorySafetyCopies
-from cluster.core.node_core import NodeCore
 from cluster.errors import Unavailable
-from cluster.gateway.admin import from_dict, to_dict
+from cluster.foundation.session.operations import Operation, Reply
 from cluster.ids import NodeId
 from cluster.node.admin.context import AdminContext, Row
 from cluster.node.admin.service import METHODS, METHODS_WITH_PRINCIPAL
+from cluster.node.core.node_core import NodeCore
 from cluster.node.system_document import SystemDocumentClient
-from cluster.overview.calls import Place, Way
-from cluster.session.operations import Operation, Reply
+from cluster.router.grpc.admin import from_dict, to_dict
+from cluster.tools.rpc.calls import Place, Way
 
 OPERATOR = "alice@acme"
 Result = TypeVar("Result")

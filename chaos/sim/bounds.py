@@ -21,12 +21,35 @@ TINY: Final = 0.6
 """The probability that such a seed shrinks each bound."""
 
 _STREAM_NAMES: Final = {
-    "core.files.fetcher": "pump.files.receipts",
-    "core.files.reconciler": "pump.files.keeping",
-    "core.replicas.log_retention": "pump.replicas.old_logs",
+    "foundation.session.client": "session.client",
+    "node.core.archiving.bases": "pump.archiving.bases",
+    "node.core.archiving.code": "pump.archiving.code",
+    "node.core.archiving.fetching": "pump.archiving.fetching",
+    "node.core.archiving.files": "pump.archiving.files",
+    "node.core.archiving.logs": "pump.archiving.logs",
+    "node.core.archiving.packing": "pump.archiving.packing",
+    "node.core.clients.feeds": "pump.clients.feeds",
+    "node.core.clients.live_queries": "pump.clients.live_queries",
+    "node.core.clients.streams": "pump.clients.streams",
+    "node.core.clients.watch_failover": "pump.clients.watch_failover",
+    "node.core.files.fetcher": "pump.files.receipts",
+    "node.core.files.reconciler": "pump.files.keeping",
+    "node.core.peers.frames": "pump.frames",
+    "node.core.peers.liveness": "pump.liveness",
+    "node.core.peers.pacing": "pump.pacing",
+    "node.core.replicas.peer_failures": "pump.replicas.peer_failures",
+    "node.core.replicas.unquiesce": "pump.replicas.unquiesce",
+    "node.core.retention.log_age": "pump.replicas.old_logs",
+    "node.core.schedule": "pump.schedule",
+    "node.core.snapshot.history": "pump.snapshot.history",
+    "node.core.snapshot.sender": "pump.snapshot.sender",
+    "shard.apply_loop": "shard.applying",
     "shard.persistence.pending_work": "shard.persistence.walk",
     "shard.proposals.dedup_gc": "shard.proposals.forgetting",
     "shard.request_tracker": "shard.intake",
+    "shard.storage.engine": "storage.engine",
+    "shard.storage.files": "storage.files",
+    "shard.storage.log": "storage.log",
 }
 """A random stream keeps its name when its module or package is renamed, so that every seed still replays the same run."""
 
@@ -51,7 +74,7 @@ class Bound:
     @property
     def stream(self) -> str:
         """The name of the random stream that decides whether a seed uses this bound."""
-        return f"{_STREAM_NAMES.get(self.place, self.place.replace('core.', 'pump.', 1))}.{self.name}"
+        return f"{_STREAM_NAMES.get(self.place, self.place)}.{self.name}"
 
     def __str__(self) -> str:
         return f"{self.place}.{self.name}={self.value}"
@@ -62,70 +85,76 @@ ALWAYS: Final = (
     Bound("shard.reads.totals", "SLICE_BYTES", 1),
     Bound("shard.reads.totals", "CHANGED_AT_ONCE", 1),
     Bound("shard.reads.totals", "CHANGED_MAX", 2),
-    Bound("core.clients.aggregates", "MERGED_BYTES", 1),
+    Bound("node.core.clients.aggregates", "MERGED_BYTES", 1),
     # Top-N lists keep so few candidates that leaders must recount often, and unused totals are dropped quickly.
     Bound("documents.views.measures", "KEPT", 2),
     Bound("documents.views.measures", "RECENT_MAX", 2),
     Bound("shard.reads.totals", "FORGOTTEN_AFTER", 3),
     # Requests to the archive are retried quickly.
     Bound(
-        "core.archiving.uploads",
+        "node.core.archiving.uploads",
         "RETRY_MS",
         20,
-        tuple(f"core.archiving.{name}" for name in ("audit", "bases", "files", "identity", "ownership")),
+        (
+            "node.core.archiving.audit",
+            "node.core.archiving.bases",
+            "node.core.archiving.files",
+            "node.core.archiving.identity.detection",
+            "node.core.archiving.identity.ownership",
+        ),
     ),
-    Bound("core.archiving.uploads", "RETRY_MS_MAX", 200),
-    Bound("core.archiving.logs", "ROLL_CALL_MS", 5_000),
-    Bound("core.archiving.lost_files", "RETRY_MS", 100.0),
+    Bound("node.core.archiving.uploads", "RETRY_MS_MAX", 200),
+    Bound("node.core.archiving.logs", "ROLL_CALL_MS", 5_000),
+    Bound("node.core.archiving.lost_files", "RETRY_MS", 100.0),
     # Nodes scan continually for expired history and unreferenced files.
-    Bound("core.old_history", "FIRST_MS", 100),
-    Bound("core.old_history", "PAUSE_MS", 20),
-    Bound("core.old_history", "EVERY_MS", 100),
-    Bound("core.files.reconciler", "LOOK_MS", 200.0),
-    Bound("core.files.reconciler", "LEFT_MS", 20_000.0),
+    Bound("node.core.retention.history", "FIRST_MS", 100),
+    Bound("node.core.retention.history", "PAUSE_MS", 20),
+    Bound("node.core.retention.history", "EVERY_MS", 100),
+    Bound("node.core.files.reconciler", "LOOK_MS", 200.0),
+    Bound("node.core.files.reconciler", "LEFT_MS", 20_000.0),
     # Histories and large files are split into several pieces.
-    Bound("storage.history", "ONE_BY_ONE_BYTES", 400),
-    Bound("core.archiving.history", "OBJECT_BYTES", 1_000),
-    Bound("core.archiving.files", "PIECE_PARTS", 2),
+    Bound("shard.storage.history", "ONE_BY_ONE_BYTES", 400),
+    Bound("node.core.archiving.history", "OBJECT_BYTES", 1_000),
+    Bound("node.core.archiving.files", "PIECE_PARTS", 2),
 )
 """The bounds that apply in every run."""
 
-PACED: Final = Bound("core.pacing", "FULL_RATE_NODES_MAX", 1)
+PACED: Final = Bound("node.core.peers.pacing", "FULL_RATE_NODES_MAX", 1)
 """Paces heartbeats as in a large cluster. Only nodes that join can pause, because all initial nodes share the system shard."""
 PACED_SHARE: Final = 0.5
 """Share of seeds with this bound, among those with a membership scenario."""
 
 BOUNDS: Final = (
-    Bound("core.archiving.bases", "NAMES_AT_ONCE", 1),
-    Bound("core.archiving.bases", "OBJECTS_AT_ONCE_MAX", 1),
-    Bound("core.archiving.bases", "READ_BYTES", 1),
-    Bound("core.archiving.code", "AT_ONCE_MAX", 1),
-    Bound("core.archiving.fetching", "PACKS_MAX", 1),
-    Bound("core.archiving.files", "NAMES_AT_ONCE", 1),
-    Bound("core.archiving.logs", "READ_BYTES", 1),
-    Bound("core.archiving.packing", "PACK_BYTES", 1),
-    Bound("core.archiving.packing", "READ_BYTES", 1),
-    Bound("core.clients.feeds", "SHARDS_AT_ONCE", 1),
-    Bound("core.clients.live_queries", "LOOKED_AT_ONCE", 1),
-    Bound("core.clients.live_queries", "SERVED_AT_ONCE", 1),
-    Bound("core.clients.streams", "DELTAS_PASSED_AT_ONCE", 1),
-    Bound("core.clients.streams", "WATCHES_SERVED_AT_ONCE", 1),
-    Bound("core.clients.watch_failover", "WATCHES_REOPENED_AT_ONCE", 1),
-    Bound("core.files.reconciler", "ROWS_AT_ONCE", 1),
-    Bound("core.files.fetcher", "AT_ONCE_MAX", 1),
-    Bound("core.frames", "FRAME_BYTES_SPLIT", 200),
-    Bound("core.liveness", "ROUNDS_KEPT", 4),
+    Bound("node.core.archiving.bases", "NAMES_AT_ONCE", 1),
+    Bound("node.core.archiving.bases", "OBJECTS_AT_ONCE_MAX", 1),
+    Bound("node.core.archiving.bases", "READ_BYTES", 1),
+    Bound("node.core.archiving.code", "AT_ONCE_MAX", 1),
+    Bound("node.core.archiving.fetching", "PACKS_MAX", 1),
+    Bound("node.core.archiving.files", "NAMES_AT_ONCE", 1),
+    Bound("node.core.archiving.logs", "READ_BYTES", 1),
+    Bound("node.core.archiving.packing", "PACK_BYTES", 1),
+    Bound("node.core.archiving.packing", "READ_BYTES", 1),
+    Bound("node.core.clients.feeds", "SHARDS_AT_ONCE", 1),
+    Bound("node.core.clients.live_queries", "LOOKED_AT_ONCE", 1),
+    Bound("node.core.clients.live_queries", "SERVED_AT_ONCE", 1),
+    Bound("node.core.clients.streams", "DELTAS_PASSED_AT_ONCE", 1),
+    Bound("node.core.clients.streams", "WATCHES_SERVED_AT_ONCE", 1),
+    Bound("node.core.clients.watch_failover", "WATCHES_REOPENED_AT_ONCE", 1),
+    Bound("node.core.files.reconciler", "ROWS_AT_ONCE", 1),
+    Bound("node.core.files.fetcher", "AT_ONCE_MAX", 1),
+    Bound("node.core.peers.frames", "FRAME_BYTES_SPLIT", 200),
+    Bound("node.core.peers.liveness", "ROUNDS_KEPT", 4),
     PACED,
-    Bound("core.replicas.log_retention", "AT_ONCE", 1),
-    Bound("core.replicas.peer_failures", "TOLD_PER_TURN", 1),
-    Bound("core.replicas.unquiesce", "LOOKED_AT_PER_TURN", 1),
-    Bound("core.replicas.unquiesce", "WAKES_PER_TURN", 1),
-    Bound("core.schedule", "STANDING_MAX", 1),
-    Bound("core.schedule", "TIMERS_PER_TURN", 1),
-    Bound("core.snapshot.history", "PULLS_MAX", 1),
-    Bound("core.snapshot.sender", "TRANSFERS_MAX", 1, ("core.snapshot.receiver",)),
-    Bound("session.client", "DEADLINES_SLACK", 1),
-    Bound("shard.divergence", "DOCUMENTS_COMPARED_MAX", 2, ("core.inbox",)),
+    Bound("node.core.retention.log_age", "AT_ONCE", 1),
+    Bound("node.core.replicas.peer_failures", "TOLD_PER_TURN", 1),
+    Bound("node.core.replicas.unquiesce", "LOOKED_AT_PER_TURN", 1),
+    Bound("node.core.replicas.unquiesce", "WAKES_PER_TURN", 1),
+    Bound("node.core.schedule", "STANDING_MAX", 1),
+    Bound("node.core.schedule", "TIMERS_PER_TURN", 1),
+    Bound("node.core.snapshot.history", "PULLS_MAX", 1),
+    Bound("node.core.snapshot.sender", "TRANSFERS_MAX", 1, ("node.core.snapshot.receiver",)),
+    Bound("foundation.session.client", "DEADLINES_SLACK", 1),
+    Bound("shard.divergence", "DOCUMENTS_COMPARED_MAX", 2, ("node.core.inbox",)),
     Bound("shard.request_tracker", "FEW", 1),
     Bound("shard.request_tracker", "UNAPPLIED_MAX", 1),
     Bound("shard.persistence.cache", "LOADED_BYTES_AT_ONCE", 1),
@@ -156,7 +185,7 @@ BOUNDS: Final = (
     Bound("shard.proposals.batcher", "ENTRIES_AT_ONCE", 1),
     Bound("shard.proposals.dedup_gc", "ASKED_AT_ONCE", 1),
     Bound("shard.proposals.dedup_gc", "ASKED_MAX", 1),
-    Bound("shard.proposals.links", "FOLLOWS_MAX", 3, ("core.clients.document_streams",)),
+    Bound("shard.proposals.links", "FOLLOWS_MAX", 3, ("node.core.clients.document_streams",)),
     Bound("shard.proposals.links", "OPENED_AT_ONCE", 1, ("shard.proposals.link_guard",)),
     Bound("shard.proposals.outbox_relay", "ASKED_MAX", 1),
     Bound("shard.proposals.outbox_relay", "LANES_MAX", 2),
@@ -168,10 +197,10 @@ BOUNDS: Final = (
     Bound("shard.reads.reader", "READS_AT_ONCE", 1, ("shard.request_tracker",)),
     Bound("shard.reads.totals", "OUTDATED_MAX", 2),
     Bound("shard.reads.totals", "UPGRADED_AT_ONCE", 1),
-    Bound("shard.applying", "APPLY_READ_BYTES", 1, ("shard.divergence",)),
-    Bound("storage.engine", "SCAN_PAIRS", 2),
-    Bound("storage.files", "FILES_AT_ONCE", 1),
-    Bound("storage.log", "SCAN_ENTRIES", 2),
+    Bound("shard.apply_loop", "APPLY_READ_BYTES", 1, ("shard.divergence",)),
+    Bound("shard.storage.engine", "SCAN_PAIRS", 2),
+    Bound("shard.storage.files", "FILES_AT_ONCE", 1),
+    Bound("shard.storage.log", "SCAN_ENTRIES", 2),
 )
 
 

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Final
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.gateway_partition import NAME, leader_and_gateway
 from chaos.sim.workload import Work
-from cluster.core.lanes import Lane
-from cluster.session.operations import Kind
+from cluster.foundation.session.operations import Kind
+from cluster.node.core.peers.lanes import Lane
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

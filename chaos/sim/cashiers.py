@@ -22,16 +22,16 @@ from chaos.sim.faults import SAFETY_MS
 from chaos.sim.gateway import LIMITS, Stream, _Backend, _NodeStream
 from chaos.sim.observer import Observer
 from cluster.client.asks import Ask as LeasedAsk
-from cluster.client.working import Working
+from cluster.client.worker_runner import Working
 from cluster.documents.runtime import UNDO_PREFIX
 from cluster.errors import BudgetExceeded, ClusterError, DocumentFrozen, HandlerRefused, InvalidPayload, RetryableError
-from cluster.gateway import codec
-from cluster.gateway.backend import Deliver
-from cluster.gateway.identity import Caller
-from cluster.gateway.worker_leases import Worker
+from cluster.foundation.session.failures import error_of
+from cluster.foundation.session.operations import Delta, Kind, Operation, Reply
 from cluster.ids import SYSTEM_SHARD, ShardId
-from cluster.session.failures import error_of
-from cluster.session.operations import Delta, Kind, Operation, Reply
+from cluster.router.auth.identity import Caller
+from cluster.router.backend import Deliver
+from cluster.router.grpc.worker_leases import Worker
+from cluster.router.sessions import codec
 from cluster.v1 import documents_pb2 as wire
 from cluster.workers import Ask, Backoff, Function, worker
 from cluster.workers import Final as Declined

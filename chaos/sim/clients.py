@@ -14,12 +14,10 @@ from chaos.checkers.listings import Row, decode_page
 from chaos.sim.gateway import SessionStream, Stream, UnaryStream
 from chaos.sim.randomness import Streams
 from chaos.sim.workload import Work
-from cluster.gateway.identity import scoped_session
-from cluster.ids import NodeId, name_of
-from cluster.payloads import Stateless
-from cluster.session.client import ClientSession
-from cluster.session.client_backoff import Pauses
-from cluster.session.client_events import (
+from cluster.foundation.payloads import Stateless
+from cluster.foundation.session.client import ClientSession
+from cluster.foundation.session.client_backoff import Pauses
+from cluster.foundation.session.client_events import (
     OVERLOADED_MS,
     Answered,
     ArgumentsRefused,
@@ -41,9 +39,11 @@ from cluster.session.client_events import (
     Unwatched,
     Watched,
 )
-from cluster.session.client_gateways import Gateways
-from cluster.session.identity import RANDOM_BYTES, new_identity
-from cluster.session.operations import Delta, Failure, Found, Kind, Operation, Reply
+from cluster.foundation.session.client_gateways import Gateways
+from cluster.foundation.session.identity import RANDOM_BYTES, new_identity
+from cluster.foundation.session.operations import Delta, Failure, Found, Kind, Operation, Reply
+from cluster.ids import NodeId, name_of
+from cluster.router.auth.identity import scoped_session
 
 if TYPE_CHECKING:
     from chaos.sim.scenario import Scenario
@@ -240,7 +240,10 @@ class SessionClient:
             self.stream.break_off()
 
     def go_on(self, named: list[str]) -> None:
-        """Follow a redirect to one of these gateways, like `cluster.client.redirects`. Gateways are named after their nodes."""
+        """Follow a redirect to one of these gateways, like `cluster.client.connection.redirects`.
+
+        Gateways are named after their nodes.
+        """
         if self.stream is None:
             return
         here = name_of(self.stream.node.name)
@@ -253,7 +256,9 @@ class SessionClient:
             self.world.after(0.0, "call", self.stream.break_off)
 
     def _look_beside(self, present: SessionStream) -> None:
-        """Fail over to a responsive gateway, like `cluster.client.second_gateway`, unless the current one responds first."""
+        """Fail over to a responsive gateway, like `cluster.client.connection.hedging`, unless the current one
+        responds first.
+        """
         if self.stream is not present or not self.machine.liveness.is_doubted:
             return
         gateways = [*self.world.routers.current.items(), *self.world.nodes.items()]

@@ -1,7 +1,8 @@
 """A phase in which unauthenticated clients try to exhaust a node's file descriptors. Some seeds run it after convergence.
 
 Only this phase models file descriptors. As on a real machine, the lowest free number is allocated, both to bursts of
-connections and to the files that the storage engine opens and closes. The policy under test is `cluster.http2.spare_files`.
+connections and to the files that the storage engine opens and closes. The policy under test is
+`cluster.foundation.http2.server.descriptor_reserve`.
 
 The engine must always be able to open a file, because the node would otherwise exit. Connected clients must stay connected, and
 new clients must be served by another node.
@@ -14,8 +15,8 @@ from typing import TYPE_CHECKING, Final
 
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
-from cluster.http2 import spare_files
-from cluster.session.operations import Kind, Operation, Reply
+from cluster.foundation.http2.server import descriptor_reserve as spare_files
+from cluster.foundation.session.operations import Kind, Operation, Reply
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

@@ -25,10 +25,10 @@ from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.views.budget import FIELD_STEPS_MAX, RowPass
 from cluster.documents.views.evaluator import Evaluator
 from cluster.errors import PermissionDenied
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import Principal
-from cluster.node.admin import documents
 from cluster.node.admin.context import AdminContext, EpochsRead
-from cluster.session.operations import Kind, Operation, Reply
+from cluster.node.admin.spaces import documents
 from cluster.shard.replica import ShardReplica
 
 if TYPE_CHECKING:

@@ -11,17 +11,17 @@ from chaos.checkers.checker import Checker
 from chaos.checkers.history import Call
 from chaos.sim.buggify import SITES
 from chaos.sim.raft_coverage import PATHS
-from cluster.core import frames
+from cluster.foundation.session.operations import Failure, Kind
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
+from cluster.node.core.peers import frames
 from cluster.raft.effects import LEADER
 from cluster.raft.messages import Configuration
-from cluster.session.operations import Failure, Kind
-from cluster.shard.apply.shelving import SHELVES
+from cluster.shard.apply.cold_storage import SHELVES
 from cluster.shard.messages.ready import BundleReply, RaftLaneItem, SnapshotClose, SnapshotPull, SnapshotRequest
 from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.replica import ShardReplica
-from cluster.storage import keys
-from cluster.storage.engine import Batch, Family
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Batch, Family
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

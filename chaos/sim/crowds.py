@@ -17,14 +17,14 @@ from chaos.sim.faults import SAFETY_MS
 from chaos.sim.observer import Observer
 from chaos.sim.randomness import Streams
 from chaos.sim.workload import Work, Workload
+from cluster.foundation.session.client import ClientSession
+from cluster.foundation.session.client_events import Changed, Ended, Unwatched, Watched
+from cluster.foundation.session.operations import Kind
 from cluster.ids import ShardId
-from cluster.session.client import ClientSession
-from cluster.session.client_events import Changed, Ended, Unwatched, Watched
-from cluster.session.operations import Kind
 
 if TYPE_CHECKING:
     from chaos.sim.world import World
-    from cluster.session.client_events import Answered, ArgumentsRefused
+    from cluster.foundation.session.client_events import Answered, ArgumentsRefused
 
 SHARE = 0.03
 """Share of seeds with this workload."""

@@ -29,16 +29,16 @@ from chaos.sim.old_code import outdate_code
 from chaos.sim.randomness import Streams
 from chaos.sim.secrets import SimulatedSecrets
 from chaos.sim.workload import Work
-from cluster.config import InitialNode
-from cluster.core import node_metadata
 from cluster.errors import ClusterError
+from cluster.foundation.config import InitialNode
+from cluster.foundation.session.operations import Kind
 from cluster.ids import NodeId
+from cluster.node.core import node_metadata
 from cluster.node.membership.bootstrap import as_initial_nodes
-from cluster.placement.plan import Cause
-from cluster.placement.rules import PlacementRules
-from cluster.session.operations import Kind
-from cluster.shardmap import nodes as registry
-from cluster.shardmap.nodes import Nodes, Standing
+from cluster.shard.map import nodes as registry
+from cluster.shard.map.nodes import Nodes, Standing
+from cluster.shard.placement.plan import Cause
+from cluster.shard.placement.rules import PlacementRules
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

@@ -6,8 +6,8 @@ write-ahead log.
 
 A power cut is harsher: the first write after that prefix is lost, but all later ones are on the disk, and the engine must
 discard them. If a synced write is lost (`lose_a_synced_write`), the engine must report corruption and fail to open. Each write
-records what was durable before it, and `cluster.storage.wal_recovery` uses that to tell the cases apart, as it does for real
-files.
+records what was durable before it, and `cluster.shard.storage.wal_recovery` uses that to tell the cases apart, as it does for
+real files.
 
 An observer sees every batch, and `durable` returns the value that a key would have after a power failure. Checkers can
 therefore compare every message with the actual contents of the disk.
@@ -20,9 +20,9 @@ from collections.abc import Callable, Iterator
 
 from chaos.checkers.violation import Violation
 from cluster.errors import StorageDamaged, StorageError
-from cluster.storage import wal_recovery
-from cluster.storage.engine import Batch, Family
-from cluster.storage.memory import MemoryEngine
+from cluster.shard.storage import wal_recovery
+from cluster.shard.storage.engine import Batch, Family
+from cluster.shard.storage.memory import MemoryEngine
 
 WriteSeen = Callable[["Disk", Batch], None]
 

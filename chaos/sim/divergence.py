@@ -40,14 +40,14 @@ from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
 from chaos.sim.documents import leaky
 from chaos.sim.faults import Divergence
-from cluster.core.divergence.detector import ANSWER_MS
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Settings
 from cluster.errors import CodeMissing, StorageDamaged
+from cluster.foundation.session.operations import Consistency, Kind, Operation, Reply
 from cluster.ids import NodeId, Position, ShardId
+from cluster.node.core.divergence.detector import ANSWER_MS
 from cluster.node.divergence_hook import LeakingLoader
-from cluster.session.operations import Consistency, Kind, Operation, Reply
 from cluster.shard.apply.thaws import order_of, record_of
 from cluster.shard.messages.divergence import Divergence as Report
 from cluster.shard.messages.divergence import Remedy

@@ -13,8 +13,8 @@ from chaos.sim.clients import SessionClient
 from chaos.sim.final_phase import FinalPhase
 from chaos.sim.observer import Observer
 from chaos.sim.randomness import Streams
-from cluster.session.client_events import Answered, ArgumentsRefused, Changed, Ended, Unwatched, Watched
-from cluster.session.operations import Kind
+from cluster.foundation.session.client_events import Answered, ArgumentsRefused, Changed, Ended, Unwatched, Watched
+from cluster.foundation.session.operations import Kind
 
 if TYPE_CHECKING:
     from chaos.sim.scenario import Scenario

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.observer import Observer
 from chaos.sim.orders import Orders
+from cluster.foundation.session.operations import Kind, Reply
 from cluster.ids import Principal
-from cluster.session.operations import Kind, Reply
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

@@ -11,7 +11,7 @@ from chaos.sim import faults
 from chaos.sim.faults import CRASH_POINTS, SAFETY_MS, Fault, Link
 from chaos.sim.randomness import Streams
 from cluster.ids import NodeId
-from cluster.storage.engine import Family
+from cluster.shard.storage.engine import Family
 
 Maker = Callable[[random.Random, list[NodeId], int], list[Fault]]
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass, fields
 
 from cluster.ids import NodeId
-from cluster.storage.engine import Family
+from cluster.shard.storage.engine import Family
 
 SAFETY_MS = 4_000.0
 """Length of the safety phase."""

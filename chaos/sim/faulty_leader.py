@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING
 from cluster.errors import StorageDamaged
 from cluster.ids import ShardId
 from cluster.raft.quorum import majority
-from cluster.storage import keys
-from cluster.storage.engine import Family
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Family
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

@@ -16,10 +16,10 @@ from chaos.checkers import aggregates
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
 from chaos.sim.observer import Observer
-from cluster.access import NODE_AUTHORITY
 from cluster.errors import StorageDamaged, UnknownSpace
+from cluster.foundation.access import NODE_AUTHORITY
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import Principal
-from cluster.session.operations import Kind, Operation, Reply
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

@@ -1,9 +1,9 @@
 """Simulated streams between clients and a node, including the gateway's side.
 
 Client sessions are served by the real gateway session. When the network breaks a stream, the gateway keeps the session for a
-grace period, as `cluster.gateway.websocket_sessions` does. The client can resume it on a new stream to the same node process,
-possibly before the gateway has noticed that the old stream is broken. A client behind a load balancer may reach another
-gateway, which then serves the same connections.
+grace period, as `cluster.router.http.websocket_sessions` does. The client can resume it on a new stream to the same node
+process, possibly before the gateway has noticed that the old stream is broken. A client behind a load balancer may reach
+another gateway, which then serves the same connections.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from chaos.checkers.violation import Violation
-from cluster.client.codec import encode_frame
+from cluster.client.connection.codec import encode_frame
 from cluster.errors import ClusterError
-from cluster.gateway.backend import Deliver, Follow
-from cluster.gateway.identity import Caller
-from cluster.gateway.limits import Limits
-from cluster.gateway.session import Dependencies, Session
-from cluster.session.client_events import Frame
-from cluster.session.operations import Delta, Operation, Reply
+from cluster.foundation.session.client_events import Frame
+from cluster.foundation.session.operations import Delta, Operation, Reply
+from cluster.router.auth.identity import Caller
+from cluster.router.backend import Deliver, Follow
+from cluster.router.limits import Limits
+from cluster.router.sessions.session import Dependencies, Session
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
@@ -184,7 +184,7 @@ class SessionStream(Stream):
 
 
 class _Backend:
-    """An adapter that exposes a simulated node as the subset of `cluster.gateway.backend` that a session uses."""
+    """An adapter that exposes a simulated node as the subset of `cluster.router.backend` that a session uses."""
 
     ready = True
     parts: Sequence[int] = ()
@@ -200,7 +200,7 @@ class _Backend:
 
 
 class _NodeStream:
-    """A `cluster.gateway.backend.Stream` to a simulated node, which checks that no operation gets more than one response."""
+    """A `cluster.router.backend.Stream` to a simulated node, which checks that no operation gets more than one response."""
 
     follow: Follow | None = None
 

@@ -15,7 +15,7 @@ from chaos.sim.faults import SAFETY_MS
 from chaos.sim.faulty_leader import FOR_EVER_MS
 from chaos.sim.randomness import Streams
 from chaos.sim.workload import Work
-from cluster.session.operations import Kind
+from cluster.foundation.session.operations import Kind
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

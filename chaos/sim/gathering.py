@@ -1,7 +1,7 @@
 """A phase in which all clients connect to one gateway, as after a failure of the others, and must be rebalanced under load.
 
-It uses the real policy, `cluster.session.spreading`, with small thresholds. As on real nodes, a gateway has only stale client
-counts for the others. The other checkers detect any operation that is lost or duplicated during a move.
+It uses the real policy, `cluster.foundation.session.spreading`, with small thresholds. As on real nodes, a gateway has only
+stale client counts for the others. The other checkers detect any operation that is lost or duplicated during a move.
 """
 
 from __future__ import annotations
@@ -12,9 +12,9 @@ from chaos.checkers.violation import Violation
 from chaos.sim.clients import SessionClient
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.workload import Work
+from cluster.foundation.session import spreading
+from cluster.foundation.session.operations import Kind
 from cluster.ids import NodeId
-from cluster.session import spreading
-from cluster.session.operations import Kind
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

@@ -11,7 +11,7 @@ import itertools
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from cluster.config import InitialNode
+from cluster.foundation.config import InitialNode
 from cluster.gossip.core import Gossip
 from cluster.gossip.effects import (
     Datagram,
@@ -27,7 +27,7 @@ from cluster.gossip.effects import (
 from cluster.gossip.messages import Address, Tags
 from cluster.ids import NodeId
 from cluster.node.membership.gossip import DATA_PATH_FRESH_MS, GossipLiveness
-from cluster.transport.gossip import STREAM_TIMEOUT_MS
+from cluster.node.transport.gossip import STREAM_TIMEOUT_MS
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

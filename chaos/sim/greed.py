@@ -15,7 +15,7 @@ import msgspec
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.overload import DEAR_SPACE, STEPS, WORK_MS
 from chaos.sim.workload import Work, Workload
-from cluster.session.operations import Kind
+from cluster.foundation.session.operations import Kind
 
 SHARE: Final = 0.08
 """Share of seeds with this workload, among those without a membership scenario."""

@@ -16,9 +16,9 @@ from chaos.sim.purges import allows_extra_phase
 from chaos.sim.randomness import Streams
 from cluster.documents.deploy.bundle import from_source
 from cluster.documents.runtime import ADOPT_CHANNEL
-from cluster.gateway.codec import adoption_payload
-from cluster.guests import GUEST_TOKEN, guest_of
-from cluster.session.operations import Kind, Operation, Reply
+from cluster.foundation.guests import GUEST_TOKEN, guest_of
+from cluster.foundation.session.operations import Kind, Operation, Reply
+from cluster.router.sessions.codec import adoption_payload
 
 if TYPE_CHECKING:
     from chaos.sim.scenario import Scenario

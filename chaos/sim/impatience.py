@@ -12,8 +12,8 @@ from chaos.sim.faults import SAFETY_MS
 from chaos.sim.observer import Observer
 from chaos.sim.randomness import Streams
 from chaos.sim.workload import Work
+from cluster.foundation.session.operations import Kind
 from cluster.ids import NodeId
-from cluster.session.operations import Kind
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

@@ -12,10 +12,10 @@ from chaos.sim import faults
 from chaos.sim.faults import Fault, Link
 from cluster.errors import StorageError, StorageFull
 from cluster.ids import NodeId, ShardId
-from cluster.storage import keys
-from cluster.storage.bundles import bundle_hash
-from cluster.storage.engine import Family
-from cluster.storage.files import FileStore, part_count
+from cluster.shard.storage import keys
+from cluster.shard.storage.bundles import bundle_hash
+from cluster.shard.storage.engine import Family
+from cluster.shard.storage.files import FileStore, part_count
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

@@ -16,10 +16,10 @@ from chaos.sim.clients import UnaryCall
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.observer import Observer
 from cluster.documents.handlers.outbox import decode_delivery
-from cluster.session.operations import Kind, Operation, Reply
-from cluster.shard.messages.items import HEARD_CHANNEL, WAITS_CHANNEL, Question, decode_memory, encode
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.shard.model.causes import NO_CAUSE
 from cluster.shard.model.entries import CommandKind, LogCommand, is_document, principal_of, sender_in
+from cluster.shard.model.outbox_queries import HEARD_CHANNEL, WAITS_CHANNEL, Question, decode_memory, encode
 from cluster.shard.proposals.delivery import Act, DeliveryStateMachine
 
 if TYPE_CHECKING:

@@ -12,8 +12,8 @@ from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.observer import Observer
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import Principal
-from cluster.session.operations import Kind, Operation, Reply
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

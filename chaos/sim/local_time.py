@@ -13,7 +13,7 @@ from chaos.checkers.local_time import NIGHTS, has_fired
 from chaos.sim.final_phase import FinalPhase
 from chaos.sim.purges import allows_extra_phase
 from chaos.sim.randomness import Streams
-from cluster.session.operations import Kind
+from cluster.foundation.session.operations import Kind
 
 if TYPE_CHECKING:
     from chaos.sim.scenario import Scenario

@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from chaos.checkers.violation import Violation
-from cluster.core.archiving.config import ArchiveConfig
-from cluster.core.assembly import open_core
 from cluster.documents.deploy.loader import BundleLoader
+from cluster.foundation.session.operations import Delta, Operation, Reply
 from cluster.ids import NodeId, ShardId
-from cluster.session.operations import Delta, Operation, Reply
+from cluster.node.core.archiving.config import ArchiveConfig
+from cluster.node.core.assembly import open_core
 from cluster.shard.model.entries import TIME_PRINCIPAL, LogCommand
+from cluster.shard.storage.memory import MemoryEngine
 from cluster.simulate.driver import CoreDriver
-from cluster.storage.memory import MemoryEngine
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

@@ -16,15 +16,16 @@ import msgspec
 
 from chaos.sim.gossip import SimulatedGossip
 from chaos.sim.secrets import SimulatedSecrets, key_of
-from cluster.access import NodeAccess
-from cluster.config import InitialNode, NodeConfig
-from cluster.core import node_metadata
 from cluster.errors import ClusterError, Unavailable
+from cluster.foundation.access import NodeAccess
+from cluster.foundation.config import InitialNode, NodeConfig
+from cluster.foundation.session.operations import Delta, Operation, Reply
 from cluster.gossip.messages import State
 from cluster.ids import NodeId, ShardId
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.drain import change_standing, remove_empty_nodes
 from cluster.node.admin.secrets import replace_secrets
+from cluster.node.core import node_metadata
 from cluster.node.leader_transfer import keep_drained, transfer_all
 from cluster.node.membership.bootstrap import (
     JoinAnswer,
@@ -37,9 +38,8 @@ from cluster.node.membership.bootstrap import (
 from cluster.node.membership.join_server import JoinServer
 from cluster.node.membership.membership import Membership
 from cluster.node.system_document import SystemDocumentClient
-from cluster.session.operations import Delta, Operation, Reply
+from cluster.shard.map.nodes import Nodes
 from cluster.shard.messages.ready import ReadyBuilder
-from cluster.shardmap.nodes import Nodes
 
 if TYPE_CHECKING:
     from collections.abc import Callable

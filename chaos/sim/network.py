@@ -1,4 +1,4 @@
-"""Simulated connections between nodes, with exactly the guarantees of `cluster.transport.peer`.
+"""Simulated connections between nodes, with exactly the guarantees of `cluster.node.transport.peer`.
 
 Each direction between two nodes has one connection, which consists of several lanes (traffic classes). Each lane preserves
 order, each frame arrives at most once, and frames in flight are lost when the connection breaks. One lane may break while the
@@ -19,8 +19,8 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from chaos.sim.faults import Link, Unruly
-from cluster.core.lanes import Lane
 from cluster.ids import NodeId, is_router
+from cluster.node.core.peers.lanes import Lane
 
 DIAL_MS = (5.0, 60.0)
 """The range of delays between two attempts to reconnect."""

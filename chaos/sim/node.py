@@ -19,10 +19,6 @@ from chaos.sim.disk import Disk
 from chaos.sim.faults import Crash
 from chaos.sim.randomness import Streams
 from chaos.sim.slow_loader import SlowLoader
-from cluster.core.assembly import CoreDependencies, open_core
-from cluster.core.frames import pack_liveness
-from cluster.core.lanes import Lane
-from cluster.core.node_core import CoreConfig, NodeCore
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import (
     ClusterError,
@@ -34,15 +30,19 @@ from cluster.errors import (
     StorageFull,
     SyncFailed,
 )
+from cluster.foundation.session.operations import Delta, Operation, Reply
 from cluster.ids import NodeId, ShardId
-from cluster.node.stall_heartbeats import LOOKS_PER_TIMEOUT
+from cluster.node.core.assembly import CoreDependencies, open_core
+from cluster.node.core.node_core import CoreConfig, NodeCore
+from cluster.node.core.peers.frames import pack_liveness
+from cluster.node.core.peers.lanes import Lane
+from cluster.node.watchdogs.stall_heartbeats import LOOKS_PER_TIMEOUT
 from cluster.raft.config import RaftConfig
-from cluster.session.operations import Delta, Operation, Reply
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.failures import HandlerFailure
 from cluster.shard.reads.connections import GRACE_MS
+from cluster.shard.storage.engine import Family
 from cluster.simulate.driver import APPLIED, APPLYING, CoreDriver, Deliver, Point
-from cluster.storage.engine import Family
 
 if TYPE_CHECKING:
     from chaos.sim.membership import SimulatedMembership
@@ -321,7 +321,9 @@ class SimulatedNode:
             self.wake()
 
     def begin_long_step(self) -> None:
-        """Block the node until `end_long_step`, but repeat its last heartbeats, as `cluster.node.stall_heartbeats` does."""
+        """Block the node until `end_long_step`, but repeat its last heartbeats, as `cluster.node.watchdogs.stall_heartbeats`
+        does.
+        """
         self._long_step_ms = self.clock_ms
         self.freeze()
         self._repeat_heartbeats(self.lives, self._long_step_ms)

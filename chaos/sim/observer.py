@@ -6,10 +6,10 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from chaos.checkers.history import Call
+from cluster.foundation.session.operations import Delta, Failure
 from cluster.ids import NodeId
-from cluster.session.operations import Delta, Failure
 from cluster.shard.model.entries import LogCommand
-from cluster.storage.engine import Batch
+from cluster.shard.storage.engine import Batch
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

@@ -19,15 +19,15 @@ from chaos.sim.clients import UnaryCall
 from chaos.sim.late_deployment import BUNDLE
 from chaos.sim.older_code import as_of_0_2
 from cluster.documents.deploy.bundle import decode
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import SYSTEM_SPACE, Principal
-from cluster.session.operations import Kind, Operation, Reply
 
 if TYPE_CHECKING:
     from chaos.sim.world import World
 
 SPACE = "relic"
 VERSIONS = 4
-SHORT_TIMELINES = Bound("shard.model.deployments", "DEPLOYMENTS_KEPT_MAX", 2)
+SHORT_TIMELINES = Bound("shard.model.code.deployments", "DEPLOYMENTS_KEPT_MAX", 2)
 LOOK_S = 0.02
 _WHO = str(Principal("operator", "moot"))
 

@@ -14,7 +14,7 @@ import msgspec
 
 from chaos.sim.observer import Observer
 from cluster.documents.deploy.bundle import Bundle, decode
-from cluster.session.operations import Kind, Reply
+from cluster.foundation.session.operations import Kind, Reply
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

@@ -9,10 +9,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from cluster.core.node_core import NodeCore
 from cluster.errors import InvalidRequest, RejectedError, RetryableError
 from cluster.ids import NodeId, ShardId
-from cluster.placement.move import Action, Step, next_step
+from cluster.node.core.node_core import NodeCore
+from cluster.shard.placement.move import Action, Step, next_step
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

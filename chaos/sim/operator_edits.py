@@ -19,8 +19,8 @@ from chaos.sim.faults import SAFETY_MS
 from chaos.sim.observer import Observer
 from chaos.sim.orders import AGAIN_MS, Orders
 from chaos.sim.workload import Work
+from cluster.foundation.session.operations import Kind, Reply
 from cluster.ids import Principal
-from cluster.session.operations import Kind, Reply
 from cluster.shard.model.document import LiveDocument
 
 if TYPE_CHECKING:

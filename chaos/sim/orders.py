@@ -10,7 +10,7 @@ import msgspec
 
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
-from cluster.session.operations import Kind, Operation, Reply
+from cluster.foundation.session.operations import Kind, Operation, Reply
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

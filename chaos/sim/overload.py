@@ -21,8 +21,8 @@ from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
 from chaos.sim.gateway import Stream, UnaryStream
 from cluster.errors import DocumentExists, Overloaded
-from cluster.session.client_events import Frame
-from cluster.session.operations import Delta, Kind, Operation, Reply
+from cluster.foundation.session.client_events import Frame
+from cluster.foundation.session.operations import Delta, Kind, Operation, Reply
 from cluster.shard import request_tracker
 
 if TYPE_CHECKING:

@@ -17,7 +17,7 @@ from chaos.sim.clients import UnaryCall
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.observer import Observer
 from cluster.errors import BalanceExhausted, DocumentExists
-from cluster.session.operations import Kind, Operation, Reply
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.shard.model.usage import ACCOUNTS
 
 if TYPE_CHECKING:

@@ -16,12 +16,12 @@ from chaos.checkers.leaderships import Leaderships
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.observer import Observer
 from chaos.sim.randomness import Streams
-from cluster.core.placement.controller import ControllerRunner
+from cluster.foundation.session.operations import Kind, Reply
 from cluster.ids import SYSTEM_SHARD, NodeId
-from cluster.placement.plan import Cause, Move, Plan, State
-from cluster.placement.rules import PlacementRules
-from cluster.session.operations import Kind, Reply
-from cluster.shardmap.nodes import Standing
+from cluster.node.core.placement.controller import ControllerRunner
+from cluster.shard.map.nodes import Standing
+from cluster.shard.placement.plan import Cause, Move, Plan, State
+from cluster.shard.placement.rules import PlacementRules
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

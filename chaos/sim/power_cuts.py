@@ -1,8 +1,8 @@
 """A phase that cuts the power of a single-node cluster while its documents transfer coins. Some seeds run it.
 
-Such a node applies follow-up commands before they are durable, and syncs once (`cluster.core.alone`). Its power is cut before a
-random command, and a random number of the unsynced writes survive. Every acknowledged write must then be present, and the
-number of coins must be conserved.
+Such a node applies follow-up commands before they are durable, and syncs once (`cluster.node.core.single_node`). Its power is
+cut before a random command, and a random number of the unsynced writes survive. Every acknowledged write must then be present,
+and the number of coins must be conserved.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import msgspec
 from chaos.checkers.violation import Violation
 from chaos.sim.documents import purse
 from cluster.documents.deploy.bundle import from_path
-from cluster.session.operations import Consistency, Delta, Kind, Operation, Reply
+from cluster.foundation.session.operations import Consistency, Delta, Kind, Operation, Reply
 from cluster.shard.model.entries import LogCommand
 from cluster.simulate.node import SimulatedNode
 

@@ -11,7 +11,7 @@ from chaos.checkers.purges import check_pinned, check_reused, remains
 from chaos.sim.clients import UnaryCall
 from chaos.sim.final_phase import FinalPhase
 from chaos.sim.randomness import Streams
-from cluster.session.operations import Kind, Operation, Reply
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.shard.model.usage import ACCOUNTS
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.workload import Work, Workload
 from cluster.documents.deploy.bundle import from_source
-from cluster.session.operations import Kind
+from cluster.foundation.session.operations import Kind
 
 SPACE = "drawn"
 SHARE = 0.15

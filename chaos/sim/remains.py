@@ -21,10 +21,10 @@ import msgspec
 from chaos.sim import documents
 from cluster.documents.deploy import bundle as bundles
 from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.deploy.wasm_loading import CompiledManifest
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.wasm.compiling import engine
 from cluster.documents.wasm.guest import Ended, Guest, Program, ReadState
-from cluster.documents.wasm.loading import CompiledManifest
 
 if TYPE_CHECKING:
     from chaos.sim.workload import Work
@@ -35,7 +35,9 @@ TRAPS: Final = ("unreachable", "accessed the clock")
 _TEXT: Final = Path(documents.__file__).with_name("remains.wat")
 _CHANGES_TABLE: Final = ("(nop)", "(table.set (i32.const 0) (ref.func $two))")
 _NEVER_KEPT: Final = ('(export "memory")', '(export "memory") (export "moot:never")')
-"""Modules with such an export have a fresh instance for each call (`cluster.wasm.reusable`). It costs no fuel."""
+"""Modules with such an export have a fresh instance for each call (`cluster.documents.wasm.engine.reusable`). It
+costs no fuel.
+"""
 _MANIFEST: Final[dict[str, Any]] = {
     "document": "Remains",
     "module": "remains.wasm",

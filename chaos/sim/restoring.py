@@ -5,7 +5,7 @@ all of them must. An earlier point in time is restored too, where each document 
 position.
 
 In half of these runs, one machine outlives the others. An operator recovers it from quorum loss, and it continues to archive a
-new timeline for each shard (`cluster.archive.logs`). If it was down for a while, it catches up from the archive.
+new timeline for each shard (`cluster.shard.archive.logs`). If it was down for a while, it catches up from the archive.
 """
 
 from __future__ import annotations
@@ -22,22 +22,22 @@ from chaos.checkers.violation import Violation
 from chaos.sim import divergence
 from chaos.sim.bare_admin import places_of, run_command
 from chaos.sim.lone_node import LoneNode
-from cluster.core.node_core import NodeCore
 from cluster.errors import ArchiveDamaged, ClusterError, CodeMissing, StorageDamaged
+from cluster.foundation.session.operations import Kind, Operation
+from cluster.foundation.session.table import StoredTable
 from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE, NodeId
-from cluster.overview.recovery import Recovery, RecoveryInterrupted
-from cluster.placement.recovery_plan import RecoveryPlan
-from cluster.restore.catalog import Archive
-from cluster.restore.restore import Restore, plan_restore
-from cluster.session.operations import Kind, Operation
-from cluster.session.table import StoredTable
+from cluster.node.core.node_core import NodeCore
+from cluster.node.restore.catalog.catalog import Archive
+from cluster.node.restore.restore import Restore, plan_restore
+from cluster.shard.map.nodes import RegisteredNode, Standing
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
 from cluster.shard.model.epochs import EPOCHS_SKIPPED, as_cut
+from cluster.shard.recovery.plan import RecoveryPlan
 from cluster.shard.replica import ShardReplica
+from cluster.shard.storage.memory import MemoryEngine
 from cluster.shard.system.held_alarms import Release
 from cluster.shard.system.program import OPERATOR, RELEASE_CHANNEL
-from cluster.shardmap.nodes import RegisteredNode, Standing
-from cluster.storage.memory import MemoryEngine
+from cluster.tools.admin.recovery import Recovery, RecoveryInterrupted
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

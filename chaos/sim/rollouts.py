@@ -26,7 +26,7 @@ from chaos.sim.observer import Observer
 from chaos.sim.randomness import Streams
 from cluster.documents.deploy.bundle import Bundle, code_hash, decode
 from cluster.errors import StorageDamaged
-from cluster.session.operations import Kind, Operation, Reply
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.shard.model.entries import CommandKind, LogCommand
 
 if TYPE_CHECKING:

@@ -17,11 +17,11 @@ from chaos.sim.membership import CLUSTER, config_of
 from chaos.sim.network import SILENCE_MS, Network
 from chaos.sim.node import SimulatedNode
 from chaos.sim.observer import Observer
-from cluster.core import node_metadata
-from cluster.core.assembly import CoreDependencies
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import Unavailable
 from cluster.ids import NodeId, router_id
+from cluster.node.core import node_metadata
+from cluster.node.core.assembly import CoreDependencies
 from cluster.node.membership.bootstrap import introduction_of
 from cluster.node.membership.router_server import RouterServer
 from cluster.node.router.attachments import Attachments, members_of

@@ -75,12 +75,12 @@ from chaos.sim.webhooks import Webhooks, has_webhooks
 from chaos.sim.widening import widen_and_roll_back
 from chaos.sim.workload import Work
 from chaos.sim.world import SPACES, World
-from cluster.core.clients.inflight import STANDING_TIMEOUT_MS
 from cluster.errors import CodeMissing
-from cluster.session.operations import COMMAND_KINDS, Kind, Reply
+from cluster.foundation.session.operations import COMMAND_KINDS, Kind, Reply
+from cluster.node.core.clients.inflight import STANDING_TIMEOUT_MS
 from cluster.shard.model.usage import ACCOUNTS
 from cluster.shard.replica import ShardReplica
-from cluster.storage.engine import Family
+from cluster.shard.storage.engine import Family
 
 OPTIONAL_SPACES = (
     *("club", "hands", "notes", "lobby", "mirror", "echo", "purse", "article", "score"),

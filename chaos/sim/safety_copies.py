@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from cluster.node.safety_copies import SafetyCopy, reusable
-from cluster.storage.memory import MemoryEngine
+from cluster.shard.storage.memory import MemoryEngine
 
 
 class MemorySafetyCopies:

@@ -73,13 +73,13 @@ from chaos.sim.workload import (
     Work,
     Workload,
 )
-from cluster.core.config import CoreConfig
-from cluster.core.snapshot.sender import CHUNK_BYTES
 from cluster.documents.runtime import Settings
 from cluster.ids import NodeId
-from cluster.placement.rules import PlacementRules
+from cluster.node.core.config import CoreConfig
+from cluster.node.core.snapshot.sender import CHUNK_BYTES
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.model.entries import COMMANDS_MAX
+from cluster.shard.placement.rules import PlacementRules
 from cluster.shard.reads.viewers import USUAL_CROWDS, WatchGroupLimits
 
 PATIENT_MS = 600_000.0

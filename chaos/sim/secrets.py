@@ -9,8 +9,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from hashlib import sha256
 
-from cluster.access import Access, SecretsInForce
-from cluster.security.certificates import Proof, node_uri
+from cluster.foundation.access import Access, SecretsInForce
+from cluster.foundation.security.certificates import Proof, node_uri
 
 FIRST = "the first secrets"
 
@@ -39,7 +39,10 @@ class SimulatedSecrets:
         return Proof(node_uri(cluster_id, self.node), key_of(self.node), self.text == judged_by.text)
 
     def believes(self, other: SimulatedSecrets, access: Access) -> bool:
-        """Whether another node authenticates, as in `cluster.transport.authentication`. access: this node's access metadata."""
+        """Whether another node authenticates, as in `cluster.node.transport.authentication`.
+
+        access: this node's access metadata.
+        """
         known = access.node(other.node)
         return other.proof("", self).counts(known.key if known is not None else b"")
 

@@ -1,4 +1,4 @@
-"""A code loader whose analysis takes simulated time (see `cluster.core.deploy.analyses`).
+"""A code loader whose analysis takes simulated time (see `cluster.node.core.deploy.analyses`).
 
 The delays are random, so code becomes ready in every possible order relative to other events.
 """
@@ -8,9 +8,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from chaos.sim.days import Story
-from cluster.core.deploy.analyses import AnalysedLoader
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.program import DocumentProgram
+from cluster.node.core.deploy.analyses import AnalysedLoader
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

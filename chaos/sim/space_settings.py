@@ -16,7 +16,7 @@ from chaos.sim.clients import UnaryCall
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.observer import Observer
 from cluster.errors import BudgetExceeded
-from cluster.session.operations import Kind, Operation, Reply
+from cluster.foundation.session.operations import Kind, Operation, Reply
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

@@ -14,13 +14,13 @@ import msgspec
 from chaos.checkers.history import Name
 from chaos.sim.clients import UnaryCall
 from chaos.sim.observer import Observer
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import SYSTEM_SPACE, LogIndex, Principal, ShardId
 from cluster.raft.messages import Configuration
-from cluster.session.operations import Kind, Operation, Reply
+from cluster.shard.map.hashing import key_hash
+from cluster.shard.map.map import Placement, ShardMap, bootstrap
+from cluster.shard.map.split import apply_split
 from cluster.shard.model.entries import SplitEntry
-from cluster.shardmap.hashing import key_hash
-from cluster.shardmap.map import Placement, ShardMap, bootstrap
-from cluster.shardmap.split import apply_split
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

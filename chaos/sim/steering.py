@@ -1,7 +1,7 @@
 """A phase in which pages at all gateways write to one room while they are steered to its leader.
 
-It uses the real policy, `cluster.session.steering`, and each node's own knowledge of leaders and code. The other checkers
-detect any operation or delta that is lost or duplicated during a move.
+It uses the real policy, `cluster.foundation.session.steering`, and each node's own knowledge of leaders and code. The other
+checkers detect any operation or delta that is lost or duplicated during a move.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from chaos.checkers.violation import Violation
 from chaos.sim.clients import SessionClient
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.workload import Work
-from cluster.core.clients.directory import DocumentDirectory
+from cluster.foundation.session.operations import Kind
+from cluster.foundation.session.steering import Page, Steering
 from cluster.ids import NodeId
-from cluster.session.operations import Kind
-from cluster.session.steering import Page, Steering
+from cluster.node.core.clients.directory import DocumentDirectory
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

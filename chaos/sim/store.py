@@ -2,7 +2,7 @@
 
 The store can be unavailable, slow or throttled. It can store an object and lose the response, or report a conflict for a name
 that does not exist. It never changes or loses an acknowledged object. Nodes use their real client
-(`cluster.node.object_store`).
+(`cluster.node.archive.object_store`).
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ from typing import TYPE_CHECKING
 
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.randomness import Streams
-from cluster.archive.objects import Download
-from cluster.core.archiving.archiver import Archiver
-from cluster.core.archiving.config import ArchiveConfig
-from cluster.core.archiving.uploads import Uploads
 from cluster.errors import ArchiveDamaged, StorageDamaged, Unavailable
-from cluster.node.object_store import Created, ObjectStore
-from cluster.security.archive_keys import KEY_BYTES, ArchiveKeys
+from cluster.node.archive.encryption import KEY_BYTES, ArchiveKeys
+from cluster.node.archive.object_store import Created, ObjectStore
+from cluster.node.core.archiving.archiver import Archiver
+from cluster.node.core.archiving.config import ArchiveConfig
+from cluster.node.core.archiving.uploads import Uploads
+from cluster.shard.archive.objects import Download
 from cluster.shard.replica import ShardReplica
 
 if TYPE_CHECKING:
@@ -180,7 +180,7 @@ class SimulatedStore(ObjectStore):
 class Archiving:
     """The simulated archive I/O of all nodes: it performs the uploads and downloads that their node cores request.
 
-    It replaces the thread in `cluster.node.archiving`.
+    It replaces the thread in `cluster.node.archive.uploads`.
     """
 
     def __init__(self, world: World) -> None:

@@ -18,8 +18,8 @@ from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
 from chaos.sim.workload import Work
 from cluster.errors import CodeMissing, StorageError
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import Principal
-from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.apply.thaws import ThawOrder
 from cluster.shard.model.document import decode_record
 

@@ -21,21 +21,21 @@ from chaos.checkers.transfers import check_export, check_numbers
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
 from chaos.sim.observer import Observer
-from cluster.archive.objects import Objects
-from cluster.core.node_core import NodeCore
 from cluster.errors import ClusterError, DocumentExists, StorageError, Unavailable
-from cluster.gateway.admin import from_dict, to_dict
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import DocumentId
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.service import METHODS, METHODS_WITH_PRINCIPAL
+from cluster.node.core.node_core import NodeCore
 from cluster.node.system_document import Ask, SystemDocumentClient
-from cluster.session.operations import Kind, Operation, Reply
+from cluster.router.grpc.admin import from_dict, to_dict
+from cluster.shard.archive.objects import Objects
 from cluster.shard.model.entries import RULES
-from cluster.transfer.calls import Problem, Report
-from cluster.transfer.export_file import verify
-from cluster.transfer.exporting import export_space
-from cluster.transfer.importing import import_export
-from cluster.transfer.restoring import Restorer, Result, Snapshot, current_snapshot
+from cluster.tools.transfer.calls import Problem, Report
+from cluster.tools.transfer.export_file import verify
+from cluster.tools.transfer.exporting import export_space
+from cluster.tools.transfer.importing import import_export
+from cluster.tools.transfer.restoring import Restorer, Result, Snapshot, current_snapshot
 from cluster.v1 import admin_pb2
 
 if TYPE_CHECKING:

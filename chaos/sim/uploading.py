@@ -19,13 +19,13 @@ from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.observer import Observer
-from cluster.documents.state.blob import BLOB_BYTES_MAX
+from cluster.documents.state.values.blob import BLOB_BYTES_MAX
 from cluster.errors import FileGone, OutcomeUnknown, StorageError, UploadLost
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import DocumentId, Principal
-from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.apply.forks import ForkOrder
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
-from cluster.storage.files import PART_BYTES, part_count
+from cluster.shard.storage.files import PART_BYTES, part_count
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

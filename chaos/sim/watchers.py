@@ -21,8 +21,8 @@ from chaos.sim.observer import Observer
 from chaos.sim.workload import Work
 from cluster.documents.deploy.bundle import Bundle, decode
 from cluster.errors import CodeMissing, StorageDamaged, UnknownSpace
-from cluster.session.client_events import Answered, ArgumentsRefused, Asked, Changed, Ended, Unwatched, Watched
-from cluster.session.operations import Kind, Reply
+from cluster.foundation.session.client_events import Answered, ArgumentsRefused, Asked, Changed, Ended, Unwatched, Watched
+from cluster.foundation.session.operations import Kind, Reply
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

@@ -21,7 +21,7 @@ from cluster.documents.deploy.bundle import from_path
 from cluster.documents.http.requests import Request
 from cluster.documents.http.webhooks import delivery_payload, webhook_sender
 from cluster.documents.runtime import HTTP_CHANNEL, WEBHOOK_PATH
-from cluster.session.operations import Kind, Operation, Reply
+from cluster.foundation.session.operations import Kind, Operation, Reply
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -13,7 +13,7 @@ import msgspec
 from chaos.checkers.aggregates import SPACE
 from chaos.checkers.violation import Violation
 from cluster.documents.deploy.bundle import Bundle, decode
-from cluster.session.operations import Kind, Reply
+from cluster.foundation.session.operations import Kind, Reply
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

@@ -9,7 +9,7 @@ from typing import Any
 
 from chaos.sim import remains
 from chaos.sim.faults import SAFETY_MS
-from cluster.session.operations import Consistency, Kind
+from cluster.foundation.session.operations import Consistency, Kind
 
 HANDS_SHARE = 0.3
 """Share of seeds with a document that has secrets (`hands`)."""

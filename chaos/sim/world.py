@@ -112,24 +112,24 @@ from chaos.sim.uploading import Uploading
 from chaos.sim.watchers import Watchers
 from chaos.sim.workload import Work
 from cluster import examples
-from cluster.core import frames
-from cluster.core.config import TOMBSTONES_KEPT_MS
-from cluster.core.lanes import Lane
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Program, Settings
 from cluster.errors import CodeMissing, StorageDamaged
+from cluster.foundation.session.operations import Delta, Failure, Kind, Operation, Reply
 from cluster.gossip.config import GossipConfig
 from cluster.ids import NodeId, Principal, ShardId, Term, is_router
 from cluster.node import admin
-from cluster.session.operations import Delta, Failure, Kind, Operation, Reply
+from cluster.node.core.config import TOMBSTONES_KEPT_MS
+from cluster.node.core.peers import frames
+from cluster.node.core.peers.lanes import Lane
 from cluster.shard.messages.ready import RaftItem
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.usage import ACCOUNTS
 from cluster.shard.replica import ShardReplica
+from cluster.shard.storage.engine import Batch
 from cluster.simulate.document import NOON
-from cluster.storage.engine import Batch
 
 SENDERS_MAX = 4
 """The capacity of a document's sender deduplication table, small enough to force evictions."""

@@ -20,6 +20,6 @@ This package only declares tests. `chaos.authored` runs them.
 
 from cluster.chaos.actor import Actor, Call, Run
 from cluster.chaos.declaration import Chaos, Silent, answers, eventually, invariant, rule, shown
-from cluster.guests import guest_named
+from cluster.foundation.guests import guest_named
 
 __all__ = ["Actor", "Call", "Chaos", "Run", "Silent", "answers", "eventually", "guest_named", "invariant", "rule", "shown"]

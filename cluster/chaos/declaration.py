@@ -12,8 +12,8 @@ from types import MappingProxyType
 from typing import Any, Final, Generic, TypeVar, get_args, get_origin, overload
 
 from cluster.chaos.actor import Actor
+from cluster.documents.api.document import Document
 from cluster.documents.declaration.compatibility import names_in
-from cluster.documents.declaration.document import Document
 from cluster.ids import Principal, check_key
 from cluster.workers.functions import Function, check
 

@@ -1,6 +1,6 @@
 """`moot config show`, and the command-line flags for node settings.
 
-The flags are generated from the settings in cluster/config.py, so the help cannot disagree with the configuration.
+The flags are generated from the settings in cluster/foundation/config.py, so the help cannot disagree with the configuration.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from rich.markup import escape
 
 from cluster.cli.output import command, if_json, out, styled, table
 from cluster.cli.target_options import keyword
-from cluster.config import NodeConfig, load, settings
 from cluster.errors import ConfigurationInvalid
+from cluster.foundation.config import NodeConfig, load, settings
 
 CONFIGURATION_VARIABLE: Final = "MOOT_CONFIG"
 ConfigurationFile = Annotated[

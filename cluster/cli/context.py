@@ -14,9 +14,9 @@ from cluster.cli.target_options import DEFAULT_FOLDER
 from cluster.client.context_file import Context
 from cluster.client.contexts import Contexts
 from cluster.client.credentials import certificate_of, claims_of
-from cluster.command_errors import WrongUsage
 from cluster.errors import ConfigurationInvalid
-from cluster.overview.words import moment
+from cluster.foundation.command_errors import WrongUsage
+from cluster.foundation.humanize import moment
 
 ContextName = Annotated[str, typer.Argument(help="Context name: letters, digits, - and _.", metavar="NAME")]
 

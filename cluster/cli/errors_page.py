@@ -2,8 +2,8 @@
 
     python -m cluster.cli.errors_page > docs/errors.md
 
-The page is generated from the error classes in cluster/errors.py, the status codes in cluster/gateway/grpc_errors.py and the
-CLI's next steps, so it cannot contradict them. A test compares the file with the output of this module.
+The page is generated from the error classes in cluster/errors/__init__.py, the status codes in cluster/router/grpc_errors.py
+and the CLI's next steps, so it cannot contradict them. A test compares the file with the output of this module.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ from cluster.errors import (
     RetryableError,
     Unavailable,
 )
-from cluster.gateway.grpc_errors import CODES
-from cluster.overview.next_steps import NEXT_STEPS
+from cluster.router.grpc_errors import CODES
+from cluster.tools.rpc.next_steps import NEXT_STEPS
 
 _HEAD: Final = """\
 # Errors
@@ -86,7 +86,7 @@ def _descendants(error: type[ClusterError]) -> Iterator[type[ClusterError]]:
 
 
 def _below(error: type[ClusterError]) -> Iterator[type[ClusterError]]:
-    """Yield the subclasses defined in cluster/errors.py, skipping those of other modules and of authors."""
+    """Yield the subclasses defined in cluster/errors/__init__.py, skipping those of other modules and of authors."""
     for child in error.__subclasses__():
         if child.__module__ == ClusterError.__module__:
             yield child

@@ -1,4 +1,4 @@
-"""The entry point of the launcher process, which `cluster.local.launcher` starts.
+"""The entry point of the launcher process, which `cluster.tools.local.launcher` starts.
 
 It imports what a node needs, then forks on request. Each fork runs one `moot` command.
 """
@@ -9,14 +9,14 @@ import gc
 import os
 import socket
 
-from cluster.local.launcher import serve
+from cluster.tools.local.launcher import serve
 
 if __name__ == "__main__":
-    from cluster.cli import node, node_process  # noqa: F401
     from cluster.cli.app import main
-    from cluster.gateway import http_server  # noqa: F401
+    from cluster.cli.node import process, start  # noqa: F401
     from cluster.node.node import Node  # noqa: F401
     from cluster.node.router.node import RouterNode  # noqa: F401
+    from cluster.router import http_server  # noqa: F401
 
     gc.collect()
     gc.freeze()  # the garbage collector writes to the objects it visits, which would defeat copy-on-write

@@ -11,9 +11,9 @@ from collections.abc import Mapping
 from typing import Final
 
 from cluster.cli.markdown import inline
-from cluster.node.labelled_metrics import LABELLED, LABELS_MAX, OTHER
-from cluster.node.metrics import HISTOGRAMS
-from cluster.node.node_metrics import COUNTERS, GAUGES
+from cluster.node.telemetry.labelled_metrics import LABELLED, LABELS_MAX, OTHER
+from cluster.node.telemetry.metrics import COUNTERS, GAUGES
+from cluster.node.telemetry.prometheus import HISTOGRAMS
 
 _HEAD: Final = """\
 # Metrics reference

@@ -1,6 +1,6 @@
 """Command output: text and tables for people, JSON for programs, and failures with their next steps.
 
-`cluster.command_errors` defines the exit codes and the failures.
+`cluster.foundation.command_errors` defines the exit codes and the failures.
 
 With --json, a command writes exactly one JSON value to stdout, or one per line if it streams. An error is also a value:
 {"error": {...}}. Expected errors never print a traceback.
@@ -34,7 +34,6 @@ from rich.text import Text
 
 from cluster.cli.tables import Rows, visible
 from cluster.cli.target_options import keyword, targeted
-from cluster.command_errors import CommandFailed, Exit, Unreachable, WrongUsage
 from cluster.errors import (
     Applied,
     ClusterError,
@@ -45,8 +44,9 @@ from cluster.errors import (
     OutcomeUnknown,
     Unavailable,
 )
-from cluster.overview.next_steps import Unreached, next_step
-from cluster.overview.words import moment
+from cluster.foundation.command_errors import CommandFailed, Exit, Unreachable, WrongUsage
+from cluster.foundation.humanize import moment
+from cluster.tools.rpc.next_steps import Unreached, next_step
 
 WIDTH_MAX: Final = 10_000
 COLOURED_MAX: Final = 50_000

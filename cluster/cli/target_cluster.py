@@ -24,10 +24,10 @@ from cluster.cli.target_options import DEFAULT_FOLDER, Target
 from cluster.client.context_file import Context, check_address
 from cluster.client.contexts import Contexts
 from cluster.client.credentials import Token, certificate_of, from_command
-from cluster.command_errors import Unreachable, WrongUsage
 from cluster.errors import ConfigurationInvalid
-from cluster.local.connections import NamedCluster, by_name, principal_of, way_of_local, way_of_node
-from cluster.local.local_cluster import LocalCluster, NoCluster
+from cluster.foundation.command_errors import Unreachable, WrongUsage
+from cluster.tools.local.connections import NamedCluster, by_name, principal_of, way_of_local, way_of_node
+from cluster.tools.local.local_cluster import LocalCluster, NoCluster
 
 
 def way_to(target: Target) -> NamedCluster:

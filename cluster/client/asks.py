@@ -18,14 +18,14 @@ from typing import Any, Final, overload
 
 import msgspec
 
-from cluster.client.connection import Connection
+from cluster.client.connection.driver import Connection
+from cluster.client.connection.heartbeat import monitor
 from cluster.client.credentials import Metadata
 from cluster.client.failures import error_of_rpc, is_inconclusive
-from cluster.client.heartbeat import monitor
 from cluster.errors import AskClosed, DocumentDeleted, Unavailable
-from cluster.http2.client import Http2Channel
-from cluster.http2.client_call import StreamCall
-from cluster.http2.status import RpcError
+from cluster.foundation.http2.client.call import StreamCall
+from cluster.foundation.http2.client.channel import Http2Channel
+from cluster.foundation.http2.status import RpcError
 from cluster.ids import DocumentId
 from cluster.v1 import documents_pb2 as wire
 

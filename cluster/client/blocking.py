@@ -19,8 +19,8 @@ from contextlib import AbstractAsyncContextManager
 from types import TracebackType
 from typing import Any, Final, Generic, ParamSpec, Self, TypeVar
 
-from cluster.client.channel import check_process, generation
-from cluster.client.own_loop import WrongLoop
+from cluster.client.connection.channel import check_process, generation
+from cluster.client.connection.loop_affinity import WrongLoop
 
 ENDING_S: Final = 2.0
 """How long the interpreter waits at exit for open clients to close."""

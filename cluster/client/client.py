@@ -31,22 +31,22 @@ from google.protobuf.descriptor_pb2 import MethodOptions
 from google.protobuf.message import Message
 
 from cluster.client import traces
-from cluster.client.additions import Additions
 from cluster.client.asks import Asks
-from cluster.client.channel import generation
-from cluster.client.connection import Connection
+from cluster.client.connection.channel import generation
+from cluster.client.connection.driver import Connection
+from cluster.client.connection.handshake import HandshakeFailed, plain_fallback
+from cluster.client.connection.loop_affinity import check_answer
+from cluster.client.connection.users import UserConnection, Users
 from cluster.client.contexts import Contexts
 from cluster.client.credentials import Credentials, Metadata, Token, credentials_of
 from cluster.client.editor import TextEditor
 from cluster.client.failures import NO_REFUSALS, error_of, error_of_rpc, is_inconclusive
-from cluster.client.handshake import HandshakeFailed, plain_fallback
 from cluster.client.local_text import Splice
-from cluster.client.own_loop import check_answer
+from cluster.client.tally_coalescing import Additions
 from cluster.client.uploads import opened, type_of, uploaded
-from cluster.client.users import UserConnection, Users
 from cluster.client.watch import Watch
 from cluster.documents import sent_values
-from cluster.documents.state.blob import BLOB_BYTES_MAX, Blob, BlobReference, downloaded, is_blob_hash
+from cluster.documents.state.values.blob import BLOB_BYTES_MAX, Blob, BlobReference, downloaded, is_blob_hash
 from cluster.errors import (
     Applied,
     ClusterError,
@@ -58,15 +58,15 @@ from cluster.errors import (
     Unauthenticated,
     Unavailable,
 )
-from cluster.http2.status import RpcError
+from cluster.foundation.http2.status import RpcError
+from cluster.foundation.payloads import Relayed
+from cluster.foundation.session.client_events import UPLOAD_CHANNEL, Intent, Settings
+from cluster.foundation.session.client_writes import is_outcome
+from cluster.foundation.session.failures import failure_of
+from cluster.foundation.session.forgotten_keys import KEPT_MS, ON_ITS_WAY_MS
+from cluster.foundation.session.operations import Consistency, Counted, FeedChange, Found, Kind, Reply
+from cluster.foundation.session.trace_context import HEADER
 from cluster.ids import DocumentId, Position, Principal, check_channel, check_key, check_space
-from cluster.payloads import Relayed
-from cluster.session.client_events import UPLOAD_CHANNEL, Intent, Settings
-from cluster.session.client_writes import is_outcome
-from cluster.session.failures import failure_of
-from cluster.session.forgotten_keys import KEPT_MS, ON_ITS_WAY_MS
-from cluster.session.operations import Consistency, Counted, FeedChange, Found, Kind, Reply
-from cluster.session.trace_context import HEADER
 from cluster.v1 import admin_pb2
 from cluster.v1 import documents_pb2 as wire
 

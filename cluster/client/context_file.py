@@ -25,8 +25,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.errors import ConfigurationInvalid, InvalidName
+from cluster.foundation.text_files import InvalidToml, plain_pem, toml_of
 from cluster.ids import Principal
-from cluster.text_files import InvalidToml, plain_pem, toml_of
 
 FORMAT: Final = 1
 _HEAD: Final = "# How to reach a cluster of Moot. Keep this file secret: whoever has it can act as its owner.\n"

@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from cluster.documents.state.blob import BlobReference
+from cluster.documents.state.values.blob import BlobReference
 
 
 def converted(value: Any, kind: Any) -> Any:

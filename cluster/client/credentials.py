@@ -31,10 +31,10 @@ from typing import Final
 import msgspec
 
 from cluster.client.context_file import Context, ContextInvalid, check_certificate, check_no_url
-from cluster.decoding import UNDECODABLE
 from cluster.errors import PASSING, Applied, TokenExpired, Unauthenticated, Unavailable
-from cluster.guests import GUEST_TOKEN, guest_of
-from cluster.text_files import plain_pem, text_of
+from cluster.foundation.decoding import UNDECODABLE
+from cluster.foundation.guests import GUEST_TOKEN, guest_of
+from cluster.foundation.text_files import plain_pem, text_of
 
 logger = logging.getLogger(__name__)
 
@@ -42,7 +42,7 @@ TOKEN_TIMEOUT_S: Final = 30.0
 """Long enough for a user to confirm an interactive login."""
 RENEW_BEFORE_S: Final = 5.0
 CLUSTER_AUTHORITY: Final = ((("commonName", "Moot cluster"),),)
-"""The subject of every cluster's own CA certificate; see `cluster.security.certificates`."""
+"""The subject of every cluster's own CA certificate; see `cluster.foundation.security.certificates`."""
 AUTHORITIES_REMEMBERED_MAX: Final = 64
 
 Token = str | Callable[[], str | Awaitable[str]]

@@ -24,11 +24,11 @@ from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, overload
 
+from cluster.client.connection.loop_affinity import OwnLoop
 from cluster.client.local_text import LocalText, Splice
-from cluster.client.own_loop import OwnLoop
 from cluster.client.watch import Change
 from cluster.documents.state.errors import StaleEdit
-from cluster.documents.state.patch import pointer
+from cluster.documents.state.patches.patch import pointer
 from cluster.errors import InvalidRequest, PositionRewound, Unavailable
 from cluster.ids import Position
 

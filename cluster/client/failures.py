@@ -23,9 +23,9 @@ from cluster.errors import (
     Unauthenticated,
     Unavailable,
 )
-from cluster.http2.status import RpcError, StatusCode
-from cluster.session.failures import error_of as session_error_of
-from cluster.session.operations import Failure
+from cluster.foundation.http2.status import RpcError, StatusCode
+from cluster.foundation.session.failures import error_of as session_error_of
+from cluster.foundation.session.operations import Failure
 
 NO_REFUSALS: Final[Mapping[str, type[Exception]]] = {}
 _DETAILS_METADATA: Final = "grpc-status-details-bin"

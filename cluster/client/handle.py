@@ -29,11 +29,11 @@ from cluster.client.client import Document
 from cluster.client.conversion import converted
 from cluster.client.watch import Watch
 from cluster.documents import sent_values
-from cluster.documents.state.blob import Blob, BlobReference
-from cluster.documents.state.scalars import JSON_INT_MAX
+from cluster.documents.state.values.blob import Blob, BlobReference
+from cluster.documents.state.values.scalars import JSON_INT_MAX
 from cluster.errors import Applied, ClusterError, InvalidPayload, UnknownChannel
+from cluster.foundation.session.operations import Consistency, PassedEvent
 from cluster.ids import Position
-from cluster.session.operations import Consistency, PassedEvent
 
 ViewT = TypeVar("ViewT")
 ArgumentsT = TypeVar("ArgumentsT", bound=Mapping[str, object])

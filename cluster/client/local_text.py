@@ -16,8 +16,8 @@ from collections import deque
 from collections.abc import Iterable
 from typing import Final
 
-from cluster.documents.state.splices import Splice as Shape
-from cluster.documents.state.splices import rebase
+from cluster.documents.state.values.splices import Splice as Shape
+from cluster.documents.state.values.splices import rebase
 
 TYPED_MAX: Final = 256
 """The maximum number of splices in one edit. Further splices wait for the next edit."""

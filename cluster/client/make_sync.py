@@ -81,7 +81,7 @@ from cluster.client.handle import fitting, payload_of, plain, taken
 from cluster.client.local_text import Splice
 from cluster.errors import Applied
 from cluster.ids import DocumentId, Position
-from cluster.session.operations import PassedEvent
+from cluster.foundation.session.operations import PassedEvent
 
 ViewT = TypeVar("ViewT")
 ArgumentsT = TypeVar("ArgumentsT", bound=Mapping[str, object])

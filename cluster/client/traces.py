@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from cluster.session.trace_context import HEADER
+from cluster.foundation.session.trace_context import HEADER
 
 WORK: Final = "moot.work"
 

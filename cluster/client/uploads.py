@@ -12,8 +12,8 @@ from typing import Any, BinaryIO, Final
 
 import msgspec
 
-from cluster.documents.state.blob import BLOB_BYTES_MAX, UPLOAD_DIGITS, Blob, uploaded_blob
-from cluster.documents.state.media_types import DEFAULT_MEDIA_TYPE, normalized
+from cluster.documents.state.values.blob import BLOB_BYTES_MAX, UPLOAD_DIGITS, Blob, uploaded_blob
+from cluster.documents.state.values.media_types import DEFAULT_MEDIA_TYPE, normalized
 from cluster.errors import InvalidRequest, UploadLost
 
 PART_BYTES: Final = BLOB_BYTES_MAX

@@ -12,9 +12,9 @@ import msgspec
 
 from cluster.client.failures import NO_REFUSALS, error_of
 from cluster.documents import sent_values
-from cluster.documents.state.patch import apply_patch
+from cluster.documents.state.patches.patch import apply_patch
+from cluster.foundation.session.operations import Delta, Failure, PassedEvent, events_of
 from cluster.ids import Position
-from cluster.session.operations import Delta, Failure, PassedEvent, events_of
 
 _decode = msgspec.json.decode
 

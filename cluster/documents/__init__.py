@@ -1,29 +1,33 @@
 """The document runtime: compiles deployed bundles, executes commands, and produces outcomes, state and views.
 
+This is the deterministic state machine that shards replicate. It knows nothing of Raft or of the network.
+
 `runtime.py` is the interface between a shard and this package; read it first. A shard passes commands to an `Instance` and
 stores the outcomes. It depends only on the types in that file.
 
-    runtime.py          the protocols Loader, Program, Instance and Projection; Invocation in, Outcome out
-    declaration/        the API for declaring a document (Document, on, read, field), and the reader of declarations
-    deploy/             bundle packing, static checks and loading
-    execution/          serial, atomic execution of commands, upgrades and repairs
-    handlers/           the handler context (Command): random numbers, alarms, asks, connections and events
-    http/               HTTP requests to documents, and the static files of a bundle
-    views/              per-viewer views and deltas
-    state/              typed fields, tracked writes, rollback and patches
-    sandbox/            the instrumentation that meters author code, and the builtins available to that code
-    local_time/         time zones from the rules in a bundle, and cron schedules
-    portable/           replacements for interpreter behaviour that differs between Python versions
-    wasm/               builds document classes from the manifests of WebAssembly bundles
-    meter.py            the execution budget of the running command
-    seeds.py            separates a command's random values from its IDs
-    runaways.py         errors for author code that the node interrupted for using too much time or memory
-    quarantine.py       temporarily rejects reads that were interrupted
-    source.py           helpers for parsing and inspecting author source code
-    refusal.py          the exceptions that represent refusals in clients and tests
-    sent_values.py      encodes the values that Python clients, workers and tests send
-    canonical_json.py   strict JSON decoding and canonical encoding
-    header_parameters.py   a parser for the parameters of media types and multipart headers
+runtime.py            the protocols Loader, Program, Instance and Projection; Invocation in, Outcome out
+api/                  the API for declaring a document: Document, on, read and field
+declaration/          reads and validates declarations
+deploy/               bundle packing, static checks and loading
+execution/            serial, atomic execution of commands, upgrades and repairs
+handlers/             the handler context (Command): random numbers, alarms, asks, connections and events
+http/                 HTTP requests to documents, and the static files of a bundle
+views/                per-viewer views and deltas
+state/                typed fields, tracked writes, rollback and patches
+sandbox/              the instrumentation that meters author code, and the builtins available to that code
+local_time/           time zones from the rules in a bundle, and cron schedules
+portable/             replacements for interpreter behaviour that differs between Python versions
+wasm/                 documents compiled to WebAssembly
+typescript/           the library and build tool for documents written in TypeScript
+meter.py              the execution budget of the running command
+seeds.py              separates a command's random values from its IDs
+runaways.py           errors for author code that the node interrupted for using too much time or memory
+quarantine.py         temporarily rejects reads that were interrupted
+source.py             helpers for parsing and inspecting author source code
+refusal.py            the exceptions that represent refusals in clients and tests
+sent_values.py        encodes the values that Python clients, workers and tests send
+canonical_json.py     strict JSON decoding and canonical encoding
+header_parameters.py  a parser for the parameters of media types and multipart headers
 
 To follow a class from deployment to its first command, read deploy/ (its module list is in pipeline order),
 declaration/class_reader.py, execution/program.py, and `run` in execution/instance.py.

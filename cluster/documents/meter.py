@@ -124,7 +124,7 @@ class Meter:
     the former, and the function's ID and its arguments for the latter. Each entry references the object or function, so that
     the ID is not reused.
     loads: whether the modules of a bundle are being loaded.
-    uploads: whether the values being decoded may refer to uploaded files (`cluster.documents.state.blob`).
+    uploads: whether the values being decoded may refer to uploaded files (`cluster.documents.state.values.blob`).
     lent_blobs: during a call of a WebAssembly function, the blobs that it has received, by hash and media type.
     emitted: the events that the command emitted (see handlers/events.py).
     decimals_fixed: whether the fixed decimal context is already active (see `FixedDecimals`).

@@ -1,7 +1,7 @@
 """Errors for runaways: author code that the node interrupts for using too much CPU time or memory, regardless of its steps.
 
 Time and memory usage differ between replicas, so a runaway is never an outcome. A runaway command is parked until an entry in
-the shard's log aborts or retries it (`cluster.shard.parking`). A runaway read fails only on this node.
+the shard's log aborts or retries it (`cluster.shard.faults.parking`). A runaway read fails only on this node.
 """
 
 from __future__ import annotations

@@ -20,9 +20,9 @@ import msgspec
 from msgspec import Struct
 
 from cluster.errors import AskClosed, ConnectionUnchanged, HandlerRefused, NotArmed
+from cluster.errors.wording import reworded
+from cluster.foundation.payloads import Payload, Redacted
 from cluster.ids import DocumentId, Principal
-from cluster.payloads import Payload, Redacted
-from cluster.rewording import reworded
 
 if TYPE_CHECKING:
     from cluster.documents.state import StateType

@@ -24,10 +24,10 @@ from uuid import UUID
 
 import msgspec
 
-from cluster.documents.state.annotations import json_form
-from cluster.documents.state.blob import Blob, as_sent
-from cluster.documents.state.record import Record
 from cluster.documents.state.types import check_encodable
+from cluster.documents.state.values.annotations import json_form
+from cluster.documents.state.values.blob import Blob, as_sent
+from cluster.documents.state.values.record import Record
 from cluster.errors import InvalidArguments, InvalidPayload
 from cluster.ids import Principal
 

@@ -25,7 +25,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta, Struct
 
-from cluster.decoding import UNDECODABLE
+from cluster.foundation.decoding import UNDECODABLE
 from cluster.gossip.config import MEMBERS_MAX
 from cluster.ids import NodeId
 

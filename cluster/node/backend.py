@@ -7,14 +7,14 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Protocol
 
-from cluster.gateway.backend import Deliver, Follow
+from cluster.foundation.session.operations import Delta, Operation, Reply
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
-from cluster.node.call_times import CallTimes, OpenCalls
 from cluster.node.loop import NodeLoop, monotonic_ms
-from cluster.session.operations import Delta, Operation, Reply
+from cluster.node.monitoring.call_times import CallTimes, OpenCalls
+from cluster.router.backend import Deliver, Follow
 
 if TYPE_CHECKING:
-    from cluster.node.tracing import Tracing
+    from cluster.node.telemetry.tracing import Tracing
 
 
 class NodeStream:
@@ -33,7 +33,7 @@ class NodeStream:
         self._loop.on_client(self._loop.core.streams.grant, self._number, watch, credit_bytes)
 
     def submit_to(self, part: int, operation: Operation) -> None:
-        """Implements `cluster.gateway.backend.Stream`. `part` is a shard ID."""
+        """Implements `cluster.router.backend.Stream`. `part` is a shard ID."""
         self._loop.core.streams.submit_to(self._number, ShardId(part), operation, monotonic_ms())
         self._loop.wake()
 
@@ -43,7 +43,7 @@ class NodeStream:
         self._loop.wake()
 
     def connection(self, principal: str, watch: int) -> str:
-        """See `cluster.gateway.backend.Stream`."""
+        """See `cluster.router.backend.Stream`."""
         return self._loop.core.streams.connection(self._number, principal, watch)
 
     def close(self) -> None:
@@ -78,7 +78,7 @@ class Admin(Protocol):
 
 
 class NodeBackend:
-    """The implementation of `cluster.gateway.backend.Backend` for a real node."""
+    """The implementation of `cluster.router.backend.Backend` for a real node."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""Rebalances client connections across nodes, using the policies in `cluster.session.spreading` and `steering`.
+"""Rebalances client connections across nodes, using the policies in `cluster.foundation.session.spreading` and `steering`.
 
 To avoid further disruption, no client is moved while the cluster is changing or this node cannot reach all leaders.
 """
@@ -9,16 +9,16 @@ import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Final
 
-from cluster.core.clients.directory import DocumentDirectory
-from cluster.core.node_core import NodeCore
-from cluster.gateway.server import Gateway
+from cluster.foundation.session.spreading import is_crowded
+from cluster.foundation.session.steering import Steering
 from cluster.gossip.messages import State
 from cluster.ids import NodeId
+from cluster.node.core.clients.directory import DocumentDirectory
+from cluster.node.core.node_core import NodeCore
 from cluster.node.membership.membership import NodeStatus
-from cluster.placement.rules import PlacementRules
-from cluster.placement.view import Liveness
-from cluster.session.spreading import is_crowded
-from cluster.session.steering import Steering
+from cluster.router.server import Gateway
+from cluster.shard.placement.rules import PlacementRules
+from cluster.shard.placement.view import Liveness
 
 LOOK_EVERY_S: Final = 30.0
 """Longer than gossip needs to propagate the effect of the previous round."""

@@ -14,12 +14,12 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Final, TypeVar
 
-from cluster.core.deploy.analyses import AnalysedLoader
 from cluster.documents.deploy.analysis import analyse
 from cluster.documents.deploy.bundle import decode
 from cluster.documents.deploy.loader import Loadable, is_loaded
 from cluster.errors import ClusterError, CodeMissing
-from cluster.logs import log_event
+from cluster.foundation.logs import log_event
+from cluster.node.core.deploy.analyses import AnalysedLoader
 from cluster.node.loop import NodeLoop
 from cluster.node.native_code import NativeCode
 

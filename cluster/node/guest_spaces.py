@@ -13,11 +13,11 @@ from typing import Final
 
 from cluster.documents.deploy.bundle import decode
 from cluster.errors import ApplyHalted, CodeMissing, InvalidBundle
-from cluster.guests import GUESTS_SINCE_FORMAT
-from cluster.shard.model.deployments import Space
+from cluster.foundation.guests import GUESTS_SINCE_FORMAT
+from cluster.foundation.text_files import json_of
+from cluster.shard.model.code.deployments import Space
+from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.metadata_cache import MetadataCache
-from cluster.shard.model.program_cache import ProgramCache
-from cluster.text_files import json_of
 
 SEARCHED_BYTES_MAX: Final = 4 * 1024 * 1024
 """After reading this much code, a search of all spaces pauses until the client retries."""
@@ -30,7 +30,7 @@ _NON_ASCII_OPTION: Final = re.compile(rb"[\x80-\xff][uest]{0,5}" + _AFTER_NAME)
 
 
 class GuestSpaces:
-    """A cached check of the deployed code. Implements `cluster.gateway.guest_admission.Spaces`.
+    """A cached check of the deployed code. Implements `cluster.router.auth.guest_admission.Spaces`.
 
     bundle: returns the bundle with a given hash, or None if this node does not have it.
     """

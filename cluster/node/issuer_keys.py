@@ -21,12 +21,12 @@ from urllib.parse import urlsplit
 import h11
 import msgspec
 
-from cluster.access import Authority, SigningKey
-from cluster.decoding import UNDECODABLE
 from cluster.errors import ClusterError, InvalidRequest
-from cluster.logs import log_event
-from cluster.security.key_sets import KEY_SET_BYTES_MAX, read_key_set
-from cluster.text_files import plain_pem
+from cluster.foundation.access import Authority, SigningKey
+from cluster.foundation.decoding import UNDECODABLE
+from cluster.foundation.logs import log_event
+from cluster.foundation.security.key_sets import KEY_SET_BYTES_MAX, read_key_set
+from cluster.foundation.text_files import plain_pem
 
 TIMEOUT_S: Final = 5.0
 DISCOVERY: Final = "/.well-known/openid-configuration"
@@ -139,7 +139,8 @@ class _Attempt(NamedTuple):
 
 
 class KeyRefresher(ABC):
-    """A rate-limited background refresher of the signing keys of issuers. Implements `cluster.security.issuers.KeySource`.
+    """A rate-limited background refresher of the signing keys of issuers. Implements
+    `cluster.foundation.security.issuers.KeySource`.
 
     clock_s: a monotonic clock.
     """

@@ -12,12 +12,12 @@ import logging
 from collections.abc import Callable
 from typing import Protocol
 
-from cluster.core.node_core import NodeCore
 from cluster.errors import ClusterError
+from cluster.foundation.logs import log_event
 from cluster.ids import NodeId, ShardId
-from cluster.logs import log_event
+from cluster.node.core.node_core import NodeCore
 from cluster.node.loop import monotonic_ms
-from cluster.placement.move import ConfigurationStatus
+from cluster.shard.placement.move import ConfigurationStatus
 
 AT_ONCE_MAX = 8
 POLL_MS = 5

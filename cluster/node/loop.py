@@ -17,26 +17,26 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar, TypeVarTuple
 
-from cluster.core.alone import run_alone
-from cluster.core.lanes import Lane
-from cluster.core.node_core import NodeCore
-from cluster.core.outbox import Ready
 from cluster.errors import IdentityFenced, Overloaded, StorageError, StorageFull, TooLarge, Unavailable
+from cluster.foundation.logs import log_event
+from cluster.foundation.session.failures import failure_of
+from cluster.foundation.session.operations import Delta, Operation, Reply
 from cluster.ids import NodeId
-from cluster.logs import log_event
-from cluster.node.call_times import CallTimes
-from cluster.node.disk_space import DiskSpace
-from cluster.node.garbage import Collector
-from cluster.node.guard import Guard
-from cluster.node.long_turns import LongTurns
-from cluster.node.stall_heartbeats import StallHeartbeater
+from cluster.node.core.node_core import NodeCore
+from cluster.node.core.outbox import Ready
+from cluster.node.core.peers.lanes import Lane
+from cluster.node.core.single_node import run_alone
+from cluster.node.monitoring.call_times import CallTimes
+from cluster.node.monitoring.slow_turns import LongTurns
+from cluster.node.transport.peer import PeerTransport
+from cluster.node.watchdogs.disk_space import DiskSpace
+from cluster.node.watchdogs.gc_schedule import Collector
+from cluster.node.watchdogs.runaway_guard import Guard
+from cluster.node.watchdogs.stall_heartbeats import StallHeartbeater
 from cluster.raft.effects import Loss
-from cluster.session.failures import failure_of
-from cluster.session.operations import Delta, Operation, Reply
 from cluster.shard.messages.divergence import Remedy
 from cluster.shard.messages.ready import StreamKey
-from cluster.storage.engine import Batch, Engine
-from cluster.transport.peer import PeerTransport
+from cluster.shard.storage.engine import Batch, Engine
 
 INLINE_SYNC_MS_MAX = 4.0
 """`auto` syncs inline, blocking the event loop, while the smoothed latency of inline syncs is below this."""
@@ -324,7 +324,7 @@ class NodeLoop:
         self._end_turn(now_ms)
 
     def _run_alone(self, ends_ms: float) -> None:
-        """Run the fast path for a node without peers; see `cluster.core.alone`."""
+        """Run the fast path for a node without peers; see `cluster.node.core.single_node`."""
         held, needs_sync = run_alone(self.core, self._compute, _wall_ms, self.write, lambda: monotonic_ms() >= ends_ms)
         if needs_sync:
             self._sync()
@@ -517,8 +517,8 @@ class NodeLoop:
     def _send(self, node: NodeId, lane: Lane, frame: bytes) -> bool:
         """Return whether the transport accepted the frame.
 
-        The core turns an oversized response into an error (`cluster.core.frames`), and bounds all other messages. Should a
-        frame be too large anyway, it is dropped, so that no document can crash a node.
+        The core turns an oversized response into an error (`cluster.node.core.peers.frames`), and bounds all other messages.
+        Should a frame be too large anyway, it is dropped, so that no document can crash a node.
         """
         try:
             return self._transport.send(node, lane, frame)

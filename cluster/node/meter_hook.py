@@ -1,6 +1,7 @@
 """Test hook, off by default: disables step metering in this process, as if no operation had a price.
 
-Only the guard (`cluster.node.guard`) can then stop a runaway command, which the acceptance test and the benchmark observe.
+Only the guard (`cluster.node.watchdogs.runaway_guard`) can then stop a runaway command, which the acceptance test and the
+benchmark observe.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Compiles the WebAssembly modules of documents, and caches their native code in the data directory.
 
-A child process (`cluster.wasm.compiler`) compiles one module at a time, so the node keeps serving. After a restart, cached code
-loads in milliseconds.
+A child process (`cluster.documents.wasm.engine.compiler`) compiles one module at a time, so the node keeps serving. After a
+restart, cached code loads in milliseconds.
 
 Invariant: native code runs unchecked, so it is never accepted from a peer or a client. Each cache file starts with the hash of
 its contents, because a crash can leave a partial file.
@@ -19,10 +19,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.documents.deploy.bundle import Bundle
+from cluster.documents.deploy.wasm_loading import CompiledManifest, module_of, unfit
 from cluster.documents.wasm.compiling import engine
+from cluster.documents.wasm.engine.compiler import CPU_SECONDS_MAX, DATA_BYTES_MAX, UNFIT
 from cluster.documents.wasm.guest import Guest, Program, UnfitModule
-from cluster.documents.wasm.loading import CompiledManifest, module_of, unfit
-from cluster.wasm.compiler import CPU_SECONDS_MAX, DATA_BYTES_MAX, UNFIT
 
 DIGEST_BYTES: Final = 32
 FILES_KEPT_MAX: Final = 64
@@ -95,7 +95,11 @@ async def _compile_once(module: bytes, format: int) -> bytes:
     """Run the compiler process once. Raises UnfitModule or _NoRoom."""
     try:
         child = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-m", "cluster.wasm.compiler", str(format)), cwd=_HERE, stdin=PIPE, stdout=PIPE, stderr=PIPE
+            *(sys.executable, "-m", "cluster.documents.wasm.engine.compiler", str(format)),
+            cwd=_HERE,
+            stdin=PIPE,
+            stdout=PIPE,
+            stderr=PIPE,
         )
     except OSError as error:
         raise _NoRoom(error.strerror) from None

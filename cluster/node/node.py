@@ -24,14 +24,13 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 import msgspec
 
-from cluster.config import NodeConfig
-from cluster.core.lanes import Lane
-from cluster.core.node_core import NodeCore
 from cluster.errors import ClusterError, OperatorError, StorageDamaged, StorageFull
-from cluster.gateway.identity import is_loopback_host
+from cluster.foundation.config import NodeConfig
+from cluster.foundation.logs import log_event
+from cluster.foundation.python_support import require_supported_python
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.gossip.messages import Load
 from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE, NodeId, is_router
-from cluster.logs import log_event
 from cluster.node.admin.drain import ask_for_copies, remove_empty_nodes
 from cluster.node.assembly.core import Core, build_core, placement_rules
 from cluster.node.assembly.gateway import Gateways, build_gateway
@@ -40,7 +39,8 @@ from cluster.node.assembly.services import Services, build_services, build_span_
 from cluster.node.assembly.storage import Storage, build_storage
 from cluster.node.backend import run_operation
 from cluster.node.client_spread import is_calm, keep_clients_spread, other_gateways
-from cluster.node.guard import Guard
+from cluster.node.core.node_core import NodeCore
+from cluster.node.core.peers.lanes import Lane
 from cluster.node.leader_transfer import keep_drained, transfer_all
 from cluster.node.loop import NodeLoop, monotonic_ms
 from cluster.node.membership.bootstrap import (
@@ -50,7 +50,7 @@ from cluster.node.membership.bootstrap import (
     check_addresses,
     introduce_to,
 )
-from cluster.node.membership.copies import replaced
+from cluster.node.membership.clone_detection import replaced
 from cluster.node.membership.data_directory import note_failure
 from cluster.node.membership.gossip import NodeGossip
 from cluster.node.membership.join_server import (
@@ -60,23 +60,23 @@ from cluster.node.membership.join_server import (
     wall_ms,
 )
 from cluster.node.meter_hook import switch_off_charges
-from cluster.node.open_files import Shortage, open_files, raise_limit
-from cluster.node.resource_usage import MEBIBYTE, coarse
+from cluster.node.monitoring.resource_usage import MEBIBYTE, coarse
 from cluster.node.rotation import Rotation
-from cluster.placement.rules import PlacementRules
-from cluster.python_support import require_supported_python
-from cluster.session.operations import Kind, Operation
+from cluster.node.transport.introduction import Introduced
+from cluster.node.transport.peer_wire import Introduction
+from cluster.node.transport.tcp import TcpPeerTransport
+from cluster.node.watchdogs.open_files import Shortage, open_files, raise_limit
+from cluster.node.watchdogs.runaway_guard import Guard
+from cluster.router.auth.identity import is_loopback_host
 from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.placement.rules import PlacementRules
 from cluster.shard.system.program import OPERATOR
-from cluster.transport.introduction import Introduced
-from cluster.transport.peer_wire import Introduction
-from cluster.transport.tcp import TcpPeerTransport
 
 if TYPE_CHECKING:
+    from cluster.foundation.security.certificates import Proof
+    from cluster.node.archive.object_store import ObjectStore
     from cluster.node.membership.credentials import Credentials
-    from cluster.node.object_store import ObjectStore
     from cluster.node.security import ClientCertificate, NodeSecurity
-    from cluster.security.certificates import Proof
 
 BOOTSTRAP_RETRY_MS = 200
 FLUSH_EVERY_S = 24 * 3600.0
@@ -438,8 +438,8 @@ class Node:
         """Create the client for the archive, if one is configured. Raises ConfigurationInvalid."""
         if not self.config.archive:
             return None
-        from cluster.node.object_store import ObjectStore
-        from cluster.security.archive_keys import ArchiveKeys
+        from cluster.node.archive.encryption import ArchiveKeys
+        from cluster.node.archive.object_store import ObjectStore
 
         keys = ArchiveKeys.load(self.config.archive_key_file)
         return ObjectStore(self.config.archive, "", self.config.archive_credentials, keys, Path(self.config.data_dir))
@@ -454,8 +454,8 @@ class Node:
 
     async def _delete_outdated(self, store: ObjectStore) -> None:
         """Run archive retention while this node leads the system shard and may write to the archive."""
-        from cluster.core.archiving.known import KnownHistory
-        from cluster.node.retention import delete_outdated, restorable_shards
+        from cluster.node.archive.retention import delete_outdated, restorable_shards
+        from cluster.node.core.archiving.identity.known_timelines import KnownHistory
 
         def leads() -> bool:
             archiver = self.core.archiver

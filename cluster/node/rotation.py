@@ -5,9 +5,9 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 
-from cluster.core.node_core import NodeCore
-from cluster.core.readiness import Readiness, Status, observe
-from cluster.logs import log_event
+from cluster.foundation.logs import log_event
+from cluster.node.core.node_core import NodeCore
+from cluster.node.core.readiness import Readiness, Status, observe
 from cluster.node.loop import monotonic_ms
 
 _log = logging.getLogger(__name__)

@@ -21,12 +21,12 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, Protocol
 
-from cluster.durable_files import FULL, replace_file, sync_directory
 from cluster.errors import StorageError, StorageFull
-from cluster.logs import log_event
+from cluster.foundation.durable_files import FULL, replace_file, sync_directory
+from cluster.foundation.logs import log_event
 from cluster.node.membership.cluster_file import CLUSTER_FILE
 from cluster.node.membership.data_directory import IDENTITY_FILE, SAFETY_COPIES, SECRETS, STORE
-from cluster.node.power_loss import POWER_FILE
+from cluster.node.watchdogs.power_loss import POWER_FILE
 
 DAY_MS: Final = 86_400_000
 KEEP_MS: Final = 7 * DAY_MS

@@ -15,27 +15,27 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from cluster.access import Access, SecretsInForce
-from cluster.config import NodeConfig, is_wildcard
 from cluster.errors import ConfigurationInvalid
-from cluster.gateway.audit import refused_peer
-from cluster.gateway.token_identity import TokenIdentity
+from cluster.foundation.access import Access, SecretsInForce
+from cluster.foundation.config import NodeConfig, is_wildcard
+from cluster.foundation.logs import log_event
+from cluster.foundation.security.certificates import Certificate, Proof, certificate_fingerprint, expires_s, key_fingerprint
+from cluster.foundation.security.host_certificates import HostCertificates
+from cluster.foundation.security.issuers import IssuedTokens
+from cluster.foundation.security.router_credential import encode_token_keys, valid_until_s
+from cluster.foundation.security.sealing import Seal
+from cluster.foundation.security.secrets import Secrets, SecretsFolder
+from cluster.foundation.security.tls import gateway_context, show
+from cluster.foundation.security.tokens import TokenSigner, TokenVerifier
+from cluster.foundation.text_files import plain_pem
 from cluster.ids import NodeId
-from cluster.logs import log_event
 from cluster.node.admin.context import Security
 from cluster.node.issuer_keys import Decide, IssuerKeys
 from cluster.node.membership.bootstrap import Shown
 from cluster.node.membership.credentials import Credentials, read_newer
-from cluster.security.certificates import Certificate, Proof, certificate_fingerprint, expires_s, key_fingerprint
-from cluster.security.host_certificates import HostCertificates
-from cluster.security.issuers import IssuedTokens
-from cluster.security.router_credential import encode_token_keys, valid_until_s
-from cluster.security.sealing import Seal
-from cluster.security.secrets import Secrets, SecretsFolder
-from cluster.security.tls import gateway_context, show
-from cluster.security.tokens import TokenSigner, TokenVerifier
-from cluster.text_files import plain_pem
-from cluster.transport.authentication import PeerAuthenticator
+from cluster.node.transport.authentication import PeerAuthenticator
+from cluster.router.auth.audit import refused_peer
+from cluster.router.auth.token_identity import TokenIdentity
 
 RENEWAL_CHECK_S: Final = 60.0
 LOCAL_NAME: Final = "localhost"

@@ -14,8 +14,6 @@ from typing import Any
 import msgspec
 
 from cluster import errors
-from cluster.access import on_behalf_of
-from cluster.core.node_core import NodeCore
 from cluster.errors import (
     Applied,
     ClusterError,
@@ -29,14 +27,16 @@ from cluster.errors import (
     UnknownDocument,
     UnknownNode,
 )
+from cluster.errors.wording import reworded
+from cluster.foundation.access import on_behalf_of
+from cluster.foundation.session.failures import error_of
+from cluster.foundation.session.identity import IDENTITY_BYTES
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE, Principal
-from cluster.rewording import reworded
-from cluster.session.failures import error_of
-from cluster.session.identity import IDENTITY_BYTES
-from cluster.session.operations import Kind, Operation, Reply
+from cluster.node.core.node_core import NodeCore
+from cluster.shard.map import nodes as registry
+from cluster.shard.map.nodes import Nodes, RegisteredNode
 from cluster.shard.system.program import OPERATOR
-from cluster.shardmap import nodes as registry
-from cluster.shardmap.nodes import Nodes, RegisteredNode
 
 COMMAND_TIMEOUT_MS = 10_000.0
 COMMAND_ATTEMPTS_MAX = 40

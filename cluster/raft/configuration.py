@@ -23,8 +23,8 @@ from itertools import pairwise
 
 import msgspec
 
-from cluster.decoding import UNDECODABLE
 from cluster.errors import ChangePending, InvalidRequest
+from cluster.foundation.decoding import UNDECODABLE
 from cluster.ids import LogIndex, NodeId, ReplicaId
 from cluster.raft.messages import Configuration, Places, Run
 
@@ -169,7 +169,7 @@ def single_survivor(now: Configuration, survivor: ReplicaId, node: NodeId, index
     line: passed to `Lineage.forked`, which raises InvalidRequest if it is out of range.
 
     This is the only step that violates the module's invariant. The caller must ensure that no majority of `now` can ever form
-    again (`cluster.placement.recovery`).
+    again (`cluster.shard.recovery.planner`).
     """
     assert survivor > highest_of(now), "the survivor must continue under an unused replica ID"
     lineage = now.lineage.forked(index, line)

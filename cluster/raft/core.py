@@ -42,8 +42,8 @@ import math
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from cluster.empty import NO_ITEMS
 from cluster.errors import NotLeader, StorageDamaged
+from cluster.foundation.empty import NO_ITEMS
 from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.raft import election, follower, lease, membership, quiescence, reads, replication, roles, transfer
 from cluster.raft.config import RaftConfig

@@ -10,7 +10,7 @@ list it as a voter (trap 16).
 
 from __future__ import annotations
 
-from cluster.empty import NO_ENTRIES
+from cluster.foundation.empty import NO_ENTRIES
 from cluster.ids import ReplicaId, Term
 from cluster.raft import lease, quorum, roles
 from cluster.raft.effects import Loss, Role

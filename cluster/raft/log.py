@@ -12,8 +12,8 @@ from __future__ import annotations
 
 from bisect import bisect_right
 
-from cluster.empty import NO_ITEMS
 from cluster.errors import InvalidRequest
+from cluster.foundation.empty import NO_ITEMS
 from cluster.ids import LogIndex, Term
 from cluster.raft.configuration import entries_in
 from cluster.raft.events import LogStorage

@@ -9,7 +9,7 @@ from __future__ import annotations
 import enum
 import math
 
-from cluster.empty import NO_ITEMS
+from cluster.foundation.empty import NO_ITEMS
 from cluster.ids import LogIndex
 from cluster.raft.events import NEVER
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 
-from cluster.empty import NO_ENTRIES, NO_ITEMS
+from cluster.foundation.empty import NO_ENTRIES, NO_ITEMS
 from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.raft import lease
 from cluster.raft.effects import Loss, Role

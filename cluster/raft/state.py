@@ -5,7 +5,7 @@ change durable fields only through `save_vote`, `append`, `adopt`, `truncate_fro
 the step therefore contains all changes, and no dependent message can be sent before it.
 
 A node has thousands of idle groups, so empty fields must be small. Queues are lists, because an empty deque takes 600 bytes and
-an empty list 60, and empty lists and dictionaries are shared (`cluster.empty`).
+an empty list 60, and empty lists and dictionaries are shared (`cluster.foundation.empty`).
 
 Invariants: snapshot <= last_applied <= commit_index <= last index. The vote belongs to the current term. Leader-only fields are
 empty in other roles.
@@ -16,8 +16,8 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, NamedTuple
 
-from cluster.empty import NO_ENTRIES, NO_ITEMS
 from cluster.errors import InvalidRequest, LogLost, StorageDamaged
+from cluster.foundation.empty import NO_ENTRIES, NO_ITEMS
 from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.raft.config import RaftConfig
 from cluster.raft.configuration import decode, others_of, voters_of

@@ -1,16 +1,18 @@
 """Offline replay of a document's history. State is a function of the commands, so every earlier state can be reconstructed.
 
-    file.py           the file format of an exported history
-    gaps.py           finds the commands that are missing from a history
-    verify.py         replays a history and verifies every outcome, every response and the hash chain
-    timeline.py       time travel: views at any position, diffs between positions, and the commands that changed a value
-    cursor.py         seeks forward and backward in a history
-    regained.py       recovers the values that an upgrade dropped, as a patch to the current state
-    shadow.py         replays a history with new code and compares it with the old code
-    audit.py          checks that a secret did not leak to a viewer, by changing the secret and comparing the views
-    what_if.py        replays a history in which one command has a different payload
-    other_values.py   generates a different value of the same type, to substitute for a secret
-    seen.py           a redacted export that contains only one principal's final view
+The debugging and audit tools build on this package, which runs commands with the same code as a replica.
+
+file.py             the file format of an exported history
+gaps.py             finds the commands that are missing from a history
+verify.py           replays a history and verifies every outcome, every response and the hash chain
+timeline.py         time travel: views at any position, diffs between positions, and the commands that changed a value
+cursor.py           seeks forward and backward in a history
+dropped_values.py   recovers the values that an upgrade dropped, as a patch to the current state
+shadow.py           replays a history with new code and compares it with the old code
+audit.py            checks that a secret did not leak to a viewer, by changing the secret and comparing the views
+what_if.py          replays a history in which one command has a different payload
+altered_values.py   generates a different value of the same type, to substitute for a secret
+redacted_export.py  a redacted export that contains only one principal's final view
 
 Invariant: this package has no side effects outside memory.
 """

@@ -15,10 +15,10 @@ import msgspec
 
 from cluster.documents.runtime import Code, Limits
 from cluster.errors import InvalidRequest
+from cluster.foundation.text_files import json_of
 from cluster.ids import DocumentId, Position
 from cluster.shard.apply.aborts import abort_in
 from cluster.shard.model.entries import Abort, CommandKind, HistoryRow, command_seed
-from cluster.text_files import json_of
 from cluster.v1 import admin_pb2
 
 FORMAT: Final = 1

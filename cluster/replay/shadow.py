@@ -19,12 +19,11 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from cluster.documents.execution.blobs import BLOBS_FIELD
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.handlers.alarms import ALARMS_FIELD, ASKS_FIELD, FLOWS_FIELD
 from cluster.documents.handlers.connections import CONNECTIONS_FIELD
-from cluster.documents.handlers.flows import WAITS_FIELD
-from cluster.documents.handlers.held_answers import ANSWERS_FIELD
+from cluster.documents.handlers.flows.held_answers import ANSWERS_FIELD
+from cluster.documents.handlers.flows.runtime import WAITS_FIELD
 from cluster.documents.handlers.links import LINKS_FIELD, WOKEN_FIELD
 from cluster.documents.handlers.outbox import OUTBOX_FIELD, decode_delivery
 from cluster.documents.http.webhooks import DELIVERIES_FIELD
@@ -39,6 +38,7 @@ from cluster.documents.runtime import (
     Outcome,
     Program,
 )
+from cluster.documents.state.blob_store import BLOBS_FIELD
 from cluster.errors import ClusterError, InvalidRequest
 from cluster.ids import MOOT_AUTHORITY, DocumentId, Principal
 from cluster.replay.verify import concerns_memory, run_again

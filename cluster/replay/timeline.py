@@ -16,12 +16,12 @@ from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.execution.repairs import check_order, order_of
 from cluster.documents.runtime import REPAIR_CHANNEL, Code, Invocation, Outcome
 from cluster.documents.state import Changes
-from cluster.documents.state.differences import diff
-from cluster.documents.state.patch import same, steps_of
+from cluster.documents.state.patches.differences import diff
+from cluster.documents.state.patches.patch import same, steps_of
 from cluster.errors import InvalidRequest, PermissionDenied, PositionMoved, UnknownDocument
 from cluster.ids import Position, Principal
 from cluster.replay.file import position_of
-from cluster.replay.seen import NO_SEED, seen_past
+from cluster.replay.redacted_export import NO_SEED, seen_past
 from cluster.replay.verify import Replay, instance_in, reading
 from cluster.shard.model.document import LiveDocument
 

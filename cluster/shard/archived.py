@@ -30,18 +30,18 @@ class Archived(Struct, frozen=True, array_like=True, order=True):
     archived log has no gap from the base to `through`.
     based_ms: the shard time at which that base started.
     marks: the times and indexes of earlier bases. Recorded only if cold documents are offloaded.
-    archive: the ID of the archive (`cluster.archive.identity`). Empty if stored by release 0.3 or earlier.
+    archive: the ID of the archive (`cluster.shard.archive.identity`). Empty if stored by release 0.3 or earlier.
     files_checked: whether the large files that are marked as archived have been verified to be in that archive.
     refills: how many times a leader has started to archive the shard from scratch, because the object store was replaced or had
     lost objects.
-    base_folder: the location of the base, which audits check (`cluster.core.archiving.audit`).
+    base_folder: the location of the base, which audits check (`cluster.node.core.archiving.audit`).
     logs: the log objects that audits check. The list holds the latest object with entries after the base, and one earlier
     object. It also holds any objects between the two that an undetected rollback of the object store may have removed.
     healed: the last archived entry that contains a heal. The shard needs a new base if its latest base precedes this entry.
     gap: whether entries are missing from the archive and no later base has been written yet.
     logs_dropped: whether there were more unverified log objects than `logs` can hold. If so, no audit can verify the base.
     foreign: the ID of the last archive whose log of this shard was found to differ from this replica's log
-    (`cluster.core.archiving.ownership`).
+    (`cluster.node.core.archiving.identity.ownership`).
     days: the first log object with entries after the base, and the first log object of each later day. Audits check these
     objects too.
     """

@@ -12,20 +12,21 @@ from cluster.raft.config import RaftConfig
 from cluster.raft.core import Raft
 from cluster.raft.events import Liveness
 from cluster.raft.messages import Configuration
-from cluster.shard.amnesia import Amnesia
 from cluster.shard.apply.applier import Applier, ApplierDependencies
 from cluster.shard.compaction import CompactionConfig
-from cluster.shard.isolations import Isolations
+from cluster.shard.faults.isolations import Isolations
+from cluster.shard.faults.power_loss import Amnesia
+from cluster.shard.files.state import Files, Upload
+from cluster.shard.map.map import Shard
 from cluster.shard.members import Members
 from cluster.shard.messages.ready import ReadyBuilder
-from cluster.shard.model.compilations import Compilations
+from cluster.shard.model.code.compilations import Compilations
+from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.digest import AppliedDigest
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import COMMANDS_MAX
 from cluster.shard.model.failures import HandlerFailure
-from cluster.shard.model.files import Files, Upload
 from cluster.shard.model.metadata_cache import MetadataCache
-from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.persistence.budget import CacheBudget
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.old_history import OldHistory
@@ -37,11 +38,10 @@ from cluster.shard.reads.viewers import USUAL_CROWDS, WatchGroupLimits
 from cluster.shard.replica import ShardReplica
 from cluster.shard.request_tracker import TrackerDependencies
 from cluster.shard.scheduling.read_scheduler import ReadScheduler
-from cluster.shardmap.map import Shard
-from cluster.storage.engine import Engine
-from cluster.storage.history import HistoryStore
-from cluster.storage.log import ShardLog
-from cluster.storage.records import RecordStore
+from cluster.shard.storage.engine import Engine
+from cluster.shard.storage.history import HistoryStore
+from cluster.shard.storage.log import ShardLog
+from cluster.shard.storage.records import RecordStore
 
 if TYPE_CHECKING:
     import random

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from cluster.empty import NO_ENTRIES
+from cluster.foundation.empty import NO_ENTRIES
 from cluster.ids import LogIndex, ReplicaId
 
 
@@ -19,7 +19,7 @@ class CompactionConfig:
     lagging_entries: the maximum number of entries that the leader retains for a lagging follower. A follower that is further
     behind receives a snapshot.
     bytes_max: the limit on the applied entries in all logs of a node. It overrides the numbers of entries above
-    (`cluster.core.replicas.log_budget`).
+    (`cluster.node.core.retention.log_budget`).
     cached_bytes_max: the limit on the durable entries that all replicas of a node keep in memory.
     """
 

@@ -5,7 +5,7 @@ conditions that each event sets and clears. Several conditions can hold simultan
 
 A replica that may not lead still votes and acknowledges entries, so the shard keeps its quorum. Damaged or diverged state is
 replaced with the leader's. A replica that has halted at a command is also rebuilt if another replica has applied the command;
-otherwise an operator isolates it (`cluster.core.replicas.halts`).
+otherwise an operator isolates it (`cluster.node.core.replicas.halts`).
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""The size in bytes of the applied entries in a replica's log, which `cluster.core.replicas.log_budget` limits."""
+"""The size in bytes of the applied entries in a replica's log, which `cluster.node.core.retention.log_budget` limits."""
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 
-from cluster.empty import NO_ITEMS
+from cluster.foundation.empty import NO_ITEMS
 from cluster.ids import LogIndex
 from cluster.raft.log import ENTRY_OVERHEAD_BYTES
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from cluster.empty import NO_ENTRIES
+from cluster.foundation.empty import NO_ENTRIES
 from cluster.ids import NodeId, ReplicaId
 from cluster.raft.configuration import MEMBERS_MAX
 from cluster.raft.messages import Configuration, Places

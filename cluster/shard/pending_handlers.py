@@ -16,7 +16,7 @@ from cluster.documents.handlers.alarms import waits_of
 from cluster.ids import DocumentId
 from cluster.shard.model.document import decode_record
 from cluster.shard.persistence.cache import DocumentCache
-from cluster.storage.keys import document_of, due_of
+from cluster.shard.storage.keys import document_of, due_of
 
 LOOKED_AT_MAX = 10_000
 PAGE = 256

@@ -1,4 +1,5 @@
-"""The incremental jobs that purge a shard's documents and reclaim their disk space. `cluster.core.replicas.purger` runs them.
+"""The incremental jobs that purge a shard's documents and reclaim their disk space. `cluster.node.core.retention.purger` runs
+them.
 
 A job derives its work from the stored shard and the cluster metadata, so it can be abandoned at any step and started again.
 Each step must run before the turn writes anything, so that the store includes every saved document.
@@ -19,13 +20,13 @@ from cluster.shard.apply import purges
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
 from cluster.shard.model.entries import ENTRY_BYTES_MAX, SPLIT_MARK, decode_entry
-from cluster.shard.model.floors import Floor, merged
 from cluster.shard.model.metadata_cache import space_deleted
+from cluster.shard.model.purge_summary import Floor, merged
 from cluster.shard.model.usage import ACCOUNTS
 from cluster.shard.persistence.purged_history import drop_purged
 from cluster.shard.replica import ShardReplica
-from cluster.storage import keys
-from cluster.storage.engine import Family
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Family
 
 AT_ONCE: Final = 128
 """The number of documents per step, which takes a few milliseconds."""

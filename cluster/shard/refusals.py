@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from cluster.errors import ClusterError, NotLeader, StorageDamaged, StorageError, Unavailable
-from cluster.session.failures import failure_of
-from cluster.session.operations import Failure, Operation, Reply
+from cluster.foundation.session.failures import failure_of
+from cluster.foundation.session.operations import Failure, Operation, Reply
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 
 UNREADABLE = Unavailable("this replica cannot read its stored state; retry to reach another replica", retry_after_ms=100)

@@ -10,7 +10,7 @@ Lost log: the log is missing an entry that the replica acknowledged, so its disk
 replica cannot detect this alone. The leader knows what was acknowledged and notifies the replica, which checks the claim
 against its own log. The claim cannot be stale, because within one term a follower never truncates entries that it acknowledged
 to that term's leader. An unreadable log also counts as lost, and the replica detects that itself.
-`cluster.core.replicas.lost_logs` replaces such replicas.
+`cluster.node.core.replicas.lost_logs` replaces such replicas.
 """
 
 from __future__ import annotations

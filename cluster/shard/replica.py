@@ -3,7 +3,7 @@
 The node core calls the replica, which adds its writes, messages and responses to a `ReadyBuilder`. Each turn has two phases:
 
 1. `step` processes messages, proposals and reads, and may request writes to the log.
-2. After the node's write, `apply` applies committed entries (`cluster.shard.applying`), which produces responses and deltas.
+2. After the node's write, `apply` applies committed entries (`cluster.shard.apply_loop`), which produces responses and deltas.
 
 An entry is encoded once, and the same bytes go to the followers, to the log and later to apply.
 
@@ -14,8 +14,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
-from cluster.empty import NO_ENTRIES, NO_ITEMS
 from cluster.errors import ApplyHalted, CodeMissing, InvalidRequest, PositionRewound, StorageDamaged
+from cluster.foundation.empty import NO_ENTRIES, NO_ITEMS
+from cluster.foundation.session.operations import Operation
 from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE, DocumentId, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.raft.configuration import members_of
 from cluster.raft.core import Raft
@@ -31,27 +32,27 @@ from cluster.raft.events import (
     Transfer,
 )
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, Message, RequestVote, SnapshotMeta, TimeoutNow
-from cluster.session.operations import Operation
-from cluster.shard import parking
-from cluster.shard.amnesia import Amnesia
 from cluster.shard.apply.applier import Applier
-from cluster.shard.applying import apply_committed
+from cluster.shard.apply_loop import apply_committed
 from cluster.shard.archived import LogHold
 from cluster.shard.compaction import NOTHING_RETAINED, CompactionConfig, safe_floor
+from cluster.shard.faults import parking
+from cluster.shard.faults.isolations import Isolations
+from cluster.shard.faults.power_loss import Amnesia
+from cluster.shard.files.state import Files
 from cluster.shard.health import WELL, HealthEvent
-from cluster.shard.isolations import Isolations
 from cluster.shard.leader_transfer import LeaderTransfer
 from cluster.shard.log_size import LogSize
+from cluster.shard.map.map import Shard
 from cluster.shard.members import Members
 from cluster.shard.messages.divergence import AppliedItem
 from cluster.shard.messages.ready import RaftItem, ReadyBuilder, StreamKey
 from cluster.shard.model.cluster_metadata import Isolated
+from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.digest import AppliedDigest
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.files import Files
 from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.model.parked import Parked
-from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.snapshot import ShardMetadata, StoredShard
 from cluster.shard.persistence.split_data import SplitStaging
@@ -63,8 +64,7 @@ from cluster.shard.removal import is_on_disk, short_log_of, tell_removed
 from cluster.shard.request_tracker import RequestTracker, TrackerDependencies
 from cluster.shard.slewed_clock import SlewedClock
 from cluster.shard.split import Child, is_unconfirmed
-from cluster.shardmap.map import Shard
-from cluster.storage.log import ShardLog
+from cluster.shard.storage.log import ShardLog
 
 _NEVER = float("inf")
 LEADERS_KEPT = 4

@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from cluster.empty import NO_ENTRIES, NO_ITEMS
 from cluster.errors import (
     ClusterError,
     CodeMissing,
@@ -24,17 +23,18 @@ from cluster.errors import (
     StorageFull,
     Unavailable,
 )
+from cluster.foundation.empty import NO_ENTRIES, NO_ITEMS
+from cluster.foundation.session.failures import failure_of
+from cluster.foundation.session.operations import COMMAND_KINDS, Consistency, Kind, Operation, Reply, are_commands
 from cluster.ids import SYSTEM_SHARD, LogIndex, Name, NodeId, Term
 from cluster.raft.effects import Effects
 from cluster.raft.events import Propose, Read
-from cluster.session.failures import failure_of
-from cluster.session.operations import COMMAND_KINDS, Consistency, Kind, Operation, Reply, are_commands
+from cluster.shard.accounting.traces import Traces
 from cluster.shard.apply.applier import Applier
 from cluster.shard.messages.ready import ITSELF, NOBODY, ReadyBuilder, StreamKey
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.metadata_cache import MetadataCache, space_deleted
-from cluster.shard.model.traces import Traces
 from cluster.shard.model.usage import Usage
 from cluster.shard.proposals.admission import RETRY_MS_MAX, Admission, Taken
 from cluster.shard.proposals.alarms import Alarms

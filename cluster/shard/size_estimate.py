@@ -6,10 +6,10 @@ sample of the hash range, and a small part of a large shard is enough to find it
 
 from __future__ import annotations
 
+from cluster.shard.map.hashing import key_hash
+from cluster.shard.map.split import SplitPoint, find_split_point
 from cluster.shard.persistence.snapshot import Piece
-from cluster.shardmap.hashing import key_hash
-from cluster.shardmap.split import SplitPoint, find_split_point
-from cluster.storage.keys import document_of
+from cluster.shard.storage.keys import document_of
 
 SAMPLE_MAX = 16_384
 """The number of documents sampled for the split point. The error is then below one percent of the shard."""

@@ -12,7 +12,7 @@ Invariant: the child exists on this node if and only if the parent has been spli
 Only a recovery can load the child earlier.
 
 A replica that was no voter at the split creates no child. It may have the last copy of the child's documents by the time it
-applies the entry, so it waits until the node core sets `superseded` (`cluster.core.replicas.narrowing`).
+applies the entry, so it waits until the node core sets `superseded` (`cluster.node.core.replicas.split_cleanup`).
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ from cluster.ids import SYSTEM_SHARD, LogIndex, ReplicaId, ShardId, Term
 from cluster.raft.configuration import highest_of
 from cluster.raft.messages import Configuration, HardState, SnapshotMeta
 from cluster.shard.health import HealthEvent
+from cluster.shard.map.hashing import HASH_SPACE, Interval
+from cluster.shard.map.map import Placement, Shard, Split
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import SEMANTICS_MIN, SplitEntry, decode_split, encode_split
 from cluster.shard.persistence.snapshot import found_stored
 from cluster.shard.persistence.split_data import GENERATION, NO_HEIR, SplitStaging
-from cluster.shardmap.hashing import HASH_SPACE, Interval
-from cluster.shardmap.map import Placement, Shard, Split
 
 if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica

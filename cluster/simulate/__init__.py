@@ -7,20 +7,20 @@
     auction.advance(timedelta(minutes=10))   # fires alarms without sleeping
     assert screen.view["closed"]
 
-document.py       the test API: simulations, visitors, time, deployments and restarts
-connection.py     a visitor's session and its watches (screens)
-http.py           a visitor's HTTP client
-working.py        runs worker functions for a simulated document
-document_time.py  an event loop that runs on simulated time
-worlds.py         `assert_hidden`: runs a scenario with different secrets, and compares what a viewer receives
-recording.py      records everything that one viewer receives
-readable.py       reads everything that one viewer may read
-entropy.py        random bytes with which two seeds yield the same IDs
-kit.py            a JSON protocol for tests in other languages
-importing.py      makes tests import the deployed classes
-partition.py      simulated network partitions between documents
-node.py           the real node core with simulated time, storage and randomness
-driver.py         runs a node core's turns in the order of a real node; the simulator in chaos/ uses it too
+document.py         the test API: simulations, visitors, time, deployments and restarts
+connection.py       a visitor's session and its watches (screens)
+http.py             a visitor's HTTP client
+workers.py          runs worker functions for a simulated document
+document_time.py    an event loop that runs on simulated time
+noninterference.py  `assert_hidden`: runs a scenario with different secrets, and compares what a viewer receives
+recording.py        records everything that one viewer receives
+readable.py         reads everything that one viewer may read
+entropy.py          random bytes with which two seeds yield the same IDs
+kit.py              a JSON protocol for tests in other languages
+importing.py        makes tests import the deployed classes
+partition.py        simulated network partitions between documents
+node.py             the real node core with simulated time, storage and randomness
+driver.py           runs a node core's turns in the order of a real node; the simulator in chaos/ uses it too
 
 Nothing is mocked: as on a real node, commands pass through the session protocol, the Raft log, the state machine and the
 fan-out to viewers.
@@ -30,6 +30,6 @@ from cluster.documents.runtime import Settings
 from cluster.simulate.connection import Screen
 from cluster.simulate.document import Asked, Simulation, Visitor, simulate
 from cluster.simulate.importing import load
-from cluster.simulate.worlds import Inconclusive, Leak, assert_hidden
+from cluster.simulate.noninterference import Inconclusive, Leak, assert_hidden
 
 __all__ = ["Asked", "Inconclusive", "Leak", "Screen", "Settings", "Simulation", "Visitor", "assert_hidden", "load", "simulate"]

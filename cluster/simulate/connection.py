@@ -13,9 +13,8 @@ import msgspec
 from cluster.documents import sent_values
 from cluster.documents.state import apply_patch
 from cluster.errors import ClusterError, InvalidRequest
-from cluster.ids import DocumentId, Position
-from cluster.session.client import ClientSession
-from cluster.session.client_events import (
+from cluster.foundation.session.client import ClientSession
+from cluster.foundation.session.client_events import (
     Answered,
     ArgumentsRefused,
     Asked,
@@ -34,8 +33,9 @@ from cluster.session.client_events import (
     Unwatched,
     Watched,
 )
-from cluster.session.identity import RANDOM_BYTES, new_identity
-from cluster.session.operations import Delta, Failure, Kind, Operation, PassedEvent, Reply, events_of
+from cluster.foundation.session.identity import RANDOM_BYTES, new_identity
+from cluster.foundation.session.operations import Delta, Failure, Kind, Operation, PassedEvent, Reply, events_of
+from cluster.ids import DocumentId, Position
 from cluster.simulate.node import SimulatedNode
 
 Arguments = Mapping[str, Mapping[str, Any]]

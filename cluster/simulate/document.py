@@ -22,19 +22,19 @@ from typing import Any, Final, Unpack
 import msgspec
 
 from cluster.documents import sent_values
+from cluster.documents.api.document import Document
 from cluster.documents.declaration.aggregates import Aggregate
-from cluster.documents.declaration.document import Document
-from cluster.documents.declaration.refusals import made_again
 from cluster.documents.deploy.bundle import Bundle, decode, from_path, origins
+from cluster.documents.deploy.checks.typescript_terms import spelt_for
 from cluster.documents.deploy.edition_choice import choose
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.deploy.same_code import as_deployed
-from cluster.documents.deploy.spelling import spelt_for
 from cluster.documents.deploy.version_check import author_file, check_successor, handlers_lost, keeps_state
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.handlers.context import EPOCH
-from cluster.documents.handlers.flow_status import FlowStatus, flows_in
+from cluster.documents.handlers.flows.status import FlowStatus, flows_in
+from cluster.documents.handlers.refusals import made_again
 from cluster.documents.http.calls import Answer, Requests, Sent
 from cluster.documents.http.requests import BadRequest
 from cluster.documents.http.webhooks import delivery_payload, webhook_sender
@@ -43,8 +43,8 @@ from cluster.documents.runtime import ADOPT_CHANNEL, HTTP_CHANNEL, WEBHOOK_PATH,
 from cluster.documents.sandbox.author_types import PREFIX
 from cluster.documents.source import parsed, walk
 from cluster.documents.state import Blob, BlobReference, Refused
-from cluster.documents.state.blob import BLOB_BYTES_MAX, downloaded, uploaded_blob
-from cluster.documents.state.media_types import DEFAULT_MEDIA_TYPE
+from cluster.documents.state.values.blob import BLOB_BYTES_MAX, downloaded, uploaded_blob
+from cluster.documents.state.values.media_types import DEFAULT_MEDIA_TYPE
 from cluster.documents.views.indexes import PAGE_SIZE_DEFAULT, Question
 from cluster.errors import (
     ClusterError,
@@ -55,21 +55,21 @@ from cluster.errors import (
     UnknownChannel,
     UnknownDocument,
 )
-from cluster.guests import guest_named, is_guest
+from cluster.foundation.guests import guest_named, is_guest
+from cluster.foundation.session.failures import error_of
+from cluster.foundation.session.operations import Counted, Failure, FeedChange, Found, Kind, Reply
 from cluster.ids import DocumentId, Position, Principal, check_space
 from cluster.replay.file import read_export
 from cluster.replay.timeline import end, views_of
 from cluster.replay.verify import Verdict, instance_in, replay
-from cluster.session.failures import error_of
-from cluster.session.operations import Counted, Failure, FeedChange, Found, Kind, Reply
 from cluster.shard.model.link_freshness import GRACE_MS
+from cluster.shard.storage.files import part_count
 from cluster.shard.system.spaces import version_stands
 from cluster.simulate.connection import Arguments, Connection, Screen
 from cluster.simulate.http import Http
 from cluster.simulate.importing import inside, local_loader, warn
 from cluster.simulate.node import SimulatedNode
-from cluster.simulate.working import Answering, SimulatedWorkers
-from cluster.storage.files import part_count
+from cluster.simulate.workers import Answering, SimulatedWorkers
 from cluster.workers.functions import Function
 
 SPACE: Final = "simulated"

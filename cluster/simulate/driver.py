@@ -1,7 +1,7 @@
 """Drives the node core of a simulated node in the same order as a real node's event loop.
 
 A turn follows the order of `cluster.node.loop`: step, send, write, deliver, sync, apply, and then send, write and deliver
-again. A node without peers follows `cluster.core.alone`. The clocks, the network and the sync latency differ between
+again. A node without peers follows `cluster.node.core.single_node`. The clocks, the network and the sync latency differ between
 simulations, and are passed in as functions.
 """
 
@@ -11,14 +11,14 @@ from collections.abc import Callable
 from enum import StrEnum
 from typing import NamedTuple
 
-from cluster.core.alone import run_alone
-from cluster.core.lanes import Lane
-from cluster.core.node_core import NodeCore
-from cluster.core.outbox import Ready
+from cluster.foundation.session.operations import Delta, Operation, Reply
 from cluster.ids import NodeId
-from cluster.session.operations import Delta, Operation, Reply
-from cluster.storage.engine import Batch
-from cluster.storage.memory import MemoryEngine
+from cluster.node.core.node_core import NodeCore
+from cluster.node.core.outbox import Ready
+from cluster.node.core.peers.lanes import Lane
+from cluster.node.core.single_node import run_alone
+from cluster.shard.storage.engine import Batch
+from cluster.shard.storage.memory import MemoryEngine
 
 Deliver = Callable[[list[Reply | Delta]], None]
 
@@ -114,7 +114,7 @@ class CoreDriver:
         self.carry_out(output)
 
     def _turn_alone(self) -> None:
-        """See `cluster.core.alone`."""
+        """See `cluster.node.core.single_node`."""
 
         def write(batch: Batch) -> None:
             self.engine.write(batch)

@@ -23,7 +23,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
 
-from cluster.documents.declaration.document import Document
+from cluster.documents.api.document import Document
 from cluster.documents.deploy.bundle import (
     Bundle,
     classes_as_typed,
@@ -38,8 +38,8 @@ from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Settings
 from cluster.documents.sandbox.author_types import PREFIX
+from cluster.documents.typescript.building import build
 from cluster.errors import EditionWarning, InvalidBundle, TooLarge
-from cluster.typescript.building import build
 
 _LOADED: Final[dict[Path, DocumentProgram]] = {}
 """The programs loaded by path. They are retained so that their classes keep their identity."""

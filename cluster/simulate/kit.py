@@ -19,7 +19,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from cluster.documents.declaration.document import Document
+from cluster.documents.api.document import Document
 from cluster.documents.http.calls import Answer
 from cluster.documents.views.evaluator import ERRORS_MEMBER
 from cluster.errors import ClusterError, HandlerFailed, InvalidRequest
@@ -27,8 +27,8 @@ from cluster.simulate.connection import Screen
 from cluster.simulate.document import CREATOR, KEY, Simulation, Visitor, simulate
 from cluster.simulate.importing import load
 from cluster.simulate.node import SimulatedNode
+from cluster.simulate.noninterference import check_secrets, compare, next_world
 from cluster.simulate.recording import Recording
-from cluster.simulate.worlds import check_secrets, compare, next_world
 
 
 class Request(Struct, frozen=True, forbid_unknown_fields=True):
@@ -44,7 +44,7 @@ class Request(Struct, frozen=True, forbid_unknown_fields=True):
 
     Three actions test for privacy leaks. The action `world` starts one run of the test's scenario and records what `who`
     receives. The action `compare` checks that those runs leaked none of the secrets, which are passed in `value`. The action
-    `forget` discards the runs. See `cluster.simulate.worlds`.
+    `forget` discards the runs. See `cluster.simulate.noninterference`.
     """
 
     do: str

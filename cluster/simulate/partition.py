@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import msgspec
 
+from cluster.foundation.session.operations import Delta, Kind, Operation, Reply
 from cluster.ids import DocumentId, Principal
-from cluster.session.operations import Delta, Kind, Operation, Reply
 from cluster.shard.model.entries import SUBSCRIBER
 from cluster.shard.reads.subscribers import FollowOrder, interruption
 
@@ -20,7 +20,7 @@ Pair = frozenset[DocumentId]
 class Partition:
     """A filter that holds back the traffic between partitioned documents in a simulation.
 
-    Implements `cluster.core.clients.document_streams.Partition`.
+    Implements `cluster.node.core.clients.document_streams.Partition`.
     offered: the spaces whose code is deployed only when a document first accesses them.
     wanted: those of the `offered` spaces that a document has accessed.
     """

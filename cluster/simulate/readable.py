@@ -18,9 +18,9 @@ from cluster.documents.http.calls import Requests
 from cluster.documents.runtime import HTTP_CHANNEL
 from cluster.documents.views.indexes import PAGE_SIZE_MAX, Question
 from cluster.errors import PermissionDenied
+from cluster.foundation.session.failures import error_of
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId, Position, Principal
-from cluster.session.failures import error_of
-from cluster.session.operations import Kind, Operation
 from cluster.simulate.connection import Connection
 from cluster.simulate.node import SimulatedNode
 from cluster.simulate.recording import BEGINNING, BODY, VIEW, Received

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from cluster.documents.runtime import HTTP_CHANNEL
+from cluster.foundation.session.operations import COMMAND_KINDS, Delta, Kind, Operation, Reply
 from cluster.ids import DocumentId, Position, Principal
-from cluster.session.operations import COMMAND_KINDS, Delta, Kind, Operation, Reply
 from cluster.simulate.entropy import Entropy
 
 if TYPE_CHECKING:

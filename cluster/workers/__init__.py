@@ -11,7 +11,7 @@ task_backend.py  the interface to the source of asks
 in_memory.py     backends for a node in the same process
 loading.py       discovers a project's worker functions
 
-The asks come from a cluster (`cluster.client.working`), `moot dev`, or a test (`cluster.simulate`).
+The asks come from a cluster (`cluster.client.worker_runner`), `moot dev`, or a test (`cluster.simulate`).
 """
 
 from cluster.workers.functions import Ask, Backoff, Final, Function, worker

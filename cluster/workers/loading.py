@@ -13,7 +13,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
 
-from cluster.documents.declaration.document import Document
+from cluster.documents.api.document import Document
 from cluster.documents.deploy.bundle import has_workers
 from cluster.documents.deploy.project_files import saved_files
 from cluster.documents.source import parsed

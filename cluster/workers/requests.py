@@ -10,8 +10,8 @@ import inspect
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from cluster.documents.state.annotations import state_type
 from cluster.documents.state.types import Schema, StateType
+from cluster.documents.state.values.annotations import state_type
 from cluster.errors import ClusterError
 
 

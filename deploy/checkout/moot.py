@@ -1,8 +1,8 @@
-"""An alias that makes the package importable as both `moot` and `cluster`. See `cluster.other_name`."""
+"""An alias that makes the package importable as both `moot` and `cluster`. See `cluster.foundation.import_alias`."""
 
 from typing import TYPE_CHECKING
 
-from cluster.other_name import serve_as
+from cluster.foundation.import_alias import serve_as
 
 if TYPE_CHECKING:
     from cluster import *  # noqa: F403  (it has `__all__`)

@@ -4,7 +4,7 @@ The build is reproducible and the output is named by its hash, so users can veri
 so that tests, nodes and authors do not need npm, a compiler or the network.
 
 Each new interpreter is a new file. An old one is kept as long as the bundle formats that use it are supported: see
-`INTERPRETERS` in cluster/wasm/interpreter.py.
+`INTERPRETERS` in cluster/documents/wasm/engine/interpreter.py.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from typing import Final
 
 import zstandard
 
-from cluster.projects.javascript_module import EXPORTED, joined, parts_of
+from cluster.tools.projects.javascript_module import EXPORTED, joined, parts_of
 
 HERE: Final = Path(__file__).parent
 PROGRAMS: Final = HERE / "node_modules" / ".bin"
-TO: Final = HERE.parents[1] / "cluster" / "wasm" / "interpreters"
+TO: Final = HERE.parents[1] / "cluster" / "documents" / "wasm" / "engine" / "interpreters"
 ENDS_ANSWER: Final = "cabi_post_handle"
 """An export that only the interpreter needs, not the modules that authors build."""
 

@@ -16,9 +16,9 @@ from typing import Any, Final
 
 import yaml
 
-from cluster.node.labelled_metrics import LABELLED
-from cluster.node.metrics import HISTOGRAMS
-from cluster.node.node_metrics import COUNTERS, GAUGES
+from cluster.node.telemetry.labelled_metrics import LABELLED
+from cluster.node.telemetry.metrics import COUNTERS, GAUGES
+from cluster.node.telemetry.prometheus import HISTOGRAMS
 
 HERE: Final = Path(__file__).resolve().parent
 METRICS: Final = {

@@ -22,9 +22,9 @@ from rich.console import Console
 from rich.terminal_theme import TerminalTheme
 from rich.text import Text
 
-from cluster.cli.overview import overview
-from cluster.local.local_cluster import environment_of_children
-from cluster.overview.verdict import diagnose
+from cluster.cli.status.report import overview
+from cluster.tools.local.local_cluster import environment_of_children
+from cluster.tools.status.verdict import diagnose
 
 RECORDING: Final = Path(__file__).with_name("recording.json")
 PICTURE: Final = Path(__file__).with_name("failover.svg")

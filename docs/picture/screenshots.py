@@ -19,9 +19,9 @@ from pathlib import Path
 from typing import Final
 
 from chaos.live.processes import LiveCluster
-from cluster.local.examples import example
-from cluster.local.local_cluster import environment_of_children
-from tests.web.browser import CHROMIUM, Tab, browsing
+from cluster.tools.local.examples import example
+from cluster.tools.local.local_cluster import environment_of_children
+from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
 
 HERE: Final = Path(__file__).parent
 MARGIN: Final = 12

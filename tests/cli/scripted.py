@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any
 
 from cluster.errors import InvalidRequest, Unavailable
-from cluster.gateway import Gateway
+from cluster.router import Gateway
 from tests.cli.terminal import Finished, called, patience
-from tests.gateway.echo_backend import EchoBackend
+from tests.router.echo_backend import EchoBackend
 
 Said = dict[str, Any] | Exception
 

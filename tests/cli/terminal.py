@@ -20,9 +20,9 @@ from unittest.mock import patch
 from typer.testing import CliRunner
 
 from cluster.cli.app import app
-from cluster.local.launcher import Launcher
-from cluster.local.ports import choose_ports
-from cluster.overview import calls, gateways
+from cluster.tools.local.launcher import Launcher
+from cluster.tools.local.ports import choose_ports
+from cluster.tools.rpc import calls, gateways
 
 ROOT = Path(__file__).parents[2]
 TIMEOUT_S = 90

@@ -14,9 +14,9 @@ from typing import Any
 
 import pytest
 
-from cluster.command_errors import Exit
-from cluster.local.examples import EXAMPLES
-from cluster.local.local_cluster import SUPERVISOR_FILE, LocalCluster
+from cluster.foundation.command_errors import Exit
+from cluster.tools.local.examples import EXAMPLES
+from cluster.tools.local.local_cluster import SUPERVISOR_FILE, LocalCluster
 from tests.cli.terminal import Finished, called, environment, moot, own_ports, patience, until
 
 pytestmark = pytest.mark.slow

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster import config
-from cluster.command_errors import Exit
+from cluster.foundation import config
+from cluster.foundation.command_errors import Exit
 from tests.cli.terminal import called
 
 

@@ -18,12 +18,12 @@ from cluster.cli.target_cluster import way_to
 from cluster.cli.target_options import Target
 from cluster.client.context_file import Context
 from cluster.client.contexts import Contexts
-from cluster.command_errors import Exit
-from cluster.config import InitialNode
+from cluster.foundation.command_errors import Exit
+from cluster.foundation.config import InitialNode
+from cluster.foundation.security.secrets import Secrets, SecretsFolder
 from cluster.ids import NodeId
-from cluster.local.local_cluster import LocalCluster
 from cluster.node.membership.cluster_file import ClusterFile, store_cluster_file
-from cluster.security.secrets import Secrets, SecretsFolder
+from cluster.tools.local.local_cluster import LocalCluster
 from tests.cli.scripted import ScriptedNode, scripted
 from tests.cli.terminal import Finished, called
 from tests.client.secure_gateway import CLUSTER, SecureGateway, secure_gateway

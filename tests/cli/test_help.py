@@ -15,7 +15,7 @@ from typer.testing import CliRunner
 
 import cluster
 from cluster.cli.app import COMMANDS, app
-from cluster.command_errors import Exit
+from cluster.foundation.command_errors import Exit
 from tests.cli import terminal
 from tests.cli.terminal import environment
 
@@ -178,8 +178,18 @@ print(json.dumps(sorted(sys.modules)))
 @pytest.mark.parametrize(
     ("arguments", "needless"),
     [
-        (["--help"], ["asyncio", "psutil", "cluster.client", "cluster.config", "cluster.documents", "cluster.cli.doc"]),
-        (["node", "start", "--node-id", "n1"], ["cluster.client", "cluster.replay", "cluster.cli.overview"]),
+        (
+            ["--help"],
+            [
+                "asyncio",
+                "psutil",
+                "cluster.client",
+                "cluster.foundation.config",
+                "cluster.documents",
+                "cluster.cli.doc.commands",
+            ],
+        ),
+        (["node", "start", "--node-id", "n1"], ["cluster.client", "cluster.replay", "cluster.cli.status.report"]),
         (["doc", "read", "nokey"], ["rocksdict", "cluster.node", "cluster.replay", "cluster.documents.deploy.loader"]),
         (
             ["status", "--address", "nowhere"],

@@ -8,12 +8,12 @@ import json
 import pytest
 
 from cluster.client import connect
-from cluster.command_errors import Exit
+from cluster.foundation.command_errors import Exit
 from cluster.ids import DocumentId, ShardId
-from cluster.overview.calls import Way
-from cluster.storage.engine import Batch
-from cluster.storage.history import HistoryStore
-from cluster.web.dashboard.past import Pasts
+from cluster.shard.storage.engine import Batch
+from cluster.shard.storage.history import HistoryStore
+from cluster.tools.dashboard.past import Pasts
+from cluster.tools.rpc.calls import Way
 from tests.cli.scripted import scripted, typed
 from tests.cli.terminal import called, patience
 from tests.node.membership.test_bootstrap import a_cluster

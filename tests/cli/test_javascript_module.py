@@ -12,7 +12,7 @@ import pytest
 
 pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
-from cluster.projects import javascript_module
+from cluster.tools.projects import javascript_module
 from tests.documents.wasm.auctions import PUPPET, as_component, compiled
 
 COPY = ("-c", "import shutil, sys; shutil.copy(*sys.argv[1:])")

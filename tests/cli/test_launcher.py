@@ -11,8 +11,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from cluster.local import launcher
-from cluster.local.launcher import Child, Launcher
+from cluster.tools.local import launcher
+from cluster.tools.local.launcher import Child, Launcher
 from tests.cli.terminal import environment, own_ports, until
 
 pytestmark = [

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from cluster.command_errors import Exit
 from cluster.errors import Unavailable
+from cluster.foundation.command_errors import Exit
 from tests.cli.scripted import ScriptedNode, scripted, typed
 
 NOWHERE = "127.0.0.1:1"

@@ -12,11 +12,11 @@ from pathlib import Path
 import psutil
 import pytest
 
-from cluster import config
 from cluster.errors import ConfigurationInvalid, InvalidRequest
-from cluster.local import ports
-from cluster.local.local_cluster import NODES_MAX, AddressTaken, ClusterExists, LocalCluster, NoCluster
-from cluster.shardmap.map import BOOTSTRAP_NODES_MAX
+from cluster.foundation import config
+from cluster.shard.map.map import BOOTSTRAP_NODES_MAX
+from cluster.tools.local import ports
+from cluster.tools.local.local_cluster import NODES_MAX, AddressTaken, ClusterExists, LocalCluster, NoCluster
 
 
 def test_nodes_get_different_ports_and_legal_configurations(tmp_path: Path) -> None:
@@ -206,11 +206,11 @@ def test_of_two_commands_that_make_a_cluster_in_one_folder_one_is_refused(
     made: list[LocalCluster] = []
 
     def meanwhile(*arguments: int) -> list[tuple[int, ...]]:
-        monkeypatch.setattr("cluster.local.local_cluster.choose_ports", chosen)
+        monkeypatch.setattr("cluster.tools.local.local_cluster.choose_ports", chosen)
         made.append(LocalCluster.create(tmp_path, 3))
         return chosen(*arguments)
 
-    monkeypatch.setattr("cluster.local.local_cluster.choose_ports", meanwhile)
+    monkeypatch.setattr("cluster.tools.local.local_cluster.choose_ports", meanwhile)
     with pytest.raises(ClusterExists):
         LocalCluster.create(tmp_path, 1)
     assert LocalCluster.open(tmp_path).nodes == made[0].nodes

@@ -6,10 +6,10 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from cluster.cli import node_drain
+from cluster.cli.node import drain as node_drain
 from cluster.errors import Applied, InvalidRequest, Unavailable
-from cluster.overview import leader
-from cluster.overview.calls import Way, ask_one
+from cluster.tools.rpc import leader
+from cluster.tools.rpc.calls import Way, ask_one
 
 PLACE = Way([], lambda principal: {"principal": "operator@local"}).at("127.0.0.1:1")
 CALLS = {

@@ -9,11 +9,11 @@ from unittest.mock import Mock, patch
 
 import pytest
 
-from cluster.cli.node_process import _end
-from cluster.command_errors import Exit
+from cluster.cli.node.process import _end
 from cluster.errors import IdentityFenced, NodeRemoved, StorageDamaged, SyncFailed
-from cluster.other_name import PACKAGE
-from cluster.supervisor.restarts import REMOVED
+from cluster.foundation.command_errors import Exit
+from cluster.foundation.import_alias import PACKAGE
+from cluster.tools.supervisor.restarts import REMOVED
 from tests.cli.terminal import environment
 
 pytestmark = pytest.mark.slow
@@ -22,8 +22,8 @@ BEGINS = """
 import os, sys
 from dataclasses import replace
 from cluster.cli import node_process
-from cluster.config import NodeConfig
-from cluster.security.invitation import Invitation
+from cluster.foundation.config import NodeConfig
+from cluster.foundation.security.invitation import Invitation
 
 Invitation.parse = staticmethod(lambda line: type("Parsed", (), {"text": line.strip()}))
 asked = NodeConfig(node_id="n1", data_dir=sys.argv[1], invitation="-")
@@ -47,7 +47,7 @@ def test_an_invitation_that_stdin_had_is_not_lost(tmp_path: Path) -> None:
 def test_a_node_that_was_told_to_stop_does_not_begin_again(error: str) -> None:
     code = f"""
 import asyncio
-from cluster.cli.node_process import _end
+from cluster.cli.node.process import _end
 from cluster.errors import {error}
 
 async def ends():

@@ -18,10 +18,10 @@ from cluster.cli import output
 from cluster.cli.app import app
 from cluster.cli.output import _with_names, err, failure_of, one_line, out, report, say, shortened_apart, table
 from cluster.cli.tables import LONG_ROWS
-from cluster.command_errors import Exit
 from cluster.errors import Applied, ClusterError
-from cluster.overview.next_steps import NEXT_STEPS
-from cluster.overview.words import counted
+from cluster.foundation.command_errors import Exit
+from cluster.foundation.humanize import counted
+from cluster.tools.rpc.next_steps import NEXT_STEPS
 from tests.cli.scripted import ScriptedNode, typed
 from tests.cli.terminal import ROOT, called, environment, own_ports
 
@@ -31,12 +31,12 @@ NOBODY = "127.0.0.1:1"
 COMMAND_SOURCES = [
     path
     for pattern in (
-        "cli/*.py",
-        "local/*.py",
-        "projects/*.py",
-        "overview/leader.py",
-        "overview/readiness.py",
-        "command_errors.py",
+        "cli/**/*.py",
+        "tools/local/*.py",
+        "tools/projects/*.py",
+        "tools/rpc/leader.py",
+        "tools/status/readiness.py",
+        "foundation/command_errors.py",
     )
     for path in (ROOT / "cluster").glob(pattern)
 ]
@@ -155,7 +155,7 @@ def test_a_node_that_fails_by_a_bug_prints_the_error_and_the_next_step() -> None
     """In a new process, because it ends the process at once, as `kill -9` does."""
     code = """
 import asyncio
-from cluster.cli.node_process import _end
+from cluster.cli.node.process import _end
 
 async def ends():
     ended = asyncio.get_running_loop().create_future()

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.local.local_cluster import LocalCluster
-from cluster.local.ports import preferred
+from cluster.tools.local.local_cluster import LocalCluster
+from cluster.tools.local.ports import preferred
 
 NEAR = 7400
 
@@ -39,7 +39,7 @@ def test_a_machine_without_a_temporary_folder_has_the_preferred_ports(monkeypatc
 
 
 def test_the_ports_of_routers_follow_those_of_the_nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.local.ports.is_free", lambda *_: True)
+    monkeypatch.setattr("cluster.tools.local.ports.is_free", lambda *_: True)
     local = LocalCluster.create(tmp_path / "cluster", 3, near=7400)
     local.scale_routers(2, 7400)
     assert [router.client_port for router in local.routers] == [7430, 7440]

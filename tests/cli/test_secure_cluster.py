@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from cluster.client import connect
-from cluster.command_errors import Exit
 from cluster.errors import Unauthenticated
-from cluster.local.local_cluster import LocalCluster
+from cluster.foundation.command_errors import Exit
+from cluster.tools.local.local_cluster import LocalCluster
 from tests.cli.terminal import called, moot
 
 pytestmark = pytest.mark.slow

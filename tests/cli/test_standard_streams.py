@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.command_errors import Exit
+from cluster.foundation.command_errors import Exit
 from tests.cli.terminal import environment
 
 pytestmark = pytest.mark.slow

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from cluster.command_errors import Exit
+from cluster.foundation.command_errors import Exit
 from tests.cli.scripted import scripted
+from tests.cli.status.test_status import well
 from tests.cli.terminal import environment
-from tests.cli.test_status import well
 
 pytestmark = pytest.mark.slow
 

@@ -12,14 +12,14 @@ from chaos.authored.loading import NoSuchTest, load_test
 from cluster.cli.app import app
 from cluster.client.context_file import Context
 from cluster.client.credentials import certificate_of
-from cluster.config import NodeConfig
 from cluster.documents.deploy.bundle import from_path
 from cluster.errors import InvalidBundle
+from cluster.foundation.config import NodeConfig
+from cluster.foundation.security.certificates import expires_s
+from cluster.foundation.security.secrets import Secrets
+from cluster.foundation.text_files import json_of, toml_of
 from cluster.node.security import ClientCertificate
-from cluster.projects.scaffold import Language, guest_files
-from cluster.security.certificates import expires_s
-from cluster.security.secrets import Secrets
-from cluster.text_files import json_of, toml_of
+from cluster.tools.projects.scaffold import Language, guest_files
 
 
 @pytest.mark.parametrize(

@@ -20,9 +20,9 @@ import psutil
 import uvloop
 
 from cluster.client import connect
-from cluster.gateway import Gateway
-from cluster.session.operations import Kind, Operation
-from tests.gateway.echo_backend import EchoBackend
+from cluster.foundation.session.operations import Kind, Operation
+from cluster.router import Gateway
+from tests.router.echo_backend import EchoBackend
 
 PAYLOAD = b'{"text":"hello world, hello world, hello world, hello world, hello world, hello world, hello world!"}'
 PRINCIPAL = "bench@acme"

@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
-from cluster.gateway import Gateway
-from cluster.gateway.session import Dependencies
-from tests.gateway.echo_backend import EchoBackend
+from cluster.router import Gateway
+from cluster.router.sessions.session import Dependencies
+from tests.router.echo_backend import EchoBackend
 
 HOST = "127.0.0.1"
 

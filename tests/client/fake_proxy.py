@@ -10,9 +10,9 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, closing
 
-from cluster.http2 import frames
-from cluster.http2.headers import literal
-from cluster.http2.messages import RESPONSE_HEAD, trailers
+from cluster.foundation.http2 import frames
+from cluster.foundation.http2.headers import literal
+from cluster.foundation.http2.messages import RESPONSE_HEAD, trailers
 from tests.listening import listening
 
 Response = Callable[[int], bytes]

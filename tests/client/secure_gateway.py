@@ -6,14 +6,14 @@ import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from cluster.access import Access, Authority, Grant, Role
-from cluster.gateway import Gateway
-from cluster.gateway.token_identity import TokenIdentity
-from cluster.security.secrets import Secrets
-from cluster.security.tls import gateway_context
-from cluster.security.tokens import TokenSigner, TokenVerifier
+from cluster.foundation.access import Access, Authority, Grant, Role
+from cluster.foundation.security.secrets import Secrets
+from cluster.foundation.security.tls import gateway_context
+from cluster.foundation.security.tokens import TokenSigner, TokenVerifier
+from cluster.router import Gateway
+from cluster.router.auth.token_identity import TokenIdentity
 from tests.client.cluster_of_gateways import HOST
-from tests.gateway.echo_backend import EchoBackend
+from tests.router.echo_backend import EchoBackend
 
 CLUSTER = "c1" * 16
 ACCESS = Access(

@@ -13,7 +13,7 @@ import pytest
 from google.protobuf.message import Message
 
 from cluster.client import Client, Consistency, Refusal, Settings, connect
-from cluster.client.connection import Connection
+from cluster.client.connection.driver import Connection
 from cluster.documents.state import StaleEdit
 from cluster.errors import (
     Applied,
@@ -33,12 +33,12 @@ from cluster.errors import (
     UnknownDocument,
     UnknownSpace,
 )
+from cluster.foundation.session.forgotten_keys import KEPT_MS
+from cluster.foundation.session.operations import Failure, Kind
 from cluster.ids import Position
-from cluster.session.forgotten_keys import KEPT_MS
-from cluster.session.operations import Failure, Kind
 from cluster.v1 import admin_pb2
 from tests.client.cluster_of_gateways import Relay, gateways
-from tests.gateway.serving import eventually
+from tests.router.serving import eventually
 
 ALICE = "alice@acme"
 PATIENT = Settings(backoff_min_ms=1, backoff_max_ms=20)

@@ -6,14 +6,14 @@ import re
 from pathlib import Path
 
 import cluster.client
-from cluster.cli.client_page import page
+from docs.generators.client import page
 
 DOCS = Path(__file__).parents[2] / "docs"
 PAGE, ERRORS = DOCS / "authoring" / "python-client.md", DOCS / "errors.md"
 
 
 def test_the_page_is_made_of_what_the_client_exports() -> None:
-    assert PAGE.read_text() == page(), "write it anew: python -m cluster.cli.client_page > docs/authoring/python-client.md"
+    assert PAGE.read_text() == page(), "write it anew: python -m docs.generators.client > docs/authoring/python-client.md"
 
 
 def test_every_exported_name_has_a_section() -> None:

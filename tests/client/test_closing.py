@@ -9,8 +9,8 @@ import pytest
 from cluster.client import Client, Watch, connect
 from cluster.errors import Unavailable
 from tests.client.cluster_of_gateways import gateways
-from tests.client.test_users import SHOP, shop
-from tests.gateway.serving import eventually
+from tests.client.connection.test_users import SHOP, shop
+from tests.router.serving import eventually
 
 
 async def turns(count: int) -> None:

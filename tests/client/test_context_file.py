@@ -7,7 +7,7 @@ import pytest
 from cluster.client.context_file import Context, ContextInvalid
 from cluster.client.contexts import Contexts
 from cluster.errors import ConfigurationInvalid
-from cluster.security.certificates import CertificateAuthority
+from cluster.foundation.security.certificates import CertificateAuthority
 
 AUTHORITY = CertificateAuthority.create()
 CA = AUTHORITY.certificate_pem.decode()

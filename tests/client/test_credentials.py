@@ -13,19 +13,21 @@ from typing import Any
 
 import pytest
 
-from cluster.client import HandshakeFailed, Settings, connect, connection, credentials, renewal
+from cluster.client import HandshakeFailed, Settings, connect, credentials
+from cluster.client.connection import driver as connection
+from cluster.client.connection import token_refresh as renewal
+from cluster.client.connection.handshake import plain_fallback
 from cluster.client.context_file import Context
 from cluster.client.contexts import Contexts
 from cluster.client.credentials import Claims, Credentials, claims_of
-from cluster.client.handshake import plain_fallback
 from cluster.errors import ConfigurationInvalid, Unauthenticated, Unavailable
-from cluster.gateway.stream_token import StreamToken
-from cluster.guests import guest_of
-from cluster.security.secrets import Secrets
-from cluster.security.tokens import TokenSigner
+from cluster.foundation.guests import guest_of
+from cluster.foundation.security.secrets import Secrets
+from cluster.foundation.security.tokens import TokenSigner
+from cluster.router.auth.stream_token import StreamToken
 from tests.client.cluster_of_gateways import Relay, gateways
 from tests.client.secure_gateway import secure_gateway
-from tests.gateway.serving import eventually
+from tests.router.serving import eventually
 
 ALICE = "alice@acme"
 GUEST = "guest:" + "5a" * 32

@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from cluster.client.asks import Ask as LeasedAsk
-from cluster.client.working import Working
+from cluster.client.worker_runner import Working
 from cluster.errors import Applied, AskClosed, BudgetExceeded, DocumentFrozen, Poisoned, Unauthenticated, Unavailable
 from cluster.simulate.document_time import DocumentTimeLoop
 from cluster.v1 import documents_pb2 as wire

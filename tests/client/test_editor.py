@@ -11,11 +11,11 @@ from unittest.mock import AsyncMock
 import pytest
 
 from cluster.client import Change, TextEditor, connect
-from cluster.documents.state.patch import apply_patch
+from cluster.documents.state.patches.patch import apply_patch
 from cluster.errors import Unavailable
 from cluster.ids import Position
 from tests.client.cluster_of_gateways import gateways
-from tests.gateway.test_client_js import _told
+from tests.router.test_client_js import _told
 
 FIRST = {"cards": {"a": {"body": "x"}, "a/b": {"body": "tea"}}}
 STEPS = [

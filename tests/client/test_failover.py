@@ -9,9 +9,9 @@ import pytest
 
 from cluster.client import Settings, connect
 from cluster.errors import Applied, OutcomeUnknown, Unavailable
-from cluster.session.client_gateways import Gateways
+from cluster.foundation.session.client_gateways import Gateways
 from tests.client.cluster_of_gateways import HOST, Relay, gateways
-from tests.gateway.serving import eventually
+from tests.router.serving import eventually
 
 ALICE = "alice@acme"
 QUICK = Settings(backoff_min_ms=1, backoff_max_ms=20)

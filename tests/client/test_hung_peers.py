@@ -11,13 +11,14 @@ import h2.connection
 import h2.settings
 import pytest
 
-from cluster.client.channel import open_channel
+from cluster.client.connection.channel import open_channel
 from cluster.client.credentials import Credentials
-from cluster.http2 import frames, server
-from cluster.http2.connection import Connection
-from cluster.http2.limits import OF_CLIENTS, Http2Limits
-from cluster.http2.status import RpcError, StatusCode
-from tests.http2.test_grpc import serving
+from cluster.foundation.http2 import frames
+from cluster.foundation.http2.limits import OF_CLIENTS, Http2Limits
+from cluster.foundation.http2.server import server
+from cluster.foundation.http2.server.connection import Connection
+from cluster.foundation.http2.status import RpcError, StatusCode
+from tests.foundation.http2.test_grpc import serving
 
 NOTICED_MS = 15_000
 SHORTER = 50

@@ -9,21 +9,22 @@ from contextlib import aclosing, asynccontextmanager
 import pytest
 
 from cluster.cli.output import failure_of
-from cluster.cli.space_deploy import LOST_MAX, deployed
-from cluster.client import Client, connect, heartbeat
+from cluster.cli.space.deploy import LOST_MAX, deployed
+from cluster.client import Client, connect
 from cluster.client.client import ADMIN_SERVICE
-from cluster.command_errors import Exit
+from cluster.client.connection import heartbeat
 from cluster.errors import Applied, ClusterError, PermissionDenied, RejectedError, Unavailable
-from cluster.gateway import Gateway
-from cluster.gateway.limits import Limits
-from cluster.http2.frames import ErrorCode
-from cluster.http2.status import StatusCode
-from cluster.transfer.calls import insist
+from cluster.foundation.command_errors import Exit
+from cluster.foundation.http2.frames import ErrorCode
+from cluster.foundation.http2.status import StatusCode
+from cluster.router import Gateway
+from cluster.router.limits import Limits
+from cluster.tools.transfer.calls import insist
 from cluster.v1 import documents_pb2 as wire
 from tests.client.fake_proxy import FakeProxy, Response, fake_proxy, grpc_status, page, reset
-from tests.gateway.ask_backend import Parts
-from tests.gateway.echo_backend import refusal
-from tests.gateway.serving import eventually
+from tests.router.ask_backend import Parts
+from tests.router.echo_backend import refusal
+from tests.router.serving import eventually
 
 MADE_UP = {
     **{f"HTTP {status}": page(status) for status in (200, 302, 400, 401, 403, 404, 408, 413, 429, 500, 502, 503, 504)},
@@ -37,7 +38,7 @@ MADE_UP = {
 @pytest.fixture(autouse=True)
 def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.client.client.CALL_RETRY_MS", 1)
-    monkeypatch.setattr("cluster.client.connection.STABLE_MS", 0)
+    monkeypatch.setattr("cluster.client.connection.driver.STABLE_MS", 0)
     monkeypatch.setattr(heartbeat, "QUIET_S", 0.02)
     monkeypatch.setattr(heartbeat, "CHECK_S", 0.01)
 

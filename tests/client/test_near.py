@@ -8,16 +8,16 @@ import pytest
 
 from cluster.client import connect
 from cluster.errors import InvalidName
-from cluster.session.client_gateways import Gateways
+from cluster.foundation.session.client_gateways import Gateways
 from tests.client.cluster_of_gateways import HOST, Relay, gateways
-from tests.gateway.serving import eventually
+from tests.router.serving import eventually
 
 ALICE = "alice@acme"
 
 
 @pytest.fixture(autouse=True)
 def _stable_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.client.connection.STABLE_MS", 0)
+    monkeypatch.setattr("cluster.client.connection.driver.STABLE_MS", 0)
 
 
 async def test_a_session_moves_to_the_leader_and_back_with_its_writes_in_order() -> None:

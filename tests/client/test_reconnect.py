@@ -10,11 +10,11 @@ import uvloop
 
 from cluster.client import Client, Settings, Watch, connect
 from cluster.errors import ClusterError, DocumentDeleted, UnknownDocument
+from cluster.foundation.session.operations import Delta, Failure
 from cluster.ids import Position
-from cluster.session.operations import Delta, Failure
 from tests.client.cluster_of_gateways import Gateways, Relay, gateways
-from tests.gateway.echo_backend import EchoStream
-from tests.gateway.serving import eventually
+from tests.router.echo_backend import EchoStream
+from tests.router.serving import eventually
 
 ALICE = "alice@acme"
 PATIENT = Settings(backoff_min_ms=1, backoff_max_ms=20, reply_timeout_ms=300)

@@ -9,12 +9,13 @@ from contextlib import AsyncExitStack
 import pytest
 
 from cluster.client import Client, connect
-from cluster.gateway import Gateway, session_grpc
-from cluster.session.spreading import SpreadRules
-from cluster.session.steering import Steering
+from cluster.foundation.session.spreading import SpreadRules
+from cluster.foundation.session.steering import Steering
+from cluster.router import Gateway
+from cluster.router.grpc import session as session_grpc
 from tests.client.cluster_of_gateways import Gateways, Relay, gateways
-from tests.gateway.serving import eventually
-from tests.session.leaders import Leaders
+from tests.foundation.session.leaders import Leaders
+from tests.router.serving import eventually
 
 ALICE = "alice@acme"
 AT_ONCE = SpreadRules(surplus_min=0, asked_max=2, stays_ms=0)

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from cluster.client.uploads import opened, type_of, uploaded
-from cluster.documents.state.media_types import DEFAULT_MEDIA_TYPE, PICTURES, PLAYED
+from cluster.documents.state.values.media_types import DEFAULT_MEDIA_TYPE, PICTURES, PLAYED
 
 
 async def bytes_of(file: Any) -> bytes:

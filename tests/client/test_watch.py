@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cluster.client import Watch
-from cluster.session.operations import Delta
+from cluster.foundation.session.operations import Delta
 
 
 async def test_a_watch_that_continues_without_a_view_gives_patches_until_the_view_is_replaced() -> None:

@@ -27,9 +27,9 @@ from typing import Any, Final
 import griffe
 from typer.main import get_command
 
-from cluster import config
 from cluster.cli import app
 from cluster.errors import ConfigurationInvalid
+from cluster.foundation import config
 
 MODULES: Final = ("", ".chaos", ".client", ".errors", ".pytest_plugin", ".simulate", ".sync", ".workers")
 """The public modules, relative to `cluster`, which is also named `moot`. Without `__all__`, all definitions count."""
@@ -181,14 +181,14 @@ def settings() -> Entries:
     environment = _Environment()
     with suppress(ConfigurationInvalid):
         config.load(None, environment)
-    groups = getattr(optional("cluster.cli.settings_page"), "VARIABLES", {})
+    groups = getattr(optional("docs.generators.settings"), "VARIABLES", {})
     listed = {name for group in groups.values() for names in group for name in names.split(", ")}
     yield from ((f"variable {name}", []) for name in environment.read | listed)
 
 
 def npm() -> Entries:
     """Describe the entry points of the npm package."""
-    if (package := optional("cluster.gateway.npm_package")) is None:
+    if (package := optional("cluster.tools.projects.npm_package")) is None:
         return
     with tempfile.TemporaryDirectory() as folder:
         package.write_package(Path(folder))

@@ -10,13 +10,13 @@ import pytest
 from cluster.documents.declaration.aggregates import AGGREGATES_MAX, MEASURES_MAX
 from cluster.documents.declaration.links import LINKS_MAX
 from cluster.documents.declaration.presence import PRESENCE_BYTES_MAX
+from cluster.documents.declaration.routes import ROUTES_MAX
 from cluster.documents.deploy import bundle
-from cluster.documents.deploy.lint import MEMBERS_MAX
+from cluster.documents.deploy.checks.lint import MEMBERS_MAX
 from cluster.documents.execution.upgrades import ROW_STEPS
 from cluster.documents.handlers.events import EVENTS_BYTES_MAX
 from cluster.documents.handlers.flow_calls import FLOWS_MAX, VARIABLES_BYTES_MAX
 from cluster.documents.handlers.links import KEYS_MAX, KEYS_STEPS_MAX
-from cluster.documents.http.routes import ROUTES_MAX
 from cluster.documents.meter import PRINTED_CHARACTERS_MAX
 from cluster.documents.runtime import READ_BYTES_MAX, Code, Settings
 from cluster.documents.state.node import DEPTH_MAX

@@ -17,14 +17,14 @@ import pytest
 
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.editions import EDITIONS
-from cluster.gateway import npm_package
+from cluster.tools.projects import npm_package
 from tests.cli.terminal import called, environment
 from tests.compatibility.programs import PROJECT, archive, collect, versions
 from tests.compatibility.programs_to_run import ALL, Programs, case
+from tests.documents.typescript.project import needs_node, with_packages
 from tests.documents.wasm.example import require_compiler
-from tests.typescript.project import needs_node, with_packages
+from tests.tools.devserver.browser import CHROMIUM
 from tests.upgrade.release import ROOT, files, packed
-from tests.web.browser import CHROMIUM
 
 pytestmark = pytest.mark.slow
 

@@ -81,15 +81,15 @@ PLANTED = {
         ("client/client.py", 'channel: str = "edit",', "", "python cluster.client.Document.edit_text no longer accepts"),
         ("client/watch.py", "def end(self", "def _end(self", "0.1.0: python cluster.client.Watch.end was removed"),
         ("client/__init__.py", '    "page_after",\n', "", "python cluster.client.page_after was removed"),
-        ("cli/local_commands.py", '"--detach"', '"--background"', "0.1.0: cli moot up lost --detach"),
-        ("config.py", "history_days", "days_of_history", "setting history_days was removed"),
-        ("config.py", "history_days", "days_of_history", "variable MOOT_HISTORY_DAYS was removed"),
-        ("gateway/static/moot/moot.js", "pageAfter, ", "", "npm moot-client lost pageAfter"),
-        ("gateway/static/moot/moot.d.ts", "  warnUnsent?", "  warn?", "npm moot-client Options lost warnUnsent"),
+        ("cli/local/commands.py", '"--detach"', '"--background"', "0.1.0: cli moot up lost --detach"),
+        ("foundation/config.py", "history_days", "days_of_history", "setting history_days was removed"),
+        ("foundation/config.py", "history_days", "days_of_history", "variable MOOT_HISTORY_DAYS was removed"),
+        ("router/static/moot/moot.js", "pageAfter, ", "", "npm moot-client lost pageAfter"),
+        ("router/static/moot/moot.d.ts", "  warnUnsent?", "  warn?", "npm moot-client Options lost warnUnsent"),
     ],
     "surface_observed": [
-        ("cli/local_commands.py", '"killed"', '"ended"', "0.1.0: json moot down lost .killed"),
-        ("gateway/http_health.py", '"/-/ready"', '"/-/up"', "http GET /-/ready was removed"),
+        ("cli/local/commands.py", '"killed"', '"ended"', "0.1.0: json moot down lost .killed"),
+        ("router/http/health.py", '"/-/ready"', '"/-/up"', "http GET /-/ready was removed"),
     ],
 }
 

@@ -13,13 +13,13 @@ import pytest
 from cluster import Command, Principal, Random
 from cluster.client import Ask, Asks, Change, TextEditor, Watch, connect
 from cluster.errors import InvalidArguments, UnknownDocument
-from cluster.gateway import Gateway
+from cluster.foundation.session.failures import failure_of
+from cluster.foundation.session.operations import Delta
 from cluster.ids import Position
-from cluster.session.failures import failure_of
-from cluster.session.operations import Delta
+from cluster.router import Gateway
 from cluster.simulate import load
 from cluster.v1 import documents_pb2 as wire
-from tests.gateway.ask_backend import Parts
+from tests.router.ask_backend import Parts
 
 
 def by_position(function, **arguments):

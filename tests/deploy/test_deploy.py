@@ -13,10 +13,11 @@ import pytest
 import yaml
 from typer.main import get_command
 
-from cluster import config, health
-from cluster.command_errors import Exit
-from cluster.gateway.http_health import LIVE, READY
-from cluster.supervisor.supervisor import STOP_S
+from cluster import health
+from cluster.foundation import config
+from cluster.foundation.command_errors import Exit
+from cluster.router.http.health import LIVE, READY
+from cluster.tools.supervisor.supervisor import STOP_S
 
 ROOT = Path(__file__).parents[2]
 DEPLOY = ROOT / "deploy"

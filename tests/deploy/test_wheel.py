@@ -138,9 +138,9 @@ def test_packages_import_only_what_the_wheel_depends_on() -> None:
         for path in (ROOT / package).rglob("*.py"):
             names = re.findall(r"^ *(?:import|from) ([\w.]+)(?: import .*| as \w+)?$", path.read_text(), flags=re.MULTILINE)
             strangers |= {f"{path.relative_to(ROOT)}: {name}" for name in names if name.partition(".")[0] not in allowed}
-    store = "cluster/node/object_store.py: obstore"
+    store = "cluster/node/archive/object_store.py: obstore"
     traces = {each for each in strangers if ": opentelemetry" in each}
-    assert {each.partition(":")[0] for each in traces} == {"cluster/client/traces.py", "cluster/node/span_export.py"}
+    assert {each.partition(":")[0] for each in traces} == {"cluster/client/traces.py", "cluster/node/telemetry/span_export.py"}
     in_checkout = {f"chaos/detection/generated.py: {name}" for name in ("hypothesis", "pytest")}  # it runs the tests
     assert strangers - traces - in_checkout == {"cluster/pytest_plugin.py: pytest", f"{store}.exceptions", f"{store}.store"}
 

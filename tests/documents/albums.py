@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from cluster.documents.execution.blobs import BLOBS_FIELD
+from cluster.documents.state.blob_store import BLOBS_FIELD
 from tests.documents.conftest import Stage
 
 ALBUM = '''

@@ -8,14 +8,14 @@ from pathlib import Path
 from cluster.documents.declaration.aggregates import AGGREGATES_MAX, MEASURES_MAX
 from cluster.documents.declaration.class_reader import PARAMETERS_MAX
 from cluster.documents.declaration.links import LINKS_MAX
+from cluster.documents.declaration.routes import ROUTES_MAX
 from cluster.documents.deploy.bundle import BUNDLE_BYTES_MAX, FILE_BYTES_MAX, FILES_MAX
-from cluster.documents.deploy.lint import MEMBERS_MAX
+from cluster.documents.deploy.checks.lint import MEMBERS_MAX
 from cluster.documents.execution.upgrades import ROW_STEPS
 from cluster.documents.handlers.links import KEYS_STEPS_MAX
-from cluster.documents.http.routes import ROUTES_MAX
-from cluster.documents.state.blob import BLOB_BYTES_MAX
 from cluster.documents.state.node import DEPTH_MAX
-from cluster.documents.state.scalars import INT_MAX
+from cluster.documents.state.values.blob import BLOB_BYTES_MAX
+from cluster.documents.state.values.scalars import INT_MAX
 from cluster.documents.views.arguments import ARGUMENTS_BYTES_MAX
 from cluster.documents.views.budget import FIELD_STEPS_MAX, FIELD_STEPS_PER_ROW, ROW_STEPS_MAX
 from cluster.documents.views.exports import COUNTED_BYTES_MAX, EXPORT_BYTES_MAX, EXPORT_STEPS_MAX

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from cluster.documents.sent_values import encode
-from cluster.documents.state import spellings
-from cluster.documents.state.scalars import FloatType
+from cluster.documents.state import json_coercion as spellings
+from cluster.documents.state.values.scalars import FloatType
 from cluster.errors import InvalidArguments, InvalidPayload
 from cluster.simulate.importing import load
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from chaos.live.processes import LiveCluster, NotReached, until
-from cluster.local.local_cluster import LocalNode
+from cluster.tools.local.local_cluster import LocalNode
 from tests.cli.terminal import Finished, called
 
 T = TypeVar("T")

@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 
 from chaos.live.processes import LiveCluster
-from cluster.local.examples import EXAMPLES, example
+from cluster.tools.local.examples import EXAMPLES, example
 from tests.end_to_end.clusters import kept_running
 
 
 @pytest.fixture(autouse=True)
 def _for_a_busy_machine(monkeypatch: pytest.MonkeyPatch) -> None:
     """Commands wait for a node that stands still for some seconds, and writers leave most of the processor to the cluster."""
-    monkeypatch.setattr("cluster.cli.reach.OPEN_TIMEOUT_MS", 20_000)
+    monkeypatch.setattr("cluster.cli.cluster_calls.OPEN_TIMEOUT_MS", 20_000)
     monkeypatch.setattr("chaos.live.load.PACE_S", 0.2)
 
 

@@ -19,7 +19,7 @@ from rocksdict import Rdict
 from chaos.live.processes import LiveCluster
 from cluster.client import Client
 from cluster.documents.deploy.bundle import from_source
-from cluster.storage.engine import Family
+from cluster.shard.storage.engine import Family
 
 SOURCE = """
 from cluster import Command, Document, anyone, field, on

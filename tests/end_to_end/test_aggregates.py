@@ -11,8 +11,8 @@ from msgspec import to_builtins
 import cluster.examples.leaderboard
 import cluster.examples.market
 from chaos.live.processes import LiveCluster
-from cluster.command_errors import Exit
 from cluster.errors import InvalidRequest
+from cluster.foundation.command_errors import Exit
 from tests.end_to_end.clusters import run_moot
 
 GAMES = 24

@@ -11,11 +11,11 @@ import pytest
 
 from chaos.live.load import LEDGER
 from chaos.live.processes import LiveCluster, until
-from cluster.archive.logs import decode_log
-from cluster.archive.names import FILES, LOGS
-from cluster.local.examples import example
-from cluster.node.object_store import ObjectStore
-from cluster.security.archive_keys import ArchiveKeys, KeyMissing
+from cluster.node.archive.encryption import ArchiveKeys, KeyMissing
+from cluster.node.archive.object_store import ObjectStore
+from cluster.shard.archive.logs import decode_log
+from cluster.shard.archive.names import FILES, LOGS
+from cluster.tools.local.examples import example
 from tests.cli.terminal import called
 from tests.end_to_end.clusters import run_moot
 

@@ -10,7 +10,7 @@ import pytest
 from chaos.live.processes import LiveCluster, until
 from cluster.client import Ask, Client
 from cluster.errors import AskClosed, InvalidPayload
-from cluster.session.client_events import Settings
+from cluster.foundation.session.client_events import Settings
 
 PATIENT = Settings(operation_timeout_ms=60_000)
 BOT = "bot@acme"

@@ -20,7 +20,7 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from cluster.command_errors import Exit
+from cluster.foundation.command_errors import Exit
 from cluster.sync import Client, connect
 from tests.cli.terminal import called, environment, finished, moot
 from tests.project.test_docs import ROOT, blocks

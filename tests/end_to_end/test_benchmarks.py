@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from chaos.bench import load
 from chaos.bench.load import PAYLOAD_BYTES, payload, windows
 from chaos.bench.measuring import percentile
-from cluster.command_errors import Exit
+from cluster.foundation.command_errors import Exit
 from tests.cli.terminal import Finished, called
 
 Run = Callable[..., Finished]

@@ -10,9 +10,9 @@ import pytest
 from chaos.live.processes import LiveCluster
 from cluster.client import Blob
 from cluster.errors import InvalidRequest, TooLarge, UnknownBlob
-from cluster.local.examples import example
-from cluster.session.client_events import Settings
-from cluster.session.operations import Consistency
+from cluster.foundation.session.client_events import Settings
+from cluster.foundation.session.operations import Consistency
+from cluster.tools.local.examples import example
 from cluster.v1 import documents_pb2 as wire
 from tests.end_to_end.clusters import run_moot
 from tests.end_to_end.wire_calls import Refusal, call

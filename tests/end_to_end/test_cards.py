@@ -12,9 +12,9 @@ from typing import Any
 
 from chaos.live.processes import WITHIN_S, LiveCluster, until
 from cluster.client import Client, Watch
+from cluster.foundation.session.client_events import Settings
 from cluster.ids import Position
-from cluster.local.examples import example
-from cluster.session.client_events import Settings
+from cluster.tools.local.examples import example
 
 NAMES = ("ann@acme", "ben@acme", "cleo@acme", "dan@acme")
 SPACE, KEY = "stacked", "table"

@@ -13,9 +13,9 @@ from chaos.live.history import wall_clock
 from chaos.live.hooks import HookedLauncher
 from chaos.live.processes import LiveCluster, until
 from cluster.client import Client
-from cluster.command_errors import Exit
-from cluster.local.examples import example
-from cluster.local.local_cluster import LocalNode
+from cluster.foundation.command_errors import Exit
+from cluster.tools.local.examples import example
+from cluster.tools.local.local_cluster import LocalNode
 from tests.cli.terminal import Finished, called
 
 HOUR_S = 3600
@@ -24,7 +24,7 @@ HOUR_S = 3600
 @pytest.fixture(autouse=True)
 def _settable_clocks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     with closing(HookedLauncher(tmp_path / "site", [wall_clock.install])) as own:
-        monkeypatch.setattr("cluster.local.local_cluster.LAUNCHER", own)
+        monkeypatch.setattr("cluster.tools.local.local_cluster.LAUNCHER", own)
         yield
 
 

@@ -20,7 +20,7 @@ from cluster.client import Client, Document, TextEditor
 from cluster.documents.runtime import Settings as SpaceSettings
 from cluster.errors import DocumentDeleted, InvalidRequest, PositionRewound, UnknownDocument
 
-NOTES = Path(__file__).parents[1] / "web" / "notes"
+NOTES = Path(__file__).parents[1] / "tools" / "devserver" / "notes"
 KEPT = SpaceSettings().splices_retained_max
 
 

@@ -10,8 +10,8 @@ import pytest
 from chaos.live.processes import WITHIN_S, LiveCluster
 from cluster.client import Watch, connect
 from cluster.examples.lobby import Full
-from cluster.local.examples import example
-from cluster.session.client_events import Settings
+from cluster.foundation.session.client_events import Settings
+from cluster.tools.local.examples import example
 from tests.end_to_end.clusters import moot_tells
 
 PATIENT = Settings(operation_timeout_ms=60_000, reply_timeout_ms=50_000)

@@ -12,11 +12,11 @@ from pathlib import Path
 import pytest
 
 from chaos.live.processes import LiveCluster, until
-from cluster.local import local_cluster
-from cluster.local.examples import example
-from cluster.local.launcher import Launcher
-from cluster.local.local_cluster import LocalNode
-from cluster.session.client_events import Settings
+from cluster.foundation.session.client_events import Settings
+from cluster.tools.local import local_cluster
+from cluster.tools.local.examples import example
+from cluster.tools.local.launcher import Launcher
+from cluster.tools.local.local_cluster import LocalNode
 from tests.end_to_end.clusters import kept_running
 from tests.preloading import preload_library
 
@@ -105,8 +105,8 @@ def three_nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LiveCluste
 WRITE_WITHOUT_SYNC = """
 import os, sys
 from pathlib import Path
-from cluster.storage.engine import Batch, Family
-from cluster.storage.rocks import RocksEngine
+from cluster.shard.storage.engine import Batch, Family
+from cluster.shard.storage.rocks import RocksEngine
 engines = [RocksEngine.open(Path(store)) for store in sys.argv[1:]]
 for engine in engines:
     batch = Batch()

@@ -15,11 +15,11 @@ from typing import Any
 import pytest
 
 from chaos.live.processes import LiveCluster, until
-from cluster.command_errors import Exit
 from cluster.errors import DocumentFrozen
+from cluster.foundation.command_errors import Exit
+from cluster.foundation.session.client_events import Settings
 from cluster.ids import Position
-from cluster.local.examples import example
-from cluster.session.client_events import Settings
+from cluster.tools.local.examples import example
 from cluster.v1 import admin_pb2
 from tests.cli.terminal import called
 from tests.end_to_end.clusters import moot_tells

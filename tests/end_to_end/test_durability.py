@@ -6,8 +6,8 @@ import asyncio
 
 from chaos.live.processes import LiveCluster, until
 from cluster.client import Consistency
+from cluster.foundation.session.client_events import Settings
 from cluster.ids import Position
-from cluster.session.client_events import Settings
 
 PATIENT = Settings(operation_timeout_ms=60_000)
 KEYS = [f"doc-{number}" for number in range(12)]

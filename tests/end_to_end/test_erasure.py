@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from chaos.live.processes import LiveCluster
-from cluster.command_errors import Exit
 from cluster.errors import DocumentDeleted, UnknownSpace
 from cluster.examples import chat
+from cluster.foundation.command_errors import Exit
 from tests.end_to_end.clusters import moot_prints
 
 

@@ -10,7 +10,7 @@ import pytest
 from chaos.live.processes import LiveCluster
 from chaos.sim.documents import work
 from cluster.errors import BudgetExceeded, Overloaded
-from cluster.session.client_events import Settings
+from cluster.foundation.session.client_events import Settings
 
 PATIENT = Settings(operation_timeout_ms=120_000)
 ENDLESS = {"steps": 1_000_000_000}

@@ -13,10 +13,10 @@ import chaos.sim.documents
 import cluster.examples.market
 from chaos.live.processes import LiveCluster
 from cluster.client import Client
-from cluster.command_errors import Exit
+from cluster.foundation.command_errors import Exit
 from tests.end_to_end.clusters import run_moot
-from tests.gateway.serving import eventually
 from tests.project.test_docs import blocks
+from tests.router.serving import eventually
 
 MANUAL = Path(__file__).parents[2] / "docs" / "authoring" / "queries.md"
 KEYS = [f"s{number}" for number in range(12)]

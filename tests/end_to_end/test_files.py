@@ -16,15 +16,15 @@ import pytest
 from rocksdict import AccessType, Rdict
 
 from chaos.live.processes import LiveCluster, until
-from cluster.local.examples import example
-from cluster.local.local_cluster import LocalNode
-from cluster.session.client_events import Settings
-from cluster.storage import keys
-from cluster.storage.engine import Family
+from cluster.foundation.session.client_events import Settings
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Family
+from cluster.tools.local.examples import example
+from cluster.tools.local.local_cluster import LocalNode
 from tests.cli import terminal
 from tests.end_to_end.clusters import run_moot
-from tests.gateway import test_client_js as client_of_pages
-from tests.gateway.test_client_js import NODE
+from tests.router import test_client_js as client_of_pages
+from tests.router.test_client_js import NODE
 
 PATIENT = Settings(operation_timeout_ms=30_000)
 MIB = 1024 * 1024

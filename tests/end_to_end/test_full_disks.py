@@ -12,10 +12,10 @@ import pytest
 from chaos.live.full_disks import fill_disks
 from chaos.live.processes import LiveCluster, until
 from chaos.live.small_disks import SmallDisk, small_disks
-from cluster.command_errors import CommandFailed, Exit
-from cluster.local.examples import example
-from cluster.session.client_events import Settings
-from cluster.storage.reserve import RESERVE_FILE
+from cluster.foundation.command_errors import CommandFailed, Exit
+from cluster.foundation.session.client_events import Settings
+from cluster.shard.storage.reserve import RESERVE_FILE
+from cluster.tools.local.examples import example
 from tests.cli.terminal import called
 from tests.end_to_end.clusters import run_moot
 

@@ -17,7 +17,7 @@ import pytest
 from chaos.live.load import LEDGER, SPACE, Load
 from chaos.live.processes import LiveCluster, until
 from cluster.client import Settings, connect
-from cluster.command_errors import Exit
+from cluster.foundation.command_errors import Exit
 from tests.end_to_end.hosts import NETWORK, Hosts, why_not
 from tests.end_to_end.test_hosts import ENVIRONMENT
 

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 import yaml
 
-from cluster.command_errors import Exit
+from cluster.foundation.command_errors import Exit
 from tests.cli.terminal import until
 from tests.end_to_end.hosts import NETWORK, Hosts, why_not
 

@@ -11,7 +11,7 @@ from urllib.parse import urlencode
 
 from chaos.live.processes import WITHIN_S, LiveCluster, until
 from cluster.errors import ClusterError, Unavailable
-from cluster.local.local_cluster import LocalNode
+from cluster.tools.local.local_cluster import LocalNode
 from tests.end_to_end.clusters import soon
 
 BOOK = "/visitors/lobby"

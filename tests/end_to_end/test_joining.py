@@ -17,9 +17,9 @@ import pytest
 
 from chaos.live.load import LEDGER, Load
 from chaos.live.processes import LiveCluster, until
-from cluster.command_errors import Exit
 from cluster.errors import ClusterError
-from cluster.local.local_cluster import LocalNode
+from cluster.foundation.command_errors import Exit
+from cluster.tools.local.local_cluster import LocalNode
 from tests.cli.terminal import called
 from tests.end_to_end.clusters import kept_running, moot_tells, run_moot, soon
 

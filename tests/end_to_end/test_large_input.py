@@ -12,7 +12,7 @@ from chaos.live.processes import LiveCluster
 from chaos.sim.documents import club
 from cluster.documents.deploy.bundle import from_source
 from cluster.errors import InvalidBundle, InvalidPayload, PermissionDenied
-from cluster.gateway.limits import Limits
+from cluster.router.limits import Limits
 from tests.documents.deploy.test_large_classes import document
 
 MEMBER = "ann@sim"

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import chaos.sim.documents.mirror
 from chaos.live.processes import LiveCluster
-from cluster.command_errors import Exit
+from cluster.foundation.command_errors import Exit
 from tests.cli.terminal import Finished
 from tests.end_to_end.clusters import moot_tells, run_moot
 

@@ -18,10 +18,10 @@ import pytest
 
 from chaos.live.processes import WITHIN_S, LiveCluster, until
 from cluster import health
-from cluster.config import NodeConfig
-from cluster.local.local_cluster import LocalNode
+from cluster.foundation.config import NodeConfig
+from cluster.tools.local.local_cluster import LocalNode
 from tests.foreign.proxies import haproxy
-from tests.transport.recorder import free_port
+from tests.node.transport.recorder import free_port
 
 pytestmark = [
     pytest.mark.slow,
@@ -29,7 +29,7 @@ pytestmark = [
 ]
 
 ROOT = Path(__file__).parents[2]
-CLIENT = ROOT / "cluster" / "gateway" / "static" / "moot.min.js"
+CLIENT = ROOT / "cluster" / "router" / "static" / "moot.min.js"
 DEFAULT_DELAY = ("--shutdown-delay-ms", str(NodeConfig("n1", "data").shutdown_delay_ms))
 """Local clusters have no delay of their own."""
 CLIENTS = 3

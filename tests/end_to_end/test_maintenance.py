@@ -9,7 +9,7 @@ import pytest
 
 from chaos.live.load import LEDGER, Load
 from chaos.live.processes import LiveCluster, until
-from cluster.command_errors import Exit
+from cluster.foundation.command_errors import Exit
 from tests.end_to_end.clusters import moot_tells, run_moot
 
 KEYS = [f"rolled-{number}" for number in range(2)]

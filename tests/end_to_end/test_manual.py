@@ -13,8 +13,8 @@ import pytest
 
 from chaos.live.processes import LiveCluster
 from cluster.client.context_file import Context
-from cluster.command_errors import Exit
 from cluster.errors import HandlerRefused, PermissionDenied
+from cluster.foundation.command_errors import Exit
 from tests.cli.terminal import environment
 from tests.end_to_end.clusters import run_moot, soon
 

@@ -14,13 +14,13 @@ import pytest
 
 from chaos.live.load import LEDGER, Load
 from chaos.live.processes import LiveCluster, NotReached, until
-from cluster.command_errors import Exit
 from cluster.errors import ClusterError, NoReplica, RejectedError, RetryableError
+from cluster.foundation.command_errors import Exit
 from cluster.ids import ShardId
-from cluster.local.local_cluster import LocalNode
-from cluster.storage import keys
-from cluster.storage.engine import Family
-from cluster.storage.rocks import RocksEngine, RocksSettings
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Family
+from cluster.shard.storage.rocks import RocksEngine, RocksSettings
+from cluster.tools.local.local_cluster import LocalNode
 from cluster.v1 import admin_pb2
 from tests.cli.terminal import Finished, called
 from tests.end_to_end.clusters import kept_running, run_moot, soon

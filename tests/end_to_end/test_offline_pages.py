@@ -8,8 +8,8 @@ import pytest
 
 from chaos.live.processes import LiveCluster
 from tests.end_to_end.clusters import soon
-from tests.web.browser import CHROMIUM, browsing
-from tests.web.test_live_page import NOTES
+from tests.tools.devserver.browser import CHROMIUM, browsing
+from tests.tools.devserver.test_live_page import NOTES
 
 pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; this test is about pages in a browser")
 

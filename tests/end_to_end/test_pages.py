@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from chaos.live.processes import LiveCluster
-from tests.web.browser import CHROMIUM, Tab, browsing
-from tests.web.test_live_page import NOTES
+from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
+from tests.tools.devserver.test_live_page import NOTES
 
 pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; this test is about pages in a browser")
 
@@ -56,7 +56,7 @@ async def goes_on(tabs: list[Tab]) -> None:
 async def fail_in_turn(live: LiveCluster, tabs: list[Tab]) -> None:
     """Kill one node, pause the next and stop the third, until each was everything. So each fault meets a node with a page.
 
-    A fault lasts until both pages have made progress. `tests/gateway/hung_gateways.mjs` checks, in simulated time, how soon a
+    A fault lasts until both pages have made progress. `tests/router/hung_gateways.mjs` checks, in simulated time, how soon a
     page leaves a silent node.
     """
     for first in range(3):

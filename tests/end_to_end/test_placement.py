@@ -11,9 +11,9 @@ import pytest
 
 from chaos.live.load import LEDGER, Load
 from chaos.live.processes import LiveCluster, until
-from cluster.command_errors import Exit
 from cluster.errors import ClusterError
-from cluster.session.client_events import Settings
+from cluster.foundation.command_errors import Exit
+from cluster.foundation.session.client_events import Settings
 from tests.end_to_end.clusters import moot_tells, run_moot, soon
 
 DEAD_AFTER_MS = 3_000
@@ -36,7 +36,7 @@ async def settled(live: LiveCluster) -> bool:
 
 
 async def test_replicas_of_a_dead_node_are_rebuilt_while_clients_write(tmp_path: Path) -> None:
-    """`tests/core/placement` checks, in simulated time, that the rebuild does not start early."""
+    """`tests/node/core/placement` checks, in simulated time, that the rebuild does not start early."""
     async with LiveCluster(tmp_path / "cluster", 5, shards=4, settings=SETTINGS) as live:
         await live.deploy("ledger", LEDGER)
         async with Load(live, [f"rebuilt-{number}" for number in range(3)]) as load:

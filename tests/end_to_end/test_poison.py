@@ -19,15 +19,15 @@ import pytest
 from chaos.live.processes import LiveCluster, until
 from chaos.live.tasks import meanwhile
 from cluster.errors import BudgetExceeded, ClusterError, DocumentFrozen, OutcomeUnknown, Unavailable
+from cluster.foundation.session.client_events import Settings
 from cluster.ids import DocumentId
-from cluster.local.examples import example
-from cluster.node.poison import ENDINGS_TO_SUSPECT, HOOK_EXIT_CODE
-from cluster.overview.calls import Way
-from cluster.overview.history import exported_history
-from cluster.overview.status import overview_data
+from cluster.node.watchdogs.poison import ENDINGS_TO_SUSPECT, HOOK_EXIT_CODE
 from cluster.replay.verify import replay
-from cluster.session.client_events import Settings
-from cluster.shard.halted import UNSAFE_ISOLATION_EPOCHS
+from cluster.shard.faults.halted import UNSAFE_ISOLATION_EPOCHS
+from cluster.tools.admin.history import exported_history
+from cluster.tools.local.examples import example
+from cluster.tools.rpc.calls import Way
+from cluster.tools.status.status import overview_data
 from tests.cli.terminal import called
 
 MARKER = "the-poison"

@@ -11,9 +11,9 @@ import pytest
 from chaos.live.processes import WITHIN_S, LiveCluster
 from cluster.client import Watch
 from cluster.errors import InvalidPayload
-from cluster.local.examples import example
-from cluster.session.client_events import Settings
-from cluster.session.operations import PassedEvent
+from cluster.foundation.session.client_events import Settings
+from cluster.foundation.session.operations import PassedEvent
+from cluster.tools.local.examples import example
 
 PATIENT = Settings(operation_timeout_ms=20_000)
 

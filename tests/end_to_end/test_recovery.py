@@ -10,11 +10,11 @@ import time
 from pathlib import Path
 
 from chaos.live.processes import LiveCluster, until
-from cluster.command_errors import Exit
-from cluster.local.examples import example
-from cluster.local.local_cluster import LocalNode
-from cluster.session.client_events import Settings
+from cluster.foundation.command_errors import Exit
+from cluster.foundation.session.client_events import Settings
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
+from cluster.tools.local.examples import example
+from cluster.tools.local.local_cluster import LocalNode
 from tests.end_to_end.clusters import moot_tells, run_moot
 
 SETTINGS: dict[str, str | int] = {"placement_dead_after_ms": 3_000, "placement_balance_after_ms": 3_000}

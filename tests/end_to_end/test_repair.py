@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from chaos.live.processes import LiveCluster
-from cluster.command_errors import Exit
 from cluster.errors import InvalidPatch
+from cluster.foundation.command_errors import Exit
 from tests.cli.terminal import called
 from tests.end_to_end.clusters import moot_prints
 

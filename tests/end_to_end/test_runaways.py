@@ -17,14 +17,14 @@ import pytest
 from chaos.bench import runaway_document
 from chaos.bench.unmetered_runaways import CASES, NEIGHBOUR, SETTINGS, SPACE, Case, prepare, run_away
 from chaos.live.processes import PRINCIPAL, LiveCluster, until
-from cluster.cli.local_supervisor import start_supervisor, stop_supervisor
+from cluster.cli.local.supervisor import start_supervisor, stop_supervisor
 from cluster.errors import BudgetExceeded
 from cluster.ids import DocumentId
-from cluster.local.local_cluster import environment_of_children
-from cluster.overview.history import exported_history
-from cluster.overview.status import overview_data
 from cluster.replay.verify import replay
 from cluster.shard.apply.aborts import ABORTS_TO_FREEZE
+from cluster.tools.admin.history import exported_history
+from cluster.tools.local.local_cluster import environment_of_children
+from cluster.tools.status.status import overview_data
 from cluster.v1 import documents_pb2
 from cluster.v1.documents_pb2_grpc import DocumentServiceStub
 from tests.cli.terminal import called

@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from cluster import health
-from cluster.local.examples import example
-from cluster.local.ports import SEARCH_PORTS, is_free
-from cluster.security.secrets import SHARED_FILE
+from cluster.foundation.security.secrets import SHARED_FILE
+from cluster.tools.local.examples import example
+from cluster.tools.local.ports import SEARCH_PORTS, is_free
 from tests.cli.terminal import ROOT, TIMEOUT_S, called, environment, until
 
 pytestmark = pytest.mark.extended

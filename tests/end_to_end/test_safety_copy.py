@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from chaos.live.processes import LiveCluster, until
-from cluster.command_errors import Exit
-from cluster.local.examples import example
+from cluster.foundation.command_errors import Exit
+from cluster.tools.local.examples import example
 from tests.end_to_end.clusters import moot_tells, run_moot, soon
 
 RECOVER = ("shards", "recover", "--lost", "n2,n3", "--unsafe", "--reason", "two disks died")

@@ -11,8 +11,8 @@ import pytest
 from chaos.live.load import LEDGER
 from chaos.live.processes import LiveCluster, until
 from cluster.client import Client, HandshakeFailed, connect
-from cluster.command_errors import Exit
 from cluster.errors import Unauthenticated
+from cluster.foundation.command_errors import Exit
 from tests.cli.terminal import Finished, called
 
 

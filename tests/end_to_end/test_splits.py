@@ -8,8 +8,8 @@ from typing import Any
 
 from chaos.live.load import LEDGER, SPACE, Load
 from chaos.live.processes import LiveCluster, until
-from cluster.command_errors import Exit
 from cluster.errors import ClusterError
+from cluster.foundation.command_errors import Exit
 from tests.end_to_end.clusters import moot_tells, run_moot, soon
 
 KEYS = [f"ledger-{number}" for number in range(6)]

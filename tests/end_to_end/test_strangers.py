@@ -12,15 +12,15 @@ from pathlib import Path
 
 import pytest
 
-from cluster.command_errors import Exit
 from cluster.errors import ClusterError, PermissionDenied, UnknownDocument
-from cluster.gateway.documents import SERVICE
+from cluster.foundation.command_errors import Exit
+from cluster.foundation.session.operations import Consistency
 from cluster.ids import Position
-from cluster.session.operations import Consistency
+from cluster.router.grpc.documents import SERVICE
 from cluster.sync import Client, connect
 from cluster.v1 import documents_pb2 as wire
 from tests.cli.terminal import called, moot
-from tests.security.providers import keycloak
+from tests.foundation.security.providers import keycloak
 
 DIARY = """
 from moot import Aggregate, Command, Document, Principal, anyone, field, measure, on, read

@@ -6,10 +6,10 @@ import asyncio
 from pathlib import Path
 
 from chaos.live.processes import LiveCluster
-from cluster.local.examples import example
-from cluster.stubs import python_stub
 from cluster.sync import connect
-from tests.stubs.test_stubs import loaded, schema_of
+from cluster.tools.local.examples import example
+from cluster.tools.stubs import python_stub
+from tests.tools.stubs.test_stubs import loaded, schema_of
 
 BOT = "bot@acme"
 

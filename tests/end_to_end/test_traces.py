@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from chaos.live.processes import LiveCluster, until
-from cluster.client.working import Working
+from cluster.client.worker_runner import Working
 from cluster.workers import worker
 
 pytest.importorskip("opentelemetry.sdk", reason="`make setup` installs the extra `traces`")

@@ -12,10 +12,10 @@ from typing import Any
 
 from chaos.live.load import LEDGER, SPACE, Load
 from chaos.live.processes import LiveCluster, until
-from cluster.command_errors import Exit
 from cluster.documents.deploy.bundle import code_hash, from_path
-from cluster.local.local_cluster import LocalNode
+from cluster.foundation.command_errors import Exit
 from cluster.shard.model.entries import CommandKind
+from cluster.tools.local.local_cluster import LocalNode
 from tests.cli.terminal import called
 from tests.end_to_end.clusters import moot_tells, run_moot
 

@@ -11,8 +11,8 @@ from typing import Any
 from websockets.asyncio.client import ClientConnection, connect
 
 from chaos.live.processes import LiveCluster
-from cluster.local.examples import example
-from tests.gateway.secure import TRUSTING, serving_securely, token_of
+from cluster.tools.local.examples import example
+from tests.router.secure import TRUSTING, serving_securely, token_of
 
 PAGE = (Path(__file__).parents[2] / "docs" / "websocket.md").read_text()
 (PATH,) = re.findall(r"^ws://[\d.:]+(/\S+)$", PAGE, flags=re.MULTILINE)

@@ -17,7 +17,7 @@ import pytest
 
 from chaos.live.processes import LiveCluster, until
 from cluster.client import connect
-from cluster.local.local_cluster import LocalCluster, environment_of_children
+from cluster.tools.local.local_cluster import LocalCluster, environment_of_children
 from tests.cli.terminal import called, environment
 from tests.workers import parcels
 

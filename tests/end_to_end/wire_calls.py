@@ -11,7 +11,7 @@ import grpc
 from google.rpc import error_details_pb2, status_pb2  # type: ignore[import-untyped]
 from grpc import aio
 
-from cluster.session.identity import RANDOM_BYTES, new_identity
+from cluster.foundation.session.identity import RANDOM_BYTES, new_identity
 from cluster.v1 import documents_pb2 as wire
 from tests.end_to_end.clusters import soon
 

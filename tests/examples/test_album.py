@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.chaos import Actor, Chaos, invariant, rule, shown
-from cluster.documents.state.blob import BLOB_BYTES_MAX, Blob
+from cluster.documents.state.values.blob import BLOB_BYTES_MAX, Blob
 from cluster.errors import HandlerRefused, TooLarge, UnknownBlob
 from cluster.examples.album import Album, NotYours
 from cluster.ids import Principal

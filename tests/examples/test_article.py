@@ -7,8 +7,8 @@ import pytest
 from cluster.chaos import Actor, Chaos, Run, eventually, rule
 from cluster.errors import PermissionDenied
 from cluster.examples.article import Article
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.pytest_plugin import RunChaos
-from cluster.session.operations import Kind, Operation, Reply
 
 
 class Readers(Chaos[Article]):

@@ -7,7 +7,7 @@ from datetime import timedelta
 import pytest
 
 from cluster.examples.market import Auction, Outbid
-from cluster.session.operations import Found
+from cluster.foundation.session.operations import Found
 
 
 def _keys(page: Found) -> list[str]:

@@ -6,7 +6,7 @@ import inspect
 from collections.abc import Callable
 from pathlib import Path
 
-from cluster.documents.declaration.document import Document
+from cluster.documents.api.document import Document
 from cluster.simulate import Simulation
 from cluster.simulate.importing import load
 

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
-from tests.transport.recorder import free_port
+from tests.node.transport.recorder import free_port
 
 NGINX = """
 daemon off; master_process off; pid pid; error_log stderr;

@@ -11,8 +11,8 @@ import pytest
 
 from tests.foreign import packages
 from tests.project.test_docs import ROOT, blocks
-from tests.web.serving import serving
-from tests.web.test_live_page import MANUAL, clicks
+from tests.tools.devserver.serving import serving
+from tests.tools.devserver.test_live_page import MANUAL, clicks
 
 NODE_MISSING = "Node.js and npm are not installed; this test is about frameworks that run on them"
 
@@ -20,7 +20,7 @@ NODE_MISSING = "Node.js and npm are not installed; this test is about frameworks
 @pytest.mark.skipif(not (shutil.which("node") and shutil.which("npm")), reason=NODE_MISSING)
 async def test_the_components_of_the_manual_follow_a_document(tmp_path: Path) -> None:
     await asyncio.to_thread(packages.install)
-    client = ROOT / "cluster" / "gateway" / "static" / "moot" / "moot.js"
+    client = ROOT / "cluster" / "router" / "static" / "moot" / "moot.js"
     (shared,) = [block for block in blocks(MANUAL, "javascript") if "export const clicks" in block]
     (tmp_path / "clicks.js").write_text(shared.replace("/-/moot.js", client.as_uri()))
     (tmp_path / "Clicks.jsx").write_text(*blocks(MANUAL, "jsx"))

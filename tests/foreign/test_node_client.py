@@ -15,10 +15,10 @@ from typing import Any
 import pytest
 
 from chaos.live.processes import LiveCluster
-from cluster.gateway import Gateway
-from cluster.local.examples import example
+from cluster.router import Gateway
+from cluster.tools.local.examples import example
 from tests.foreign import packages
-from tests.gateway.echo_backend import EchoBackend
+from tests.router.echo_backend import EchoBackend
 
 HERE = Path(__file__).parent
 NODE_MISSING = "Node.js and npm are not installed; this test is about a client that runs on them"

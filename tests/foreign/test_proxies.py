@@ -12,15 +12,15 @@ import pytest
 from cluster.client import Refusal, connect
 from cluster.documents.http.requests import REQUEST_HEADER_BYTES_MAX
 from cluster.errors import Applied, HandlerRefused, Unavailable
-from cluster.gateway import Gateway
-from cluster.gateway.session import Dependencies
-from cluster.local.connections import NamedCluster, by_name
-from cluster.overview.calls import ask_one
-from cluster.session.operations import Reply
+from cluster.foundation.session.operations import Reply
+from cluster.router import Gateway
+from cluster.router.sessions.session import Dependencies
+from cluster.tools.local.connections import NamedCluster, by_name
+from cluster.tools.rpc.calls import ask_one
 from tests.client.cluster_of_gateways import gateways
 from tests.foreign.proxies import nginx, traefik
 from tests.foreign.test_tools import needs, run
-from tests.gateway.echo_backend import EchoBackend
+from tests.router.echo_backend import EchoBackend
 
 ANN = "ann@acme"
 PATIENCE_MS = 60_000
@@ -28,7 +28,7 @@ PATIENCE_MS = 60_000
 
 @pytest.fixture(autouse=True)
 def _log_cuts(caplog: pytest.LogCaptureFixture) -> None:
-    caplog.set_level(logging.INFO, "cluster.client.connection")
+    caplog.set_level(logging.INFO, "cluster.client.connection.driver")
 
 
 @needs("nginx")

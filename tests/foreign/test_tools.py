@@ -16,10 +16,10 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from grpc_reflection.v1alpha import reflection_pb2
 
 from chaos.bench import h2load
-from cluster.gateway import Gateway
+from cluster.router import Gateway
 from cluster.v1 import documents_pb2 as wire
-from tests.gateway.echo_backend import EchoBackend
-from tests.transport.recorder import free_port
+from tests.node.transport.recorder import free_port
+from tests.router.echo_backend import EchoBackend
 
 A = wire.Document(space="text", key="a")
 ALICE = (("moot-principal", "alice@acme"),)

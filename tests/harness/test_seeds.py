@@ -65,5 +65,5 @@ def test_examples_depend_on_the_fuzz_seed_but_not_on_the_environment_or_other_mo
         return (tmp_path / "examples.txt").read_text()
 
     fixed = examples(PYTHONHASHSEED="1")
-    assert examples("-p", "cluster.config", CI="true", PYTHONHASHSEED="2") == fixed
-    assert examples(FUZZ_SEED="5") == examples("-p", "cluster.config", FUZZ_SEED="5", CI="true") != fixed
+    assert examples("-p", "cluster.foundation.config", CI="true", PYTHONHASHSEED="2") == fixed
+    assert examples(FUZZ_SEED="5") == examples("-p", "cluster.foundation.config", FUZZ_SEED="5", CI="true") != fixed

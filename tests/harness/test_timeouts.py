@@ -119,7 +119,7 @@ def test_hangs_in_c():
         ctypes.PyDLL(None).sleep(1000)  # PyDLL keeps the GIL
 
 def test_ok_between():
-    from cluster.local import ports
+    from cluster.tools.local import ports
     assert ports.SEARCH_PORTS
 
 def test_crashes():

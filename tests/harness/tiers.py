@@ -17,7 +17,7 @@ SLOW_DIRECTORIES = (
     "tests/end_to_end",
     "tests/foreign",
     "tests/manual",
-    "tests/typescript",
+    "tests/documents/typescript",
 )
 """Every test in these directories is slow. The fast tier does not even import them."""
 _MAY_MARK_SLOW = re.compile(r"mark\.slow|tests\.seeds")

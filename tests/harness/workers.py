@@ -7,7 +7,7 @@ from xdist.remote import Producer
 from xdist.scheduler import LoadFileScheduling
 from xdist.workermanage import WorkerController
 
-from cluster.local import ports
+from cluster.tools.local import ports
 
 _SLOTS = pytest.StashKey[dict[str, int]]()
 """The slice of the port range that each live worker owns."""

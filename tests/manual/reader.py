@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from cluster.local.local_cluster import LocalCluster
+from cluster.tools.local.local_cluster import LocalCluster
 from tests.cli.terminal import COMMANDS, Finished, called, environment, moot, until
 
 OWN_PROCESS = {"up", "down", "kill", "pause", "restart"}

@@ -40,11 +40,12 @@ CANNOT_RUN: Final = {
     "/opt/moot/bin/pip install": "installs packages",
     "npm install": "installs packages; tests/foreign does so",
     **dict.fromkeys(
-        ("npm run", "npm test", "moot space deploy kudos ."), "needs what `npm install` installs; tests/cli/test_new.py runs it"
+        ("npm run", "npm test", "moot space deploy kudos ."),
+        "needs what `npm install` installs; tests/cli/project/test_new.py runs it",
     ),
     **dict.fromkeys(
         ("moot up --secure --routers 1 --detach", "moot deploy"),
-        "needs npm packages and a new cluster; tests/cli/test_deploy.py runs it",
+        "needs npm packages and a new cluster; tests/cli/project/test_deploy.py runs it",
     ),
     "docker ": "needs Docker; tests/end_to_end/test_hosts.py uses the same files",
     "moot up --detach --traces": "nodes would send traces there; tests/end_to_end/test_traces.py has a collector",

@@ -18,8 +18,8 @@ from pathlib import Path
 import pytest
 
 from cluster.client import connect
-from cluster.local.local_cluster import LocalCluster
-from cluster.local.ports import choose_ports
+from cluster.tools.local.local_cluster import LocalCluster
+from cluster.tools.local.ports import choose_ports
 from tests.cli.terminal import moot, until
 from tests.manual import stages
 from tests.manual.pages import PAGES, ROOT, Typed, commands, files
@@ -74,7 +74,7 @@ def clusters(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clusters]:
 @pytest.fixture
 def reader(clusters: Clusters, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Reader]:
     """Somebody with an empty folder. What is followed there ends afterwards."""
-    monkeypatch.setattr("cluster.cli.reach.OPEN_TIMEOUT_MS", 20_000)  # a node may stand still for seconds
+    monkeypatch.setattr("cluster.cli.cluster_calls.OPEN_TIMEOUT_MS", 20_000)  # a node may stand still for seconds
     made = Reader(tmp_path / "here", clusters.plain, clusters.places)
     yield made
     for following in made.following:

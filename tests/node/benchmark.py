@@ -15,12 +15,12 @@ from statistics import median
 
 from opentelemetry.sdk.trace import SpanProcessor
 
-from cluster.config import NodeConfig
-from cluster.node.call_times import CallTimes, OpenCalls
-from cluster.node.span_export import SpanExport
-from cluster.node.tracing import TracedCalls, Tracing
-from cluster.session.operations import Kind
-from tests.core.world import Client, World
+from cluster.foundation.config import NodeConfig
+from cluster.foundation.session.operations import Kind
+from cluster.node.monitoring.call_times import CallTimes, OpenCalls
+from cluster.node.telemetry.span_export import SpanExport
+from cluster.node.telemetry.tracing import TracedCalls, Tracing
+from tests.node.core.world import Client, World
 
 DOCUMENTS = 64
 BATCH = 512

@@ -26,9 +26,9 @@ AT_ONCE = 200
 KEPT_S = 2
 SHRINK_S = 15
 SHORTENED = f"""
-from cluster.core.config import CoreConfig
+from cluster.node.core.config import CoreConfig
 from cluster.node.assembly import core
-from cluster.storage import rocks
+from cluster.shard.storage import rocks
 
 short = dict.fromkeys(("history_ms", "tombstones_kept_ms", "log_kept_ms"), {KEPT_S * 1000})
 core.CoreConfig = lambda *given, **named: CoreConfig(*given, **named | short)

@@ -8,8 +8,8 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
 
-from cluster.security.certificates import CertificateAuthority
-from cluster.security.tls import gateway_context
+from cluster.foundation.security.certificates import CertificateAuthority
+from cluster.foundation.security.tls import gateway_context
 from tests.listening import listening
 
 AUTHORITY = CertificateAuthority.create()

@@ -14,11 +14,11 @@ import pytest
 
 from cluster.client import Client, connect
 from cluster.errors import InvalidBundle, InvalidRequest, InvalidSetting, PermissionDenied, Unauthenticated
-from cluster.local.examples import example
+from cluster.foundation.security.invitation import Invitation
+from cluster.foundation.security.tokens import TokenSigner
 from cluster.node.membership.credentials import load_credentials
 from cluster.node.membership.data_directory import SECRETS
-from cluster.security.invitation import Invitation
-from cluster.security.tokens import TokenSigner
+from cluster.tools.local.examples import example
 from tests.node.membership.test_bootstrap import a_cluster
 
 

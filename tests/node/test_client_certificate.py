@@ -12,11 +12,11 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import BestAvailableEncryption, Encoding, NoEncryption, PrivateFormat
 
-from cluster.config import NodeConfig
 from cluster.errors import ConfigurationInvalid
+from cluster.foundation.config import NodeConfig
+from cluster.foundation.security.certificates import VALID_FROM, VALID_UNTIL, CertificateAuthority
+from cluster.foundation.security.tls import gateway_context
 from cluster.node.security import ClientCertificate
-from cluster.security.certificates import VALID_FROM, VALID_UNTIL, CertificateAuthority
-from cluster.security.tls import gateway_context
 
 
 def write(config: NodeConfig, key: ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey, *, until: datetime = VALID_UNTIL) -> bytes:

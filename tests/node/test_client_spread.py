@@ -11,8 +11,8 @@ from cluster.ids import NodeId
 from cluster.node import client_spread
 from cluster.node.client_spread import is_calm, other_gateways
 from cluster.node.membership.membership import NodeStatus
-from cluster.placement.rules import PlacementRules
-from cluster.placement.view import Liveness
+from cluster.shard.placement.rules import PlacementRules
+from cluster.shard.placement.view import Liveness
 
 
 def status(name: str, clients: int | None = 0, state: State = State.ALIVE) -> NodeStatus:

@@ -11,12 +11,12 @@ from pathlib import Path
 import pytest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
-from cluster.config import NodeConfig, load, settings
-from cluster.environment import export_timeout_ms
 from cluster.errors import ConfigurationInvalid
+from cluster.foundation.config import NodeConfig, load, settings
+from cluster.foundation.environment import export_timeout_ms
 from cluster.health import default_address
 from cluster.node.assembly.services import build_span_export
-from cluster.shard.model.traces import CALL, Span
+from cluster.shard.accounting.traces import CALL, Span
 
 BASE, COMPLETE = "OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"
 
@@ -144,7 +144,7 @@ def test_an_unusable_collector_is_only_a_warning(variables, configured, caplog):
 
 
 def test_only_the_setting_requires_the_extra(configured, monkeypatch, caplog):
-    monkeypatch.delitem(sys.modules, "cluster.node.span_export", raising=False)
+    monkeypatch.delitem(sys.modules, "cluster.node.telemetry.span_export", raising=False)
     monkeypatch.setitem(sys.modules, "opentelemetry.exporter.otlp.proto.http.trace_exporter", None)
     config = configured({BASE: "http://HOST"})
     assert build_span_export(config) is None

@@ -14,17 +14,17 @@ import pytest
 from cluster import sync
 from cluster.client import connect
 from cluster.errors import PermissionDenied, Unauthenticated
-from cluster.guests import guest_of
-from cluster.local.node_secrets import NodeSecrets
+from cluster.foundation.guests import guest_of
+from cluster.foundation.security.router_credential import RouterCredential
 from cluster.node.node import Node
-from cluster.security.router_credential import RouterCredential
-from tests.gateway.test_guest_admission import TOKEN
+from cluster.tools.local.node_secrets import NodeSecrets
 from tests.node.membership.test_bootstrap import a_cluster
 from tests.node.test_router import COUNTER, a_router
+from tests.router.auth.test_guest_admission import TOKEN
 from tests.simulate.test_guests import SOURCE
-from tests.web.browser import CHROMIUM, browsing
-from tests.web.test_logins import SETTLED, after
-from tests.web.test_secure_page import key_of
+from tests.tools.devserver.browser import CHROMIUM, browsing
+from tests.tools.devserver.test_logins import SETTLED, after
+from tests.tools.devserver.test_secure_page import key_of
 
 FILES = {
     "__init__.py": SOURCE.replace("guests=True", 'guests=True, page="static/index.html"'),

@@ -11,17 +11,17 @@ from pathlib import Path
 
 import pytest
 
-from cluster.local.node_secrets import NodeSecrets
-from cluster.session.identity import new_identity
-from tests.gateway.live_serving import socket
-from tests.gateway.test_webhooks import BODY, OLD, signed, write_secrets
+from cluster.foundation.session.identity import new_identity
+from cluster.tools.local.node_secrets import NodeSecrets
 from tests.node.membership.test_bootstrap import a_cluster
 from tests.node.test_guests import FILES, client_of
-from tests.web.browser import CHROMIUM, browsing
-from tests.web.login_provider import CLIENT, login_provider
-from tests.web.test_logins import SETTLED, after
-from tests.web.test_one_page import http1
-from tests.web.test_secure_page import key_of
+from tests.router.http.test_webhooks import BODY, OLD, signed, write_secrets
+from tests.router.live_serving import socket
+from tests.tools.devserver.browser import CHROMIUM, browsing
+from tests.tools.devserver.login_provider import CLIENT, login_provider
+from tests.tools.devserver.test_logins import SETTLED, after
+from tests.tools.devserver.test_one_page import http1
+from tests.tools.devserver.test_secure_page import key_of
 
 HOST = "party.localhost"
 HANDLERS = """photos: list[Blob] = field.public()

@@ -7,11 +7,11 @@ import sys
 
 import pytest
 
-from cluster.config import NodeConfig
 from cluster.errors import ConfigurationInvalid, Unavailable
-from cluster.gateway.guard import HOSTS
-from cluster.gateway.http_server import HOST, HttpGateway, listen
-from tests.gateway.http_serving import MemoryBackend
+from cluster.foundation.config import NodeConfig
+from cluster.router.http.guard import HOSTS
+from cluster.router.http_server import HOST, HttpGateway, listen
+from tests.router.http_serving import MemoryBackend
 
 
 @pytest.mark.slow

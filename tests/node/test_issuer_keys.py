@@ -12,20 +12,20 @@ from typing import Any
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from cluster.access import SigningKey
 from cluster.errors import InvalidRequest, PermissionDenied, Unauthenticated, Unavailable
-from cluster.gateway.identity import Caller
-from cluster.gateway.stream_token import StreamToken
-from cluster.gateway.token_identity import TokenIdentity
+from cluster.foundation.access import SigningKey
+from cluster.foundation.security.issuers import ASKED_AGAIN_S, CONFIRMED_S, IssuedTokens
+from cluster.foundation.security.key_sets import KEY_SET_BYTES_MAX
+from cluster.foundation.security.tokens import TokenSigner, TokenVerifier
 from cluster.node import issuer_keys
 from cluster.node.admin import access
 from cluster.node.issuer_keys import IssuerKeys, fetch_keys
-from cluster.security.issuers import ASKED_AGAIN_S, CONFIRMED_S, IssuedTokens
-from cluster.security.key_sets import KEY_SET_BYTES_MAX
-from cluster.security.tokens import TokenSigner, TokenVerifier
+from cluster.router.auth.identity import Caller
+from cluster.router.auth.stream_token import StreamToken
+from cluster.router.auth.token_identity import TokenIdentity
+from tests.foundation.security.providers import PROVIDERS, Provider, auth0, firebase, jwk, keycloak, rsa_key
 from tests.node.admin.test_access import Node
 from tests.node.issuer import local_issuer
-from tests.security.providers import PROVIDERS, Provider, auth0, firebase, jwk, keycloak, rsa_key
 
 KEY = Ed25519PrivateKey.generate()
 PEER = "ipv4:10.0.0.7:4711"

@@ -10,24 +10,24 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from cluster.config import NodeConfig
-from cluster.core.lanes import FRAME_BYTES_MAX, Lane
-from cluster.core.outbox import Ready
 from cluster.errors import Overloaded, StorageError
+from cluster.foundation.config import NodeConfig
+from cluster.foundation.session.operations import Consistency, Kind, Reply
 from cluster.ids import NodeId
-from cluster.local.ports import choose_ports
 from cluster.node.backend import NodeStream
-from cluster.node.disk_space import LOOK_EVERY_BYTES, DiskSpace
+from cluster.node.core.outbox import Ready
+from cluster.node.core.peers.lanes import FRAME_BYTES_MAX, Lane
 from cluster.node.loop import NodeLoop
 from cluster.node.membership.gossip import NodeGossip
 from cluster.node.membership.membership import Membership
 from cluster.node.node import Node
-from cluster.session.operations import Consistency, Kind, Reply
-from cluster.storage.engine import Batch, Family
-from cluster.storage.memory import MemoryEngine
-from cluster.storage.rocks import RocksEngine
-from cluster.transport.tcp import TcpPeerTransport
-from tests.core.world import tallies
+from cluster.node.transport.tcp import TcpPeerTransport
+from cluster.node.watchdogs.disk_space import LOOK_EVERY_BYTES, DiskSpace
+from cluster.shard.storage.engine import Batch, Family
+from cluster.shard.storage.memory import MemoryEngine
+from cluster.shard.storage.rocks import RocksEngine
+from cluster.tools.local.ports import choose_ports
+from tests.node.core.world import tallies
 
 ROOMY = DiskSpace(NodeId("n1"), lambda _: 0, 0)
 

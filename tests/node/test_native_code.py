@@ -10,7 +10,7 @@ import pytest
 
 pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
-from cluster.cli.space_deploy import deployed
+from cluster.cli.space.deploy import deployed
 from cluster.client import connect
 from cluster.documents.deploy.bundle import FORMAT, code_hash, decode
 from cluster.documents.deploy.loader import BundleLoader

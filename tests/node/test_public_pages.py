@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from cluster.node.public_pages import PublicPages
-from cluster.shard.model.deployments import Deployment, Plan, Space, space_of
+from cluster.shard.model.code.deployments import Deployment, Plan, Space, space_of
 
 OPEN = b"class Kanban(\n    Document,\n    version=2,\n    page = 'static/index.html',\n):\n    pass\n"
 MANIFEST = b'{"document": "Kanban", "page": "static/index.html", "gate": "anyone"}'

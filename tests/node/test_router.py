@@ -17,22 +17,22 @@ import pytest
 from chaos.checkers.routers import holder_of
 from chaos.live.processes import until
 from cluster.client import connect
-from cluster.config import load
 from cluster.errors import ConfigurationInvalid, MemberRequired, Unauthenticated, Unavailable, WrongCluster
-from cluster.gateway.http import TOKEN_PATH
+from cluster.foundation.config import load
+from cluster.foundation.security.certificates import proof_of
+from cluster.foundation.security.router_credential import RouterCredential, valid_until_s
+from cluster.foundation.security.secrets import CLIENTS_GO_ON_S, Secrets
+from cluster.foundation.security.tls import peer_contexts
 from cluster.ids import router_id
-from cluster.local.examples import example
-from cluster.local.node_secrets import NodeSecrets
-from cluster.local.ports import choose_ports
 from cluster.node.router.introductions import Introductions
 from cluster.node.router.node import RouterNode
-from cluster.security.certificates import proof_of
-from cluster.security.router_credential import RouterCredential, valid_until_s
-from cluster.security.secrets import CLIENTS_GO_ON_S, Secrets
-from cluster.security.tls import peer_contexts
+from cluster.router.http.app import TOKEN_PATH
+from cluster.tools.local.examples import example
+from cluster.tools.local.node_secrets import NodeSecrets
+from cluster.tools.local.ports import choose_ports
+from tests.foundation.security.providers import firebase, jwk, rsa_key
 from tests.node.issuer import local_issuer
 from tests.node.membership.test_bootstrap import a_cluster, comes
-from tests.security.providers import firebase, jwk, rsa_key
 
 ROUTER = {"node_id": "r1", "role": "gateway", "join": "127.0.0.1:7401"}
 COUNTER = [{"path": "counter.py", "content": example("counter").read_bytes()}]

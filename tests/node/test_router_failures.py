@@ -3,9 +3,9 @@
 import asyncio
 from unittest.mock import Mock
 
-from cluster.core.routers import check_routed
 from cluster.ids import DocumentId
-from cluster.node.router import failures
+from cluster.node import router_failures as failures
+from cluster.node.core.routers import check_routed
 from cluster.shard.model.failures import HandlerFailure
 
 

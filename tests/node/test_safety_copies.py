@@ -12,8 +12,8 @@ import pytest
 
 from cluster.errors import StorageFull
 from cluster.node.safety_copies import KEEP_MS, REUSE_MS, DiskSafetyCopies
-from cluster.storage.engine import Batch, Family
-from cluster.storage.rocks import RocksEngine
+from cluster.shard.storage.engine import Batch, Family
+from cluster.shard.storage.rocks import RocksEngine
 
 
 def put(engine: RocksEngine, value: bytes) -> None:

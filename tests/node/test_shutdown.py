@@ -9,20 +9,20 @@ from typing import Any
 import pytest
 
 from cluster.errors import Unavailable
-from cluster.gateway.http_server import HttpGateway, HttpServer
-from cluster.gateway.server import Gateway
-from cluster.local.ports import choose_ports
 from cluster.node.code_analysis import CodeAnalysis
-from cluster.node.guard import Guard
 from cluster.node.loop import NodeLoop
 from cluster.node.membership.gossip import NodeGossip
 from cluster.node.node import Node
-from cluster.node.poison import PageMarker
-from cluster.node.power_loss import PowerLossDetector
-from cluster.node.stuck_reads import StuckReads
-from cluster.node.watchdog import Watchdog
-from cluster.storage.rocks import RocksEngine
-from cluster.transport.tcp import TcpPeerTransport
+from cluster.node.transport.tcp import TcpPeerTransport
+from cluster.node.watchdogs.last_resort import Watchdog
+from cluster.node.watchdogs.poison import PageMarker
+from cluster.node.watchdogs.power_loss import PowerLossDetector
+from cluster.node.watchdogs.runaway_guard import Guard
+from cluster.node.watchdogs.stuck_reads import StuckReads
+from cluster.router.http_server import HttpGateway, HttpServer
+from cluster.router.server import Gateway
+from cluster.shard.storage.rocks import RocksEngine
+from cluster.tools.local.ports import choose_ports
 from tests.node.membership.test_bootstrap import configured
 
 pytestmark = pytest.mark.slow

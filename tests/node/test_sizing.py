@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from cluster.config import NodeConfig
+from cluster.foundation.config import NodeConfig
 from cluster.node.sizing import memory_bytes_max
 
 MIB = 1 << 20

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from cluster.errors import Applied, ClusterError, NotLeader, StaleRoute, Transferring, Unavailable
+from cluster.foundation.session.failures import failure_of
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.node import system_document
 from cluster.node.system_document import send_until_answered
-from cluster.session.failures import failure_of
-from cluster.session.operations import Kind, Operation, Reply
 
 
 @pytest.mark.parametrize("later", [Unavailable, NotLeader])

@@ -15,20 +15,20 @@ import pytest
 
 from chaos.sim.documents import payee
 from cluster.client import connect
-from cluster.core.routers import check_routed
 from cluster.documents.deploy.bundle import from_source
 from cluster.documents.http.webhooks import webhook_sender
 from cluster.errors import InvalidName, PermissionDenied
-from cluster.gateway.webhook_secrets import WebhookSecrets
-from cluster.local.node_secrets import NodeSecrets
-from cluster.security.router_credential import RouterCredential
-from cluster.session.operations import Kind, Operation
-from cluster.web.development_node import DevelopmentNode
-from cluster.web.server import DevelopmentServer
-from tests.gateway.test_webhooks import BODY, NEW, OLD, signed, write_secrets
+from cluster.foundation.security.router_credential import RouterCredential
+from cluster.foundation.session.operations import Kind, Operation
+from cluster.node.core.routers import check_routed
+from cluster.router.auth.webhook_secrets import WebhookSecrets
+from cluster.tools.devserver.development_node import DevelopmentNode
+from cluster.tools.devserver.server import DevelopmentServer
+from cluster.tools.local.node_secrets import NodeSecrets
 from tests.node.membership.test_bootstrap import a_cluster
 from tests.node.test_router import a_router
-from tests.web.serving import Server, served
+from tests.router.http.test_webhooks import BODY, NEW, OLD, signed, write_secrets
+from tests.tools.devserver.serving import Server, served
 
 CODE = [{"path": "payee.py", "content": Path(payee.__file__).read_bytes()}]
 PATH = "/payee/main/-webhook/payments"

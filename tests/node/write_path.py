@@ -23,14 +23,14 @@ from pathlib import Path
 
 from websockets.frames import Frame, Opcode
 
-from cluster.config import NodeConfig
 from cluster.documents.deploy.bundle import from_path
-from cluster.gateway.admin import to_dict
-from cluster.gateway.websocket_sessions import PATH, SUBPROTOCOL
-from cluster.local.ports import choose_ports
+from cluster.foundation.config import NodeConfig
 from cluster.node.node import Node
-from cluster.node.poison import PageMarker
+from cluster.node.watchdogs.poison import PageMarker
+from cluster.router.grpc.admin import to_dict
+from cluster.router.http.websocket_sessions import PATH, SUBPROTOCOL
 from cluster.shard.system.program import OPERATOR
+from cluster.tools.local.ports import choose_ports
 from cluster.v1.admin_pb2 import DeploySpaceRequest
 from tests.counting import counted_instructions
 from tests.shard.benchmark import Shard

@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster import config
-from cluster.config import Choice, InitialNode, NodeConfig, Range, load
 from cluster.errors import ConfigurationInvalid
+from cluster.foundation import config
+from cluster.foundation.config import Choice, InitialNode, NodeConfig, Range, load
 from cluster.ids import NodeId
 
 THREE = (

@@ -1,6 +1,6 @@
 """Tests that only `Custody._collect` destroys replica data, apart from the exceptions that are listed here.
 
-If a new function fails this test, retire the data instead (`cluster.core.replicas.custody`).
+If a new function fails this test, retire the data instead (`cluster.node.core.replicas.custody`).
 """
 
 import ast
@@ -20,6 +20,9 @@ ERASING = re.compile(
     re.VERBOSE,
 )
 """The calls that delete entries, checkpoints or history, directly or through one of the `HELPERS`."""
+
+NO_REPLICAS = ("shard/storage", "node/restore")
+"""The stores, which implement those calls, and restores, which write to an empty data directory."""
 
 THE_RULE = {"Custody._collect"}
 HELPERS = {
@@ -74,7 +77,8 @@ def callers(source, pattern=ERASING):
 
 @pytest.mark.slow
 def test_only_the_listed_functions_delete_replica_data():
-    sources = [path.read_text() for package in ("core", "shard", "node") for path in (CLUSTER / package).rglob("*.py")]
+    paths = [path for package in ("shard", "node") for path in (CLUSTER / package).rglob("*.py")]
+    sources = [path.read_text() for path in paths if not any(path.is_relative_to(CLUSTER / each) for each in NO_REPLICAS)]
     assert set().union(*map(callers, sources)) == THE_RULE.union(HELPERS, *EXCEPTIONS.values())
 
 

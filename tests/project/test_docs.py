@@ -50,7 +50,7 @@ def typed_commands() -> list[tuple[str, str]]:
                 command = line.partition(" exec n1 ")[2] or line
                 if command.startswith(("moot ", "make ")):
                     found.append((page.name, command))
-    for source in sorted((ROOT / "cluster" / "cli").glob("*.py")):
+    for source in sorted((ROOT / "cluster" / "cli").rglob("*.py")):
         found += [(source.name, command) for command in re.findall(r'@changing\("(.+)"\)', source.read_text())]
     return found
 

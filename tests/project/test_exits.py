@@ -1,7 +1,7 @@
 """Tests that only allowlisted code serializes state to JSON or marks bytes as safe to send. See docs/internals/exits.md.
 
-mypy checks that replies, deltas and events carry one of the types in cluster/payloads.py. These tests check who makes them. An
-entry is a package, a module or a function below `cluster`. Adding one needs a review for privacy.
+mypy checks that replies, deltas and events carry one of the types in cluster/foundation/payloads.py. These tests check who
+makes them. An entry is a package, a module or a function below `cluster`. Adding one needs a review for privacy.
 """
 
 from __future__ import annotations
@@ -20,7 +20,11 @@ RAW_FORMS = {"to_json", "plain_to_json", "json_form", "field_json"}
 """What gives the JSON form of a value with its hidden fields."""
 
 ALLOWED = {
-    "Redacted": {"documents.views": "the redaction point"},
+    "Redacted": {
+        "documents.views": "the redaction point",
+        "documents.execution.answers": "answers and refusals, redacted for their sender",
+        "documents.handlers.event_encoding": "events, whose hidden fields it removes",
+    },
     "Unredacted": {
         "node.admin.leader_calls": "operators' calls",
         "shard.apply.runner.CommandRunner._check_and_run": "the stored answer to another document",
@@ -34,17 +38,17 @@ ALLOWED = {
     },
     "Relayed": {
         "client": "what a node has sent",
-        "core.clients.tallies": "the answer to merged additions, for each sender",
-        "core.clients.aggregates": "merged aggregates and pages",
-        "core.clients.live_queries": "the same, and patches between them",
-        "core.clients.listings": "a listing with another page token",
+        "node.core.clients.tallies": "the answer to merged additions, for each sender",
+        "node.core.clients.aggregates": "merged aggregates and pages",
+        "node.core.clients.live_queries": "the same, and patches between them",
+        "node.core.clients.listings": "a listing with another page token",
         "shard.reads.fanout._difference": "the patch between two views of one viewer",
         "shard.reads.presence": "a view or patch with what connections show",
         "shard.reads.reader._with_code": "an HTTP response or a static file, with the name of its code",
         "shard.reads.reader.Reader._read": "a file that the reader's view names",
     },
     "Stateless": {
-        "gateway.session": "the id of a connection",
+        "router.sessions.session": "the id of a connection",
         "shard.reads.items": "whether an item is on its way",
         "shard.reads.reader.Reader._list": "keys of documents",
         "shard.reads.reader.Reader._upload": "the receipt for an upload",
@@ -52,19 +56,20 @@ ALLOWED = {
     RAW_JSON: {
         "documents.state": "defines the forms",
         "documents.views": "the redaction point",
-        "documents.declaration.refusals": "arguments of refusals, which pass `public_part`",
-        "documents.execution.author_errors.refusal_body": "refusals of format 1, which pass `AnswerRedactor`",
-        "documents.declaration.messages": "arguments for another document",
+        "documents.handlers.refusals": "arguments of refusals, which pass `public_part`",
+        "documents.handlers.author_errors.refusal_body": "refusals of format 1, which pass `AnswerRedactor`",
+        "documents.handlers.messages": "arguments for another document",
         "documents.declaration.presence": "values that clients send",
         "documents.declaration.schema": "defaults in the code",
-        "documents.execution.blobs": "payloads that clients send",
+        "documents.state.blob_store": "payloads that clients send",
         "documents.execution.instance.DocumentInstance.state": "operators' tools",
+        "documents.handlers.event_encoding": "events, whose hidden fields it removes",
         "documents.handlers.alarms": "arguments of alarms, and requests of asks",
-        "documents.handlers.kept_values": "variables of flows, which stay in the state",
+        "documents.handlers.flows.values": "variables of flows, which stay in the state",
         "documents.sent_values": "values that clients, workers and tests send",
         "documents.wasm": "what the document's own module reads",
-        "replay.other_values": "operators' tools",
-        "shard.held_values": "defaults in the code",
+        "replay.altered_values": "operators' tools",
+        "shard.removed_fields": "defaults in the code",
     },
 }
 CONSTRUCTORS = ALLOWED.keys() - {RAW_JSON}
@@ -120,7 +125,7 @@ def test_exactly_the_listed_code_uses_it(operation: str) -> None:
         ("map(Relayed, dumps)", {"Relayed"}),
         ("cast('list[Redacted]', dumps)", {"Redacted"}),
         ("cast(Payload, dump)", CONSTRUCTORS),
-        ("from cluster.payloads import Redacted as Safe", {"Redacted"}),
+        ("from cluster.foundation.payloads import Redacted as Safe", {"Redacted"}),
         ("show = kind.to_json", {RAW_JSON}),
         ("body: Redacted = view()", set()),
     ],

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -16,7 +15,8 @@ pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
 CONTRACTS = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"]
-LAYERS, PURE = CONTRACTS[0]["layers"], CONTRACTS[1]
+(PURE,) = (contract for contract in CONTRACTS if contract["id"] == "pure")
+EDGES = {"http2", "queued_output", "security"}
 
 
 def lint_imports(tree: Path) -> subprocess.CompletedProcess[str]:
@@ -54,12 +54,12 @@ def test_a_tree_without_imports_keeps_the_contracts(skeleton: Path) -> None:
 
 def test_every_upward_or_sideways_import_is_found(skeleton: Path) -> None:
     planted = {
-        "storage.engine": "cluster.shard",
-        "raft.messages": "cluster.gossip",
-        "session.operations": "cluster.documents",
-        "gateway.backend": "cluster.transport",
-        "core.frames": "cluster.node",
-        "errors": "cluster.shardmap",
+        "shard.replica": "cluster.router",
+        "raft.messages": "cluster.documents",
+        "foundation.session.operations": "cluster.gossip",
+        "router.backend": "cluster.node",
+        "node.node": "cluster.tools",
+        "ids": "cluster.foundation",
         "client.client": "cluster.cli",
     }
     for module, imported in planted.items():
@@ -72,6 +72,12 @@ def test_every_upward_or_sideways_import_is_found(skeleton: Path) -> None:
     assert found == planted.keys()
 
 
+def test_a_cycle_between_inner_packages_is_found(skeleton: Path) -> None:
+    (skeleton / "cluster" / "shard" / "reads" / "reader.py").write_text("import cluster.shard.apply.applier\n")
+    (skeleton / "cluster" / "shard" / "apply" / "runner.py").write_text("def late():\n    import cluster.shard.reads.fanout\n")
+    assert "No two packages import each other, at any depth BROKEN" in lint_imports(skeleton).stdout
+
+
 def test_a_package_that_no_layer_names_is_found(skeleton: Path) -> None:
     (skeleton / "cluster" / "helpers").mkdir()
     (skeleton / "cluster" / "helpers" / "__init__.py").touch()
@@ -81,7 +87,7 @@ def test_a_package_that_no_layer_names_is_found(skeleton: Path) -> None:
 
 
 def test_real_engines_harnesses_and_generated_code_inside_the_cluster_are_found(skeleton: Path) -> None:
-    (skeleton / "cluster" / "shard" / "replica.py").write_text("import cluster.storage.rocks\n")
+    (skeleton / "cluster" / "shard" / "replica.py").write_text("import cluster.shard.storage.rocks\n")
     (skeleton / "cluster" / "node" / "node.py").write_text("import chaos.live\n")
     (skeleton / "cluster" / "raft" / "core.py").write_text("from cluster.v1 import documents_pb2\n")
     run = lint_imports(skeleton)
@@ -100,8 +106,8 @@ def test_a_harness_that_imports_the_command_line_is_found(skeleton: Path) -> Non
 
 
 def test_a_client_that_needs_more_packages_is_found(skeleton: Path) -> None:
-    (skeleton / "cluster" / "session" / "client.py").write_text("import sortedcontainers\n")
-    (skeleton / "cluster" / "client" / "connection.py").write_text("import cluster.session.client\n")
+    (skeleton / "cluster" / "foundation" / "session" / "client.py").write_text("import sortedcontainers\n")
+    (skeleton / "cluster" / "client" / "client.py").write_text("import cluster.foundation.session.client\n")
     run = lint_imports(skeleton)
     assert run.returncode != 0
     assert "The client needs few packages BROKEN" in run.stdout
@@ -112,11 +118,11 @@ def test_every_pure_layer_that_reaches_for_the_world_is_found(skeleton: Path) ->
         "raft.core": "asyncio",
         "gossip.core": "time",
         "shard.replica": "random",
-        "core.core": "socket",
+        "node.core.node_core": "socket",
         "documents.program": "threading",
-        "router": "grpc",
-        "session.table": "rocksdict",
-        "storage.log": "select",
+        "router.routing": "grpc",
+        "foundation.session.table": "rocksdict",
+        "shard.storage.log": "select",
     }
     for module, imported in planted.items():
         (skeleton / "cluster" / (module.replace(".", "/") + ".py")).write_text(f"import {imported}\n")
@@ -134,17 +140,6 @@ def test_a_pure_layer_may_name_random_in_its_annotations(skeleton: Path) -> None
     assert run.returncode == 0, run.stdout
 
 
-def test_every_package_and_module_from_the_core_down_is_declared_pure() -> None:
-    names = {name for layer in LAYERS[LAYERS.index("core") :] for name in re.findall(r"\w+", layer)}
-    exempt = {
-        "v1": "generated",
-        "web": "files for browsers",
-        "storage": "its engines touch disks; the rest is named module by module",
-    }
-    present = {
-        name
-        for name in names - exempt.keys()
-        if (ROOT / "cluster" / name / "__init__.py").exists() or (ROOT / "cluster" / f"{name}.py").exists()
-    }
-    assert {f"cluster.{name}" for name in present} <= set(PURE["source_modules"])
-    assert {"cluster.raft", "cluster.core"} <= {f"cluster.{name}" for name in present}
+def test_every_module_of_the_foundation_is_declared_pure_unless_it_is_an_edge() -> None:
+    names = {path.stem for path in (ROOT / "cluster" / "foundation").iterdir() if not path.name.startswith("__")}
+    assert {name for name in names if f"cluster.foundation.{name}" not in PURE["source_modules"]} == EDGES

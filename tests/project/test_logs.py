@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from cluster import logs
 from cluster.errors import Unavailable
-from cluster.logs import log_event
+from cluster.foundation import logs
+from cluster.foundation.logs import log_event
 
-CLUSTER = Path(logs.__file__).parent
+CLUSTER = Path(logs.__file__).parents[1]
 LINE = re.compile(r"(_log|logger)\.(debug|info|warning|error|exception|critical|log)\Z")
 LIBRARIES = ("client", "v1")
 """These run in the processes of others, who have logs of their own."""

@@ -6,12 +6,12 @@ import re
 from pathlib import Path
 from typing import get_args
 
-from cluster.core.liveness import LivenessMessage
 from cluster.gossip import messages as gossip
+from cluster.node.core.peers.liveness import LivenessMessage
+from cluster.node.transport.introduction import Introduced
+from cluster.node.transport.peer_wire import Opening
 from cluster.raft import messages as raft
 from cluster.shard.messages.ready import BulkLaneItem, RaftLaneItem
-from cluster.transport.introduction import Introduced
-from cluster.transport.peer_wire import Opening
 
 ROOT = Path(__file__).parents[2]
 PAGE = ROOT / "docs" / "architecture.md"

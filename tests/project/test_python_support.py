@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 
-from cluster import python_support
 from cluster.errors import UnsupportedPython
-from cluster.python_support import VERSIONS, require_supported_python
+from cluster.foundation import python_support
+from cluster.foundation.python_support import VERSIONS, require_supported_python
 
 ROOT = Path(__file__).parents[2]
 SUPPORTED = [f"{major}.{minor}" for major, minor in VERSIONS]

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from cluster.queued_output import QueuedWriter, for_crashes
+from cluster.foundation.queued_output import QueuedWriter, for_crashes
 
 WITHIN_S = 60
 

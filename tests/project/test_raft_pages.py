@@ -78,7 +78,7 @@ def said_in(*folders: str) -> Iterator[str]:
 
 @pytest.mark.parametrize(
     ("page", "last", "folders"),
-    [("raft-traps.md", 54, ("raft", "core", "session", "shard", "storage")), ("gossip.md", 28, ("gossip",))],
+    [("raft-traps.md", 54, ("raft", "node/core", "foundation/session", "shard")), ("gossip.md", 28, ("gossip",))],
 )
 def test_every_trap_is_explained_and_has_tests_that_name_it(page: str, last: int, folders: tuple[str, ...]) -> None:
     assert traps_of(page) == list(range(1, last + 1))

@@ -7,14 +7,15 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from cluster.cli import commands_page, metrics_page
+from cluster.cli import metrics_page
 from cluster.cli.app import COMMANDS
 from cluster.cli.lazy import Group
 from cluster.cli.markdown import inline
-from cluster.node.labelled_metrics import LABELLED
-from cluster.node.metrics import HISTOGRAMS
-from cluster.node.node_metrics import COUNTERS, GAUGES
+from cluster.node.telemetry.labelled_metrics import LABELLED
+from cluster.node.telemetry.metrics import COUNTERS, GAUGES
+from cluster.node.telemetry.prometheus import HISTOGRAMS
 from cluster.v1 import admin_pb2, documents_pb2
+from docs.generators import commands as commands_page
 from proto import reference
 
 ROOT = Path(__file__).parents[2]

@@ -7,10 +7,10 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from cluster.cli.settings_page import GROUPS, VARIABLES, page
-from cluster.config import settings
-from cluster.node.archive_endpoint import ENDPOINTS
-from cluster.node.object_store import KEYS
+from cluster.foundation.config import settings
+from cluster.node.archive.endpoint import ENDPOINTS
+from cluster.node.archive.object_store import KEYS
+from docs.generators.settings import GROUPS, VARIABLES, page
 
 ROOT = Path(__file__).parents[2]
 PAGE = ROOT / "docs" / "settings.md"
@@ -50,7 +50,7 @@ def variables_of(source: Path) -> Iterator[str]:
 
 
 def test_the_page_is_made_of_the_settings() -> None:
-    assert PAGE.read_text() == page(), "write it anew: python -m cluster.cli.settings_page > docs/settings.md"
+    assert PAGE.read_text() == page(), "write it anew: python -m docs.generators.settings > docs/settings.md"
 
 
 def test_every_setting_is_on_the_page_once() -> None:
@@ -62,6 +62,6 @@ def test_every_variable_that_the_source_asks_for_is_on_the_page() -> None:
     read = {name for source in (ROOT / "cluster").rglob("*.py") for name in variables_of(source)}
     assert {"MOOT_ADDRESS", "MOOT_CONTEXT", "MOOT_CONFIG", "grpc_proxy"} <= read
     read |= {name for ways in (*KEYS.values(), ENDPOINTS.values()) for way in ways for name in way}
-    read |= set(re.findall(r'"(OTEL_\w+)"', (ROOT / "cluster" / "environment.py").read_text()))
+    read |= set(re.findall(r'"(OTEL_\w+)"', (ROOT / "cluster" / "foundation" / "environment.py").read_text()))
     shown = {name for group in VARIABLES.values() for names in group for name in names.split(", ")}
     assert shown == read - OWN

@@ -6,6 +6,7 @@ import ast
 import re
 import subprocess
 import tomllib
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,7 +15,8 @@ from packaging.requirements import Requirement
 from packaging.version import Version
 
 ROOT = Path(__file__).parents[2]
-PURE = ["documents", "gossip", "placement", "core", "raft", "router", "session", "shard", "shardmap"]
+PURE = ("documents/", "foundation/session/", "gossip/", "node/core/", "raft/", "router/routing.py", "shard/")
+MODULES_MAX = 22
 AMBIENT_CALLS = {"os.urandom", "os.getrandom", "os.environ.get", "os.getenv", "uuid.uuid1", "uuid.uuid4", "os.getpid"}
 
 
@@ -42,6 +44,11 @@ def name_of(path: Path) -> str:
     return path.relative_to(ROOT).as_posix()
 
 
+def is_in(path: Path, places: tuple[str, ...]) -> bool:
+    """Whether a file is in one of these places below cluster/."""
+    return name_of(path).startswith(tuple(f"cluster/{place}" for place in places))
+
+
 def text_files() -> Iterator[tuple[Path, str]]:
     for path in TRACKED:
         try:
@@ -59,7 +66,7 @@ def calls(path: Path, names: set[str]) -> list[ast.Call]:
 
 
 def test_the_rules_look_at_the_real_tree() -> None:
-    assert {"cluster/errors.py", "tests/project/test_tidy.py"} <= {name_of(path) for path in PYTHON}
+    assert {"cluster/ids.py", "tests/project/test_tidy.py"} <= {name_of(path) for path in PYTHON}
     assert "README.md" in {name_of(path) for path in MARKDOWN}
 
 
@@ -76,6 +83,11 @@ def test_every_package_names_its_modules() -> None:
             told = ast.get_docstring(ast.parse((part.parent / "__init__.py").read_text())) or ""
             missing += [] if re.search(rf"\b{part.name}\b", told) else [name_of(path)]
     assert missing == []
+
+
+def test_no_package_has_too_many_modules() -> None:
+    sizes = Counter(name_of(path.parent) for path in PYTHON if is_in(path, ("",)))
+    assert {package: size for package, size in sizes.items() if size > MODULES_MAX} == {}
 
 
 def test_no_leftovers() -> None:
@@ -116,19 +128,19 @@ def test_pure_layers_ask_the_operating_system_nothing() -> None:
     found = [
         f"{name_of(path)}:{node.lineno}: {ast.unparse(node.func)}"
         for path in PYTHON
-        if (parts := path.relative_to(ROOT).parts)[0] == "cluster" and parts[1] in PURE
+        if is_in(path, PURE) and not is_in(path, ("documents/typescript/", "documents/wasm/engine/", "shard/storage/rocks.py"))
         for node in calls(path, AMBIENT_CALLS)
     ]
     assert found == []
 
 
 def test_coroutines_live_only_at_the_edges() -> None:
-    edges = {"http2", "transport", "gateway", "node", "cli", "local", "client", "overview", "transfer", "web", "workers"}
-    edges.add("examples")  # flows of documents look like coroutines, and are none
+    edges = ("cli/", "client/", "foundation/http2/", "node/", "router/", "tools/", "workers/")
+    edges += ("examples/",)  # flows of documents look like coroutines, and are none
     found = [
         f"{name_of(path)}:{node.lineno}"
         for path in PYTHON
-        if (parts := path.relative_to(ROOT).parts)[0] == "cluster" and parts[1] not in edges
+        if is_in(path, ("",)) and (not is_in(path, edges) or is_in(path, PURE))
         if "async " in (text := path.read_text())
         for node in ast.walk(ast.parse(text))
         if isinstance(node, ast.AsyncFunctionDef)

@@ -13,9 +13,9 @@ from cluster.raft.configuration import decode
 from cluster.raft.core import Raft
 from cluster.raft.events import Compact, Receive, SnapshotInstalled
 from cluster.raft.messages import Configuration, HardState, RequestVote, SnapshotMeta
-from cluster.storage.engine import Batch
-from cluster.storage.log import ShardLog
-from cluster.storage.memory import MemoryEngine
+from cluster.shard.storage.engine import Batch
+from cluster.shard.storage.log import ShardLog
+from cluster.shard.storage.memory import MemoryEngine
 from tests.raft.network import TEST_CONFIG
 from tests.raft.node import SHARD
 from tests.raft.solo import Solo, append, configured, entry, ids, run, vote_request

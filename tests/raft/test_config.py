@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.config import NodeConfig
 from cluster.errors import ConfigurationInvalid
+from cluster.foundation.config import NodeConfig
 from cluster.raft.config import RaftConfig
 
 

@@ -2,15 +2,15 @@
 
 import pytest
 
-from cluster.cli.space_check import _shadowed
-from cluster.core.replicas import aborts
+from cluster.cli.space.check import _shadowed
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.runaways import Runaway
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId
+from cluster.node.core.replicas import aborts
 from cluster.replay.verify import replay
-from cluster.session.operations import Kind, Operation
 from cluster.shard.apply.aborts import ABORTS_TO_FREEZE
-from cluster.shard.halted import isolating_entry
+from cluster.shard.faults.halted import isolating_entry
 from cluster.shard.model.entries import CommandKind
 from cluster.simulate.node import SimulatedNode
 

@@ -19,9 +19,9 @@ from cluster.examples.counter import Counter
 from cluster.examples.poll import Poll
 from cluster.examples.tictactoe import CellTaken, Game
 from cluster.ids import Position, Principal
+from cluster.replay.altered_values import another
 from cluster.replay.audit import audit
 from cluster.replay.file import read_export
-from cluster.replay.other_values import another
 from cluster.replay.timeline import ABSENT, at, causes, cut, difference, end, repaired, seen_by, shown
 from cluster.replay.verify import Replay, replay
 from cluster.shard.model.epochs import EPOCHS_SKIPPED

@@ -24,28 +24,28 @@ import cluster.examples
 from cluster.documents.deploy import bundle
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.ids import LogIndex, NodeId, ShardId
-from cluster.node.poison import PageMarker
+from cluster.node.watchdogs.poison import PageMarker
+from cluster.shard.accounting.recent_work import RecentWork
+from cluster.shard.accounting.traces import Traces
 from cluster.shard.apply.applier import Applier, ApplierDependencies
+from cluster.shard.files.state import Files
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.cluster_metadata import ClusterMetadata
-from cluster.shard.model.deployments import Space
+from cluster.shard.model.code.deployments import Space
+from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.digest import AppliedDigest
 from cluster.shard.model.entries import SEMANTICS, CommandKind, Entry, LogCommand, encode_entry
-from cluster.shard.model.files import Files
 from cluster.shard.model.metadata_cache import MetadataCache
-from cluster.shard.model.program_cache import ProgramCache
-from cluster.shard.model.recent_work import RecentWork
-from cluster.shard.model.traces import Traces
 from cluster.shard.model.usage import Usage
 from cluster.shard.persistence.budget import CacheBudget
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.scheduling.scheduler import Scheduler
+from cluster.shard.storage.bundles import BundleStore
+from cluster.shard.storage.engine import Batch
+from cluster.shard.storage.history import HistoryStore
+from cluster.shard.storage.memory import MemoryEngine
+from cluster.shard.storage.records import RecordStore
 from cluster.shard.system.program import SYSTEM_CODE, bundle_hash
-from cluster.storage.bundles import BundleStore
-from cluster.storage.engine import Batch
-from cluster.storage.history import HistoryStore
-from cluster.storage.memory import MemoryEngine
-from cluster.storage.records import RecordStore
 from tests.counting import counted_instructions
 
 SHAPES = [(1, 1), (30, 1), (30, 30), (250, 8), (250, 250)]

@@ -12,40 +12,40 @@ from typing import Any, TypedDict, Unpack
 import msgspec
 
 from cluster.documents.runtime import UPGRADE_CHANNEL
+from cluster.foundation.session.operations import Delta, Kind, Operation, Reply
 from cluster.ids import LogIndex, NodeId, ShardId
-from cluster.session.operations import Delta, Kind, Operation, Reply
+from cluster.shard.accounting.recent_work import RecentWork
+from cluster.shard.accounting.traces import Traces
 from cluster.shard.apply.applier import Applier, ApplierDependencies
 from cluster.shard.apply.upgrades import UpgradeOrder
+from cluster.shard.files.references import UploadedFiles
+from cluster.shard.files.state import Files
+from cluster.shard.files.uploads import Uploads
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.cluster_metadata import ClusterMetadata
-from cluster.shard.model.deployments import Space
+from cluster.shard.model.code.deployments import Space
+from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.digest import AppliedDigest
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import SEMANTICS, CommandKind, Entry, LogCommand, encode_entry
 from cluster.shard.model.failures import HandlerFailure
-from cluster.shard.model.files import Files
 from cluster.shard.model.metadata_cache import MetadataCache
-from cluster.shard.model.program_cache import ProgramCache
-from cluster.shard.model.recent_work import RecentWork
-from cluster.shard.model.traces import Traces
-from cluster.shard.model.uploads import Uploads
 from cluster.shard.model.usage import Usage
 from cluster.shard.persistence.budget import CacheBudget
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.proposals.batcher import Batcher, BatcherDependencies
-from cluster.shard.proposals.uploaded_files import UploadedFiles
 from cluster.shard.reads.connections import GRACE_MS
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.reader import Reader, ReaderDependencies, Unanswered
 from cluster.shard.scheduling.scheduler import Scheduler
+from cluster.shard.storage.bundles import BundleStore
+from cluster.shard.storage.engine import Batch
+from cluster.shard.storage.history import HistoryStore
+from cluster.shard.storage.memory import MemoryEngine
+from cluster.shard.storage.records import RecordStore
 from cluster.shard.system.program import SYSTEM_CODE, SystemProgram, bundle_hash
-from cluster.storage.bundles import BundleStore
-from cluster.storage.engine import Batch
-from cluster.storage.history import HistoryStore
-from cluster.storage.memory import MemoryEngine
-from cluster.storage.records import RecordStore
-from tests.core.tally import BUNDLE, TallyLoader
-from tests.core.world import Marker
+from tests.node.core.tally import BUNDLE, TallyLoader
+from tests.node.core.world import Marker
 
 SHARD = ShardId(1)
 STREAM = (NodeId("n1"), 1)

@@ -17,8 +17,8 @@ from typing import Any
 import pytest
 
 from cluster.documents.runtime import ABSENT, LOST, ItemId
-from cluster.shard.messages.items import Fence, Memory, Standing
 from cluster.shard.model.deduplication import DedupEntry, DedupTable, Verdict
+from cluster.shard.model.outbox_queries import Fence, Memory, Standing
 from cluster.shard.proposals.delivery import Act, DeliveryStateMachine, Ending
 
 DONE, REFUSED = 0, 1

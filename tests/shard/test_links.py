@@ -1,4 +1,4 @@
-"""Tests for the in-memory state on both sides of a link. tests/core/clients/test_links.py covers whole clusters."""
+"""Tests for the in-memory state on both sides of a link. tests/node/core/clients/test_links.py covers whole clusters."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ import pytest
 
 from cluster.documents.handlers.links import Update
 from cluster.documents.runtime import NO_LINK_USES
+from cluster.foundation.session.operations import Delta, Kind
 from cluster.ids import DocumentId, Principal
-from cluster.session.operations import Delta, Kind
 from cluster.shard.model.link_freshness import LinkFreshness
 from cluster.shard.proposals import links as proposals
 from cluster.shard.proposals.links import HOPS_AT_ONCE, LATER_MS, OPENED_AT_ONCE, PAUSE_MS, Links, pause_after

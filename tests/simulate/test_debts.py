@@ -7,7 +7,7 @@ from contextlib import suppress
 import pytest
 
 from cluster.documents.execution import instance
-from cluster.documents.handlers import held_answers
+from cluster.documents.handlers.flows import held_answers
 from cluster.errors import HandlerFailed
 from cluster.shard.model import entries
 from cluster.shard.proposals import alarms

@@ -11,7 +11,7 @@ import pytest
 
 from cluster.errors import EditionWarning, InvalidBundle
 from cluster.simulate.importing import load
-from cluster.web.development_node import DevelopmentNode
+from cluster.tools.devserver.development_node import DevelopmentNode
 from tests.cli.terminal import environment
 
 HEAD = "from datetime import timedelta\nfrom moot import Command, Document, Principal, Record, anyone, field, on, read\n"

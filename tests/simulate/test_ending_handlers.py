@@ -6,7 +6,7 @@ from datetime import timedelta
 
 import pytest
 
-from cluster.session.operations import Kind, Operation
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.simulate import Simulation
 from tests.simulate.conftest import Define
 from tests.simulate.test_endings import HOUR, assert_ends_after, exists

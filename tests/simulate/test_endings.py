@@ -10,8 +10,8 @@ import pytest
 from cluster.documents.deploy.bundle import Bundle, from_source
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import DocumentDeleted, HandlerFailed, InvalidBundle, PermissionDenied
+from cluster.shard.storage.engine import Family
 from cluster.simulate import Simulation
-from cluster.storage.engine import Family
 from tests.simulate.conftest import Define
 
 HOUR, MOMENT = timedelta(hours=1), timedelta(milliseconds=1)

@@ -10,12 +10,12 @@ from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.handlers.additions import Added, Additions, decode_added, encode_additions
 from cluster.documents.runtime import ADDED_CHANNEL, Code, Invocation
 from cluster.errors import PermissionDenied
+from cluster.foundation.session.operations import Kind
 from cluster.ids import DocumentId, Principal
-from cluster.overview.next_steps import next_step
-from cluster.session.operations import Kind
 from cluster.simulate.document import files_of
 from cluster.simulate.importing import load
-from cluster.web.development_node import DevelopmentNode
+from cluster.tools.devserver.development_node import DevelopmentNode
+from cluster.tools.rpc.next_steps import next_step
 
 SOURCE = """
 from cluster import Command, Document, Event, Presence, Principal, Record, Tally, field, on, read

@@ -9,7 +9,7 @@ import pytest
 
 from cluster.errors import TooLarge, UnknownBlob
 from cluster.examples.album import Album
-from cluster.storage.files import PART_BYTES
+from cluster.shard.storage.files import PART_BYTES
 from tests.simulate.files import Locker
 
 FILM = hashlib.shake_128(b"film").digest(20 * 1024 * 1024 + 5)

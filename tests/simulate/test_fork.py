@@ -15,16 +15,16 @@ from typing import Any
 import pytest
 
 from cluster.documents.deploy.bundle import code_hash, decode
-from cluster.documents.state.blob import Blob
+from cluster.documents.state.values.blob import Blob
 from cluster.errors import CodeMissing, DocumentExists, InvalidRequest, PermissionDenied, UnknownDocument
 from cluster.examples.album import Album
 from cluster.examples.auction import Auction
 from cluster.examples.cards import Cards
 from cluster.examples.text import SharedText
+from cluster.foundation.session.operations import Kind
 from cluster.ids import DocumentId, Position, Principal
 from cluster.replay.timeline import at, cut, end, seen_by, shown
 from cluster.replay.verify import replay
-from cluster.session.operations import Kind
 from cluster.simulate import Simulation
 from tests.simulate.conftest import Define
 

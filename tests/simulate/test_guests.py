@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from cluster.documents.declaration.document import Document
+from cluster.documents.api.document import Document
 from cluster.documents.runtime import ADOPT_CHANNEL
 from cluster.errors import InvalidBundle, PermissionDenied, UnknownChannel
-from cluster.guests import guest_named
-from cluster.session.operations import Kind
+from cluster.foundation.guests import guest_named
+from cluster.foundation.session.operations import Kind
 from cluster.simulate import Simulation
 from cluster.simulate.importing import load
 

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from cluster.projects.scaffold import Template, project_files
 from cluster.pytest_plugin import Simulate
+from cluster.tools.projects.scaffold import Template, project_files
 from tests.documents.wasm import example
 
 GUIDE = Path(__file__).parents[2] / "docs" / "authoring"
@@ -99,7 +99,7 @@ def test_shown_test_passes(page: str, name: str, source: str, tmp_path: Path, mo
 
 
 def document_types(folder: Path) -> list[Path]:
-    """All document types of the guide. tests/stubs checks their types."""
+    """All document types of the guide. tests/tools/stubs checks their types."""
     files = [file for page in sorted(GUIDE.glob("*.md")) for file in files_of(page, folder)]
     assert files
     (folder / "hook_with_replace.py").write_text(HOOK)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.documents.declaration.document import Document
+from cluster.documents.api.document import Document
 from cluster.documents.http.requests import BadRequest
 from cluster.errors import HandlerFailed, InvalidBundle, InvalidRequest, PermissionDenied, UnknownRoute
 from cluster.ids import Principal

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from cluster.local.examples import example
 from cluster.simulate.importing import load
 from cluster.simulate.kit import TestKit
+from cluster.tools.local.examples import example
 from tests.cli.terminal import called
 
 SELLER, ANN, BOB = "seller@acme", "ann@acme", "bob@acme"

@@ -11,7 +11,7 @@ import pytest
 
 from cluster.documents.state import Refused, StaleEdit
 from cluster.errors import PermissionDenied
-from cluster.session.operations import Kind
+from cluster.foundation.session.operations import Kind
 from cluster.simulate import Simulation, assert_hidden, load
 
 HEAD = """

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import msgspec
 
-from cluster.session.operations import Delta, Kind, Operation, Reply
+from cluster.foundation.session.operations import Delta, Kind, Operation, Reply
 from cluster.shard.model.entries import SUBSCRIBER, principal_of
 from cluster.shard.reads.subscribers import FollowOrder
 from cluster.simulate.partition import Partition

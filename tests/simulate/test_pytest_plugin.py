@@ -123,7 +123,7 @@ def test_only_the_tests_have_other_asserts(simulate):
     ours = {name: module for name, module in sys.modules.items() if name.startswith("cluster.")}
     loaders = {name: type(module.__spec__.loader).__name__ for name, module in ours.items()}
     assert loaders.pop("cluster.pytest_plugin")
-    assert loaders.pop("cluster.other_name")
+    assert loaders.pop("cluster.foundation.import_alias")
     assert len(loaders) > 50
     assert set(loaders.values()) == {"SourceFileLoader"}
 """
@@ -297,7 +297,7 @@ import cluster.pytest_plugin
 
 def test_nothing_of_the_runtime_is_loaded():
     loaded = sorted(name for name in sys.modules if name.split(".")[0] in ("cluster", "grpc", "msgspec", "rocksdict"))
-    assert loaded == ["cluster", "cluster.other_name", "cluster.pytest_plugin"]
+    assert loaded == ["cluster", "cluster.foundation.import_alias", "cluster.pytest_plugin"]
     assert not any(type(finder).__name__ == "BundleFinder" for finder in sys.meta_path)
 """
 

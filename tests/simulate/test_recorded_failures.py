@@ -11,8 +11,8 @@ import pytest
 from moot import read
 
 import cluster
-from cluster.core.clients.listings import check_may_list
 from cluster.errors import ClusterError
+from cluster.node.core.clients.listings import check_may_list
 from cluster.simulate import load, simulate
 
 ANN = "ann@acme"

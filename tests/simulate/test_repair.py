@@ -8,17 +8,17 @@ from pathlib import Path
 
 import pytest
 
-from cluster.cli.space_check import _past
+from cluster.cli.space.check import _past
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Code
 from cluster.errors import DocumentDeleted, DocumentFrozen, InvalidPatch, InvalidRequest, PositionMoved, UnknownDocument
 from cluster.examples.chat import Room
+from cluster.foundation.session.operations import Kind
 from cluster.ids import DocumentId, Position, Principal
 from cluster.replay.audit import audit
 from cluster.replay.shadow import shadow
 from cluster.replay.timeline import at, causes, repaired, shown
 from cluster.replay.verify import replay
-from cluster.session.operations import Kind
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, FREEZE_AFTER_POISON
 from cluster.simulate import Simulation
 

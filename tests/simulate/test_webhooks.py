@@ -16,7 +16,7 @@ from cluster.errors import DocumentDeleted, HandlerFailed, InvalidBundle, Permis
 from cluster.ids import Principal
 from cluster.simulate import Simulation, load, simulate
 from cluster.simulate.kit import TestKit
-from tests.typescript.project import needs_node, project, with_packages
+from tests.documents.typescript.project import needs_node, project, with_packages
 
 SOURCE = """from moot import BadRequest, Command, Document, Principal, Request, Response, field, on, read
 class Till(Document, on_missing="create"):

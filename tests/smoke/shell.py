@@ -21,7 +21,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from cluster.local.local_cluster import PORT_BASE, LocalCluster
+from cluster.tools.local.local_cluster import PORT_BASE, LocalCluster
 from tests.cli.terminal import Finished, environment, until
 from tests.manual.pages import ROOT, blocks
 from tests.prerequisites import skip_outside_ci

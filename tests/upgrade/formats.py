@@ -239,35 +239,35 @@ required only while all nodes support it.
 INTERNAL: Mapping[str, str] = {
     "cluster.shard.model.link_freshness": "a leader keeps it in memory",
     "cluster.client.credentials": "JSON web tokens, which have their own standard",
-    "cluster.command_errors:Exit": "exit codes; docs/operations.md lists them",
+    "cluster.foundation.command_errors:Exit": "exit codes; docs/operations.md lists them",
     "cluster.documents": "values inside one process; the recorded store has what documents store",
-    "cluster.gateway.codec:Counted": "the gateway's view of an aggregate",
-    "cluster.gateway.codec:Fed": "the gateway's view of changes",
-    "cluster.gateway.codec:FilePart": "documents.proto describes it, at `Read.upload`",
-    "cluster.gateway.codec:ShownFile": "the gateway's view of a file that is read in parts",
-    "cluster.gateway.codec:Found": "the gateway's view of a page",
-    "cluster.gateway.frames": "the JSON form of documents.proto",
-    "cluster.supervisor.directory": "a JSON file with its own version; tests/supervisor pins its bytes",
-    "cluster.gateway.worker_leases": "the gateway's view of a format that has samples",
+    "cluster.router.sessions.codec:Counted": "the gateway's view of an aggregate",
+    "cluster.router.sessions.codec:Fed": "the gateway's view of changes",
+    "cluster.router.sessions.codec:FilePart": "documents.proto describes it, at `Read.upload`",
+    "cluster.router.sessions.codec:ShownFile": "the gateway's view of a file that is read in parts",
+    "cluster.router.sessions.codec:Found": "the gateway's view of a page",
+    "cluster.router.sessions.frames": "the JSON form of documents.proto",
+    "cluster.tools.supervisor.directory": "a JSON file with its own version; tests/tools/supervisor pins its bytes",
+    "cluster.router.grpc.worker_leases": "the gateway's view of a format that has samples",
     "cluster.shard.scheduling": "queues inside one process",
     "cluster.gossip.broadcast": "classes of news inside one process",
     "cluster.gossip.messages:_Envelope": "a packet with encoded messages",
     "cluster.gossip.messages:ForeignVersion": "a result of decoding",
-    "cluster.http2": "inside one process; HTTP/2 has its own standard",
+    "cluster.foundation.http2": "inside one process; HTTP/2 has its own standard",
     "cluster.node.issuer_keys": "OpenID Connect, which has its own standard",
-    "cluster.placement": "plans inside one process",
-    "cluster.core.clients.tallies": "an operation that does not leave the node",
-    "cluster.core.clients.listings": "the pump's view of a page",
-    "cluster.core.outbox": "what one turn sends, inside one process",
+    "cluster.shard.placement": "plans inside one process",
+    "cluster.node.core.clients.tallies": "an operation that does not leave the node",
+    "cluster.node.core.clients.listings": "the pump's view of a page",
+    "cluster.node.core.outbox": "what one turn sends, inside one process",
     "cluster.raft.effects": "what the core asks of its owner, inside one process",
     "cluster.raft.events": "what the owner tells the core, inside one process",
     "cluster.replay.file": "the part of an exported history that is checked",
-    "cluster.security.issuers": "JSON web tokens, which have their own standard",
-    "cluster.security.key_sets": "JSON web keys, which have their own standard",
-    "cluster.security.tokens": "JSON web tokens, which have their own standard",
-    "cluster.session.client_events": "events inside one client",
-    "cluster.session.operations:Counted": "an answer between a node's pump and its gateway",
-    "cluster.session.operations:Found": "likewise",
+    "cluster.foundation.security.issuers": "JSON web tokens, which have their own standard",
+    "cluster.foundation.security.key_sets": "JSON web keys, which have their own standard",
+    "cluster.foundation.security.tokens": "JSON web tokens, which have their own standard",
+    "cluster.foundation.session.client_events": "events inside one client",
+    "cluster.foundation.session.operations:Counted": "an answer between a node's pump and its gateway",
+    "cluster.foundation.session.operations:Found": "likewise",
     "cluster.shard.apply.task": "work inside one process",
     "cluster.shard.messages.ready": "what one turn does, inside one process",
     "cluster.shard.model.causes:_EntryCauses": "the end of an entry",
@@ -275,26 +275,27 @@ INTERNAL: Mapping[str, str] = {
     "cluster.shard.model.document:CheckpointHead": "the beginning of a record",
     "cluster.shard.model.entries:_EntryTime": "the beginning of an entry",
     "cluster.shard.model.entries:_RowPlace": "the beginning of a history row",
-    "cluster.shard.model.traces": "what a node notes of traces, inside one process",
+    "cluster.shard.accounting.traces": "what a node notes of traces, inside one process",
     "cluster.shard.proposals": "commands on their way to the log, inside one process",
     "cluster.shard.reads.rounds:Step": "the key of a cache, inside one process",
     "cluster.shard.reads.reader": "reads that wait, inside one process",
     "cluster.shard.split": "a plan inside one process",
     "cluster.shard.system.nodes:Registration": "the fields that `Register` and `Join` share; both have samples",
     "cluster.simulate.kit": "between a project's tests and `moot testkit`",
-    "cluster.transfer.export_file": "a JSON Lines file with its own version; tests/transfer has a sample",
-    "cluster.web": "`moot dev`: its page and its server are of one release",
+    "cluster.tools.transfer.export_file": "a JSON Lines file with its own version; tests/tools/transfer has a sample",
+    "cluster.tools.dashboard": "its page and its server are of one release",
+    "cluster.tools.devserver": "`moot dev`: its page and its server are of one release",
 }
 """Types that are no format: a folder or module with everything in it, or `module:Type`."""
 
 ENUMERATIONS = (
     "cluster.documents.runtime:Code",
-    "cluster.core.lanes:Lane",
-    "cluster.session.operations:Consistency",
-    "cluster.session.operations:Kind",
+    "cluster.node.core.peers.lanes:Lane",
+    "cluster.foundation.session.operations:Consistency",
+    "cluster.foundation.session.operations:Kind",
     "cluster.shard.model.entries:CommandKind",
     "cluster.gossip.messages:Path",
-    "cluster.storage.engine:Family",
+    "cluster.shard.storage.engine:Family",
 )
 """Enumerations whose members are sent or stored as plain numbers or names."""
 
@@ -320,18 +321,20 @@ class Family:
         return self.oldest if isinstance(self.oldest, int) else int(at(self.oldest))
 
 
-PEER = Family("peer", "cluster.transport.peer_wire:PROTOCOL_VERSION_MAX", "cluster.transport.peer_wire:PROTOCOL_VERSION_MIN")
-"""From version 2 on, large frames are compressed on their way (`cluster.transport.compression`). Samples are not."""
+PEER = Family(
+    "peer", "cluster.node.transport.peer_wire:PROTOCOL_VERSION_MAX", "cluster.node.transport.peer_wire:PROTOCOL_VERSION_MIN"
+)
+"""From version 2 on, large frames are compressed on their way (`cluster.node.transport.compression`). Samples are not."""
 GOSSIP = Family("gossip", "cluster.gossip.messages:VERSION", "cluster.gossip.messages:VERSION_MIN")
 LOG = Family("log", "cluster.shard.model.entries:SEMANTICS")
-STORE = Family("store", "cluster.storage.format:FORMAT_VERSION")
+STORE = Family("store", "cluster.shard.storage.format:FORMAT_VERSION")
 RECORD = Family("record", "cluster.shard.model.document:RECORD_FORMAT")
 BUNDLE = Family("bundle", "cluster.documents.deploy.bundle:FORMAT")
-SECRETS = Family("secrets", "cluster.security.secrets:FORMAT")
-SEALING = Family("sealing", "cluster.security.sealing:VERSION")
-ROUTER = Family("router", "cluster.security.router_credential:FORMAT")
+SECRETS = Family("secrets", "cluster.foundation.security.secrets:FORMAT")
+SEALING = Family("sealing", "cluster.foundation.security.sealing:VERSION")
+ROUTER = Family("router", "cluster.foundation.security.router_credential:FORMAT")
 CONTEXT = Family("context", "cluster.client.context_file:FORMAT")
-ARCHIVE = Family("archive", "cluster.archive.objects:FORMAT")
+ARCHIVE = Family("archive", "cluster.shard.archive.objects:FORMAT")
 FAMILIES = (PEER, GOSSIP, LOG, STORE, RECORD, BUNDLE, SECRETS, SEALING, ROUTER, CONTEXT, ARCHIVE)
 
 
@@ -396,7 +399,7 @@ def _json(name: str, family: Family, kind: Any) -> Format:
 
 
 def _frames(lane: str, kind: str) -> Format:
-    pack, unpack = at(f"cluster.core.frames:pack_{lane}"), at(f"cluster.core.frames:unpack_{lane}")
+    pack, unpack = at(f"cluster.node.core.peers.frames:pack_{lane}"), at(f"cluster.node.core.peers.frames:unpack_{lane}")
 
     def write(item: Any) -> bytes:
         packed = pack([item])
@@ -407,7 +410,7 @@ def _frames(lane: str, kind: str) -> Format:
 
 def _handshake() -> Iterator[Format]:
     """A frame with a checksum, MAGIC, and the message."""
-    wire, introduction = "cluster.transport.peer_wire", "cluster.transport.introduction"
+    wire, introduction = "cluster.node.transport.peer_wire", "cluster.node.transport.introduction"
     magic = at(f"{wire}:MAGIC")
     before = 8 + len(magic)
 
@@ -454,7 +457,7 @@ def _calls() -> Iterator[Format]:
         yield _json(f"answer {method.name}", PEER, method.response)
     yield _packed("call AskNode", PEER, "cluster.node.admin.node_calls:NodeCall")
     with suppress(AttributeError):  # releases before 0.5 have no such call
-        yield _json("call ReportFailure", PEER, at("cluster.node.router.failures:GateFailure"))
+        yield _json("call ReportFailure", PEER, at("cluster.node.router_failures:GateFailure"))
     yield _packed("answer AskNode", PEER, "cluster.node.admin.node_calls:NodeAnswer")
 
 
@@ -491,7 +494,7 @@ def _heals() -> Iterator[Format]:
     except AttributeError:
         return  # releases before 0.4 have neither
     yield _json("heal order", LOG, order)
-    yield _packed("purge note", STORE, "cluster.shard.model.floors:PurgeNote")
+    yield _packed("purge note", STORE, "cluster.shard.model.purge_summary:PurgeNote")
     yield _packed("divergence reports", STORE, "cluster.shard.messages.divergence:Divergence")
 
 
@@ -517,8 +520,8 @@ def _items() -> Iterator[Format]:
     yield _json("item delivery", LOG, delivery)
     yield _json("item conclusion", LOG, conclusion)
     yield _json("item forgotten", LOG, at("cluster.shard.apply.deliveries:ForgetOrder"))
-    yield _packed("item memory", PEER, "cluster.shard.messages.items:Memory")
-    yield _packed("item question", PEER, "cluster.shard.messages.items:Question")
+    yield _packed("item memory", PEER, "cluster.shard.model.outbox_queries:Memory")
+    yield _packed("item question", PEER, "cluster.shard.model.outbox_queries:Question")
 
 
 def _local_time() -> Iterator[Format]:
@@ -553,7 +556,7 @@ def _aggregates() -> Iterator[Format]:
         yield _json("aggregate page", PEER, at("cluster.documents.views.indexes:Question"))
         yield _json("aggregate cursor", PEER, at("cluster.shard.reads.changes:Cursor"))
         yield _json("aggregate changes", PEER, at("cluster.shard.reads.changes:NextChanges"))
-        yield _packed("aggregate token", PEER, "cluster.core.clients.feeds:Token")
+        yield _packed("aggregate token", PEER, "cluster.node.core.clients.feeds:Token")
     except AttributeError:
         return  # 0.1.0 had no aggregates
 
@@ -570,28 +573,28 @@ def _isolations(entries: str) -> Iterator[Format]:
     with suppress(AttributeError):
         entry, encode = at(f"{entries}:ExtendedEntry"), at(f"{entries}:encode_entry")
         yield Format("isolating entry", LOG, entry, encode, at(f"{entries}:decode_entry"))
-        yield _packed("isolation note", STORE, "cluster.shard.isolations:IsolationNote")
-        yield _packed("amnesia note", STORE, "cluster.shard.amnesia:AmnesiaNote")
-        yield _json("power record", STORE, at("cluster.node.power_loss:PowerRecord"))
-        yield _json("stuck read", STORE, at("cluster.node.stuck_reads:StuckRead"))
+        yield _packed("isolation note", STORE, "cluster.shard.faults.isolations:IsolationNote")
+        yield _packed("amnesia note", STORE, "cluster.shard.faults.power_loss:AmnesiaNote")
+        yield _json("power record", STORE, at("cluster.node.watchdogs.power_loss:PowerRecord"))
+        yield _json("stuck read", STORE, at("cluster.node.watchdogs.stuck_reads:StuckRead"))
 
 
 def _recoveries() -> Iterator[Format]:
     """What a node stores during a recovery; not in releases before 0.4."""
     with suppress(AttributeError):
-        yield _packed("reserve aside", STORE, "cluster.core.node_metadata:Aside")
-        yield _packed("agreed plan", STORE, "cluster.core.node_metadata:Agreed")
+        yield _packed("reserve aside", STORE, "cluster.node.core.node_metadata:Aside")
+        yield _packed("agreed plan", STORE, "cluster.node.core.node_metadata:Agreed")
 
 
 def _archive() -> Iterator[Format]:
     """What is in the objects of an archive. Log entries and records are there as nodes store them."""
     try:
-        yield _packed("archive header", ARCHIVE, "cluster.archive.objects:Header")
-        yield _packed("archive log", ARCHIVE, "cluster.archive.logs:LogPart")
-        yield _packed("archive base", ARCHIVE, "cluster.archive.bases:BaseEnd")
+        yield _packed("archive header", ARCHIVE, "cluster.shard.archive.objects:Header")
+        yield _packed("archive log", ARCHIVE, "cluster.shard.archive.logs:LogPart")
+        yield _packed("archive base", ARCHIVE, "cluster.shard.archive.bases:BaseEnd")
         yield _packed("archive progress", STORE, "cluster.shard.archived:Archived")
-        yield _packed("shelving order", LOG, "cluster.shard.apply.shelving:ShelveOrder")
-        yield _packed("unshelving order", LOG, "cluster.shard.apply.shelving:UnshelveOrder")
+        yield _packed("shelving order", LOG, "cluster.shard.apply.cold_storage:ShelveOrder")
+        yield _packed("unshelving order", LOG, "cluster.shard.apply.cold_storage:UnshelveOrder")
     except AttributeError:
         return  # 0.1.0 had no archives
 
@@ -599,7 +602,7 @@ def _archive() -> Iterator[Format]:
 def _archived_files() -> Iterator[Format]:
     """A piece of a large file, as it is in an archive."""
     try:
-        piece, write, read = (at(f"cluster.archive.files:{name}") for name in ("Piece", "encode_piece", "decode_piece"))
+        piece, write, read = (at(f"cluster.shard.archive.files:{name}") for name in ("Piece", "encode_piece", "decode_piece"))
     except AttributeError:
         return  # 0.2.0 had no large files
     place = ("00" * 32, 0)
@@ -616,11 +619,11 @@ def _archived_files() -> Iterator[Format]:
 def _secure() -> Iterator[Format]:
     """What only secure clusters have, and files for their clients. A value is the text that is written, or what is sealed."""
     try:
-        secrets = at("cluster.security.secrets:Secrets")
+        secrets = at("cluster.foundation.security.secrets:Secrets")
     except AttributeError:
         return  # 0.1.0 had no secure clusters
-    invitation, context = at("cluster.security.invitation:Invitation"), at("cluster.client.context_file:Context")
-    seal = at("cluster.security.sealing:Seal")
+    invitation, context = at("cluster.foundation.security.invitation:Invitation"), at("cluster.client.context_file:Context")
+    seal = at("cluster.foundation.security.sealing:Seal")
 
     def process(name: bytes) -> Any:
         """A process with a clock that stands still."""
@@ -644,7 +647,7 @@ def _secure() -> Iterator[Format]:
     reached = context(("10.0.0.1:7400", "[::1]:7400"), msgspec.json.decode(shared)["authority_certificate"], "a.b.c")
     yield file("context file", CONTEXT, lambda text: str(context.decode(text, "").encode()), reached.encode())
     with suppress(AttributeError):  # releases before 0.4 have no routers
-        credential = at("cluster.security.router_credential:RouterCredential")
+        credential = at("cluster.foundation.security.router_credential:RouterCredential")
         issued = Path(__file__).with_name("router-credential.json").read_text()
         yield file("router credential", ROUTER, lambda text: str(credential.decode(text.encode(), "").encode()), issued)
 
@@ -654,15 +657,15 @@ def formats() -> list[Format]:
     entries, configuration = "cluster.shard.model.entries", "cluster.raft.configuration"
     metadata = at("cluster.shard.model.cluster_metadata:ClusterMetadata")
     return [
-        _frames("liveness", "cluster.core.liveness:LivenessMessage"),
+        _frames("liveness", "cluster.node.core.peers.liveness:LivenessMessage"),
         _frames("raft", "cluster.shard.messages.ready:RaftLaneItem"),
         _frames("bulk", "cluster.shard.messages.ready:BulkLaneItem"),
         *_handshake(),
-        _packed("snapshot end", PEER, "cluster.core.snapshot.sender:SnapshotEnd"),
+        _packed("snapshot end", PEER, "cluster.node.core.snapshot.sender:SnapshotEnd"),
         _json("work order", PEER, at("cluster.shard.proposals.asks:WorkOrder")),
         _json("work handed out", PEER, at("cluster.shard.proposals.asks:WorkHandedOut")),
-        _json("page", PEER, at("cluster.gateway.codec:Page")),
-        _json("shown blob", PEER, at("cluster.gateway.codec:ShownBlob")),
+        _json("page", PEER, at("cluster.router.sessions.codec:Page")),
+        _json("shown blob", PEER, at("cluster.router.sessions.codec:ShownBlob")),
         *_calls(),
         *_links(),
         *_transfers(),
@@ -699,8 +702,8 @@ def formats() -> list[Format]:
         *_first_rows(entries),
         *_isolations(entries),
         *_recoveries(),
-        _packed("node identity", STORE, "cluster.storage.format:NodeIdentity"),
-        _packed("held replica", STORE, "cluster.core.node_metadata:Held"),
+        _packed("node identity", STORE, "cluster.shard.storage.format:NodeIdentity"),
+        _packed("held replica", STORE, "cluster.node.core.node_metadata:Held"),
         Format(
             "decisions",
             STORE,
@@ -708,7 +711,7 @@ def formats() -> list[Format]:
             metadata.encode if hasattr(metadata, "encode") else msgspec.msgpack.encode,
             lambda data: msgspec.msgpack.decode(data, type=metadata),
         ),
-        _packed("shard map", STORE, "cluster.shardmap.map:MapState"),
+        _packed("shard map", STORE, "cluster.shard.map.map:MapState"),
         _packed("shard metadata", STORE, "cluster.shard.persistence.snapshot:ShardMetadata"),
         _packed("partial snapshot", STORE, "cluster.shard.persistence.snapshot:Partial"),
         _packed("lacking history", STORE, "cluster.shard.persistence.snapshot:Lacking"),

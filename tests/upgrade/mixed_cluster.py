@@ -10,8 +10,8 @@ import pytest
 
 from chaos.live.load import Load
 from chaos.live.processes import LiveCluster
-from cluster.local import launcher
-from cluster.local.local_cluster import LocalNode
+from cluster.tools.local import launcher
+from cluster.tools.local.local_cluster import LocalNode
 
 CALL_WAS_GONE = "grpc._cython.cygrpc: ExecuteBatchError raised in core by servicer method"
 """The server of grpcio logs this if a call breaks just before it sends the status. Only earlier releases run that server."""

@@ -38,6 +38,27 @@ RENAMED: Mapping[str, Mapping[str, str]] = {
 }
 """Names are not in the bytes, so they may change. The names that a release had, by today's names."""
 
+PLACES_IN_4 = {
+    "cluster.foundation.config": "cluster.config",
+    "cluster.foundation.security": "cluster.security",
+    "cluster.foundation.session": "cluster.session",
+    "cluster.node.core": "cluster.core",
+    "cluster.node.core.peers": "cluster.core",
+    "cluster.node.transport": "cluster.transport",
+    "cluster.node.watchdogs": "cluster.node",
+    "cluster.router.sessions": "cluster.gateway",
+    "cluster.shard.apply.cold_storage": "cluster.shard.apply.shelving",
+    "cluster.shard.archive": "cluster.archive",
+    "cluster.shard.faults": "cluster.shard",
+    "cluster.shard.faults.power_loss": "cluster.shard.amnesia",
+    "cluster.shard.map": "cluster.shardmap",
+    "cluster.shard.model.outbox_queries": "cluster.shard.messages.items",
+    "cluster.shard.model.purge_summary": "cluster.shard.model.floors",
+    "cluster.shard.storage": "cluster.storage",
+    "cluster.tools.local": "cluster.local",
+}
+"""Where release 0.4.0 had the modules and packages that record.py uses."""
+
 PLACES_IN_3 = {
     "cluster.command_errors": "cluster.cli.output",
     "cluster.core": "cluster.pump",
@@ -45,7 +66,7 @@ PLACES_IN_3 = {
     "cluster.shard.messages.ready": "cluster.shard.messages.turn",
     "cluster.shard.model.cluster_metadata": "cluster.shard.model.directory",
 }
-"""Where releases 0.2.0 and 0.3.0 had the modules and packages that are used here, so that they can record their own samples."""
+"""The same for releases 0.2.0 and 0.3.0, by the names of 0.4.0."""
 
 PLACES_IN_1 = {
     "cluster.documents.deploy.bundle": "cluster.documents.bundle",
@@ -78,6 +99,10 @@ PLACES_IN_1 = {
 def places(place: str) -> Iterator[tuple[str, str]]:
     """The module and name of `module:name`: today's, then those of earlier releases."""
     module, _, name = place.partition(":")
+    yield module, name
+    moved = max((new for new in PLACES_IN_4 if f"{module}.".startswith(f"{new}.")), key=len, default="")
+    module = PLACES_IN_4.get(moved, "") + module.removeprefix(moved)
+    place = f"{module}:{name}"
     yield module, name
     name = _RENAMED_SINCE_3.get(name, name)
     yield from ((old + module.removeprefix(new), name) for new, old in PLACES_IN_3.items() if module.startswith(new))

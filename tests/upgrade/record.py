@@ -35,8 +35,8 @@ from tests.upgrade.old_names import at
 from tests.upgrade.schema import Descriptions, Hidden, nothing_hidden, shown
 from tests.upgrade.showcase import Showcase
 
-InitialNode = at("cluster.config:InitialNode")
-Kind, Operation = at("cluster.session.operations:Kind"), at("cluster.session.operations:Operation")
+InitialNode = at("cluster.foundation.config:InitialNode")
+Kind, Operation = at("cluster.foundation.session.operations:Kind"), at("cluster.foundation.session.operations:Operation")
 
 SAMPLES: Final = Path(__file__).parent / "samples"
 WITHOUT_FLOWS: Final = ("0.1.0", "0.2.0")
@@ -54,7 +54,7 @@ def described(known: Sequence[Format], renamed: Mapping[str, str], hidden: Hidde
     lines = {f"format {each.name}": [each.family.name, each.described(names)] for each in known if not hidden(each.name)}
     for place in ENUMERATIONS:
         names.enum(at(place))
-    constants = vars(at("cluster.storage.keys"))
+    constants = vars(at("cluster.shard.storage.keys"))
     keys = [name for name in constants if name.startswith(("SHARD_", "META_")) and not hidden(name)]
     stored = [f"{name} = {constants[name]!r}" for name in keys]
     return {**lines, **dict(sorted(names.types.items())), "keys of the store": stored}
@@ -154,7 +154,7 @@ def waiting_flows() -> Any:
 def stored(engine: Any) -> list[list[str]]:
     """Everything in an engine."""
     end = b"\xff" * 64
-    families = at("cluster.storage.engine:Family")
+    families = at("cluster.shard.storage.engine:Family")
     return [[family.value, key.hex(), value.hex()] for family in families for key, value in engine.scan(family, b"", end)]
 
 
@@ -169,11 +169,11 @@ def write_files(folder: Path) -> None:
     nodes = tuple(InitialNode(NodeId(f"n{n}"), f"10.0.0.{n}", 7400 + n, 7500 + n, 7600 + n) for n in (1, 2, 3, 4))
     began = at("cluster.node.membership.cluster_file:ClusterFile")(cluster_id, nodes[:3], 16, 3, nodes)
     at("cluster.node.membership.cluster_file:store_cluster_file")(folder, began)
-    node = at("cluster.local.local_cluster:LocalNode")(2, "n2", 7401, 7402, 7403, 99, 1.5, 7404, True)
-    registry = at("cluster.local.local_cluster:_Registry")(
-        at("cluster.local.local_cluster:REGISTRY_FORMAT"), 16, {"lease_reads": "on"}, [node], 5
+    node = at("cluster.tools.local.local_cluster:LocalNode")(2, "n2", 7401, 7402, 7403, 99, 1.5, 7404, True)
+    registry = at("cluster.tools.local.local_cluster:_Registry")(
+        at("cluster.tools.local.local_cluster:REGISTRY_FORMAT"), 16, {"lease_reads": "on"}, [node], 5
     )
-    at("cluster.local.local_cluster:LocalCluster")(folder, registry)._save()
+    at("cluster.tools.local.local_cluster:LocalCluster")(folder, registry)._save()
 
 
 # -- recording ---------------------------------------------------------------------------------------------------------------

@@ -33,6 +33,7 @@ NOT_NEEDED: Final = (
     "v1/*.pyi",
     "cli/templates",
     "projects/templates",
+    *("tools/stubs", "tools/devserver", "tools/dashboard", "tools/projects/templates", "router/static/*.map"),  # from 0.5 on
 )
 
 

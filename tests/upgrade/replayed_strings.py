@@ -8,10 +8,10 @@ releases diverge, and stored histories no longer replay. `replayed_strings.txt` 
 import ast
 from pathlib import Path
 
-from cluster.documents.handlers.kept_answers import FlowBlocked
+from cluster.documents.handlers.flows.kept_answers import FlowBlocked
 from cluster.documents.handlers.outbox import TAKEN_BACK
 from cluster.documents.http.requests import BadRequest
-from cluster.documents.sandbox.messages import _SAME_EVERYWHERE, _WORDS_MAX
+from cluster.documents.sandbox.exception_messages import _SAME_EVERYWHERE, _WORDS_MAX
 from cluster.documents.state.errors import Refused, StaleEdit
 from cluster.errors import RejectedError
 
@@ -20,20 +20,22 @@ SOURCE = Path(__file__).parents[2] / "cluster"
 
 SYSTEM_DOCUMENT = (
     "shard/system/*.py",
-    "shardmap/*.py",
-    "shard/model/deployments.py",
+    "shard/map/*.py",
+    "shard/model/code/deployments.py",
     "shard/model/settings.py",
-    "access.py",
+    "foundation/access.py",
     "ids.py",
 )
 """The system document and the modules that it calls. Any of their strings may become an answer or a part of its state."""
 
-HANDLER_RUNTIME = tuple(
-    f"documents/{package}/*.py" for package in ("state", "sandbox", "handlers", "http", "portable", "local_time")
+HANDLER_RUNTIME = (
+    *(f"documents/{package}/**/*.py" for package in ("state", "sandbox", "handlers", "http", "portable", "local_time")),
+    "documents/declaration/routes.py",
+    "documents/execution/get_requests.py",
 )
 """The modules that run inside a handler, which can catch their exceptions."""
 
-OUTSIDE_HANDLERS = ("documents/state/operator_patch.py", "documents/state/patch.py")
+OUTSIDE_HANDLERS = ("documents/state/operator_patch.py", "documents/state/patches/patch.py")
 """The exceptions to `HANDLER_RUNTIME`. No handler can catch their errors: an invalid repair is rejected without an outcome, and
 an invalid patch from a WebAssembly guest fails the command, whose answer then holds only an error ID."""
 

@@ -6,9 +6,9 @@ import asyncio
 
 import pytest
 
-from cluster.command_errors import Exit
 from cluster.documents.deploy.bundle import format_of
 from cluster.documents.deploy.editions import NEWEST
+from cluster.foundation.command_errors import Exit
 from tests.cli.terminal import called
 from tests.seeds import share
 from tests.upgrade.mixed_cluster import MixedCluster

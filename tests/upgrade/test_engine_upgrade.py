@@ -18,9 +18,9 @@ pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
 from chaos.live.processes import LiveCluster, until
 from cluster.client import Client
-from cluster.local import launcher
-from cluster.local.local_cluster import LocalNode
-from cluster.projects.scaffold import Language, guest_files
+from cluster.tools.local import launcher
+from cluster.tools.local.local_cluster import LocalNode
+from cluster.tools.projects.scaffold import Language, guest_files
 from tests.upgrade.test_rolling_upgrade import none_halted, same_record
 
 pytestmark = pytest.mark.slow

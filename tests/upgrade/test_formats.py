@@ -23,13 +23,13 @@ import pytest
 
 import cluster
 from cluster.ids import NodeId
-from cluster.local.local_cluster import LocalCluster
 from cluster.node.admin.node_calls import ADDED as ADDED_TO_ANSWERS
 from cluster.node.membership.cluster_file import load_cluster_file, store_cluster_file
 from cluster.node.membership.data_directory import load_directory_identity
 from cluster.replay.verify import replay
-from cluster.storage.engine import Batch, Family
-from cluster.storage.memory import MemoryEngine
+from cluster.shard.storage.engine import Batch, Family
+from cluster.shard.storage.memory import MemoryEngine
+from cluster.tools.local.local_cluster import LocalCluster
 from cluster.v1 import admin_pb2
 from tests.upgrade.formats import ENUMERATIONS, FAMILIES, INTERNAL, PEER, WIDENED, Format, formats, is_added
 from tests.upgrade.old_names import RENAMED, at
@@ -107,7 +107,7 @@ def defined(kind: type) -> Iterator[type]:
 
 def test_every_type_belongs_to_a_format_or_is_internal() -> None:
     for module in pkgutil.walk_packages(cluster.__path__, "cluster."):
-        if not module.name.startswith(("cluster.v1", "cluster.__main__", "cluster.projects.templates")):
+        if not module.name.startswith(("cluster.v1", "cluster.__main__", "cluster.tools.projects.templates")):
             importlib.import_module(module.name)
     names = Descriptions({})
     for each in FORMATS:

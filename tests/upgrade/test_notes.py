@@ -11,11 +11,11 @@ import pytest
 from chaos.live.load import LEDGER
 from cluster.ids import ShardId
 from cluster.node.membership.data_directory import STORE
-from cluster.storage import keys
-from cluster.storage.bundles import HASH_BYTES, BundleStore, note_named
-from cluster.storage.engine import Batch
-from cluster.storage.records import RecordStore
-from cluster.storage.rocks import RocksEngine
+from cluster.shard.storage import keys
+from cluster.shard.storage.bundles import HASH_BYTES, BundleStore, note_named
+from cluster.shard.storage.engine import Batch
+from cluster.shard.storage.records import RecordStore
+from cluster.shard.storage.rocks import RocksEngine
 from tests.upgrade.record import samples_of
 from tests.upgrade.release import Release
 from tests.upgrade.test_rolling_upgrade import MixedCluster, none_halted, releases_of

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 import cluster
-from cluster.overview.calls import ask_one
-from cluster.overview.status import overview_data
+from cluster.tools.rpc.calls import ask_one
+from cluster.tools.status.status import overview_data
 from tests.seeds import share
 from tests.upgrade.mixed_cluster import MixedCluster
 from tests.upgrade.release import Release, packed

@@ -7,8 +7,8 @@ import pytest
 
 from cluster import errors
 from cluster.documents.runtime import refusal_of
+from cluster.errors.wording import REWORDED, reworded
 from cluster.node import system_document
-from cluster.rewording import REWORDED, reworded
 from tests.upgrade.replayed_strings import PINNED, replayed_strings
 
 RULES = [(exception, original, replacement) for exception, rules in REWORDED.items() for original, replacement in rules.items()]
@@ -26,7 +26,9 @@ def received(exception, message):
 @pytest.mark.slow
 def test_replayed_strings_are_unchanged():
     pinned, found = set(PINNED.read_text(encoding="utf-8").splitlines()), set(replayed_strings())
-    assert pinned - found == set(), "replicas of two releases would diverge; reword the message in cluster/rewording.py instead"
+    assert pinned - found == set(), (
+        "replicas of two releases would diverge; reword the message in cluster/errors/wording.py instead"
+    )
     assert found - pinned == set(), "these strings become permanent; pin them with `python -m tests.upgrade.replayed_strings`"
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from chaos.live.processes import until
-from cluster.command_errors import Exit
-from cluster.core.replicas.custody import KEPT_MS
+from cluster.foundation.command_errors import Exit
+from cluster.node.core.replicas.custody import KEPT_MS
 from tests.end_to_end.clusters import moot_tells, run_moot
 from tests.upgrade.mixed_cluster import MixedCluster
 from tests.upgrade.release import packed

@@ -15,7 +15,7 @@ from chaos.live.processes import LiveCluster, until
 from cluster.client import Client
 from cluster.documents.deploy.bundle import FORMAT
 from cluster.errors import InvalidBundle
-from cluster.overview.status import overview_data
+from cluster.tools.status.status import overview_data
 from tests.end_to_end.clusters import soon
 from tests.seeds import share
 from tests.upgrade.mixed_cluster import MixedCluster

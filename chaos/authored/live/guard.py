@@ -26,9 +26,7 @@ DELETED_S: Final = 10.0
 @contextmanager
 def guarded() -> Iterator[Path]:
     """Yield a directory for a local cluster. The nodes and the directory are removed when the block or this process ends."""
-    from cluster.local.local_cluster import (
-        environment_of_children,  # imported lazily, because the watchdog rarely needs it
-    )
+    from cluster.tools.local.local_cluster import environment_of_children
 
     folder = Path(tempfile.mkdtemp(prefix="moot-live-"))
     guard = subprocess.Popen(
@@ -53,7 +51,7 @@ def clean_up(folder: Path) -> None:
     """Kill the nodes of the cluster in a directory and delete the directory, if it still exists."""
     if not folder.exists():
         return
-    from cluster.local.local_cluster import LocalCluster, NoCluster
+    from cluster.tools.local.local_cluster import LocalCluster, NoCluster
 
     with suppress(NoCluster):
         LocalCluster.open(folder / CLUSTER).kill_all()

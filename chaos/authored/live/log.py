@@ -21,11 +21,11 @@ from cluster.chaos.declaration import Chaos, Declaration
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.runtime import OpenAsk, Outcome
 from cluster.ids import DocumentId, Position, Principal
-from cluster.overview.history import Ask, read_history, what_of
 from cluster.replay.file import command_row, exported
 from cluster.replay.verify import Replay, instance_in
 from cluster.shard.model.entries import CommandKind
 from cluster.shard.model.failures import HandlerFailure
+from cluster.tools.admin.history import Ask, read_history, what_of
 
 _KINDS: Final = {"alarm": CommandKind.ALARM, "answer": CommandKind.ANSWER}
 FAILURES: Final = 100

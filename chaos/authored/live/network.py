@@ -27,12 +27,12 @@ import msgspec
 
 from chaos.authored.live.links import WHOLE, Link, Pace, Way
 from chaos.live.tasks import end, first_of
-from cluster.config import InitialNode
+from cluster.foundation.config import InitialNode
 from cluster.gossip.messages import STREAM_BYTES_MAX
 from cluster.ids import NodeId
-from cluster.local.local_cluster import LocalCluster, LocalNode
-from cluster.local.ports import HOST, choose_ports
-from cluster.transport.peer_wire import HELLO_BYTES_MAX, FrameDecoder, Hello, Introduction, decode_opening
+from cluster.node.transport.peer_wire import HELLO_BYTES_MAX, FrameDecoder, Hello, Introduction, decode_opening
+from cluster.tools.local.local_cluster import LocalCluster, LocalNode
+from cluster.tools.local.ports import HOST, choose_ports
 
 CHUNK_BYTES: Final = 16 * 1024
 CHUNKS_MAX: Final = 256

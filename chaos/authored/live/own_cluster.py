@@ -11,8 +11,8 @@ from chaos.authored.live.links import links_of
 from chaos.authored.live.network import Network
 from chaos.authored.live.tested import Entrance, FaultOn
 from chaos.live.processes import LiveCluster, turned
-from cluster.local.local_cluster import LocalNode
 from cluster.node.membership.data_directory import STORE
+from cluster.tools.local.local_cluster import LocalNode
 
 
 class OwnCluster:

@@ -40,12 +40,12 @@ from chaos.checkers.violation import Violation
 from chaos.live.processes import LiveCluster, patient_client, until
 from cluster.chaos.actor import Run
 from cluster.chaos.declaration import Chaos, Declaration
-from cluster.client.working import Working
+from cluster.client.worker_runner import Working
 from cluster.documents.http.calls import Answer
 from cluster.errors import ClusterError, HandlerFailed, HandlerRefused, InvalidBundle, InvalidPayload
+from cluster.foundation.session.client_events import Settings
 from cluster.ids import DocumentId
-from cluster.overview.calls import Way
-from cluster.session.client_events import Settings
+from cluster.tools.rpc.calls import Way
 
 KEY: Final = "document"
 CONCURRENCY: Final = 8

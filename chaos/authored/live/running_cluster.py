@@ -18,8 +18,8 @@ from chaos.live.processes import deploy_to, patient_client, turned, until_health
 from cluster.client import connect
 from cluster.errors import InvalidRequest, OutcomeUnknown, Unavailable
 from cluster.node.admin.chaos import ANSWER_S, DURATION_MS_MAX
-from cluster.overview.calls import Place, Way, ask_one
-from cluster.overview.gateways import gateways
+from cluster.tools.rpc.calls import Place, Way, ask_one
+from cluster.tools.rpc.gateways import gateways
 from cluster.v1 import admin_pb2
 
 FAULTS: Final = {

@@ -24,7 +24,7 @@ from typing import Annotated, Any, Final, NamedTuple
 import msgspec
 from msgspec import Meta
 
-from cluster.text_files import InvalidToml, text_of, toml_of
+from cluster.foundation.text_files import InvalidToml, text_of, toml_of
 
 LEADER: Final = "leader"
 ALL: Final = "all"

@@ -25,8 +25,8 @@ from cluster.client.asks import Ask, Asks
 from cluster.documents.runtime import OpenAsk
 from cluster.documents.views.evaluator import ERRORS_MEMBER
 from cluster.errors import ClusterError, HandlerRefused, InvalidPayload, OutcomeUnknown, RetryableError, TooLarge
+from cluster.foundation.session.failures import failure_of
 from cluster.ids import Position
-from cluster.session.failures import failure_of
 from cluster.simulate.document import Simulation, raised_by
 
 AGAIN_S: Final = 0.1

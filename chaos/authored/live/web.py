@@ -24,10 +24,10 @@ from cluster.documents.http.calls import Answer
 from cluster.documents.http.requests import RESPONSE_HEADERS, Request
 from cluster.documents.http.requests import decoded as request_of
 from cluster.errors import Applied, OutcomeUnknown
+from cluster.foundation.session.failures import error_of
+from cluster.foundation.session.operations import Failure
+from cluster.foundation.text_files import plain_pem
 from cluster.ids import DocumentId
-from cluster.session.failures import error_of
-from cluster.session.operations import Failure
-from cluster.text_files import plain_pem
 
 AGAIN_S: Final = 0.1
 FAILED: Final = 400

@@ -16,7 +16,7 @@ from typing import Any
 
 from grpc import aio
 
-from cluster.local.ports import HOST
+from cluster.tools.local.ports import HOST
 
 Call = Callable[[], Awaitable[Any]]
 """Sends a request and returns its response."""

@@ -12,7 +12,7 @@ from typing import Final
 import psutil
 
 from chaos.live.processes import until
-from cluster.local.ports import HOST
+from cluster.tools.local.ports import HOST
 
 QUIET: Final = {"DO_NOT_TRACK": "1", "RESTATE_DISABLE_TELEMETRY": "true", "RESTATE_LOGGING": "ERROR"}
 """The environment of all servers, which disables telemetry and per-request logging."""

@@ -30,8 +30,8 @@ from chaos.bench.peers.programs import HERE, Programs, version_of
 from chaos.bench.peers.server import ServerFailed, server
 from chaos.live.processes import LiveCluster, until
 from cluster.examples import shop
-from cluster.local.examples import example
-from cluster.local.ports import HOST, choose_ports
+from cluster.tools.local.examples import example
+from cluster.tools.local.ports import HOST, choose_ports
 from cluster.v1 import documents_pb2 as wire
 
 NATS_SYNCS_SINCE: Final = (2, 10)

@@ -18,7 +18,7 @@ from chaos.bench.measuring import RunFailed, percentile
 from chaos.bench.peers.load import precise_cpu_s
 
 PROGRAM: Final = Path(__file__).with_name("load.mjs")
-BROWSER_CLIENT: Final = Path(cluster.__file__).parent / "gateway" / "static" / "moot"
+BROWSER_CLIENT: Final = Path(cluster.__file__).parent / "router" / "static" / "moot"
 LEAD_IN_S: Final = 0.5
 """How long a rate is offered before it is measured, so that the measurement does not start with empty queues."""
 STALL_S: Final = 60.0

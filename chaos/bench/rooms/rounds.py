@@ -19,7 +19,7 @@ from chaos.bench.rooms.search import next_rate
 from chaos.bench.rooms.summary import Run, summarize
 from chaos.bench.rooms.systems import Server, System, balance_leaders, leaders_of
 from cluster.errors import ClusterError
-from cluster.node.open_files import raise_limit
+from cluster.node.watchdogs.open_files import raise_limit
 
 SETTLING_PER_S: Final = 100
 """Gateways redirect pages only while they forward messages. This rate is too low to make shards split or move."""

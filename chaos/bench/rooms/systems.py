@@ -19,10 +19,10 @@ from chaos.bench.measuring import RunFailed
 from chaos.bench.peers.programs import Programs, version_of
 from chaos.bench.peers.systems import serve_workerd
 from chaos.live.processes import PRINCIPAL, patient_client, until
-from cluster.config import ENVIRONMENT_PREFIX, SHARDS_MAX
+from cluster.foundation.config import ENVIRONMENT_PREFIX, SHARDS_MAX
 from cluster.ids import SYSTEM_SHARD
-from cluster.local.local_cluster import NODES_MAX
-from cluster.local.ports import HOST
+from cluster.tools.local.local_cluster import NODES_MAX
+from cluster.tools.local.ports import HOST
 
 HERE: Final = Path(__file__).parent
 SPACE: Final = "rooms"

@@ -17,12 +17,12 @@ import msgspec
 
 from chaos.bench.measuring import Say
 from chaos.bench.scale.virtual import RULES, VirtualCluster
-from cluster.core.lanes import Lane
-from cluster.core.placement.reports import IDLE_REPORT_MS
 from cluster.documents.deploy.bundle import from_path
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import SYSTEM_SHARD, NodeId
-from cluster.local.examples import example
-from cluster.session.operations import Kind, Operation
+from cluster.node.core.peers.lanes import Lane
+from cluster.node.core.placement.reports import IDLE_REPORT_MS
+from cluster.tools.local.examples import example
 
 SPACE: Final = "counter"
 OPERATIONS: Final = 300

@@ -13,7 +13,7 @@ import psutil
 
 from chaos.bench.measuring import Say, cpu_s
 from chaos.live.processes import LiveCluster, until
-from cluster.local.local_cluster import LocalNode
+from cluster.tools.local.local_cluster import LocalNode
 
 SETTINGS: Final[dict[str, str | int]] = {"placement_warm_up_ms": 2_000, "placement_balance_after_ms": 5_000}
 BALANCE_TIMEOUT_S: Final = 900.0

@@ -19,28 +19,28 @@ from typing import Any, Final
 import msgspec
 
 from chaos.bench.measuring import RunFailed
-from cluster.config import REPLICATION_FACTOR_DEFAULT, NodeConfig
-from cluster.core import node_metadata
-from cluster.core.assembly import CoreDependencies, open_core
-from cluster.core.config import CoreConfig
-from cluster.core.lanes import Lane
 from cluster.documents.deploy.loader import BundleLoader
+from cluster.foundation.config import REPLICATION_FACTOR_DEFAULT, NodeConfig
+from cluster.foundation.session.operations import Delta, Kind, Operation, Reply
 from cluster.gossip.config import GossipConfig
 from cluster.gossip.core import Gossip
 from cluster.gossip.effects import Datagram, DataPath, Event, StreamFailed, StreamReplied, StreamRequested, Tick
 from cluster.gossip.messages import Address, Tags
 from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE, NodeId
 from cluster.node.assembly.core import NOTICE_AFTER_MS
+from cluster.node.core import node_metadata
+from cluster.node.core.assembly import CoreDependencies, open_core
+from cluster.node.core.config import CoreConfig
+from cluster.node.core.peers.lanes import Lane
 from cluster.node.membership.gossip import DATA_PATH_FRESH_MS, GossipLiveness
-from cluster.placement.rules import PlacementRules
 from cluster.raft.config import RaftConfig
-from cluster.session.operations import Delta, Kind, Operation, Reply
+from cluster.shard.map.map import BOOTSTRAP_NODES_MAX
+from cluster.shard.map.nodes import DIRECTORY_BYTES
 from cluster.shard.model.entries import LogCommand
+from cluster.shard.placement.rules import PlacementRules
+from cluster.shard.storage.memory import MemoryEngine
 from cluster.shard.system.program import OPERATOR
-from cluster.shardmap.map import BOOTSTRAP_NODES_MAX
-from cluster.shardmap.nodes import DIRECTORY_BYTES
 from cluster.simulate.driver import CoreDriver
-from cluster.storage.memory import MemoryEngine
 
 DEFAULTS: Final = NodeConfig(node_id="n1", data_dir="data")
 PORTS: Final = {"gossip_port": 7402, "peer_port": 7401, "client_port": 7400}

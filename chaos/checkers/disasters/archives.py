@@ -6,13 +6,13 @@ import math
 from typing import TYPE_CHECKING, Any
 
 from chaos.checkers.violation import Violation
-from cluster.archive.names import CODE, PACKS
 from cluster.errors import ArchiveDamaged, ForeignArchive
 from cluster.ids import NodeId
-from cluster.restore.catalog import Archive, Catalog
-from cluster.restore.restore import Plan, Restore, plan_restore
-from cluster.shardmap.nodes import RegisteredNode, Standing
-from cluster.storage.memory import MemoryEngine
+from cluster.node.restore.catalog.catalog import Archive, Catalog
+from cluster.node.restore.restore import Plan, Restore, plan_restore
+from cluster.shard.archive.names import CODE, PACKS
+from cluster.shard.map.nodes import RegisteredNode, Standing
+from cluster.shard.storage.memory import MemoryEngine
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.world import DisasterWorld

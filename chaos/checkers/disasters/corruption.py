@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.disasters.targets import Contents, Trial
 from chaos.checkers.violation import Violation
-from cluster.archive.names import BASES, LOGS, parse_base_name, parse_log_name
 from cluster.errors import ArchiveDamaged, InvalidRequest
 from cluster.ids import NodeId, ShardId
-from cluster.restore.restore import Plan
+from cluster.node.restore.restore import Plan
+from cluster.shard.archive.names import BASES, LOGS, parse_base_name, parse_log_name
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.world import DisasterWorld

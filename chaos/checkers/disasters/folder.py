@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from cluster.archive.logs import decode_log, encode_log
-from cluster.archive.objects import ObjectGone
 from cluster.ids import ShardId, Term
 from cluster.raft.messages import Run
+from cluster.shard.archive.logs import decode_log, encode_log
+from cluster.shard.archive.objects import ObjectGone
 
 if TYPE_CHECKING:
     from chaos.sim.store import Bucket

@@ -16,15 +16,15 @@ from typing import TYPE_CHECKING
 from chaos.checkers.disasters.folder import Folder
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.traffic import SPACE
-from cluster.archive.logs import decode_log
-from cluster.archive.names import LOGS, parse_base_name
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, ShardId
-from cluster.restore.catalog import Archive
-from cluster.restore.restore import Plan, draft_restore
-from cluster.restore.restore_source import RestoreSource
+from cluster.node.restore.catalog.catalog import Archive
+from cluster.node.restore.catalog.source import RestoreSource
+from cluster.node.restore.restore import Plan, draft_restore
+from cluster.shard.archive.logs import decode_log
+from cluster.shard.archive.names import LOGS, parse_base_name
+from cluster.shard.map.hashing import key_hash
 from cluster.shard.model.entries import SPLIT_MARK
-from cluster.shardmap.hashing import key_hash
 
 if TYPE_CHECKING:
     from chaos.checkers.disasters.journals import Acknowledged

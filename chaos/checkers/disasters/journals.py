@@ -18,12 +18,12 @@ import msgspec
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.traffic import CLIENT, SPACE, number_of
+from cluster.foundation.session.operations import Reply
 from cluster.ids import LogIndex, NodeId, Principal, ShardId
-from cluster.session.operations import Reply
+from cluster.shard.map.hashing import Interval, key_hash
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
-from cluster.shardmap.hashing import Interval, key_hash
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.world import DisasterWorld

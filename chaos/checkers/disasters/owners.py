@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
 from cluster.ids import SYSTEM_SHARD, ShardId
-from cluster.shardmap.hashing import HASH_SPACE, Interval
+from cluster.shard.map.hashing import HASH_SPACE, Interval
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.world import DisasterWorld

@@ -20,14 +20,14 @@ from chaos.checkers.disasters.corruption import check_corruption
 from chaos.checkers.disasters.targets import Contents, Trial
 from chaos.checkers.violation import Violation
 from chaos.sim.store import SimulatedStore
-from cluster.archive.logs import encode_log
-from cluster.archive.names import BASES, LOGS, parse_log_name
-from cluster.core.archiving.known import KnownHistory
-from cluster.core.node_core import NodeCore
 from cluster.errors import ArchiveDamaged
-from cluster.node.retention import judged
-from cluster.restore.catalog import Archive
-from cluster.restore.restore import Plan, plan_restore
+from cluster.node.archive.retention import judged
+from cluster.node.core.archiving.identity.known_timelines import KnownHistory
+from cluster.node.core.node_core import NodeCore
+from cluster.node.restore.catalog.catalog import Archive
+from cluster.node.restore.restore import Plan, plan_restore
+from cluster.shard.archive.logs import encode_log
+from cluster.shard.archive.names import BASES, LOGS, parse_log_name
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.world import DisasterWorld

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Final
 
 from chaos.checkers.violation import Violation
 from cluster.ids import NodeId, ShardId
-from cluster.placement.recovery_plan import RecoveryPlan
-from cluster.storage.engine import Family
-from cluster.storage.keys import after_prefix
+from cluster.shard.recovery.plan import RecoveryPlan
+from cluster.shard.storage.engine import Family
+from cluster.shard.storage.keys import after_prefix
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.world import DisasterWorld

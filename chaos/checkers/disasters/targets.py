@@ -18,18 +18,18 @@ from typing import TYPE_CHECKING, NamedTuple
 from chaos.checkers.disasters.folder import Folder
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.traffic import SPACE, number_of
-from cluster.archive.bases import decode_end
-from cluster.archive.logs import decode_log
-from cluster.archive.names import LOGS, parse_base_name
 from cluster.errors import ArchiveDamaged, InvalidRequest
 from cluster.ids import SYSTEM_SHARD, DocumentId, ShardId
-from cluster.restore.catalog import Archive, sound
-from cluster.restore.restore import Plan, plan_restore
-from cluster.restore.restore_source import Base, RestoreSource
+from cluster.node.restore.catalog.catalog import Archive, sound
+from cluster.node.restore.catalog.source import Base, RestoreSource
+from cluster.node.restore.restore import Plan, plan_restore
+from cluster.shard.archive.bases import decode_end
+from cluster.shard.archive.logs import decode_log
+from cluster.shard.archive.names import LOGS, parse_base_name
+from cluster.shard.map.hashing import key_hash
 from cluster.shard.model.document import STUB_FORMAT, decode_head
 from cluster.shard.model.entries import SPLIT_MARK, decode_entry
-from cluster.shardmap.hashing import key_hash
-from cluster.storage.keys import record_name
+from cluster.shard.storage.keys import record_name
 
 if TYPE_CHECKING:
     from chaos.checkers.disasters.journals import Acknowledged

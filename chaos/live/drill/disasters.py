@@ -21,10 +21,10 @@ from chaos.live.drill.terminal import Terminal
 from chaos.live.drill.writers import SETTINGS, SPACE, Writers
 from chaos.live.processes import LiveCluster, NotReached, until
 from chaos.live.tasks import meanwhile
-from cluster.command_errors import Exit
 from cluster.errors import ClusterError
-from cluster.local.local_cluster import LocalNode
-from cluster.overview.status import overview_data
+from cluster.foundation.command_errors import Exit
+from cluster.tools.local.local_cluster import LocalNode
+from cluster.tools.status.status import overview_data
 
 POISON: Final = "poison-of-the-drill"
 """The value of the nodes' `halt_hook` setting."""

@@ -12,8 +12,8 @@ from chaos.live.drill.disasters import DISASTERS, POISON, Scene
 from chaos.live.drill.terminal import Terminal
 from chaos.live.drill.writers import SPACE, DrillFailed, Writers
 from chaos.live.processes import LiveCluster, NotReached
-from cluster.command_errors import CommandFailed
 from cluster.errors import ClusterError
+from cluster.foundation.command_errors import CommandFailed
 
 SHARDS: Final = 2
 ARCHIVE_EVERY_MS: Final = 200

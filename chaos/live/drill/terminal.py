@@ -11,8 +11,8 @@ from pathlib import Path
 
 from chaos.live.drill.writers import DrillFailed
 from chaos.live.processes import until
-from cluster.local.launcher import LAUNCHER
-from cluster.local.local_cluster import environment_of_children
+from cluster.tools.local.launcher import LAUNCHER
+from cluster.tools.local.local_cluster import environment_of_children
 
 
 class Terminal:

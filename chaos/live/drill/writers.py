@@ -14,7 +14,7 @@ from chaos.live.processes import PRINCIPAL, LiveCluster, until
 from chaos.live.users import Users
 from cluster.client import Client
 from cluster.errors import ClusterError
-from cluster.session.client_events import Settings
+from cluster.foundation.session.client_events import Settings
 
 SPACE: Final = "journal"
 PAUSE_S: Final = 0.1

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from cluster.client import Client
-from cluster.overview.calls import Place, ask_documents
+from cluster.tools.rpc.calls import Place, ask_documents
 
 SPACE: Final = "lists"
 UNARY_TIMEOUT_S: Final = 1.0

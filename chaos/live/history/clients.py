@@ -15,9 +15,9 @@ from chaos.live.history.operations import Operation, Outcome
 from chaos.live.processes import PRINCIPAL, LiveCluster, until
 from chaos.live.users import Users
 from cluster.errors import Applied, ClusterError, UnknownDocument
-from cluster.http2.client import Http2Channel
-from cluster.overview.calls import Way
-from cluster.session.client_events import Settings
+from cluster.foundation.http2.client.channel import Http2Channel
+from cluster.foundation.session.client_events import Settings
+from cluster.tools.rpc.calls import Way
 
 ACTIVE_KEYS: Final = 4
 OPERATIONS_PER_KEY: Final = 400

@@ -21,7 +21,7 @@ from chaos.live.history.callers import SPACE
 from chaos.live.history.clients import Clients
 from chaos.live.processes import LiveCluster, NotReached, until
 from chaos.live.tasks import meanwhile
-from cluster.local.local_cluster import LocalNode
+from cluster.tools.local.local_cluster import LocalNode
 from cluster.v1 import admin_pb2
 
 KINDS: Final = ("kill", "pause", "partition", "clock", "split", "move")

@@ -22,8 +22,8 @@ from chaos.live.history.report import page
 from chaos.live.history.result import Recording, Result
 from chaos.live.hooks import HookedLauncher
 from chaos.live.processes import LiveCluster, NotReached
-from cluster.command_errors import CommandFailed
 from cluster.errors import ClusterError
+from cluster.foundation.command_errors import CommandFailed
 
 NODES: Final = 4
 """One more than a shard has replicas, so that a replica always has somewhere to move."""

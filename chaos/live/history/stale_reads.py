@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from chaos.live.history.callers import SPACE
-from cluster.core.node_core import NodeCore
-from cluster.session.operations import Consistency, Kind, Operation
+from cluster.foundation.session.operations import Consistency, Kind, Operation
+from cluster.node.core.node_core import NodeCore
 
 
 def plant() -> None:

@@ -6,7 +6,7 @@ import time
 from pathlib import Path
 from typing import Final
 
-from cluster.durable_files import replace_file
+from cluster.foundation.durable_files import replace_file
 
 OFFSET_FILE: Final = "clock_ahead_s"
 

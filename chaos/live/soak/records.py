@@ -9,7 +9,7 @@ from pathlib import Path
 
 import msgspec
 
-from cluster.command_errors import WrongUsage
+from cluster.foundation.command_errors import WrongUsage
 
 
 class Plan(msgspec.Struct, tag="plan"):

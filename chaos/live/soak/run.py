@@ -22,9 +22,9 @@ from chaos.live.soak.records import Ending, Injected, Plan, Record, Sample, Usag
 from chaos.live.soak.verdict import SAMPLE_S
 from chaos.live.soak.workload import MIX, Workload
 from chaos.live.tasks import every_second, first_of
-from cluster.command_errors import CommandFailed, WrongUsage
 from cluster.errors import ClusterError
-from cluster.local.local_cluster import LocalNode
+from cluster.foundation.command_errors import CommandFailed, WrongUsage
+from cluster.tools.local.local_cluster import LocalNode
 
 ROUTERS: Final = 2
 SURVIVORS: Final = ["n1", "r1"]

@@ -11,12 +11,12 @@ from functools import partial
 from typing import Final
 from unittest.mock import patch
 
-from cluster.core import old_history
-from cluster.core.config import CoreConfig
-from cluster.node import disk_space
 from cluster.node.assembly import core
-from cluster.storage import rocks
-from cluster.storage.rocks import MIB, RocksSettings
+from cluster.node.core.config import CoreConfig
+from cluster.node.core.retention import history as old_history
+from cluster.node.watchdogs import disk_space
+from cluster.shard.storage import rocks
+from cluster.shard.storage.rocks import MIB, RocksSettings
 
 KEPT_MS: Final = 30_000
 

@@ -25,7 +25,7 @@ from chaos.live.soak import room
 from chaos.live.users import Users
 from cluster.client import Client, connect
 from cluster.errors import ClusterError, OutcomeUnknown, Unavailable
-from cluster.session.identity import RANDOM_BYTES, new_identity
+from cluster.foundation.session.identity import RANDOM_BYTES, new_identity
 
 MIX: Final = {"message": 0.5, "read": 0.345, "watch": 0.05, "websocket": 0.05, "room": 0.025, "aggregate": 0.025, "file": 0.005}
 """The share of each kind of operation."""

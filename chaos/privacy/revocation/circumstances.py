@@ -14,13 +14,13 @@ from typing import Final
 from chaos.privacy.revocation.world import OWNER, STATE_BYTES_MAX, World, request
 from cluster.documents.deploy.bundle import from_path
 from cluster.errors import BalanceExhausted, BudgetExceeded, DocumentFrozen
+from cluster.foundation.session.operations import Kind
 from cluster.node.admin import account
-from cluster.session.operations import Kind
 from cluster.shard.model.document import FREEZE_AFTER_POISON
 from cluster.shard.model.usage import ACCOUNTS
 from cluster.shard.persistence.cache import IDLE_MS
+from cluster.shard.storage.engine import Batch
 from cluster.simulate import Simulation
-from cluster.storage.engine import Batch
 
 Change = Callable[[World, Simulation], None]
 UNTIL_CHECKPOINT: Final = timedelta(milliseconds=2 * IDLE_MS)

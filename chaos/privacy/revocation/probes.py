@@ -18,7 +18,7 @@ from chaos.privacy.watcher import Watcher
 from cluster.documents import sent_values
 from cluster.documents.runtime import HTTP_CHANNEL
 from cluster.documents.views.indexes import PAGE_SIZE_DEFAULT, Question
-from cluster.session.operations import Kind
+from cluster.foundation.session.operations import Kind
 from cluster.simulate import Simulation
 from cluster.simulate.http import Http
 

@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from chaos.checkers.violation import Violation
-from cluster.session.operations import Delta, Kind, Operation, Reply
+from cluster.foundation.session.operations import Delta, Kind, Operation, Reply
 from cluster.simulate import Settings, Simulation, simulate
 
 OWNER: Final = "ann@owners"

@@ -15,9 +15,9 @@ from chaos.sim.aimed.plan import Action, Target, Trigger
 from chaos.sim.aimed.steps import Step
 from chaos.sim.faults import CRASH_POINTS, Fault, Link
 from chaos.sim.operator import Errand
-from cluster.core.node_core import NodeCore
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
-from cluster.storage.engine import Family
+from cluster.node.core.node_core import NodeCore
+from cluster.shard.storage.engine import Family
 
 if TYPE_CHECKING:
     from chaos.sim.aimed.world import AimedWorld

@@ -21,8 +21,8 @@ from chaos.sim.scenario import Scenario, node_names, resized
 from chaos.sim.store import draw_archive
 from chaos.sim.workload import IdleWork
 from cluster.ids import NodeId
-from cluster.shardmap.nodes import Standing
-from cluster.storage.engine import Family
+from cluster.shard.map.nodes import Standing
+from cluster.shard.storage.engine import Family
 
 T = TypeVar("T")
 FILE_BYTES_PER_SECOND_MIN: Final = 2_000_000

@@ -19,19 +19,19 @@ from typing import Final, get_args
 from msgspec.structs import fields
 
 from chaos.checkers.history import Name
-from cluster.archive import names
-from cluster.core import frames
-from cluster.core.lanes import Lane
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import SYSTEM_SPACE, NodeId, ShardId
+from cluster.node.core.peers import frames
+from cluster.node.core.peers.lanes import Lane
 from cluster.raft.configuration import TAG
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, Message
-from cluster.session.operations import Kind, Operation
+from cluster.shard.archive import names
 from cluster.shard.messages.divergence import AppliedItem
 from cluster.shard.messages.ready import AnswerItem, BulkLaneItem, CloseItem, GrantItem, RaftItem, RaftLaneItem
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, LogCommand, decode_entry
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.system.program import _CHANNELS
-from cluster.storage import keys
-from cluster.storage.engine import Batch, Family
 
 
 @dataclass(slots=True)

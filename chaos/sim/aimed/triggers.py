@@ -12,10 +12,10 @@ from chaos.sim.aimed.plan import Trigger
 from chaos.sim.aimed.steps import Step
 from chaos.sim.clients import UnaryCall
 from chaos.sim.observer import Observer
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import NodeId, ShardId
-from cluster.session.operations import Kind, Operation
 from cluster.shard.model.entries import LogCommand
-from cluster.storage.engine import Batch
+from cluster.shard.storage.engine import Batch
 
 if TYPE_CHECKING:
     from chaos.sim.aimed.world import AimedWorld

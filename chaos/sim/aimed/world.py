@@ -17,13 +17,13 @@ from chaos.sim.observer import Observer
 from chaos.sim.scenario import Scenario
 from chaos.sim.store import Archiving
 from chaos.sim.world import World
-from cluster.archive.objects import Download
-from cluster.core.lanes import Lane
+from cluster.foundation.session.operations import Operation
 from cluster.ids import NodeId, ShardId, Term
-from cluster.node.object_store import ObjectStore
-from cluster.session.operations import Operation
+from cluster.node.archive.object_store import ObjectStore
+from cluster.node.core.peers.lanes import Lane
+from cluster.shard.archive.objects import Download
 
-RARE_SCANS: Final = Bound("core.archiving.packing", "LOOKS", 1)
+RARE_SCANS: Final = Bound("node.core.archiving.packing", "LOOKS", 1)
 """Documents become cold so quickly that the usual number of scans would count as polling."""
 
 

@@ -11,19 +11,19 @@ from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
-from cluster.archive.objects import Objects
 from cluster.errors import Applied, ClusterError, OutcomeUnknown, Unavailable
-from cluster.gateway.admin import from_dict, to_dict
+from cluster.foundation.session.operations import Operation, Reply
 from cluster.ids import NodeId
 from cluster.node.admin.context import AdminContext, Row
 from cluster.node.admin.leader_calls import LeaderCalls
 from cluster.node.admin.service import AdminService
-from cluster.node.call_times import CallTimes
 from cluster.node.code_analysis import CodeAnalysis
-from cluster.overview.calls import Place, Way
-from cluster.session.operations import Operation, Reply
+from cluster.node.monitoring.call_times import CallTimes
+from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
+from cluster.router.grpc.admin import from_dict, to_dict
+from cluster.shard.archive.objects import Objects
 from cluster.shard.messages.ready import StreamKey
-from cluster.transport.peer_wire import PROTOCOL_VERSION_MAX
+from cluster.tools.rpc.calls import Place, Way
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.world import DisasterWorld

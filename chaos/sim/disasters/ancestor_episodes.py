@@ -14,15 +14,15 @@ from chaos.sim.disasters.split_episodes import MIDDLE, PARENT, base_of, delete_b
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.survivor_episodes import damage_entry, restart_after
 from chaos.sim.disasters.traffic import KEYS, SPACE
-from cluster.core.replicas.unapplied import unapplied_splits
 from cluster.errors import ArchiveDamaged, NothingSurvives
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
-from cluster.overview import recovery
-from cluster.overview.calls import Place, ask_one
-from cluster.overview.recovery import Recovery, RecoveryInterrupted
-from cluster.placement.recovery_plan import RecoveryPlan
-from cluster.restore.catalog import read_catalog
-from cluster.shardmap.hashing import HASH_SPACE, key_hash
+from cluster.node.core.replicas.pending_splits import unapplied_splits
+from cluster.node.restore.catalog.catalog import read_catalog
+from cluster.shard.map.hashing import HASH_SPACE, key_hash
+from cluster.shard.recovery.plan import RecoveryPlan
+from cluster.tools.admin import recovery
+from cluster.tools.admin.recovery import Recovery, RecoveryInterrupted
+from cluster.tools.rpc.calls import Place, ask_one
 
 if TYPE_CHECKING:
     from chaos.checkers.disasters.journals import LogPlace

@@ -20,32 +20,32 @@ from chaos.sim.disasters.plan import BACKLOG_COMMANDS
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import CLIENT, SPACE
 from chaos.sim.world import SPACES
-from cluster.archive.files import parse_file_name
-from cluster.archive.logs import encode_log
-from cluster.archive.names import BASES, CODE, DAY_MS, ERASED, FILES, LOGS, NODES, PACKS, code_name, day_of, node_name
-from cluster.archive.packs import Pack, encode_pack
-from cluster.core.archiving.audit import LOGS_MAX
 from cluster.errors import ArchiveDamaged
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
+from cluster.node.archive.object_store import ObjectStore
+from cluster.node.archive.retention import judged
+from cluster.node.core.archiving.audit import LOGS_MAX
 from cluster.node.divergence_hook import LeakingLoader
-from cluster.node.object_store import ObjectStore
-from cluster.node.retention import judged
-from cluster.overview.calls import Place
-from cluster.overview.recovery import Recovery
+from cluster.node.restore.catalog.catalog import read_catalog
+from cluster.node.restore.restore import draft_restore, plan_restore
+from cluster.node.restore.verify import verify
 from cluster.raft.configuration import voters_of
-from cluster.restore.catalog import read_catalog
-from cluster.restore.restore import draft_restore, plan_restore
-from cluster.restore.verify import verify
-from cluster.session.operations import Kind, Operation
+from cluster.shard.archive.files import parse_file_name
+from cluster.shard.archive.logs import encode_log
+from cluster.shard.archive.names import BASES, CODE, DAY_MS, ERASED, FILES, LOGS, NODES, PACKS, code_name, day_of, node_name
+from cluster.shard.archive.packs import Pack, encode_pack
+from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.messages.divergence import Remedy
-from cluster.shardmap.hashing import HASH_SPACE
-from cluster.storage.bundles import BundleStore, bundle_hash
-from cluster.storage.files import PART_BYTES
-from cluster.storage.memory import MemoryEngine
+from cluster.shard.storage.bundles import BundleStore, bundle_hash
+from cluster.shard.storage.files import PART_BYTES
+from cluster.shard.storage.memory import MemoryEngine
+from cluster.tools.admin.recovery import Recovery
+from cluster.tools.rpc.calls import Place
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
-    from cluster.restore.restore_source import Base
+    from cluster.node.restore.catalog.source import Base
 
 N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
 FIRST = ShardId(1)

@@ -11,17 +11,17 @@ from chaos.checkers.violation import Violation
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import BUNDLE, CLIENT
 from chaos.sim.disasters.world import HaltingNode
-from cluster.archive.names import CODE
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId, NodeId, ShardId
-from cluster.restore.catalog import sound
-from cluster.restore.restore import draft_restore, plan_restore
-from cluster.session.operations import Kind, Operation
-from cluster.storage.engine import Batch, Family
-from cluster.storage.keys import document_of
+from cluster.node.restore.catalog.catalog import sound
+from cluster.node.restore.restore import draft_restore, plan_restore
+from cluster.shard.archive.names import CODE
+from cluster.shard.storage.engine import Batch, Family
+from cluster.shard.storage.keys import document_of
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
-    from cluster.core.archiving.bases import Base
+    from cluster.node.core.archiving.bases import Base
 
 N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
 FIRST, SECOND = ShardId(1), ShardId(2)

@@ -14,10 +14,10 @@ from chaos.sim.disasters.machines import Stores
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import CLIENT, KEYS
 from chaos.sim.store import Bucket, SimulatedStore
-from cluster.archive.names import BASES, PACKS
-from cluster.core.divergence.detector import DivergenceDetector
 from cluster.documents.deploy.bundle import from_source
-from cluster.session.operations import Kind, Operation
+from cluster.foundation.session.operations import Kind, Operation
+from cluster.node.core.divergence.detector import DivergenceDetector
+from cluster.shard.archive.names import BASES, PACKS
 from cluster.shard.model.document import packs_of
 from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.proposals.cold_storage import ColdStorageQueue
@@ -28,9 +28,9 @@ if TYPE_CHECKING:
 
     from chaos.sim.disasters.stage import Stage
     from chaos.sim.node import SimulatedNode
-    from cluster.archive.objects import Download
-    from cluster.core.node_core import NodeCore
-    from cluster.node.object_store import ObjectStore
+    from cluster.node.archive.object_store import ObjectStore
+    from cluster.node.core.node_core import NodeCore
+    from cluster.shard.archive.objects import Download
 
 SPACE, CART, SHOP = "shops", "cart", "shop"
 SOURCE = """

@@ -21,12 +21,12 @@ from chaos.sim.disasters.stops import Stops
 from chaos.sim.disasters.strikes import Strikes, until
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from chaos.sim.world import SPACES
-from cluster.archive.names import BASES, LOGS
 from cluster.errors import ClusterError, NodeAlive
 from cluster.ids import SYSTEM_SHARD, NodeId
-from cluster.overview.recovery import RecoveryInterrupted
+from cluster.shard.archive.names import BASES, LOGS
+from cluster.shard.map.hashing import key_hash
 from cluster.shard.replica import ShardReplica
-from cluster.shardmap.hashing import key_hash
+from cluster.tools.admin.recovery import RecoveryInterrupted
 
 STEP_S = 2.0
 RECOVERY_S = 8.0

@@ -14,19 +14,19 @@ from chaos.checkers.violation import Violation
 from chaos.sim.disasters.split_episodes import base_of
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import KEYS, SPACE
-from cluster.core import node_metadata
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
-from cluster.overview.recovery import Recovery, RecoveryInterrupted
-from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
+from cluster.node.core import node_metadata
 from cluster.shard.health import HealthEvent
+from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.persistence.split_data import GENERATION
-from cluster.shardmap.hashing import HASH_SPACE
-from cluster.storage import keys
-from cluster.storage.engine import Family
+from cluster.shard.recovery.plan import Origin, RecoveryPlan, ShardRecovery
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Family
+from cluster.tools.admin.recovery import Recovery, RecoveryInterrupted
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
-    from cluster.core.node_core import NodeCore
+    from cluster.node.core.node_core import NodeCore
 
 N1, N2, N3, N4, N5, N6, N7 = (NodeId(f"n{number}") for number in range(1, 8))
 FIRST = ShardId(1)

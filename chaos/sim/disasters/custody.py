@@ -8,12 +8,12 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
-from cluster.core.node_core import NodeCore
-from cluster.core.replicas import custody
 from cluster.errors import InvalidRequest
 from cluster.ids import ShardId
-from cluster.placement.surveys import NO_GAP
+from cluster.node.core.node_core import NodeCore
+from cluster.node.core.replicas import custody
 from cluster.shard.messages.copies import Label
+from cluster.shard.recovery.surveys import NO_GAP
 from cluster.shard.replica import ShardReplica
 
 if TYPE_CHECKING:

@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Any
 from chaos.checkers.disasters.diagnoses import CHECKER, Status, check_findings, check_machine_loss, check_replay, check_stopped
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.strikes import until
-from cluster.core.replicas.lagging import LAGGING_AFTER_MS
 from cluster.errors import ClusterError
 from cluster.ids import NodeId, ShardId
-from cluster.overview.calls import ask_one
-from cluster.overview.status import overview_data
+from cluster.node.core.replicas.lagging import LAGGING_AFTER_MS
+from cluster.tools.rpc.calls import ask_one
+from cluster.tools.status.status import overview_data
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage

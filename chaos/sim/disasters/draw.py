@@ -31,11 +31,11 @@ from chaos.sim.old_code import SHORT_TIMELINES
 from chaos.sim.randomness import Streams
 from chaos.sim.scenario import Limits, Scenario, draw_limits, node_names, resized
 from chaos.sim.store import ArchivePlan
-from cluster.core.archiving.config import ArchiveConfig
-from cluster.core.snapshot.sender import CHUNK_BYTES
 from cluster.documents.runtime import Settings
-from cluster.placement.rules import PlacementRules
+from cluster.node.core.archiving.config import ArchiveConfig
+from cluster.node.core.snapshot.sender import CHUNK_BYTES
 from cluster.shard.model.entries import COMMANDS_MAX
+from cluster.shard.placement.rules import PlacementRules
 
 ARCHIVED = 0.8
 """The fraction of seeds that have an archive."""
@@ -49,10 +49,10 @@ SOURCES_LOST = 0.3
 """In runs with an archive, the probability that a lost majority is followed by the loss of a recovery's source."""
 ONLY_VOTERS_LOST = 0.25
 """For seeds that begin with a lost majority, the probability that the survivor misses a split and a source is lost next."""
-ENTRY_BY_ENTRY = Bound("core.archiving.logs", "READ_BYTES", 1)
+ENTRY_BY_ENTRY = Bound("node.core.archiving.logs", "READ_BYTES", 1)
 """Without this bound, the short log of a run would fit into one archive object, regardless of the configured object size."""
-ROW_BY_ROW = Bound("core.archiving.history", "OBJECT_BYTES", 1)
-BRIEF_HISTORY_SEARCH = Bound("core.snapshot.history", "IN_VAIN_PATIENCES", 1)
+ROW_BY_ROW = Bound("node.core.archiving.history", "OBJECT_BYTES", 1)
+BRIEF_HISTORY_SEARCH = Bound("node.core.snapshot.history", "IN_VAIN_PATIENCES", 1)
 """A shard that was loaded from the archive cannot split until it has stopped searching for its command history."""
 FAULTY = 0.4
 """The fraction of seeds without an episode that also have ordinary faults."""
@@ -91,7 +91,7 @@ LOSSES = (
 )
 LAGGING = 0.3
 """The fraction of custody seeds in which a healthy follower misses entries or a large file from the start."""
-BRIEF_CUSTODY = Bound("core.replicas.custody", "KEPT_MS", 3_000)
+BRIEF_CUSTODY = Bound("node.core.replicas.custody", "KEPT_MS", 3_000)
 PINNED_WITHOUT_STOPS = frozenset({7870066, 7870072, 7870148, 7871067, 7871109, 7871120, 7873059})
 """The regression seeds that reach their bugs only if no replica is stopped."""
 

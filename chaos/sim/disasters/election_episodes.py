@@ -11,8 +11,8 @@ from unittest.mock import patch
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.strikes import until
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
-from cluster.overview.recovery import Recovery
-from cluster.shardmap.hashing import HASH_SPACE
+from cluster.shard.map.hashing import HASH_SPACE
+from cluster.tools.admin.recovery import Recovery
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage

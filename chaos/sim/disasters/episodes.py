@@ -44,12 +44,12 @@ from chaos.sim.disasters import (
 )
 from chaos.sim.disasters.plan import BACKLOG_BYTES, BACKLOG_COMMANDS
 from chaos.sim.disasters.traffic import KEYS
-from cluster.archive.names import BASES
-from cluster.core.archiving.config import ArchiveConfig
 from cluster.errors import QuorumStands
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
-from cluster.shardmap.hashing import HASH_SPACE
-from cluster.storage.engine import Batch, Family
+from cluster.node.core.archiving.config import ArchiveConfig
+from cluster.shard.archive.names import BASES
+from cluster.shard.map.hashing import HASH_SPACE
+from cluster.shard.storage.engine import Batch, Family
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage

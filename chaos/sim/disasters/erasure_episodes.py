@@ -14,10 +14,10 @@ from chaos.sim.disasters.copy_episodes import N4, N5, N6
 from chaos.sim.disasters.split_episodes import elect_and_archive
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import SPACE
-from cluster.archive.names import BASES, ERASED
 from cluster.ids import DocumentId
-from cluster.restore.restore import plan_restore
-from cluster.shardmap.hashing import key_hash
+from cluster.node.restore.restore import plan_restore
+from cluster.shard.archive.names import BASES, ERASED
+from cluster.shard.map.hashing import key_hash
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage

@@ -16,18 +16,18 @@ from chaos.sim.disasters.archive_episodes import KEY, PICTURE, hang_picture
 from chaos.sim.disasters.strikes import LOOK_S, until
 from chaos.sim.disasters.traffic import CLIENT
 from chaos.sim.world import SPACES
-from cluster.archive.files import FileName
-from cluster.archive.names import DAY_MS, FILES, day_of
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
-from cluster.session.operations import Kind, Operation
+from cluster.shard.archive.files import FileName
+from cluster.shard.archive.names import DAY_MS, FILES, day_of
 from cluster.shard.health import HealthEvent
-from cluster.shardmap.hashing import key_hash
-from cluster.storage import keys
-from cluster.storage.engine import Batch, Family
+from cluster.shard.map.hashing import key_hash
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Batch, Family
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
-    from cluster.core.node_core import NodeCore
+    from cluster.node.core.node_core import NodeCore
 
 N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
 FIRST = ShardId(1)

@@ -10,13 +10,13 @@ from chaos.checkers.violation import Violation
 from chaos.sim.disasters.strikes import LOOK_S, until
 from cluster.errors import ClusterError
 from cluster.ids import NodeId, ShardId
-from cluster.shardmap.hashing import HASH_SPACE
-from cluster.storage import keys
-from cluster.storage.engine import Family
+from cluster.shard.map.hashing import HASH_SPACE
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Family
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
-    from cluster.core.node_core import NodeCore
+    from cluster.node.core.node_core import NodeCore
 
 N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))
 FIRST = ShardId(1)

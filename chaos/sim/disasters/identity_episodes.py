@@ -8,15 +8,15 @@ from chaos.checkers.violation import Violation
 from chaos.sim import divergence
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import CLIENT, KEYS
-from cluster.archive.names import BASES, LOGS, PACKS, node_name
-from cluster.archive.objects import seal
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
-from cluster.overview.status import overview_data
-from cluster.session.operations import Kind, Operation
+from cluster.shard.archive.names import BASES, LOGS, PACKS, node_name
+from cluster.shard.archive.objects import seal
+from cluster.shard.map.hashing import key_hash
 from cluster.shard.model.document import packs_of
-from cluster.shardmap.hashing import key_hash
-from cluster.storage import keys
-from cluster.storage.engine import Family
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Family
+from cluster.tools.status.status import overview_data
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage

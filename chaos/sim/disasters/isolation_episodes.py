@@ -12,10 +12,10 @@ import msgspec
 
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.traffic import CLIENT, SPACE
-from cluster.archive.names import BASES
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
-from cluster.session.operations import Kind, Operation
-from cluster.shardmap.hashing import key_hash
+from cluster.shard.archive.names import BASES
+from cluster.shard.map.hashing import key_hash
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage

@@ -9,11 +9,11 @@ from chaos.sim.disasters.removal_episodes import FIRST, MIDDLE, N1, N2, N5, _fil
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.survivor_episodes import damage_entry, restart_after
 from chaos.sim.disasters.traffic import KEYS, SPACE
-from cluster.core.node_core import NodeCore
 from cluster.errors import NodeAlive, QuorumStands
 from cluster.ids import LogIndex
-from cluster.overview.recovery import Recovery
-from cluster.shardmap.hashing import HASH_SPACE, key_hash
+from cluster.node.core.node_core import NodeCore
+from cluster.shard.map.hashing import HASH_SPACE, key_hash
+from cluster.tools.admin.recovery import Recovery
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage

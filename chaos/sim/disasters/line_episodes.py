@@ -12,13 +12,13 @@ from chaos.checkers.violation import Violation
 from chaos.sim.disasters.plan_episodes import propose_burst
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import KEYS, SPACE
-from cluster.archive.names import BASES, LOGS
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
-from cluster.placement import recovery_sources
-from cluster.restore.catalog import read_catalog
-from cluster.restore.restore import plan_restore
-from cluster.shardmap.hashing import HASH_SPACE, key_hash
+from cluster.node.restore.catalog.catalog import read_catalog
+from cluster.node.restore.restore import plan_restore
+from cluster.shard.archive.names import BASES, LOGS
+from cluster.shard.map.hashing import HASH_SPACE, key_hash
+from cluster.shard.recovery import sources as recovery_sources
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage

@@ -8,8 +8,8 @@ from unittest.mock import patch
 
 from cluster.errors import StaleConfiguration
 from cluster.ids import NodeId, ShardId
-from cluster.overview import recovery
-from cluster.overview.calls import Place, ask_one
+from cluster.tools.admin import recovery
+from cluster.tools.rpc.calls import Place, ask_one
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage

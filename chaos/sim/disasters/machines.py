@@ -9,16 +9,16 @@ from chaos.sim.membership import SimulatedMembership, join, listed
 from chaos.sim.observer import Observer
 from chaos.sim.safety_copies import MemorySafetyCopies
 from chaos.sim.store import Archiving, Bucket, SimulatedStore
-from cluster.archive.objects import Download
-from cluster.config import InitialNode
-from cluster.core import node_metadata
+from cluster.foundation.config import InitialNode
 from cluster.ids import NodeId
+from cluster.node.archive.object_store import ObjectStore
+from cluster.node.core import node_metadata
 from cluster.node.membership.bootstrap import as_initial_nodes
-from cluster.node.object_store import ObjectStore
-from cluster.overview.calls import Place
-from cluster.restore.catalog import Archive
-from cluster.restore.restore import Plan, Restore
-from cluster.shardmap.nodes import Nodes, RegisteredNode, Standing
+from cluster.node.restore.catalog.catalog import Archive
+from cluster.node.restore.restore import Plan, Restore
+from cluster.shard.archive.objects import Download
+from cluster.shard.map.nodes import Nodes, RegisteredNode, Standing
+from cluster.tools.rpc.calls import Place
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.world import DisasterWorld

@@ -28,16 +28,16 @@ from cluster.errors import (
     StorageFull,
 )
 from cluster.ids import LogIndex, NodeId, ShardId
-from cluster.overview.calls import ask_one
-from cluster.overview.isolation import isolate
-from cluster.overview.recovery import Recovery, RecoveryInterrupted
-from cluster.overview.restore_code import restore_bundles
-from cluster.overview.status import overview_data
-from cluster.placement.recovery_plan import Origin, ShardRecovery
-from cluster.restore.catalog import Archive
-from cluster.restore.restore import Plan, plan_restore
-from cluster.shardmap.map import Shard
-from cluster.storage.engine import Family
+from cluster.node.restore.catalog.catalog import Archive
+from cluster.node.restore.restore import Plan, plan_restore
+from cluster.shard.map.map import Shard
+from cluster.shard.recovery.plan import Origin, ShardRecovery
+from cluster.shard.storage.engine import Family
+from cluster.tools.admin.isolation import isolate
+from cluster.tools.admin.recovery import Recovery, RecoveryInterrupted
+from cluster.tools.admin.restore_code import restore_bundles
+from cluster.tools.rpc.calls import ask_one
+from cluster.tools.status.status import overview_data
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.world import DisasterWorld

@@ -13,18 +13,18 @@ from chaos.sim.disasters.operator import REASON
 from chaos.sim.disasters.split_episodes import MIDDLE, PARENT, base_of, elect_and_archive
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import KEYS, SPACE
-from cluster.archive.erased import parse_erased_name
-from cluster.archive.names import BASES, ERASED, LOGS
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
-from cluster.overview.recovery import Recovery
-from cluster.placement.recovery import plan_without_survivors
-from cluster.restore.catalog import Archive, read_catalog
-from cluster.restore.erased import last_history_erasure
-from cluster.restore.restore import plan_restore
-from cluster.restore.restore_source import Base
-from cluster.restore.survivors import ArchiveSource
-from cluster.shardmap.hashing import HASH_SPACE, key_hash
+from cluster.node.restore.catalog.catalog import Archive, read_catalog
+from cluster.node.restore.catalog.source import Base
+from cluster.node.restore.planning.erased import last_history_erasure
+from cluster.node.restore.restore import plan_restore
+from cluster.node.restore.survivors import ArchiveSource
+from cluster.shard.archive.erased import parse_erased_name
+from cluster.shard.archive.names import BASES, ERASED, LOGS
+from cluster.shard.map.hashing import HASH_SPACE, key_hash
+from cluster.shard.recovery.planner import plan_without_survivors
+from cluster.tools.admin.recovery import Recovery
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage

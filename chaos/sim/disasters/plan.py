@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import Enum
 
-from cluster.placement.rules import PlacementRules
+from cluster.shard.placement.rules import PlacementRules
 
 SPARES = 7
 """The number of machines that the operator can add."""

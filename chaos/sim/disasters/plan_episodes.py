@@ -16,22 +16,22 @@ from chaos.checkers.violation import Violation
 from chaos.sim.disasters.split_episodes import base_of
 from chaos.sim.disasters.strikes import links_of, until
 from chaos.sim.disasters.traffic import KEYS, PATIENCE_MS
-from cluster.archive.logs import encode_log
-from cluster.archive.names import BASES, DAY_MS, LOGS, PACKS, parse_base_name
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId, Term
-from cluster.overview.calls import Place
-from cluster.overview.recovery import Recovery
+from cluster.node.restore.catalog.catalog import Archive, read_catalog, sound
+from cluster.node.restore.restore import plan_restore
 from cluster.raft.events import Propose
 from cluster.raft.messages import Run
-from cluster.restore.catalog import Archive, read_catalog, sound
-from cluster.restore.restore import plan_restore
+from cluster.shard.archive.logs import encode_log
+from cluster.shard.archive.names import BASES, DAY_MS, LOGS, PACKS, parse_base_name
+from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.model.document import packs_of
-from cluster.shardmap.hashing import HASH_SPACE
+from cluster.tools.admin.recovery import Recovery
+from cluster.tools.rpc.calls import Place
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
-    from cluster.core.node_core import NodeCore
+    from cluster.node.core.node_core import NodeCore
 
 N1, N2, N3, N4, N5, N6 = (NodeId(f"n{number}") for number in range(1, 7))
 FIRST, SECOND = ShardId(1), ShardId(2)

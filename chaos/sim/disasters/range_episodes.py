@@ -9,13 +9,13 @@ from unittest.mock import patch
 from chaos.sim.disasters.split_episodes import base_of, elect_and_archive
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import KEYS, SPACE
-from cluster.core.replicas.splits import SplitExecutor
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
-from cluster.shardmap.hashing import HASH_SPACE, key_hash
+from cluster.node.core.replicas.splits import SplitExecutor
+from cluster.shard.map.hashing import HASH_SPACE, key_hash
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
-    from cluster.core.node_core import NodeCore
+    from cluster.node.core.node_core import NodeCore
 
 N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))
 PARENT, CHILD = ShardId(1), ShardId(2)

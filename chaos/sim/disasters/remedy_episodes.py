@@ -12,11 +12,11 @@ from chaos.sim import divergence
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
-from cluster.overview.recovery import Recovery
+from cluster.tools.admin.recovery import Recovery
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
-    from cluster.core.node_core import NodeCore
+    from cluster.node.core.node_core import NodeCore
 
 N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
 FIRST, SECOND = ShardId(1), ShardId(2)

@@ -11,12 +11,12 @@ from chaos.sim.disasters.plan_episodes import replace_by_newcomers
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.survivor_episodes import damage_entry, damage_value, restart_after, save_one_record_ahead
 from chaos.sim.disasters.traffic import KEYS, SPACE
-from cluster.core.node_core import NodeCore
 from cluster.errors import ClusterError, NothingSurvives
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, NodeId, ShardId
-from cluster.shardmap.hashing import HASH_SPACE
-from cluster.storage import keys
-from cluster.storage.engine import Family
+from cluster.node.core.node_core import NodeCore
+from cluster.shard.map.hashing import HASH_SPACE
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Family
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage

@@ -11,10 +11,10 @@ from chaos.sim.disasters.split_episodes import MIDDLE, PARENT, base_of, elect_an
 from chaos.sim.disasters.strikes import until
 from cluster.errors import InvalidSplit
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
-from cluster.overview.recovery import Recovery
-from cluster.placement.recovery_plan import RecoveryPlan
-from cluster.storage import keys
-from cluster.storage.engine import Family
+from cluster.shard.recovery.plan import RecoveryPlan
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Family
+from cluster.tools.admin.recovery import Recovery
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage

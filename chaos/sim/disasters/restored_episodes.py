@@ -9,11 +9,11 @@ from chaos.checkers.disasters.folder import Folder
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import KEYS
-from cluster.archive.names import BASES, LOGS
 from cluster.errors import ArchiveDamaged
 from cluster.ids import ShardId
-from cluster.restore.catalog import Archive, read_catalog
-from cluster.restore.restore import plan_restore
+from cluster.node.restore.catalog.catalog import Archive, read_catalog
+from cluster.node.restore.restore import plan_restore
+from cluster.shard.archive.names import BASES, LOGS
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage

@@ -19,11 +19,11 @@ from chaos.sim.disasters.archive_episodes import (
     voters_on_n1,
 )
 from chaos.sim.disasters.strikes import until
-from cluster.core.replicas.splits import SplitExecutor
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
-from cluster.restore.restore import plan_restore
-from cluster.shardmap.hashing import HASH_SPACE
+from cluster.node.core.replicas.splits import SplitExecutor
+from cluster.node.restore.restore import plan_restore
+from cluster.shard.map.hashing import HASH_SPACE
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage

@@ -17,8 +17,8 @@ from chaos.sim.disasters.stage import Stage
 from chaos.sim.disasters.strikes import LOOK_S, Strikes
 from chaos.sim.disasters.traffic import KEYS, Traffic
 from chaos.sim.disasters.world import DisasterWorld
-from cluster.core.snapshot.history import IN_VAIN_PATIENCES
 from cluster.errors import DocumentFrozen
+from cluster.node.core.snapshot.history import IN_VAIN_PATIENCES
 
 NOTICE_MS = 4_000.0
 """How long a disaster with `interrupts` set waits for the operator to start a repair. After that it occurs anyway."""

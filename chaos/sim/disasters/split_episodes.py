@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.strikes import until
-from cluster.archive.names import BASES, LOGS, parse_base_name
 from cluster.errors import ArchiveDamaged, InvalidRequest
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
-from cluster.restore.restore import Plan, plan_restore
-from cluster.shardmap.hashing import HASH_SPACE
+from cluster.node.restore.restore import Plan, plan_restore
+from cluster.shard.archive.names import BASES, LOGS, parse_base_name
+from cluster.shard.map.hashing import HASH_SPACE
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage

@@ -18,23 +18,23 @@ from chaos.sim.disasters.strikes import LOOK_S, links_of, silence, until
 from chaos.sim.disasters.traffic import KEYS, SPACE, Traffic
 from chaos.sim.disasters.world import Halt
 from chaos.sim.network import SILENCE_MS
-from cluster.archive.names import parse_log_name
-from cluster.core.node_core import NodeCore
 from cluster.errors import ApplyHalted, ClusterError, NodeAlive
 from cluster.ids import LogIndex, NodeId, ShardId
-from cluster.overview.calls import Place
-from cluster.overview.recovery import Recovery, RecoveryInterrupted
-from cluster.placement.recovery_plan import RecoveryPlan
+from cluster.node.core.node_core import NodeCore
 from cluster.raft.configuration import voters_of
 from cluster.raft.messages import AppendEntries, SnapshotOffer
+from cluster.shard.archive.names import parse_log_name
 from cluster.shard.health import HealthEvent
+from cluster.shard.map.hashing import key_hash
+from cluster.shard.map.map import ShardMap
 from cluster.shard.messages.divergence import VerdictItem
 from cluster.shard.messages.files import PartReply
 from cluster.shard.messages.halts import AbortQuery
 from cluster.shard.messages.ready import HistoryChunk, InviteItem, RaftItem, RemovedItem
+from cluster.shard.recovery.plan import RecoveryPlan
 from cluster.shard.replica import ShardReplica
-from cluster.shardmap.hashing import key_hash
-from cluster.shardmap.map import ShardMap
+from cluster.tools.admin.recovery import Recovery, RecoveryInterrupted
+from cluster.tools.rpc.calls import Place
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.world import DisasterWorld

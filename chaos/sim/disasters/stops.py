@@ -11,8 +11,8 @@ from chaos.sim.disasters.traffic import KEYS, SPACE
 from chaos.sim.disasters.world import Halt
 from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE, DocumentId, LogIndex, NodeId
 from cluster.shard.replica import ShardReplica
-from cluster.storage import keys
-from cluster.storage.engine import Family
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Family
 
 POSTPONED = 0.8
 """The probability that a stopped replica is not rebuilt until its node restarts. Otherwise it rarely outlasts its step."""

@@ -23,10 +23,10 @@ from chaos.sim.disasters.traffic import KEYS, SPACE, Traffic
 from chaos.sim.disasters.world import Halt
 from chaos.sim.faults import Link
 from chaos.sim.network import SILENCE_MS
-from cluster.archive.names import BASES, PACKS
-from cluster.core.node_core import NodeCore
 from cluster.errors import ClusterError, StorageDamaged
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+from cluster.node.core.node_core import NodeCore
+from cluster.shard.archive.names import BASES, PACKS
 from cluster.shard.replica import ShardReplica
 
 if TYPE_CHECKING:

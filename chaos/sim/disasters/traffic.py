@@ -17,13 +17,13 @@ from chaos.sim.clients import UnaryCall
 from chaos.sim.documents import journal
 from cluster.documents.deploy.bundle import from_path
 from cluster.errors import BudgetExceeded, ClusterError
+from cluster.foundation.session.operations import Consistency, Kind, Operation, Reply
 from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE, NodeId, ShardId
-from cluster.overview.calls import Place, ask_one
-from cluster.session.operations import Consistency, Kind, Operation, Reply
+from cluster.shard.map.hashing import Interval
 from cluster.shard.model.entries import LogCommand
+from cluster.shard.storage.bundles import bundle_hash
 from cluster.shard.system.program import OPERATOR
-from cluster.shardmap.hashing import Interval
-from cluster.storage.bundles import bundle_hash
+from cluster.tools.rpc.calls import Place, ask_one
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.world import DisasterWorld

@@ -15,14 +15,14 @@ from chaos.sim.disasters.split_episodes import elect_and_archive
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.survivor_episodes import recover_with_padding
 from chaos.sim.disasters.traffic import SPACE
-from cluster.archive.names import BASES
-from cluster.core.replicas.halts import HALTS_PROTOCOL_VERSION
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.node.admin.context import Row
-from cluster.overview.calls import ask_one
-from cluster.restore.catalog import read_catalog
-from cluster.restore.restore import plan_restore
-from cluster.shardmap.hashing import key_hash
+from cluster.node.core.replicas.halts import HALTS_PROTOCOL_VERSION
+from cluster.node.restore.catalog.catalog import read_catalog
+from cluster.node.restore.restore import plan_restore
+from cluster.shard.archive.names import BASES
+from cluster.shard.map.hashing import key_hash
+from cluster.tools.rpc.calls import ask_one
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage

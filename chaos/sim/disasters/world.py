@@ -21,17 +21,17 @@ from chaos.sim.node import Killed, SimulatedNode
 from chaos.sim.observer import Observer
 from chaos.sim.scenario import Scenario
 from chaos.sim.world import World
-from cluster.core.assembly import CoreDependencies
-from cluster.core.lanes import Lane
 from cluster.documents.meter import METER
 from cluster.documents.runaways import Runaway
 from cluster.errors import ApplyHalted, ClusterError
 from cluster.gossip.config import GossipConfig
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
-from cluster.node.poison import ENDINGS_TO_SUSPECT
+from cluster.node.core.assembly import CoreDependencies
+from cluster.node.core.peers.lanes import Lane
+from cluster.node.watchdogs.poison import ENDINGS_TO_SUSPECT
+from cluster.shard.faults.parking import RETRY_PATIENCE
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.failures import HandlerFailure
-from cluster.shard.parking import RETRY_PATIENCE
 
 RESTART_MS = 100.0
 """How long a service manager takes to restart a process that a command killed."""
@@ -54,14 +54,14 @@ class HaltingNode(SimulatedNode):
             self.core.containment.reporter = self
 
     def halted(self, shard: ShardId, cause: str, error: Exception | None) -> None:
-        """See `cluster.core.containment.Reporter`. An unplanned exception fails the run."""
+        """See `cluster.node.core.containment.Reporter`. An unplanned exception fails the run."""
         if isinstance(error, PlannedError):
             self.world.note("contained", self.name, f"shard {shard}")
         elif error is not None:
             raise error
 
     def connection_failed(self, peer: NodeId | None, error: Exception) -> None:
-        """See `cluster.core.containment.Reporter`. No such exception is planned."""
+        """See `cluster.node.core.containment.Reporter`. No such exception is planned."""
         raise error
 
     def dependencies(self) -> CoreDependencies:

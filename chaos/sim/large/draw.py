@@ -17,12 +17,12 @@ from chaos.sim.network import SILENCE_MS
 from chaos.sim.randomness import Streams
 from chaos.sim.scenario import LEASE_DRIFT, LEASES, PATIENT_MS, Limits, Scenario, draw_limits, node_names, resized
 from chaos.sim.workload import Workload
-from cluster.core import old_history
-from cluster.core.config import HEARTBEATS_MIN_PATIENT
-from cluster.core.files import reconciler
-from cluster.core.snapshot.sender import CHUNK_BYTES
 from cluster.ids import SYSTEM_SHARD, NodeId
-from cluster.placement.rules import PlacementRules
+from cluster.node.core.config import HEARTBEATS_MIN_PATIENT
+from cluster.node.core.files import reconciler
+from cluster.node.core.retention import history as old_history
+from cluster.node.core.snapshot.sender import CHUNK_BYTES
+from cluster.shard.placement.rules import PlacementRules
 
 LARGE_MARKS: Final = ("nodes_joined", "placement_evens_out", "placement_inherited", "placement_rebuilds")
 """The rare events that these seeds should reach."""
@@ -37,9 +37,9 @@ GROWTH_MS: Final = 300.0
 FAULTS_MS: Final = (1_000.0, 3_000.0)
 """The range of times at which faults begin. Early ones interrupt rebalancing."""
 BOUNDS: Final = (
-    Bound("core.placement.agent", "INTERVAL_MS", 200.0),
-    Bound("core.files.reconciler", "LOOK_MS", reconciler.LOOK_MS),  # these runs have no files to scan for
-    Bound("core.old_history", "EVERY_MS", old_history.EVERY_MS),  # and their history does not expire
+    Bound("node.core.placement.agent", "INTERVAL_MS", 200.0),
+    Bound("node.core.files.reconciler", "LOOK_MS", reconciler.LOOK_MS),  # these runs have no files to scan for
+    Bound("node.core.retention.history", "EVERY_MS", old_history.EVERY_MS),  # and their history does not expire
 )
 
 

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Final
 from chaos.sim.large.plan import Member
 from chaos.sim.membership import SimulatedMembership, join, listed
 from chaos.sim.observer import Observer
-from cluster.core import node_metadata
 from cluster.ids import NodeId
+from cluster.node.core import node_metadata
 from cluster.node.membership.bootstrap import as_initial_nodes
-from cluster.shardmap.nodes import Nodes
+from cluster.shard.map.nodes import Nodes
 
 if TYPE_CHECKING:
     from chaos.sim.clients import SessionClient

@@ -16,11 +16,11 @@ from chaos.checkers.violation import Violation
 from chaos.sim.node import SimulatedNode
 from chaos.sim.workload import Work
 from cluster.errors import Unavailable
+from cluster.foundation.session.operations import Kind
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.leader_messages import SetMaintenanceRequest
 from cluster.node.admin.maintenance import DURATION_MS_MAX, RETRY_AFTER_MS, set_maintenance_as_leader
-from cluster.session.operations import Kind
 from cluster.shard.replica import ShardReplica
 
 if TYPE_CHECKING:

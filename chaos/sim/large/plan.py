@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from cluster.ids import NodeId
-from cluster.placement.rules import PlacementRules
+from cluster.shard.placement.rules import PlacementRules
 
 
 @dataclass(frozen=True, slots=True)

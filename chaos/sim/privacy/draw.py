@@ -13,8 +13,8 @@ from chaos.sim.privacy.plan import RESUMING, Circumstance, Episode, Interruption
 from chaos.sim.privacy.visitors import CROWD_CREDIT_BYTES
 from chaos.sim.randomness import Streams
 from chaos.sim.scenario import PATIENT_MS, Limits, Scenario, draw_limits, node_names, resized
-from cluster.core.snapshot.sender import CHUNK_BYTES
 from cluster.documents.runtime import Settings
+from cluster.node.core.snapshot.sender import CHUNK_BYTES
 from cluster.shard.model.entries import COMMANDS_MAX
 from cluster.shard.reads.viewers import WatchGroupLimits
 

@@ -25,9 +25,9 @@ from chaos.sim.privacy.plan import RESUMING, VIEWER, Circumstance, Episode, Inte
 from chaos.sim.privacy.spaces import AGGREGATE, INDEX, UPGRADES
 from chaos.sim.privacy.visitors import CREDIT_BYTES, CROWD_CREDIT_BYTES, Visitor
 from chaos.sim.privacy.world import PrivacyWorld
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import ShardId
-from cluster.session.operations import Kind, Operation, Reply
-from cluster.shardmap.hashing import key_hash
+from cluster.shard.map.hashing import key_hash
 
 LIMIT_MS = 60_000.0
 """A world that takes longer has hung."""

@@ -14,8 +14,8 @@ from chaos.sim.clients import SessionClient
 from chaos.sim.gateway import Stream
 from chaos.sim.privacy.plan import VIEWER
 from cluster.errors import PermissionDenied
-from cluster.session.client import ClientSession
-from cluster.session.client_events import (
+from cluster.foundation.session.client import ClientSession
+from cluster.foundation.session.client_events import (
     Answered,
     ArgumentsRefused,
     Asked,
@@ -28,7 +28,7 @@ from cluster.session.client_events import (
     Unwatched,
     Watched,
 )
-from cluster.session.operations import Delta, Kind, Reply
+from cluster.foundation.session.operations import Delta, Kind, Reply
 
 if TYPE_CHECKING:
     from chaos.sim.privacy.world import PrivacyWorld

@@ -10,8 +10,8 @@ from chaos.sim.privacy.plan import Interruption
 from chaos.sim.privacy.spaces import SPACES, UPGRADES, compiled
 from chaos.sim.scenario import Scenario
 from chaos.sim.world import World
-from cluster.core.lanes import Lane
 from cluster.ids import NodeId
+from cluster.node.core.peers.lanes import Lane
 
 
 class PrivacyWorld(World):

@@ -1,24 +1,18 @@
-"""The API for declaring a document class, and the code that reads and validates declarations.
+"""Reads and validates the declaration of a document class, and compares the declarations of two versions.
 
-document.py           the author API: Document, and the namespaces on, read and field
-class_reader.py       reads a class's handlers, fields, policies and views, and collects all errors
-class_source.py       facts about a class that only its source code reveals
-declaration.py        Declaration: the result of reading a class
-channels.py           handlers with the schemas of their parameters; views and exports
-safe_integers.py      rejects integer arguments that a JavaScript handler cannot represent
-refusals.py           serializes the arguments of refusals for the caller
-links.py              subscriptions to the exports of other documents
-link_uses.py          the links that gates, policies and exports can read
-messages.py           builds the messages that a document sends to other documents
-newer_values.py       decodes exports and messages from newer code in another space
-aggregates.py         queries that combine the exports of all documents of a class
-policies.py           resolves overridden policies, as Python resolves methods
-policy_signatures.py  validates the parameters of policies
-overrides.py          detects overrides of fields and handlers that expose more than they appear to
-stateless_gate.py     gates that are evaluated without a document
-presence.py           Presence fields: ephemeral values that connections share
-sent_tables.py        detects tables in the types of messages and results
-schema.py             the JSON Schema of a class, for clients and generated stubs
-compatibility.py      compares two versions of a class and determines what needs an upgrade hook
-audience.py           finds the fields that more viewers may see after a change of code
+class_reader.py    reads a class's handlers, fields, policies and views, and collects all errors
+class_source.py    facts about a class that only its source code reveals
+declaration.py     Declaration: the result of reading a class
+channels.py        handlers with the schemas of their parameters; views and exports
+routes.py          routes requests to `@read.http` and `@on.http` handlers
+links.py           subscriptions to the exports of other documents
+link_uses.py       the links that gates, policies and exports can read
+aggregates.py      queries that combine the exports of all documents of a class
+overrides.py       detects overrides of fields and handlers that expose more than they appear to
+stateless_gate.py  gates that are evaluated without a document
+presence.py        Presence fields: ephemeral values that connections share
+sent_tables.py     detects tables in the types of messages and results
+schema.py          the JSON Schema of a class, for clients and generated stubs
+compatibility.py   compares two versions of a class and determines what needs an upgrade hook
+audience.py        finds the fields that more viewers may see after a change of code
 """

@@ -19,14 +19,16 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 from cluster.documents import canonical_json
-from cluster.documents.declaration.document import Document, excludes, marks_of
-from cluster.documents.declaration.policies import RESOLVING_SEMANTICS, resolve_policy
+from cluster.documents.api.document import Document, excludes, marks_of
+from cluster.documents.api.policies import RESOLVING_SEMANTICS, resolve_policy
 from cluster.documents.declaration.stateless_gate import StatelessGate
 from cluster.documents.runtime import Verdict
 from cluster.documents.state import StateType
 from cluster.documents.state.fields import check_option
-from cluster.documents.state.lists import ListType
-from cluster.documents.state.scalars import (
+from cluster.documents.state.record_redaction import is_public, public_part
+from cluster.documents.state.types import MembersType, OptionalType
+from cluster.documents.state.values.lists import ListType
+from cluster.documents.state.values.scalars import (
     BoolType,
     DatetimeType,
     DateType,
@@ -40,13 +42,11 @@ from cluster.documents.state.scalars import (
     TimedeltaType,
     UuidType,
 )
-from cluster.documents.state.sets import OrderedSetType
-from cluster.documents.state.tuples import TupleType
-from cluster.documents.state.types import MembersType, OptionalType
+from cluster.documents.state.values.sets import OrderedSetType
+from cluster.documents.state.values.tuples import TupleType
 from cluster.documents.views.exports import COUNTED_BYTES_MAX, EXPORT_BYTES_MAX
 from cluster.documents.views.indexes import Index, MergedPage, Order, Show, whole
 from cluster.documents.views.measures import AggregateTotal, Amount, DecimalAmount, Extreme, Group, Measure, Sum, Top, fields_of
-from cluster.documents.views.record_redaction import is_public, public_part
 from cluster.errors import InvalidName, InvalidRequest
 from cluster.ids import Principal
 

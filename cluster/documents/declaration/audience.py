@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final
 
+from cluster.documents.api.document import anyone
 from cluster.documents.declaration.compatibility import Change, carried
 from cluster.documents.declaration.declaration import Declaration
-from cluster.documents.declaration.document import anyone
 from cluster.documents.state import StateType
 from cluster.documents.state.conversion import PARTS, source_of
-from cluster.documents.state.record import RecordType
-from cluster.documents.state.tuples import FixedTupleType
 from cluster.documents.state.types import MembersType
+from cluster.documents.state.values.record import RecordType
+from cluster.documents.state.values.tuples import FixedTupleType
 
 _ADVICE: Final = "check that the stored values may be shown"
 

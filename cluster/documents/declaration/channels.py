@@ -12,18 +12,18 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from cluster.documents import canonical_json
-from cluster.documents.declaration.document import Document, anyone
-from cluster.documents.declaration.newer_values import Defaults, without_unknown
-from cluster.documents.declaration.safe_integers import safe_integers_of, unsafe_integer
-from cluster.documents.execution.blobs import sent_form
+from cluster.documents.api.document import Document, anyone
+from cluster.documents.api.newer_values import Defaults, without_unknown
+from cluster.documents.api.safe_integers import safe_integers_of, unsafe_integer
 from cluster.documents.handlers.context import NOTHING, Command, Maybe
 from cluster.documents.meter import METER, charge, charge_since
 from cluster.documents.runtime import CONSTRUCT_CHANNEL
 from cluster.documents.state import FieldSpec, StateType, Tally
-from cluster.documents.state.blob import naming_uploads
-from cluster.documents.state.spellings import respelled
+from cluster.documents.state.blob_store import sent_form
+from cluster.documents.state.json_coercion import respelled
+from cluster.documents.state.record_redaction import public_form, redactor_of
 from cluster.documents.state.types import NoneType
-from cluster.documents.views.record_redaction import public_form, redactor_of
+from cluster.documents.state.values.blob import naming_uploads
 from cluster.errors import InvalidArguments, InvalidName, InvalidPayload
 
 ADDING_STEPS: Final = 4

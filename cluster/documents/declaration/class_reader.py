@@ -14,6 +14,8 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Any, Final, get_args, get_origin, get_type_hints
 
+from cluster.documents.api.document import RESERVED, Before, Document, FieldDescriptor, Mark, anyone, is_policy, marks_of
+from cluster.documents.api.policies import NOBODY, RESOLVING_SEMANTICS, Policy, Problem, holder_of, resolve_policy
 from cluster.documents.declaration.aggregates import Aggregate, indexed_exports, read_aggregates
 from cluster.documents.declaration.channels import (
     Adding,
@@ -28,30 +30,18 @@ from cluster.documents.declaration.channels import (
 )
 from cluster.documents.declaration.class_source import ClassSource
 from cluster.documents.declaration.declaration import NO_CONSTRUCT, Declaration, Hook, InvalidDeclaration
-from cluster.documents.declaration.document import (
-    RESERVED,
-    Before,
-    Document,
-    FieldDescriptor,
-    Mark,
-    anyone,
-    is_policy,
-    marks_of,
-)
 from cluster.documents.declaration.links import read_links
 from cluster.documents.declaration.overrides import dropped_policies, ignored_narrowing
-from cluster.documents.declaration.policies import NOBODY, RESOLVING_SEMANTICS, Policy, Problem, holder_of, resolve_policy
 from cluster.documents.declaration.presence import Unreadable, is_presence, read_presence
+from cluster.documents.declaration.routes import read_route
 from cluster.documents.declaration.sent_tables import table_warning
 from cluster.documents.declaration.stateless_gate import StatelessGate
-from cluster.documents.execution.blobs import BlobFields, hidden_store, holds_blobs
 from cluster.documents.handlers.alarms import hidden_fields
 from cluster.documents.handlers.connections import connection_fields, do_nothing
 from cluster.documents.handlers.context import Command, Maybe
-from cluster.documents.handlers.flows import flow_fields, flows_of, with_answer
+from cluster.documents.handlers.flows.runtime import flow_fields, flows_of, with_answer
 from cluster.documents.handlers.links import link_fields
 from cluster.documents.handlers.outbox import outbox_field
-from cluster.documents.http.routes import read_route
 from cluster.documents.http.webhooks import delivery_fields
 from cluster.documents.runtime import (
     ADOPT_CHANNEL,
@@ -64,10 +54,11 @@ from cluster.documents.runtime import (
 )
 from cluster.documents.sandbox.author_types import TYPES_BY_GUARD
 from cluster.documents.state import Event, FieldOptions, FieldSpec, Record, Refused, StateType, field_spec, state_type
-from cluster.documents.state.annotations import told_of, unresolved
+from cluster.documents.state.blob_store import BlobFields, hidden_store, holds_blobs
 from cluster.documents.state.fields import default_in
-from cluster.documents.state.table import SentTableType, TableType, ViewedTableType
-from cluster.documents.state.tally import ADDED
+from cluster.documents.state.values.annotations import told_of, unresolved
+from cluster.documents.state.values.table import SentTableType, TableType, ViewedTableType
+from cluster.documents.state.values.tally import ADDED
 from cluster.documents.views.projection import sources_of
 from cluster.errors import InvalidName
 from cluster.ids import Principal, check_channel

@@ -35,10 +35,11 @@ from cluster.documents.state.conversion import (
     shown,
     source_of,
 )
-from cluster.documents.state.dicts import DictType
-from cluster.documents.state.lists import ListType
-from cluster.documents.state.record import RecordType
-from cluster.documents.state.scalars import (
+from cluster.documents.state.types import MembersType, OptionalType
+from cluster.documents.state.values.dicts import DictType
+from cluster.documents.state.values.lists import ListType
+from cluster.documents.state.values.record import RecordType
+from cluster.documents.state.values.scalars import (
     DatetimeType,
     DateType,
     DecimalType,
@@ -48,15 +49,14 @@ from cluster.documents.state.scalars import (
     TimedeltaType,
     UuidType,
 )
-from cluster.documents.state.sets import OrderedSetType
-from cluster.documents.state.table import TableType, unsendable
-from cluster.documents.state.tuples import FixedTupleType, TupleType
-from cluster.documents.state.types import MembersType, OptionalType
+from cluster.documents.state.values.sets import OrderedSetType
+from cluster.documents.state.values.table import TableType, unsendable
+from cluster.documents.state.values.tuples import FixedTupleType, TupleType
 
 if TYPE_CHECKING:
     from cluster.documents.declaration.channels import Channel
     from cluster.documents.declaration.declaration import Declaration
-    from cluster.documents.handlers.flows import FlowDeclaration, StepDeclaration
+    from cluster.documents.handlers.flows.runtime import FlowDeclaration, StepDeclaration
 
 
 @dataclass(frozen=True, slots=True)

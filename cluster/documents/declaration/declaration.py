@@ -9,23 +9,23 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
+from cluster.documents.api.document import Document
 from cluster.documents.declaration.aggregates import AggregateDeclaration
 from cluster.documents.declaration.channels import Answering, Channel, Export, Guarded, View
-from cluster.documents.declaration.document import Document
 from cluster.documents.declaration.links import Linked
 from cluster.documents.declaration.presence import PresenceField
+from cluster.documents.declaration.routes import Routes
 from cluster.documents.declaration.stateless_gate import StatelessGate
-from cluster.documents.execution.blobs import BlobFields
 from cluster.documents.handlers.connections import do_nothing
-from cluster.documents.http.routes import Routes
 from cluster.documents.local_time.zones import NEEDED_ZONE, NO_ZONES, Zones
 from cluster.documents.runtime import CONSTRUCT_CHANNEL
 from cluster.documents.state import Event, FieldSpec, Record, Refused
+from cluster.documents.state.blob_store import BlobFields
 from cluster.documents.views.parts import Source
 
 if TYPE_CHECKING:
-    from cluster.documents.deploy.findings import Finding
-    from cluster.documents.handlers.flows import FlowDeclaration, StepDeclaration
+    from cluster.documents.deploy.checks.findings import Finding
+    from cluster.documents.handlers.flows.runtime import FlowDeclaration, StepDeclaration
 
 NO_CONSTRUCT: Final = Channel(CONSTRUCT_CHANNEL, do_nothing, (), None)
 """The default constructor, which takes no parameters."""

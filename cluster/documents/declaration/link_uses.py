@@ -13,8 +13,8 @@ from functools import cached_property, partial
 from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Final
 
+from cluster.documents.api.document import anyone, marks_of
 from cluster.documents.declaration.declaration import Declaration
-from cluster.documents.declaration.document import anyone, marks_of
 from cluster.documents.declaration.links import Linked
 from cluster.documents.runtime import NO_LINK_USES, LinkUses
 

@@ -17,15 +17,15 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from cluster.documents import canonical_json
-from cluster.documents.declaration.document import Document, class_of, marks_of
-from cluster.documents.declaration.messages import target_of
-from cluster.documents.declaration.newer_values import without_unknown
-from cluster.documents.execution.author_errors import returned_by
-from cluster.documents.execution.blobs import holds_blobs
+from cluster.documents.api.document import Document, class_of, marks_of
+from cluster.documents.api.newer_values import without_unknown
+from cluster.documents.handlers.author_errors import returned_by
 from cluster.documents.handlers.context import NOTHING, Maybe
 from cluster.documents.handlers.links import KEYS_MAX, KEYS_STEPS_MAX, LINKS_FIELD
+from cluster.documents.handlers.messages import target_of
 from cluster.documents.meter import METER, charge, charge_items, enter_call, leave_call
 from cluster.documents.state import StateType
+from cluster.documents.state.blob_store import holds_blobs
 from cluster.errors import InvalidName
 from cluster.ids import Position, Principal, check_space
 

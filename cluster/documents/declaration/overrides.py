@@ -10,8 +10,8 @@ import inspect
 from collections.abc import Iterator
 from typing import Final
 
-from cluster.documents.declaration.document import Mark, anyone, marks_of
-from cluster.documents.declaration.policies import Problem
+from cluster.documents.api.document import Mark, anyone, marks_of
+from cluster.documents.api.policies import Problem
 from cluster.documents.state import FieldOptions
 
 _GUARDED: Final = frozenset({"message", "export", "read-http", "write-http"})

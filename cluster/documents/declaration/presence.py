@@ -18,14 +18,14 @@ from dataclasses import dataclass
 from typing import Any, Final, Generic, NoReturn, TypeVar, get_args, get_origin, get_type_hints
 
 from cluster.documents import canonical_json
+from cluster.documents.api.document import Document, is_policy
 from cluster.documents.declaration.channels import Refuse
-from cluster.documents.declaration.document import Document, is_policy
-from cluster.documents.execution.blobs import holds_blobs
 from cluster.documents.state import FieldOptions, Record
+from cluster.documents.state.blob_store import holds_blobs
 from cluster.documents.state.fields import ABSENT
-from cluster.documents.state.record import RecordType, record_type_of
-from cluster.documents.state.spellings import read
-from cluster.documents.views.record_redaction import redactor_of
+from cluster.documents.state.json_coercion import read
+from cluster.documents.state.record_redaction import redactor_of
+from cluster.documents.state.values.record import RecordType, record_type_of
 from cluster.errors import InvalidName, InvalidPayload, TooLarge
 
 T = TypeVar("T")

@@ -15,10 +15,10 @@ from typing import Any
 from cluster.documents.canonical_json import encodable
 from cluster.documents.declaration.channels import Channel, Parameter, View, members_schema
 from cluster.documents.declaration.declaration import NO_CONSTRUCT, Declaration
-from cluster.documents.declaration.refusals import constructor_of
-from cluster.documents.http.routes import Route
+from cluster.documents.declaration.routes import Route
+from cluster.documents.handlers.refusals import constructor_of
 from cluster.documents.state import Event, FieldSpec, Refused
-from cluster.documents.state.record import record_type_of
+from cluster.documents.state.values.record import record_type_of
 
 
 def document_schema(declaration: Declaration) -> dict[str, Any]:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from cluster.documents.execution.blobs import inner_types
 from cluster.documents.state import StateType
-from cluster.documents.state.record import RecordType
-from cluster.documents.state.table import unsendable
+from cluster.documents.state.blob_store import inner_types
+from cluster.documents.state.values.record import RecordType
+from cluster.documents.state.values.table import unsendable
 
 
 def table_warning(kind: StateType, *, by_default: bool = True) -> str:

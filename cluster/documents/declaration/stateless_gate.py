@@ -6,14 +6,14 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
 
-from cluster.documents.declaration.document import anyone
-from cluster.documents.execution.author_errors import budget_error, check_no_fault, read_error_id, traceback_of, verdict_of
+from cluster.documents.api.document import anyone
+from cluster.documents.handlers.author_errors import budget_error, check_no_fault, read_error_id, traceback_of, verdict_of
 from cluster.documents.meter import METER, Exhausted
 from cluster.documents.quarantine import ALL_DOCUMENTS, QUARANTINE, ReadAborted
 from cluster.documents.runaways import FAULTS, halt_for
 from cluster.documents.runtime import CodeFailure, Settings, Verdict
-from cluster.empty import NO_ENTRIES
 from cluster.errors import shortened
+from cluster.foundation.empty import NO_ENTRIES
 from cluster.ids import Principal
 
 GATE_STEPS_MAX: Final = 10_000

@@ -25,8 +25,8 @@ from typing import Any, Final
 
 import msgspec
 
+from cluster.documents.api.document import Before, Document, anyone, field, on, read
 from cluster.documents.declaration.aggregates import Aggregate, measure
-from cluster.documents.declaration.document import Before, Document, anyone, field, on, read
 from cluster.documents.declaration.links import link, links
 from cluster.documents.declaration.presence import Presence
 from cluster.documents.handlers.context import Command, Context, Maybe, Random
@@ -36,16 +36,16 @@ from cluster.documents.local_time.zones import NO_ZONES
 from cluster.documents.meter import SEMANTICS
 from cluster.documents.portable import PORTABLE_SINCE
 from cluster.documents.sandbox import standard_library
-from cluster.documents.sandbox.angles import ANGLES
 from cluster.documents.sandbox.author_types import AuthorUuid
-from cluster.documents.sandbox.collection_types import COLLECTIONS
-from cluster.documents.sandbox.contexts import CONTEXTLIB
-from cluster.documents.sandbox.copies import COPY, asdict, astuple, fields
 from cluster.documents.sandbox.format_1 import named_as_in_format_1
 from cluster.documents.sandbox.formatting import escape_html, quote
-from cluster.documents.sandbox.tables_in_text import CSV, IO
-from cluster.documents.sandbox.text_wrapping import TEXTWRAP
-from cluster.documents.sandbox.time_zones import zoneinfo_names
+from cluster.documents.sandbox.stdlib.collection_types import COLLECTIONS
+from cluster.documents.sandbox.stdlib.contexts import CONTEXTLIB
+from cluster.documents.sandbox.stdlib.copies import COPY, asdict, astuple, fields
+from cluster.documents.sandbox.stdlib.csv_io import CSV, IO
+from cluster.documents.sandbox.stdlib.text_wrapping import TEXTWRAP
+from cluster.documents.sandbox.stdlib.time_zones import zoneinfo_names
+from cluster.documents.sandbox.stdlib.trigonometry import ANGLES
 from cluster.documents.sandbox.type_makers import TYPING_COLLECTIONS, TypedDict
 from cluster.documents.state import Blob, Event, OrderedSet, Record, Refused, StaleEdit, Table, Tally, Text, latest
 from cluster.errors import InvalidName

@@ -17,23 +17,23 @@ from typing import NamedTuple
 
 from cluster.documents.declaration.class_source import ClassSource, source_in
 from cluster.documents.deploy import bundle as bundles
-from cluster.documents.deploy.findings import Finding, invalid
-from cluster.documents.deploy.immutable_records import Uses, uses_in
-from cluster.documents.deploy.lint import document_family, findings_in, parse, private_names
-from cluster.documents.deploy.lint_rules import FRAMEWORK_PRIVATE, NAMED_TUPLE
+from cluster.documents.deploy.checks.aliasing import StoredAgain, stored_again
+from cluster.documents.deploy.checks.findings import Finding, invalid
+from cluster.documents.deploy.checks.immutable_records import Uses, uses_in
+from cluster.documents.deploy.checks.lint import document_family, findings_in, parse, private_names
+from cluster.documents.deploy.checks.lint_rules import FRAMEWORK_PRIVATE, NAMED_TUPLE
+from cluster.documents.deploy.checks.patterns import refused_patterns
+from cluster.documents.deploy.checks.registries import decorators_in
+from cluster.documents.deploy.checks.shared_arguments import shared_arguments
+from cluster.documents.deploy.checks.subclasses import StoredNew, stored_new
+from cluster.documents.deploy.checks.used_names import names_used, only_after_sends
 from cluster.documents.deploy.outline import outline
-from cluster.documents.deploy.patterns import refused_patterns
-from cluster.documents.deploy.registries import decorators_in
-from cluster.documents.deploy.shared_arguments import shared_arguments
-from cluster.documents.deploy.stored_twice import StoredAgain, stored_again
-from cluster.documents.deploy.subclasses import StoredNew, stored_new
-from cluster.documents.deploy.used_names import names_used, only_after_sends
 from cluster.documents.http.static_files import StaticFile, static_files
 from cluster.documents.local_time.zones import Zones
-from cluster.documents.portable.truth import reaches_not_implemented
+from cluster.documents.portable.not_implemented import reaches_not_implemented
 from cluster.documents.sandbox.author_types import PREFIX
-from cluster.documents.sandbox.flows import flows_in, lower, plain, records_in
-from cluster.documents.sandbox.instrument import instrument
+from cluster.documents.sandbox.rewrite.flows import flows_in, lower, plain, records_in
+from cluster.documents.sandbox.rewrite.instrument import instrument
 from cluster.documents.source import classes_in, parsed
 
 

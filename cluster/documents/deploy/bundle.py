@@ -19,7 +19,6 @@ from typing import Final
 
 import msgspec
 
-from cluster.decoding import UNDECODABLE
 from cluster.documents.deploy import vendoring
 from cluster.documents.deploy.editions import EDITIONS, pin_in_source, pin_of_project
 from cluster.documents.deploy.project_files import is_authors, is_servable
@@ -32,7 +31,8 @@ from cluster.documents.meter import SEMANTICS
 from cluster.documents.wasm.packing import MODULE_BYTES_MAX, packed
 from cluster.documents.wasm.source_map import BUILD, MAP
 from cluster.errors import InvalidBundle, TooLarge
-from cluster.text_files import MARKS, InvalidToml, json_of, toml_of, utf8_of
+from cluster.foundation.decoding import UNDECODABLE
+from cluster.foundation.text_files import MARKS, InvalidToml, json_of, toml_of, utf8_of
 
 FORMAT: Final = SEMANTICS
 """The newest bundle format. All formats have the same layout; the number selects the edition of the code (editions.py)."""

@@ -6,23 +6,23 @@ import inspect
 import sys
 from collections.abc import Iterator
 
+from cluster.documents.api.document import is_policy
 from cluster.documents.declaration.declaration import Declaration
-from cluster.documents.declaration.document import is_policy
-from cluster.documents.declaration.refusals import constructor_of
 from cluster.documents.deploy.analysis import Analysis
-from cluster.documents.deploy.findings import Finding
-from cluster.documents.deploy.immutable_records import mark_unchanging
+from cluster.documents.deploy.checks.aliasing import stored_twice
+from cluster.documents.deploy.checks.findings import Finding
+from cluster.documents.deploy.checks.immutable_records import mark_unchanging
+from cluster.documents.deploy.checks.mutable_globals import changeable
+from cluster.documents.deploy.checks.subclasses import stored_subclasses
 from cluster.documents.deploy.importer import BundleModules, defined_in
-from cluster.documents.deploy.mutable_globals import changeable
-from cluster.documents.deploy.stored_twice import stored_twice
-from cluster.documents.deploy.subclasses import stored_subclasses
+from cluster.documents.handlers.refusals import constructor_of
 from cluster.documents.meter import METER
 from cluster.documents.sandbox.author_types import PREFIX
 from cluster.documents.sandbox.constants import is_sealed
 from cluster.documents.state import Event, Record, Refused
-from cluster.documents.state.annotations import told_of
-from cluster.documents.state.record import record_type_of
-from cluster.documents.views.record_redaction import redactor_of
+from cluster.documents.state.record_redaction import redactor_of
+from cluster.documents.state.values.annotations import told_of
+from cluster.documents.state.values.record import record_type_of
 
 
 def unsuitable_in(modules: BundleModules, analysis: Analysis) -> list[Finding]:

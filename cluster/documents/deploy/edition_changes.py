@@ -12,12 +12,12 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple
 
 from cluster.documents.deploy.bundle import Bundle
-from cluster.documents.deploy.record_strings import record_strings
+from cluster.documents.deploy.checks.record_strings import record_strings
+from cluster.documents.deploy.wasm_loading import module_of
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.source import parsed, walk
 from cluster.documents.state import Record
-from cluster.documents.state.record import record_type_of
-from cluster.documents.wasm.loading import module_of
+from cluster.documents.state.values.record import record_type_of
 
 _COUNTS_ROWS: Final = re.compile(rb'storedSize = \(field\) => (false \? .* : )?read\("#"')
 """The TypeScript library's `table.size`, unless it was built for edition 0.3."""

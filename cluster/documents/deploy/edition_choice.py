@@ -15,9 +15,9 @@ from dataclasses import dataclass, replace
 from typing import Generic, TypeVar
 
 from cluster.documents.deploy.bundle import FORMAT, FORMAT_MIN, Bundle
+from cluster.documents.deploy.checks.findings import Finding, invalid
 from cluster.documents.deploy.edition_changes import CHANGES, missing_features
 from cluster.documents.deploy.editions import EDITIONS, how_to_pin
-from cluster.documents.deploy.findings import Finding, invalid
 from cluster.documents.deploy.version_check import author_file
 from cluster.documents.execution.program import DocumentProgram
 from cluster.errors import InvalidBundle

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from cluster.documents.meter import SEMANTICS
 from cluster.errors import InvalidBundle
-from cluster.text_files import json_of, toml_of
+from cluster.foundation.text_files import json_of, toml_of
 
 EDITIONS: Final = {1: "0.1", 2: "0.2", 3: "0.3", 4: "0.4", 5: "0.5"}
 """The name of each bundle format."""

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from cluster.documents.declaration.document import Document
-from cluster.documents.deploy.findings import Finding
+from cluster.documents.api.document import Document
+from cluster.documents.deploy.checks.findings import Finding
+from cluster.documents.deploy.checks.used_names import reached
 from cluster.documents.deploy.importer import BundleModules, defined_in
-from cluster.documents.deploy.used_names import reached
 
 
 def document_class(modules: BundleModules, entry: str, wanted: str, semantics: int) -> type[Document] | Finding:

@@ -10,7 +10,7 @@ from functools import partial
 from types import FunctionType, MethodType, ModuleType
 from typing import Any
 
-from cluster.documents.deploy.mutable_globals import (
+from cluster.documents.deploy.checks.mutable_globals import (
     LEVELS_MAX,
     attributes_in,
     class_variables,
@@ -21,9 +21,9 @@ from cluster.documents.deploy.mutable_globals import (
     is_plain_object,
 )
 from cluster.documents.sandbox.constants import ORDINARY, ConstantDict, ConstantList, ConstantSet, freeze_object
-from cluster.documents.sandbox.copies import CopiedVariable
 from cluster.documents.sandbox.formatting import is_authored
 from cluster.documents.sandbox.ordered_sets import PlainSet
+from cluster.documents.sandbox.stdlib.copies import CopiedVariable
 from cluster.documents.source import is_special
 
 

@@ -18,9 +18,9 @@ from typing import Any, TypeVar
 
 from cluster.documents.deploy import allowed_modules
 from cluster.documents.deploy.analysis import Analysis, filename_of, namespace_of
-from cluster.documents.handlers import flows
+from cluster.documents.handlers.flows import runtime as flows
 from cluster.documents.sandbox import author_builtins
-from cluster.documents.sandbox.time_zones import zoneinfo_names
+from cluster.documents.sandbox.stdlib.time_zones import zoneinfo_names
 from cluster.documents.source import declared_by, walk
 
 ClassT = TypeVar("ClassT")

@@ -12,7 +12,7 @@ from __future__ import annotations
 import ast
 from collections.abc import Callable, Collection, Sequence
 
-from cluster.documents.deploy.findings import Finding
+from cluster.documents.deploy.checks.findings import Finding
 from cluster.documents.source import walk
 
 

@@ -18,16 +18,16 @@ import re
 from collections.abc import Iterator
 from typing import Any, Final, Generic
 
+from cluster.documents.api.document import Document, field
+from cluster.documents.api.policies import RESOLVING_SEMANTICS, AllOf, resolve_policy
 from cluster.documents.declaration.class_reader import is_constant
-from cluster.documents.declaration.document import Document, field
 from cluster.documents.declaration.overrides import masked_field
-from cluster.documents.declaration.policies import RESOLVING_SEMANTICS, AllOf, resolve_policy
-from cluster.documents.deploy.findings import Finding
+from cluster.documents.deploy.checks.findings import Finding
 from cluster.documents.deploy.importer import BundleModules, defined_in
 from cluster.documents.source import parsed, walk
 from cluster.documents.state import FieldOptions, Record, state_type
-from cluster.documents.state.census import Census, taking_census
-from cluster.documents.state.record import RecordType, record_type_of
+from cluster.documents.state.load_registry import Census, taking_census
+from cluster.documents.state.values.record import RecordType, record_type_of
 
 _IGNORED: Final = (
     "privacy",

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from cluster.documents.deploy.bundle import PACKAGE_JSON, source_in_typescript, split_class
 from cluster.errors import InvalidBundle
-from cluster.text_files import text_of
+from cluster.foundation.text_files import text_of
 
 
 def space_paths(project: Path) -> list[Path]:

@@ -7,8 +7,8 @@ from dataclasses import replace
 
 from cluster.documents.deploy.bundle import Bundle, decode
 from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.deploy.wasm_loading import module_of
 from cluster.documents.execution.program import DocumentProgram
-from cluster.documents.wasm.loading import module_of
 
 
 def as_deployed(bundle: bytes, deployed: bytes | None, load: Callable[[bytes], DocumentProgram] | None = None) -> bytes:

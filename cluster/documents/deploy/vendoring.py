@@ -21,7 +21,7 @@ from typing import Final
 
 from cluster.documents.source import parsed, walk
 from cluster.errors import InvalidBundle
-from cluster.text_files import InvalidToml, toml_of
+from cluster.foundation.text_files import InvalidToml, toml_of
 
 PINS: Final = "vendored.json"
 _REQUIREMENT: Final = re.compile(r"([A-Za-z0-9](?:[A-Za-z0-9._-]*[A-Za-z0-9])?)(?:\s*==\s*([A-Za-z0-9.+!_-]+))?\Z")

@@ -21,8 +21,8 @@ from cluster.documents.declaration.compatibility import (
     misnamed,
     unread,
 )
-from cluster.documents.deploy.findings import Finding, invalid
-from cluster.documents.deploy.spelling import spelt
+from cluster.documents.deploy.checks.findings import Finding, invalid
+from cluster.documents.deploy.checks.typescript_terms import spelt
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Program
 from cluster.documents.state.conversion import renamed

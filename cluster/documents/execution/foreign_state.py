@@ -9,7 +9,6 @@ from typing import Any
 
 import msgspec
 
-from cluster.decoding import UNDECODABLE
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.handlers.alarms import ALARMS_FIELD, ASKS_FIELD, EPOCH_MS_MAX, EVERY_MIN
 from cluster.documents.handlers.cron_calls import CRON, decode_cron_call
@@ -19,6 +18,7 @@ from cluster.documents.local_time.cron import Cron
 from cluster.documents.local_time.zones import Zones
 from cluster.documents.runtime import Program
 from cluster.errors import InvalidName, InvalidRequest, StorageDamaged
+from cluster.foundation.decoding import UNDECODABLE
 from cluster.ids import DocumentId
 
 

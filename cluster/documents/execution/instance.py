@@ -19,11 +19,15 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from cluster.documents import canonical_json
+from cluster.documents.api.document import Document, anyone, excludes
 from cluster.documents.declaration.channels import Channel
-from cluster.documents.declaration.document import Document, anyone, excludes
-from cluster.documents.declaration.messages import Message
+from cluster.documents.declaration.routes import Webhook
 from cluster.documents.execution import repairs
-from cluster.documents.execution.author_errors import (
+from cluster.documents.execution.get_requests import respond
+from cluster.documents.handlers import events
+from cluster.documents.handlers.additions import NOT_ASKED, decode_additions, encode_added
+from cluster.documents.handlers.alarms import PendingHandlers, handler_arguments
+from cluster.documents.handlers.author_errors import (
     author_line,
     budget_error,
     check_no_fault,
@@ -32,15 +36,12 @@ from cluster.documents.execution.author_errors import (
     traceback_of,
     verdict_of,
 )
-from cluster.documents.execution.blobs import DocumentBlobs, unknown_blob
-from cluster.documents.handlers import events
-from cluster.documents.handlers.additions import NOT_ASKED, decode_additions, encode_added
-from cluster.documents.handlers.alarms import PendingHandlers, handler_arguments
 from cluster.documents.handlers.connections import DocumentConnections, do_nothing
 from cluster.documents.handlers.context import Command, RowIds
 from cluster.documents.handlers.debts import debts_of, lost_with
-from cluster.documents.handlers.flows import DocumentFlows
+from cluster.documents.handlers.flows.runtime import DocumentFlows
 from cluster.documents.handlers.links import SPARE_BYTES, DocumentLinks
+from cluster.documents.handlers.messages import Message
 from cluster.documents.handlers.outbox import (
     ANSWER_BYTES_MAX,
     OUTBOX_FIELD,
@@ -53,9 +54,7 @@ from cluster.documents.handlers.outbox import (
     shows_fault,
 )
 from cluster.documents.http import webhooks
-from cluster.documents.http.get_requests import respond
 from cluster.documents.http.requests import decoded
-from cluster.documents.http.routes import Webhook
 from cluster.documents.meter import METER, Exhausted, charge
 from cluster.documents.runaways import FAULTS, halt_for
 from cluster.documents.runtime import (
@@ -80,12 +79,12 @@ from cluster.documents.runtime import (
 )
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.state import Changes, Journal, Refused, StaleEdit, StateRoot
+from cluster.documents.state.blob_store import DocumentBlobs, unknown_blob
 from cluster.documents.state.node import check_stored
 from cluster.documents.state.places import settle
 from cluster.documents.views.evaluator import Evaluator
 from cluster.documents.views.exports import exported, outgrows_index, shown
 from cluster.documents.views.projection import DocumentProjection
-from cluster.empty import NO_ENTRIES
 from cluster.errors import (
     ApplyHalted,
     AskClosed,
@@ -94,14 +93,15 @@ from cluster.errors import (
     RejectedError,
     StorageDamaged,
 )
-from cluster.guests import GUEST_AUTHORITY, GUEST_DENIED, GUESTS_SINCE_FORMAT, guest_in, is_guest
+from cluster.foundation.empty import NO_ENTRIES
+from cluster.foundation.guests import GUEST_AUTHORITY, GUEST_DENIED, GUESTS_SINCE_FORMAT, guest_in, is_guest
+from cluster.foundation.payloads import Redacted
 from cluster.ids import DocumentId, Principal
-from cluster.payloads import Redacted
 
 if TYPE_CHECKING:
     from cluster.documents.declaration.presence import PresenceField
     from cluster.documents.execution.program import DocumentProgram
-    from cluster.documents.views.record_redaction import Redactor
+    from cluster.documents.state.record_redaction import Redactor
 
 _OK: Final = Code.OK
 _DENIED: Final = b"{}"

@@ -16,17 +16,18 @@ from typing import Any
 from msgspec import UNSET
 
 from cluster.documents import canonical_json
+from cluster.documents.api.document import excludes
 from cluster.documents.declaration.aggregates import AggregateDeclaration
 from cluster.documents.declaration.channels import NO_CONTEXT, Adding, Channel
 from cluster.documents.declaration.declaration import NO_CONSTRUCT, Declaration
-from cluster.documents.declaration.document import excludes
 from cluster.documents.declaration.link_uses import link_uses
 from cluster.documents.declaration.schema import document_schema
 from cluster.documents.execution import upgrades
+from cluster.documents.execution.answers import answer_redactor
+from cluster.documents.execution.get_requests import public_file
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.handlers.additions import decode_additions, encode_additions
 from cluster.documents.handlers.outbox import Delivery
-from cluster.documents.http.get_requests import public_file
 from cluster.documents.http.requests import encoded
 from cluster.documents.runtime import (
     ADDED_CHANNEL,
@@ -44,8 +45,7 @@ from cluster.documents.runtime import (
     Verdict,
 )
 from cluster.documents.source import parsed
-from cluster.documents.state.blob import naming_uploads
-from cluster.documents.views.answers import answer_redactor
+from cluster.documents.state.values.blob import naming_uploads
 from cluster.errors import InvalidPayload, TooLarge, UnknownChannel
 from cluster.ids import DocumentId, Principal
 

@@ -16,13 +16,13 @@ import msgspec
 from msgspec import UNSET, Struct, UnsetType
 
 from cluster.documents import canonical_json
-from cluster.documents.execution.blobs import DocumentBlobs
 from cluster.documents.handlers.alarms import FLOWS_FIELD
 from cluster.documents.handlers.context import RowIds
 from cluster.documents.meter import METER, Exhausted, charge, charge_items
 from cluster.documents.runaways import FAULTS, halt_for
 from cluster.documents.runtime import Invocation, Settings
 from cluster.documents.state import Changes, Journal, StateRoot
+from cluster.documents.state.blob_store import DocumentBlobs
 from cluster.documents.state.operator_patch import check_operations, write_operations
 from cluster.errors import InvalidPatch, InvalidRequest, StorageDamaged, TooLarge
 

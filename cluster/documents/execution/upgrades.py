@@ -17,16 +17,16 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from cluster.documents import canonical_json
+from cluster.documents.api.document import Before, Document
 from cluster.documents.declaration.compatibility import carried, flows_changed, handlers_gone, place_after
-from cluster.documents.declaration.document import Before, Document
-from cluster.documents.execution.author_errors import error_id_of
 from cluster.documents.execution.instance import DocumentInstance
+from cluster.documents.handlers.author_errors import error_id_of
 from cluster.documents.handlers.context import Command
 from cluster.documents.meter import METER
 from cluster.documents.runtime import Code, Invocation, Outcome
 from cluster.documents.state import Record
 from cluster.documents.state.node import Node, hand_out
-from cluster.documents.state.renewal import Renewal
+from cluster.documents.state.old_state import Renewal
 from cluster.errors import InvalidRequest, StorageDamaged
 from cluster.ids import DocumentId
 

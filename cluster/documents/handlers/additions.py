@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Struct
 
 from cluster.documents import canonical_json
-from cluster.documents.state.tally import ADDED_MAX
+from cluster.documents.state.values.tally import ADDED_MAX
 from cluster.errors import InvalidPayload
 from cluster.ids import Principal
 

@@ -21,10 +21,10 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from cluster.documents import canonical_json
-from cluster.documents.declaration.messages import bound
 from cluster.documents.handlers.connections import CONNECTIONS_FIELD
 from cluster.documents.handlers.cron_calls import CRON, CronCall, decode_cron_call
 from cluster.documents.handlers.links import WOKEN_FIELD
+from cluster.documents.handlers.messages import bound
 from cluster.documents.handlers.open_asks import ASK_BYTES, OpenAsks
 from cluster.documents.handlers.outbox import MADE_ID, OUTBOX_FIELD
 from cluster.documents.local_time.zones import NEEDED_ZONE, Zones
@@ -41,14 +41,14 @@ from cluster.documents.runtime import (
 )
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.state import Dict, FieldSpec, Journal, Record, StateRoot, StateType, field_spec
-from cluster.documents.state.annotations import json_form
+from cluster.documents.state.values.annotations import json_form
 from cluster.errors import AskClosed, InvalidPayload, NotArmed
 from cluster.ids import Principal
 
 if TYPE_CHECKING:
     from cluster.documents.declaration.channels import Channel
     from cluster.documents.declaration.declaration import Declaration
-    from cluster.documents.handlers.flows import DocumentFlows
+    from cluster.documents.handlers.flows.runtime import DocumentFlows
 
 ALARMS_FIELD: Final = "-alarms"
 ASKS_FIELD: Final = "-asks"

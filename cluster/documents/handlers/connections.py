@@ -21,7 +21,7 @@ from cluster.errors import ConnectionUnchanged
 from cluster.ids import Principal
 
 if TYPE_CHECKING:
-    from cluster.documents.declaration.document import Document
+    from cluster.documents.api.document import Document
     from cluster.documents.handlers.context import Command
 
 CONNECTIONS_FIELD: Final = "-connections"

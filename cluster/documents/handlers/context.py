@@ -28,11 +28,11 @@ from uuid import UUID
 
 from msgspec import Struct
 
-from cluster.documents.declaration.messages import Message, message_of, target_of
 from cluster.documents.handlers import events
 from cluster.documents.handlers.alarms import EPOCH_MS_MAX, EVERY_MIN, PendingHandlers, milliseconds, moment_ms
 from cluster.documents.handlers.cron_calls import CronCall
 from cluster.documents.handlers.flow_calls import Asked, FlowCalls, Sent
+from cluster.documents.handlers.messages import Message, message_of, target_of
 from cluster.documents.handlers.outbox import made_id
 from cluster.documents.local_time.cron import standard_form
 from cluster.documents.local_time.zones import ZoneInfo

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
 from cluster.documents.handlers.alarms import ASKS_FIELD
-from cluster.documents.handlers.held_answers import ANSWERS_FIELD
+from cluster.documents.handlers.flows.held_answers import ANSWERS_FIELD
 from cluster.documents.handlers.outbox import OUTBOX_FIELD
 from cluster.documents.meter import uncounted
 from cluster.documents.runtime import UNDO_PREFIX

@@ -20,16 +20,16 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from cluster.documents.declaration.document import Document, anyone, is_policy
-from cluster.documents.declaration.policies import NOBODY
-from cluster.documents.declaration.policy_signatures import takes_subject, wrong_parameters, wrong_self
+from cluster.documents.api.document import Document, anyone, is_policy
+from cluster.documents.api.policies import NOBODY
+from cluster.documents.api.policy_signatures import takes_subject, wrong_parameters, wrong_self
+from cluster.documents.handlers.event_encoding import encode_event
 from cluster.documents.meter import METER, charge, charge_items, uncounted
 from cluster.documents.runtime import Emission
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.state import Event, Record
-from cluster.documents.views.events import encode_event
+from cluster.foundation.payloads import Redacted
 from cluster.ids import Principal
-from cluster.payloads import Redacted
 
 if TYPE_CHECKING:
     from cluster.documents.views.evaluator import Evaluator

@@ -16,7 +16,7 @@ import msgspec
 from msgspec import UNSET, Raw, Struct, UnsetType
 
 from cluster.documents import canonical_json
-from cluster.documents.execution.author_errors import error_id_of
+from cluster.documents.handlers.author_errors import error_id_of
 from cluster.documents.meter import METER, charge, charge_items
 from cluster.documents.runtime import ABSENT, LOST, Code, Invocation, Item, ItemId, Outcome, Settings
 from cluster.documents.state import Dict, FieldSpec, Journal, Record, StateRoot, field_spec

@@ -3,10 +3,8 @@
 requests.py           Request and Response, and their JSON encoding for transport and the log
 multipart.py          a parser for HTML forms with files
 multipart_format3.py  its predecessor, for code deployed by release 0.3
-routes.py             routes requests to `@read.http` and `@on.http` handlers
 webhooks.py           the sender of verified webhooks, and the deduplication of their deliveries
 conditions.py         conditional requests (If-None-Match)
-get_requests.py       serves GET requests from read handlers and static files
 static_files.py       the files of a bundle that are served unchanged
 hashed_names.py       recognizes the content hashes in the names of a bundler's files
 content_policy.py     the Content Security Policy of pages, and how a space extends it

@@ -15,8 +15,8 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from cluster.documents.header_parameters import WHITESPACE, parameters_of, without_parameters
-from cluster.documents.state.blob import BLOB_BYTES_MAX, Blob
-from cluster.documents.state.media_types import DEFAULT_MEDIA_TYPE, MEDIA_TYPE_CHARACTERS_MAX, is_storable
+from cluster.documents.state.values.blob import BLOB_BYTES_MAX, Blob
+from cluster.documents.state.values.media_types import DEFAULT_MEDIA_TYPE, MEDIA_TYPE_CHARACTERS_MAX, is_storable
 
 PARTS_MAX: Final = 1000
 BOUNDARY_BYTES_MAX: Final = 72

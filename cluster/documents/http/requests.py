@@ -18,15 +18,16 @@ from dataclasses import dataclass, field
 from typing import Any, Final, TypeVar, get_origin, overload
 
 from cluster.documents import canonical_json
-from cluster.documents.declaration.newer_values import without_unknown
+from cluster.documents.api.newer_values import without_unknown
 from cluster.documents.http import multipart, multipart_format3
 from cluster.documents.meter import METER, charge, charge_items, charge_since, check_newer
 from cluster.documents.sandbox.author_types import TYPES_BY_GUARD
-from cluster.documents.sandbox.messages import AUTHORED
-from cluster.documents.state import Blob, Refused, StateType, spellings, state_type
-from cluster.documents.state.dicts import DictType
+from cluster.documents.sandbox.exception_messages import AUTHORED
+from cluster.documents.state import Blob, Refused, StateType, state_type
+from cluster.documents.state import json_coercion as spellings
 from cluster.documents.state.errors import known_as
 from cluster.documents.state.types import MembersType
+from cluster.documents.state.values.dicts import DictType
 from cluster.errors import InvalidName, InvalidPayload, TooLarge
 
 T = TypeVar("T")

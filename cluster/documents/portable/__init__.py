@@ -1,14 +1,15 @@
 """Compatibility shims that make author code behave identically on every supported Python version.
 
-    attributes.py          the allowlist of attributes on built-in types, and their replacements
-    iso_8601.py            fromisoformat for dates and times
-    decimal_format.py      format specifications for decimals
-    newer_letters.py       Unicode characters that the oldest supported Python does not know
-    sorting.py             a sort with a fixed sequence of comparisons
-    searches.py            the error message of `index`
-    early_annotations.py   eager evaluation of annotations, which Python 3.14 defers
-    classes.py             Enums of partial functions, and `super()` in dataclasses with slots (from bundle format 5 on)
-    truth.py               the truth value of NotImplemented
+attributes.py         the allowlist of attributes on built-in types, and their replacements
+iso_8601.py           fromisoformat for dates and times
+decimal_format.py     format specifications for decimals
+unicode_versions.py   Unicode characters that the oldest supported Python does not know
+sorting.py            a sort with a fixed sequence of comparisons
+searches.py           the error message of `index`
+early_annotations.py  eager evaluation of annotations, which Python 3.14 defers
+classes.py            Enums of partial functions, and `super()` in dataclasses with slots (from bundle format 5 on)
+not_implemented.py    the truth value of NotImplemented
+inserted_code.py      builds and positions the syntax nodes that rewriting passes insert
 
 Code with bundle format 4 or later has the same outcomes everywhere. Code with an older format must replay unchanged, so on the
 Python versions of its release (3.11 to 3.13) it keeps each version's behavior, including the differences. On later versions it

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from types import FunctionType
 from typing import Any, Final
 
-from cluster.documents.sandbox.inserted_code import assign, call, load
+from cluster.documents.portable.inserted_code import assign, call, load
 from cluster.documents.source import Visitor, children, parameters_of
 
 _ANNOTATIONS: Final = "__annotations__"

@@ -10,7 +10,7 @@ from uuid import UUID
 
 from cluster.documents.local_time.zones import ZoneInfo
 from cluster.documents.meter import ITEMS_PER_STEP, METER, charge_since, with_allowance
-from cluster.documents.portable.newer_letters import has_newer
+from cluster.documents.portable.unicode_versions import has_newer
 from cluster.documents.sandbox.constants import ORDINARY
 from cluster.documents.state import Dict, List, Text
 

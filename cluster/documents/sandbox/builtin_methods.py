@@ -21,7 +21,7 @@ from decimal import Decimal
 from types import FunctionType, GenericAlias, MethodType, ModuleType
 from typing import Any, Final
 
-from cluster.documents.declaration.document import Document
+from cluster.documents.api.document import Document
 from cluster.documents.meter import (
     ITEMS_PER_STEP,
     METER,
@@ -35,10 +35,11 @@ from cluster.documents.meter import (
 )
 from cluster.documents.portable import PORTABLE_SINCE
 from cluster.documents.portable.attributes import CHECKED_NAMES, owner_of
-from cluster.documents.portable.newer_letters import JOINERS, NUMERALS, WITHOUT_CAPITALS
 from cluster.documents.portable.searches import search
 from cluster.documents.portable.sorting import sort
-from cluster.documents.sandbox import date_formats, formatting, moments, text_encodings
+from cluster.documents.portable.unicode_versions import JOINERS, NUMERALS, WITHOUT_CAPITALS
+from cluster.documents.sandbox import date_formats, formatting, text_encodings
+from cluster.documents.sandbox import datetimes as moments
 from cluster.documents.sandbox.author_types import GUARDS_BY_TYPE, PREFIX, TYPES_BY_GUARD, ChargingAlias, name_of
 from cluster.documents.sandbox.constants import check_mutable, mutator
 from cluster.documents.sandbox.costs import (
@@ -51,11 +52,11 @@ from cluster.documents.sandbox.costs import (
     charge_traversal,
     is_small,
 )
+from cluster.documents.sandbox.exception_messages import arguments_of
 from cluster.documents.sandbox.format_1 import named_as_in_format_1
-from cluster.documents.sandbox.instrument import AMBIENT_METHODS, IMPORTING_METHODS, METHODS_SINCE_4, MUTATORS
 from cluster.documents.sandbox.iteration import charge_copy, list_of
-from cluster.documents.sandbox.messages import arguments_of
 from cluster.documents.sandbox.operators import bounded, contains
+from cluster.documents.sandbox.rewrite.instrument import AMBIENT_METHODS, IMPORTING_METHODS, METHODS_SINCE_4, MUTATORS
 from cluster.documents.state import Dict, OrderedSet, Record, Table, Text
 from cluster.documents.state.iterables import metered
 from cluster.documents.state.node import Node

@@ -21,7 +21,7 @@ from cluster.documents.local_time.zones import ZoneInfo
 from cluster.documents.meter import CHECKED_PER_STEP, METER, charge, charge_checked
 from cluster.documents.state import Dict, List, Record, Table
 from cluster.documents.state.large_values import TYPE_EXPRESSIONS
-from cluster.documents.state.scalars import DECIMAL_DIGITS_MAX
+from cluster.documents.state.values.scalars import DECIMAL_DIGITS_MAX
 from cluster.ids import Position, Principal
 
 T = TypeVar("T")

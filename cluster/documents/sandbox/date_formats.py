@@ -13,7 +13,7 @@ from functools import lru_cache
 from typing import Any, Final
 
 from cluster.documents.meter import METER, charge
-from cluster.documents.sandbox.moments import DAYS, MONTHS
+from cluster.documents.sandbox.datetimes import DAYS, MONTHS
 
 _FORMAT_CHARACTERS_MAX: Final = 256
 _FORMATS_KEPT_MAX: Final = 256

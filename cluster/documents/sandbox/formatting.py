@@ -26,18 +26,18 @@ from cluster.documents.local_time.zones import ZoneInfo
 from cluster.documents.meter import METER, charge, charge_items, charge_since, enter_call, leave_call, with_allowance
 from cluster.documents.portable import PORTABLE_SINCE
 from cluster.documents.portable.decimal_format import format_decimal
-from cluster.documents.portable.newer_letters import without_newer
+from cluster.documents.portable.unicode_versions import without_newer
 from cluster.documents.sandbox.author_types import TYPES_BY_GUARD, as_named, is_special_form, name_of, portable_name
 from cluster.documents.sandbox.costs import NESTING_MAX, size_of
-from cluster.documents.sandbox.messages import arguments_of, is_known, portable
-from cluster.documents.sandbox.moments import strftime
+from cluster.documents.sandbox.datetimes import strftime
+from cluster.documents.sandbox.exception_messages import arguments_of, is_known, portable
 from cluster.documents.sandbox.ordered_sets import FrozenSet
 from cluster.documents.state import Dict, List, OrderedSet, Record, Refused, Table, Tally, Text
 from cluster.documents.state.errors import text_of_refusal
-from cluster.documents.state.record import repr_of_record
+from cluster.documents.state.values.record import repr_of_record
 from cluster.errors import InvalidName
+from cluster.foundation.import_alias import PACKAGE
 from cluster.ids import Position, Principal
-from cluster.other_name import PACKAGE
 
 SPEC = re.compile(r"(?:.?[<>=^])?[-+ ]?z?#?0?(\d*)[_,]?(?:\.(\d+))?([bcdeEfFgGosxX%]?)\Z", re.DOTALL)
 """The supported format specifications for strings and numbers."""

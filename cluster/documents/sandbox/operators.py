@@ -42,8 +42,8 @@ from cluster.documents.sandbox.iteration import (
     unpacked,
     unpacked_mapping,
 )
-from cluster.documents.sandbox.nearest_floats import power, power_of_format_1
 from cluster.documents.sandbox.ordered_sets import PlainSet
+from cluster.documents.sandbox.rounded_math import power, power_of_format_1
 from cluster.documents.state import Blob, Dict, Record
 from cluster.documents.state.iterables import metered
 from cluster.documents.state.large_values import charge_key

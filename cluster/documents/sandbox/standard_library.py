@@ -35,10 +35,9 @@ from cluster.documents.meter import (
     with_allowance,
 )
 from cluster.documents.portable.classes import rebind_methods
+from cluster.documents.portable.not_implemented import testable
 from cluster.documents.portable.sorting import is_totally_ordered, sort
-from cluster.documents.portable.truth import testable
-from cluster.documents.sandbox import nearest_floats
-from cluster.documents.sandbox.angles import ANGLES
+from cluster.documents.sandbox import rounded_math as nearest_floats
 from cluster.documents.sandbox.author_builtins import NUMBER_DIGITS_MAX, integer_of, percent
 from cluster.documents.sandbox.author_types import name_of
 from cluster.documents.sandbox.builtin_methods import attribute_of, sort_in_place
@@ -60,7 +59,8 @@ from cluster.documents.sandbox.operators import (
     sub,
     xor,
 )
-from cluster.documents.sandbox.same_values import first_of, is_alike
+from cluster.documents.sandbox.stdlib.trigonometry import ANGLES
+from cluster.documents.sandbox.value_identity import first_of, is_alike
 from cluster.documents.state import List, Refused
 from cluster.documents.state.node import clone
 

@@ -13,9 +13,9 @@ from typing import Any, Final, NoReturn
 
 from cluster.documents.meter import METER, charge_since, with_allowance
 from cluster.documents.sandbox.author_types import GUARDS_BY_TYPE, ChargingAlias
-from cluster.documents.sandbox.collection_types import DefaultDict, Deque, OrderedDict
-from cluster.documents.sandbox.instrument import TYPE_MAKERS
 from cluster.documents.sandbox.iteration import list_of
+from cluster.documents.sandbox.rewrite.instrument import TYPE_MAKERS
+from cluster.documents.sandbox.stdlib.collection_types import DefaultDict, Deque, OrderedDict
 from cluster.documents.state.quoting import charge_quote
 
 TYPE_STEPS: Final = 256

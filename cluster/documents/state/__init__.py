@@ -1,38 +1,25 @@
 """The state of one document: declared types, tracked writes, exact rollback, and patches between committed states.
 
-    root.py             StateRoot: the fields of a document; dump and load
-    fields.py           FieldOptions: the options of a field declaration other than its type
-    census.py           records the markers and Record classes that a bundle creates while it loads
-    annotations.py      resolves an annotation to a state type, or explains why it is unsupported
-    types.py            StateType: converts between the three forms of a value (Python, plain, JSON)
-    scalars.py          immutable scalar types
-    frozen.py           the author's immutable classes: frozen dataclasses and Structs
-    tuples.py           tuples and NamedTuples
-    record.py           Record: the author's mutable value classes
-    lists.py dicts.py sets.py   List, Dict, OrderedSet
-    table.py index.py   Table: records by key or row id, and its secondary indexes
-    local_keys.py       converts local times to UTC for lookups in these containers
-    tally.py            Tally: a counter that many clients increment
-    text.py splices.py  Text: a collaboratively edited string, and its operational transformation
-    blob.py             Blob: a content-addressed file
-    media_types.py      normalizes the media types of blobs, and lists those that are served inline
-    node.py             Node: the base class of mutable values, with their parent and the lifetime of their handles
-    places.py           tracks the locations of mutable values while a command stores, removes or aliases them
-    iterables.py        meters the iterables that authors pass to containers
-    journal.py          Journal: the writes of the running command; commit and rollback
-    patch.py            the patch format, and how a patch is applied
-    differences.py      computes the patch between two values, as a pure function
-    alignment.py        finds the ranges in which two sequences differ
-    trace.py            computes the same patch from the journal, in time proportional to the writes
-    pieces.py           tracks which parts of a sequence survive its splices
-    conversion.py       converts values from old types to new types during an upgrade
-    renewal.py          loads the old state as instances of the new classes, for upgrade hooks
-    operator_patch.py   applies an operator's JSON Patch as tracked writes
-    spellings.py        normalizes the alternative JSON encodings that clients send
-    footprint.py        estimates the memory that values take
-    large_values.py     charges for hashing large or deeply nested keys
-    quoting.py          bounds the cost of quoting an author's value in an error message
-    errors.py           Refused, StaleEdit, and the errors that handlers can cause
+root.py              StateRoot: the fields of a document; dump and load
+fields.py            FieldOptions: the options of a field declaration other than its type
+load_registry.py     records the markers and Record classes that a bundle creates while it loads
+types.py             StateType: converts between the three forms of a value (Python, plain, JSON)
+values/              the types of values: scalars, records, containers, Text, Tally and Blob
+node.py              Node: the base class of mutable values, with their parent and the lifetime of their handles
+places.py            tracks the locations of mutable values while a command stores, removes or aliases them
+iterables.py         meters the iterables that authors pass to containers
+journal.py           Journal: the writes of the running command; commit and rollback
+patches/             computes and applies patches
+conversion.py        converts values from old types to new types during an upgrade
+old_state.py         loads the old state as instances of the new classes, for upgrade hooks
+operator_patch.py    applies an operator's JSON Patch as tracked writes
+json_coercion.py     normalizes the alternative JSON encodings that clients send
+blob_store.py        stores the contents of the blobs that the state refers to
+record_redaction.py  hides private fields inside records
+footprint.py         estimates the memory that values take
+large_values.py      charges for hashing large or deeply nested keys
+quoting.py           bounds the cost of quoting an author's value in an error message
+errors.py            Refused, StaleEdit, and the errors that handlers can cause
 
 Invariant: between `begin` and `commit`, every change is journaled before it is observable, so `rollback` restores `dump()` byte
 for byte. The cost is proportional to the writes, not to the size of the document. After a command, the state is a tree: no
@@ -79,29 +66,29 @@ Dump and load. `root.dump() -> bytes`; `root.load(data)` raises ValueError if `d
 Field options. `field.public(...)` and its siblings return a `FieldOptions`. Record accepts one as a class attribute (default,
 visibility), and `field_spec(name, annotation, value, owner=cls)` builds a FieldSpec from a declaration.
 
-`RecordType.visibility_of` returns the visibility of a record's field; views/record_redaction.py enforces it.
+`RecordType.visibility_of` returns the visibility of a record's field; record_redaction.py enforces it.
 
-Patches. `trace.trace_of(changes, field).patch(...)` takes the list of Changes that led to the current state. See also
-`encode(ops)`, `apply_patch(view, ops)` and `diff(old, new)`. patch.py describes the wire format.
+Patches. `patches.trace.trace_of(changes, field).patch(...)` takes the list of Changes that led to the current state. See also
+`encode(ops)`, `apply_patch(view, ops)` and `diff(old, new)`. patches/patch.py describes the wire format.
 """
 
 from __future__ import annotations
 
-from cluster.documents.state.annotations import StateType, state_type
-from cluster.documents.state.blob import Blob, BlobReference
-from cluster.documents.state.dicts import Dict
-from cluster.documents.state.differences import diff
 from cluster.documents.state.errors import Refused, StaleEdit, StaleHandle, WriteInReadHandler
 from cluster.documents.state.fields import Window, latest
 from cluster.documents.state.journal import Changes, Journal
-from cluster.documents.state.lists import List
-from cluster.documents.state.patch import apply_patch, encode
-from cluster.documents.state.record import Event, Record
+from cluster.documents.state.patches.differences import diff
+from cluster.documents.state.patches.patch import apply_patch, encode
 from cluster.documents.state.root import FieldOptions, FieldSpec, StateRoot, field_spec
-from cluster.documents.state.sets import OrderedSet
-from cluster.documents.state.table import Table
-from cluster.documents.state.tally import Tally
-from cluster.documents.state.text import Text
+from cluster.documents.state.values.annotations import StateType, state_type
+from cluster.documents.state.values.blob import Blob, BlobReference
+from cluster.documents.state.values.dicts import Dict
+from cluster.documents.state.values.lists import List
+from cluster.documents.state.values.record import Event, Record
+from cluster.documents.state.values.sets import OrderedSet
+from cluster.documents.state.values.table import Table
+from cluster.documents.state.values.tally import Tally
+from cluster.documents.state.values.text import Text
 
 __all__ = [
     "Blob",

@@ -24,12 +24,13 @@ from decimal import Decimal
 from typing import Any, Final
 
 from cluster.documents.meter import METER
-from cluster.documents.state.dicts import Dict, DictType
-from cluster.documents.state.frozen import FrozenType
-from cluster.documents.state.lists import List, ListType
 from cluster.documents.state.places import place
-from cluster.documents.state.record import Record, RecordType, new_record
-from cluster.documents.state.scalars import (
+from cluster.documents.state.types import MembersType, OptionalType, StateType
+from cluster.documents.state.values.dicts import Dict, DictType
+from cluster.documents.state.values.frozen import FrozenType
+from cluster.documents.state.values.lists import List, ListType
+from cluster.documents.state.values.record import Record, RecordType, new_record
+from cluster.documents.state.values.scalars import (
     DateType,
     DecimalType,
     EnumType,
@@ -39,12 +40,11 @@ from cluster.documents.state.scalars import (
     StrType,
     UuidType,
 )
-from cluster.documents.state.sets import OrderedSetType
-from cluster.documents.state.table import Table, TableType
-from cluster.documents.state.tally import TallyType
-from cluster.documents.state.text import TextType
-from cluster.documents.state.tuples import FixedTupleType, TupleType
-from cluster.documents.state.types import MembersType, OptionalType, StateType
+from cluster.documents.state.values.sets import OrderedSetType
+from cluster.documents.state.values.table import Table, TableType
+from cluster.documents.state.values.tally import TallyType
+from cluster.documents.state.values.text import TextType
+from cluster.documents.state.values.tuples import FixedTupleType, TupleType
 
 Convert = Callable[[Any], Any]
 """A function from an old value to a new, detached one."""

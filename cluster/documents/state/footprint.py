@@ -16,12 +16,12 @@ from itertools import islice
 from sys import getsizeof
 from typing import Any, Final
 
-from cluster.documents.state.index import Indexes
 from cluster.documents.state.journal import Lifetime
 from cluster.documents.state.node import Node
-from cluster.documents.state.record import Record
-from cluster.documents.state.text import Text
 from cluster.documents.state.types import StateType
+from cluster.documents.state.values.index import Indexes
+from cluster.documents.state.values.record import Record
+from cluster.documents.state.values.text import Text
 
 SAMPLES: Final = 32
 """The number of elements that are measured in a container. Nested containers share this number."""

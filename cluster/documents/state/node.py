@@ -26,7 +26,7 @@ from cluster.documents.state.errors import StaleHandle
 from cluster.documents.state.journal import Journal, Lifetime
 
 if TYPE_CHECKING:
-    from cluster.documents.state.index import Indexes
+    from cluster.documents.state.values.index import Indexes
 
 STORED: Final = Lifetime(Journal())
 """The lifetime of detached values that were copied into the state."""

@@ -18,16 +18,16 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from cluster.documents.meter import METER
-from cluster.documents.state.dicts import Dict
-from cluster.documents.state.lists import List
 from cluster.documents.state.node import Node
-from cluster.documents.state.patch import Patch, same, steps_of
-from cluster.documents.state.record import Record, record_type_of
+from cluster.documents.state.patches.patch import Patch, same, steps_of
 from cluster.documents.state.root import StateRoot
-from cluster.documents.state.sets import OrderedSet
-from cluster.documents.state.table import Table
-from cluster.documents.state.text import Text
 from cluster.documents.state.types import StateType
+from cluster.documents.state.values.dicts import Dict
+from cluster.documents.state.values.lists import List
+from cluster.documents.state.values.record import Record, record_type_of
+from cluster.documents.state.values.sets import OrderedSet
+from cluster.documents.state.values.table import Table
+from cluster.documents.state.values.text import Text
 
 OPERATIONS_MAX: Final = 1000
 """The maximum number of operations in one patch."""

@@ -1,4 +1,4 @@
-"""Computes each viewer's view of a document. Only this package turns state into `Redacted` bytes (docs/internals/exits.md).
+"""Computes each viewer's view of a document. docs/internals/exits.md lists the code that turns state into `Redacted` bytes.
 
 evaluator.py         runs gates, policies and view functions, and caches their results
 projection.py        the view of one class of viewers, updated incrementally with patches
@@ -10,9 +10,6 @@ author_views.py      view functions (`@read.view`)
 tables.py            tables with a row policy or a window
 windows.py           the range of table rows that a viewer requests
 seen_rows.py         caches which rows of a table each viewer may see
-record_redaction.py  hides private fields inside records
-answers.py           redacts hidden tallies and Text values from stored results
-events.py            encodes events without their hidden fields
 exports.py           evaluates exports for other documents and aggregates
 measures.py          aggregates the exports of documents incrementally
 indexes.py           ordered, paginated indexes over the exports of documents

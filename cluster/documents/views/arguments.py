@@ -11,9 +11,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster.documents import canonical_json
-from cluster.documents.declaration.safe_integers import safe_integers_of, unsafe_integer
-from cluster.documents.state.spellings import read
-from cluster.documents.state.table import TableType
+from cluster.documents.api.safe_integers import safe_integers_of, unsafe_integer
+from cluster.documents.state.json_coercion import read
+from cluster.documents.state.values.table import TableType
 from cluster.documents.views.windows import check_window
 from cluster.errors import InvalidArguments, InvalidName, InvalidPayload
 

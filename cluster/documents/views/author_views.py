@@ -8,9 +8,9 @@ from cluster.documents import canonical_json
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.state import diff
 from cluster.documents.state.footprint import overhead
+from cluster.documents.state.record_redaction import Policy, Redactor
 from cluster.documents.views.arguments import Arguments
 from cluster.documents.views.parts import ABSENT, Patch, Reads, members
-from cluster.documents.views.record_redaction import Policy, Redactor
 from cluster.ids import Principal
 
 if TYPE_CHECKING:

@@ -23,28 +23,28 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec import Raw
 
 from cluster.documents import canonical_json
-from cluster.documents.declaration.document import Document, anyone
-from cluster.documents.declaration.policies import resolve_policy
-from cluster.documents.execution.author_errors import budget_error, check_no_fault, read_error_id, traceback_of, verdict_of
+from cluster.documents.api.document import Document, anyone
+from cluster.documents.api.policies import resolve_policy
+from cluster.documents.handlers.author_errors import budget_error, check_no_fault, read_error_id, traceback_of, verdict_of
 from cluster.documents.meter import METER, Exhausted
 from cluster.documents.quarantine import QUARANTINE, ReadAborted
 from cluster.documents.runaways import FAULTS, halt_for
 from cluster.documents.runtime import VIEW_BYTES_MAX, CodeFailure, Settings
 from cluster.documents.state import Changes, Journal, Record, StateRoot, encode
 from cluster.documents.state.node import hand_out
+from cluster.documents.state.record_redaction import Policy, Redactor, deny_all
 from cluster.documents.views.arguments import Arguments, check_arguments
 from cluster.documents.views.author_views import ViewPart, ViewSource
 from cluster.documents.views.budget import ROW_STEPS_MAX, FieldBudget, RowPass
 from cluster.documents.views.interval import Interval
 from cluster.documents.views.parts import AbortedPart, Part, Patch, Reads, Source, members
-from cluster.documents.views.record_redaction import Policy, Redactor, deny_all
 from cluster.documents.views.seen_rows import Rows, SeenRows, Viewers
 from cluster.documents.views.tables import TableSource
-from cluster.empty import NO_ENTRIES
 from cluster.errors import TooLarge, shortened
+from cluster.foundation.empty import NO_ENTRIES
+from cluster.foundation.payloads import Redacted
+from cluster.foundation.sized_cache import SizedCache
 from cluster.ids import Principal
-from cluster.payloads import Redacted
-from cluster.sized_cache import SizedCache
 
 if TYPE_CHECKING:
     from cluster.documents.declaration.declaration import Declaration

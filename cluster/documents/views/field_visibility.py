@@ -8,9 +8,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from cluster.documents.state import diff
+from cluster.documents.state.record_redaction import Policy, Redactor
 from cluster.documents.views.arguments import NO_ARGUMENTS, Arguments
 from cluster.documents.views.parts import ABSENT, Patch, members
-from cluster.documents.views.record_redaction import Policy, Redactor
 from cluster.ids import Principal
 
 if TYPE_CHECKING:

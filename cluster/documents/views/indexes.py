@@ -22,10 +22,10 @@ from sortedcontainers import SortedList  # type: ignore[import-untyped]
 
 from cluster.documents import canonical_json
 from cluster.documents.state import StateType
-from cluster.documents.state.scalars import DecimalType, StrType
-from cluster.documents.state.spellings import read
-from cluster.empty import NO_ITEMS
+from cluster.documents.state.json_coercion import read
+from cluster.documents.state.values.scalars import DecimalType, StrType
 from cluster.errors import InvalidName, InvalidRequest, TooLarge
+from cluster.foundation.empty import NO_ITEMS
 
 INDEX_BYTES_MAX = 256 * 1024 * 1024
 """The maximum size of one index on one shard's leader, enough for about 700,000 small documents."""

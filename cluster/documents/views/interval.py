@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from cluster.documents.state import Changes, StateRoot
-from cluster.documents.state.patch import Patch
-from cluster.documents.state.trace import Trace, assignments_patch, trace_of
+from cluster.documents.state.patches.patch import Patch
+from cluster.documents.state.patches.trace import Trace, assignments_patch, trace_of
 
 
 class Interval:

@@ -20,8 +20,8 @@ from typing import Any, Final, NamedTuple
 from cluster.documents import canonical_json
 from cluster.documents.state import StateType
 from cluster.documents.views.indexes import Index, Reach, Row, Show, whole
-from cluster.empty import NO_ENTRIES, NO_ITEMS
 from cluster.errors import InvalidName
+from cluster.foundation.empty import NO_ENTRIES, NO_ITEMS
 
 GROUPS_MAX: Final = 4096
 """The maximum number of groups in one measure."""

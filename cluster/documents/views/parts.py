@@ -15,8 +15,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from cluster.documents.state.record_redaction import Policy
 from cluster.documents.views.arguments import Arguments
-from cluster.documents.views.record_redaction import Policy
 from cluster.ids import Principal
 
 if TYPE_CHECKING:

@@ -10,19 +10,19 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster.documents.declaration.document import anyone
+from cluster.documents.api.document import anyone
 from cluster.documents.runtime import VIEW_BYTES_MAX
 from cluster.documents.state import Changes, diff, encode
-from cluster.documents.state.table import TableType
+from cluster.documents.state.record_redaction import redactor_of
+from cluster.documents.state.values.table import TableType
 from cluster.documents.views.arguments import NO_ARGUMENTS, Arguments
 from cluster.documents.views.author_views import ViewSource
 from cluster.documents.views.evaluator import Evaluator, errors
 from cluster.documents.views.field_visibility import FieldSource
 from cluster.documents.views.parts import Patch, Source, members
-from cluster.documents.views.record_redaction import redactor_of
 from cluster.documents.views.tables import TableSource
+from cluster.foundation.payloads import Redacted
 from cluster.ids import Principal
-from cluster.payloads import Redacted
 
 if TYPE_CHECKING:
     from cluster.documents.declaration.declaration import Declaration

@@ -23,13 +23,13 @@ from itertools import islice, takewhile
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster.documents.state import Changes, Window
-from cluster.documents.state.differences import ObjectChange, diff_at
 from cluster.documents.state.journal import Path
-from cluster.documents.state.patch import pointer
-from cluster.documents.state.table import TableType
+from cluster.documents.state.patches.differences import ObjectChange, diff_at
+from cluster.documents.state.patches.patch import pointer
+from cluster.documents.state.record_redaction import Policy, Redactor
+from cluster.documents.state.values.table import TableType
 from cluster.documents.views.arguments import Arguments
 from cluster.documents.views.parts import ABSENT, Patch, Reads
-from cluster.documents.views.record_redaction import Policy, Redactor
 from cluster.documents.views.seen_rows import Rows, SeenRows
 from cluster.documents.views.windows import WantedRows
 from cluster.ids import Principal

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from cluster.documents.state import Window
-from cluster.documents.state.table import TableType
+from cluster.documents.state.values.table import TableType
 from cluster.errors import InvalidArguments, InvalidName
 
 LATEST: Final = "latest"

@@ -9,7 +9,6 @@ names.py           validates the names in a manifest
 conditions.py      policies: conditions that the host evaluates
 document_class.py  builds a document's classes from a manifest
 aggregates.py      builds aggregate classes from a manifest
-loading.py         loads a bundle that has a manifest
 calls.py           one handler call: builds the guest's request and applies its response
 http_calls.py      the guest's encoding of HTTP requests and responses
 programs.py        handler calls for JavaScript programs, which read the state on demand
@@ -17,4 +16,5 @@ packing.py         compresses large modules
 source_map.py      maps locations in generated files to the original source
 guest.py           the interface to the engine that runs modules
 compiling.py       loads that engine, and compiles a module
+engine/            the engine that runs modules
 """

@@ -15,9 +15,9 @@ from cluster.errors import InvalidBundle
 
 
 def engine() -> Any:
-    """Import cluster.wasm.engine. Raises InvalidBundle if its dependencies are not installed."""
+    """Import cluster.documents.wasm.engine.engine. Raises InvalidBundle if its dependencies are not installed."""
     try:
-        return importlib.import_module("cluster.wasm.engine")
+        return importlib.import_module("cluster.documents.wasm.engine.engine")
     except ImportError as error:
         raise InvalidBundle("WebAssembly support is not installed: pip install 'moot[wasm]'") from error
 

@@ -18,7 +18,7 @@ from types import CodeType
 from typing import Any, Final
 
 from cluster.documents.sandbox import author_builtins
-from cluster.documents.sandbox.instrument import instrument
+from cluster.documents.sandbox.rewrite.instrument import instrument
 from cluster.documents.wasm.names import WORDS
 from cluster.ids import Principal
 

@@ -19,19 +19,19 @@ from typing import Any, Final, TypeVar
 
 from msgspec import UNSET
 
+from cluster.documents.api.document import RESERVED, Before, Document, DocumentType, anyone, on, read
 from cluster.documents.declaration.aggregates import Aggregate
-from cluster.documents.declaration.document import RESERVED, Before, Document, DocumentType, anyone, on, read
 from cluster.documents.declaration.links import Link
 from cluster.documents.declaration.presence import Presence
 from cluster.documents.declaration.sent_tables import table_warning
 from cluster.documents.handlers.context import Command, Maybe
 from cluster.documents.http.requests import Request, Response
 from cluster.documents.state import Event, FieldOptions, Record, Refused, StateType, latest, state_type
-from cluster.documents.state.annotations import TableType
-from cluster.documents.state.dicts import DictType
 from cluster.documents.state.fields import ABSENT
-from cluster.documents.state.lists import ListType
-from cluster.documents.state.record import RecordType
+from cluster.documents.state.values.annotations import TableType
+from cluster.documents.state.values.dicts import DictType
+from cluster.documents.state.values.lists import ListType
+from cluster.documents.state.values.record import RecordType
 from cluster.documents.wasm import manifest as declared
 from cluster.documents.wasm.aggregates import aggregate_class
 from cluster.documents.wasm.calls import Declared, GuestFunction, Parameter, Read, entry_types

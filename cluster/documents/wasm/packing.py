@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster import zstd
 from cluster.documents.wasm.guest import UnfitModule
+from cluster.foundation import zstd
 
 PACKED_BYTES_MIN: Final = 128 * 1024
 MODULE_BYTES_MAX: Final = 32 * 1024 * 1024

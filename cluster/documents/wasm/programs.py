@@ -1,7 +1,7 @@
 """Handler calls for JavaScript programs. They read the state on demand, so they need not declare their reads in advance.
 
 Invariant: a read has no side effects on the host, and its cost depends only on its result. It is charged to the call's fuel,
-because a node may run a call twice to compare the outcomes (cluster/wasm/kept.py).
+because a node may run a call twice to compare the outcomes (cluster/documents/wasm/engine/instance_cache.py).
 """
 
 from __future__ import annotations
@@ -11,14 +11,14 @@ from collections.abc import Callable, Mapping
 from typing import Any, ClassVar, Final
 
 from cluster.documents import canonical_json
-from cluster.documents.declaration.document import Document
+from cluster.documents.api.document import Document
 from cluster.documents.declaration.links import Linked
 from cluster.documents.handlers.context import Command
 from cluster.documents.local_time.zones import Zones
 from cluster.documents.meter import ITEMS_PER_STEP, METER
 from cluster.documents.runtime import READ_BYTES_MAX
 from cluster.documents.state.operator_patch import OPERATIONS_MAX, check_operations
-from cluster.documents.state.table import RowIdType, TableType
+from cluster.documents.state.values.table import RowIdType, TableType
 from cluster.documents.wasm.calls import GuestFunction, entry_types, random_digits
 from cluster.documents.wasm.guest import PROGRAM_FUEL_PER_STEP, Ended, Unreadable
 

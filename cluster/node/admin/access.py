@@ -10,13 +10,13 @@ import asyncio
 import time
 from typing import TYPE_CHECKING, Final
 
-from cluster.access import ANYONE, RESERVED_AUTHORITIES, Access, Authority, Login, Role
-from cluster.config import address_text
 from cluster.errors import InvalidRequest, PermissionDenied
+from cluster.foundation.access import ANYONE, RESERVED_AUTHORITIES, Access, Authority, Login, Role
+from cluster.foundation.config import address_text
 from cluster.gossip.messages import State
 from cluster.ids import Principal, check_space
-from cluster.node.admin import spaces
 from cluster.node.admin.context import AdminContext, Row
+from cluster.node.admin.spaces import deployments as spaces
 from cluster.node.membership.membership import NodeStatus
 from cluster.shard.system.access import INVITATIONS_MAX, LIMITS_PROTOCOL_VERSION
 
@@ -41,8 +41,8 @@ async def add_authority(context: AdminContext, request: Row) -> Row:
             raise InvalidRequest("an anonymous authority cannot have an issuer")
         return await decide(context, {"do": "add_anonymous", **{name: request[name] for name in ("name", "spaces", "reason")}})
     if request["issuer"]:
+        from cluster.foundation.security.key_sets import read_key_set
         from cluster.node.issuer_keys import fetch_keys  # not needed in a plain cluster
-        from cluster.security.key_sets import read_key_set
 
         url, given = request["issuer"], request["keys"]
         if not url.startswith(("https://", "http://")):
@@ -131,7 +131,7 @@ async def revoke_tokens(context: AdminContext, request: Row) -> Row:
 
 async def create_invitation(context: AdminContext, request: Row) -> Row:
     """AdminService.CreateInvitation."""
-    from cluster.security.invitation import Invitation  # not needed in a plain cluster
+    from cluster.foundation.security.invitation import Invitation  # not needed in a plain cluster
 
     security = security_of(context)
     if not INVITATION_MS_MIN <= request["duration_ms"] <= INVITATION_MS_MAX:

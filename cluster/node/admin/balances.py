@@ -7,12 +7,12 @@ from typing import Final
 
 import msgspec
 
-from cluster.access import CLUSTER_AUTHORITY
 from cluster.errors import Applied, ClusterError, InvalidRequest, Unavailable
-from cluster.node.admin import spaces
+from cluster.foundation.access import CLUSTER_AUTHORITY
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.node.admin.context import AdminContext, Row, list_limit
+from cluster.node.admin.spaces import deployments as spaces
 from cluster.node.system_document import send_until_answered
-from cluster.session.operations import Kind, Operation
 from cluster.shard.model.usage import ACCOUNTS, Uses
 
 ACCOUNT: Final = Path(__file__).with_name("account.py")

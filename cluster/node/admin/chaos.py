@@ -14,9 +14,9 @@ from functools import partial
 from typing import Final
 
 from cluster.errors import InvalidRequest
-from cluster.logs import log_event
+from cluster.foundation.logs import log_event
 from cluster.node.admin.context import AdminContext, Row
-from cluster.transport.delayed_links import NOTHING_PASSES
+from cluster.node.transport.delayed_links import NOTHING_PASSES
 
 DURATION_MS_MAX: Final = 30_000
 ANSWER_S: Final = 0.1

@@ -9,33 +9,33 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 import msgspec
 
-from cluster.access import SecretsInForce
-from cluster.archive.objects import Objects
-from cluster.core.node_core import NodeCore
 from cluster.errors import Applied, InvalidRequest, NoReplica, NotLeader, Unavailable, UnknownShard
+from cluster.foundation.access import SecretsInForce
+from cluster.foundation.session.operations import Operation, Reply
 from cluster.ids import DocumentId, NodeId, ShardId
 from cluster.node.admin.leader_calls import LeaderCalls
 from cluster.node.admin.node_calls import AskNode
 from cluster.node.admin.node_loop import AdminLoop
-from cluster.node.call_times import CallTimes
 from cluster.node.code_analysis import CodeAnalysis
+from cluster.node.core.node_core import NodeCore
 from cluster.node.loop import monotonic_ms
 from cluster.node.membership.join_server import wall_ms
 from cluster.node.membership.membership import NodeStatus
 from cluster.node.membership.shared_secrets import SharedSecrets
-from cluster.node.peer_packets import PeerPackets
+from cluster.node.monitoring.call_times import CallTimes
+from cluster.node.monitoring.peer_packets import PeerPackets
 from cluster.node.safety_copies import SafetyCopies
 from cluster.node.system_document import Ask, SystemDocumentClient
-from cluster.session.operations import Operation, Reply
+from cluster.node.transport.delayed_links import DelayedLinks
+from cluster.shard.archive.objects import Objects
+from cluster.shard.map.map import Shard, ShardMap
 from cluster.shard.model.failures import HandlerFailure
 from cluster.shard.replica import ShardReplica
-from cluster.shardmap.map import Shard, ShardMap
-from cluster.storage.engine import Engine
-from cluster.storage.history import HistoryStore
-from cluster.transport.delayed_links import DelayedLinks
+from cluster.shard.storage.engine import Engine
+from cluster.shard.storage.history import HistoryStore
 
 if TYPE_CHECKING:
-    from cluster.security.tokens import TokenSigner
+    from cluster.foundation.security.tokens import TokenSigner
 
 LIST_LIMIT_MAX = 1000
 PIECE: Final = 1_000
@@ -122,7 +122,7 @@ class AdminContext:
     handler_failures: the recent failures on this node, oldest first.
     peer_refusals: returns the peers for which either side rejects the connection, with the reasons.
     versions: returns the protocol version of each connected peer.
-    node_metrics: see `cluster.node.node_metrics`.
+    node_metrics: see `cluster.node.telemetry.metrics`.
     times: the latency of client calls.
     packets: the TCP packet counts for each peer.
     streams, streams_max: the open streams of each principal on this node, and the limit on their number per principal.

@@ -10,7 +10,7 @@ import re
 from typing import Final
 
 import cluster
-from cluster.logs import remembered
+from cluster.foundation.logs import remembered
 from cluster.node.admin.context import AdminContext, Row
 from cluster.shard.model.failures import HandlerFailure
 

@@ -14,19 +14,19 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 
-from cluster.core.node_core import NodeCore
 from cluster.errors import ClusterError, InvalidRequest, NodeRemoved
+from cluster.foundation.logs import log_event
 from cluster.gossip.messages import State
 from cluster.ids import SYSTEM_SHARD, NodeId
-from cluster.logs import log_event
 from cluster.node.admin.context import Row
 from cluster.node.admin.node_calls import AskNode, call_node
+from cluster.node.core.node_core import NodeCore
 from cluster.node.membership.membership import NodeStatus
 from cluster.node.system_document import SystemDocumentClient
-from cluster.placement.drain import Blocker, Others, blocks_decommission, blocks_drain
+from cluster.shard.map import nodes as registry
+from cluster.shard.map.nodes import Nodes, Standing
+from cluster.shard.placement.drain import Blocker, Others, blocks_decommission, blocks_drain
 from cluster.shard.system.program import OPERATOR
-from cluster.shardmap import nodes as registry
-from cluster.shardmap.nodes import Nodes, Standing
 
 EMPTY_CHECKS_MIN = 3
 """The number of consecutive checks that must find a node empty, because a new replica may not be in the shard map yet."""

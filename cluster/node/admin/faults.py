@@ -5,21 +5,21 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 
-from cluster.access import Role
-from cluster.core.node_core import NodeCore
-from cluster.core.replicas.halts import HALTS_PROTOCOL_VERSION, Remedy
 from cluster.errors import ClusterError, CommandApplied, InvalidRequest, IsolationUnsafe, LogLost, NotHalted, StorageDamaged
+from cluster.foundation.access import Role
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, Principal, ShardId
 from cluster.node.admin.context import AdminContext, Row, list_limit, wait_until
 from cluster.node.admin.node_calls import call_node
-from cluster.node.admin.runaways import frozen_documents, isolate_parked, parked_rows
+from cluster.node.admin.shards.runaways import frozen_documents, isolate_parked, parked_rows
 from cluster.node.admin.status import lagging_replicas
+from cluster.node.core.node_core import NodeCore
+from cluster.node.core.replicas.halts import HALTS_PROTOCOL_VERSION, Remedy
 from cluster.raft.configuration import voters_of
-from cluster.shard.halted import halted_document, members_since
+from cluster.shard.faults.halted import halted_document, members_since
+from cluster.shard.faults.parking import PURGE_WAITS, SPLIT_WAITS
 from cluster.shard.messages.divergence import Divergence
 from cluster.shard.model.entries import RULES
 from cluster.shard.model.failures import HandlerFailure
-from cluster.shard.parking import PURGE_WAITS, SPLIT_WAITS
 from cluster.shard.replica import ShardReplica
 from cluster.shard.system.program import OPERATOR, REASON_CHARACTERS_MAX, REQUIRE_CHANNEL
 
@@ -65,7 +65,7 @@ async def list_halted(context: AdminContext, request: Row) -> Row:
 
 
 def _log_rows(core: NodeCore) -> Iterator[Row]:
-    """Yield the bounds of the log of each replica whose shard may be blocked (`cluster.overview.blocked_shards`)."""
+    """Yield the bounds of the log of each replica whose shard may be blocked (`cluster.tools.status.blocked_shards`)."""
     for replica in core.replicas.values():
         if not replica.health.may_vote:  # its Raft state may be inconsistent
             continue

@@ -13,13 +13,13 @@ from collections.abc import Awaitable, Callable
 import msgspec
 
 from cluster.errors import ClusterError, InvalidRequest, OutcomeUnknown
+from cluster.foundation.logs import log_event
+from cluster.foundation.payloads import Unredacted
+from cluster.foundation.session.failures import error_of, failure_of
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE, ShardId
-from cluster.logs import log_event
 from cluster.node.admin.leader_messages import LeaderMethod, RequestT, ResponseT
 from cluster.node.admin.node_loop import AdminLoop
-from cluster.payloads import Unredacted
-from cluster.session.failures import error_of, failure_of
-from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.messages.ready import StreamKey
 from cluster.shard.system.program import OPERATOR
 

@@ -12,7 +12,6 @@ from typing import Final
 
 import msgspec
 
-from cluster.core.node_core import NodeCore
 from cluster.errors import InvalidRequest, Unavailable
 from cluster.gossip.messages import State
 from cluster.ids import SYSTEM_SHARD, NodeId
@@ -20,11 +19,12 @@ from cluster.node.admin.context import AdminContext, Row, serving_replica, to_ro
 from cluster.node.admin.drain import check_members, named_nodes
 from cluster.node.admin.leader_messages import SET_MAINTENANCE, Blocker, SetMaintenanceRequest, SetMaintenanceResponse
 from cluster.node.admin.status import current_maintenance, voters_by_shard
-from cluster.placement.drain import Lack
-from cluster.placement.move import CATCH_UP_ENTRIES
-from cluster.placement.tolerance import Tolerance
-from cluster.placement.view import ShardReport
-from cluster.shardmap.nodes import HOST_PREFIX, MAINTAINED_HOST_CHARACTERS_MAX
+from cluster.node.core.node_core import NodeCore
+from cluster.shard.map.nodes import HOST_PREFIX, MAINTAINED_HOST_CHARACTERS_MAX
+from cluster.shard.placement.drain import Lack
+from cluster.shard.placement.move import CATCH_UP_ENTRIES
+from cluster.shard.placement.tolerance import Tolerance
+from cluster.shard.placement.view import ShardReport
 
 DURATION_MS_MAX: Final = 86_400_000
 """One day. A node that will be offline for longer must be drained or decommissioned, so that its replicas are rebuilt."""

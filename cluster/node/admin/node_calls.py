@@ -14,10 +14,10 @@ import msgspec
 from msgspec import Struct
 
 from cluster.errors import ClusterError, OutcomeUnknown
+from cluster.foundation.session.failures import error_of, failure_of
+from cluster.foundation.session.operations import Failure, Kind, Operation, Reply
 from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE, NodeId
 from cluster.node.admin.leader_calls import LeaderCalls
-from cluster.session.failures import error_of, failure_of
-from cluster.session.operations import Failure, Kind, Operation, Reply
 from cluster.shard.system.program import OPERATOR
 
 ASK_NODE: Final = "AskNode"

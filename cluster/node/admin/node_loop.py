@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol, TypeVar
 
-from cluster.core.node_core import NodeCore
-from cluster.node.call_times import CallTimes
-from cluster.session.operations import Operation, Reply
+from cluster.foundation.session.operations import Operation, Reply
+from cluster.node.core.node_core import NodeCore
+from cluster.node.monitoring.call_times import CallTimes
 from cluster.shard.messages.ready import StreamKey
 
 Result = TypeVar("Result")

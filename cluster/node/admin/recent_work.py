@@ -13,14 +13,14 @@ from functools import partial
 from heapq import nlargest
 from typing import Final
 
-from cluster.access import Role
-from cluster.core.clients.streams import WATCHES_PER_STREAM_MAX
-from cluster.core.node_core import NodeCore
+from cluster.foundation.access import Role
 from cluster.ids import DocumentId, Name, Principal
 from cluster.node.admin.context import AdminContext, Row
-from cluster.shard.model.recent_work import SLICE_S, SLICES, Part, Summary
+from cluster.node.core.clients.streams import WATCHES_PER_STREAM_MAX
+from cluster.node.core.node_core import NodeCore
+from cluster.node.transport.tcp_local import SILENCE_MS_MAX
+from cluster.shard.accounting.recent_work import SLICE_S, SLICES, Part, Summary
 from cluster.shard.proposals.asks import Progress, QueueName
-from cluster.transport.tcp_local import SILENCE_MS_MAX
 
 SHOWN_MAX: Final = 5
 HANDLERS_SHOWN_MAX: Final = 10

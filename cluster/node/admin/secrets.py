@@ -12,8 +12,8 @@ import time
 from contextlib import suppress
 from typing import Final
 
-from cluster.access import caller_of
 from cluster.errors import ClusterError, InvalidRequest
+from cluster.foundation.access import caller_of
 from cluster.gossip.messages import State
 from cluster.ids import NodeId
 from cluster.node.admin.access import decide, known_access, security_of
@@ -21,8 +21,8 @@ from cluster.node.admin.context import AdminContext, OwnSecrets, Row, wait_until
 from cluster.node.admin.node_calls import call_node
 from cluster.node.admin.status import voters_by_shard
 from cluster.node.membership.shared_secrets import lacks_secrets
-from cluster.placement.tolerance import Tolerance
 from cluster.shard.model.cluster_metadata import ClusterMetadata
+from cluster.shard.placement.tolerance import Tolerance
 from cluster.shard.system.program import OPERATOR
 
 NEWEST_S: Final = 5.0

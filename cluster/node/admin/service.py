@@ -1,7 +1,7 @@
 """Dispatches the methods of AdminService to their handlers.
 
-Requests and responses are plain dictionaries that mirror admin.proto (`cluster.gateway.admin` converts them). Reads return this
-node's local state. Changes are sent to the system document or forwarded to the leader of a shard.
+Requests and responses are plain dictionaries that mirror admin.proto (`cluster.router.grpc.admin` converts them). Reads return
+this node's local state. Changes are sent to the system document or forwarded to the leader of a shard.
 """
 
 from __future__ import annotations
@@ -17,31 +17,22 @@ from cluster.node.admin import (
     access,
     balances,
     chaos,
-    deletion,
     diagnostics,
-    document_time,
-    documents,
     drain,
     faults,
-    held_alarms,
     leader_messages,
     maintenance,
-    moves,
-    placement,
-    recovery,
-    retired_copies,
-    safety_copy,
     secrets,
     settings,
-    shards,
-    spaces,
-    splits,
     status,
-    transfer,
     upgrade,
 )
 from cluster.node.admin.context import AdminContext, Row
 from cluster.node.admin.node_calls import call_node, serve_node_calls
+from cluster.node.admin.shards import document_time, moves, placement, recovery, retired_copies, safety_copy, splits
+from cluster.node.admin.shards import listing as shards
+from cluster.node.admin.spaces import deletion, documents, held_alarms, transfer
+from cluster.node.admin.spaces import deployments as spaces
 
 
 async def _change_standing(context: AdminContext, request: Row) -> Row:

@@ -5,11 +5,13 @@ from __future__ import annotations
 import msgspec
 from msgspec.structs import asdict
 
-from cluster.config import Choice
-from cluster.decoding import UNDECODABLE
 from cluster.errors import InvalidRequest, InvalidSetting
-from cluster.node.admin import access, hosts, spaces
+from cluster.foundation.config import Choice
+from cluster.foundation.decoding import UNDECODABLE
+from cluster.node.admin import access
 from cluster.node.admin.context import AdminContext, Row
+from cluster.node.admin.spaces import deployments as spaces
+from cluster.node.admin.spaces import hosts
 from cluster.shard.model.entries import RULES, SEMANTICS_MIN
 from cluster.shard.model.settings import NEWER, PAGE_POLICY, SETTINGS, given_settings, parse
 from cluster.shard.model.usage import ACCOUNTS

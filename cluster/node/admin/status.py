@@ -15,26 +15,26 @@ from collections.abc import Iterable, Iterator, Mapping
 from statistics import median
 
 import cluster
-from cluster.access import Role
-from cluster.config import address_text
-from cluster.core.node_core import NodeCore
-from cluster.core.replicas.lagging import Lagging
-from cluster.empty import NO_ENTRIES
+from cluster.foundation.access import Role
+from cluster.foundation.config import address_text
+from cluster.foundation.empty import NO_ENTRIES
 from cluster.gossip.messages import Load, State
 from cluster.ids import NodeId, Principal, ShardId, name_of
-from cluster.node.admin import retired_copies
 from cluster.node.admin.context import AdminContext, Row, in_pieces, to_row
-from cluster.node.admin.document_time import documents_ahead
-from cluster.node.admin.incomplete import incomplete_replicas
 from cluster.node.admin.leader_messages import Maintenance
 from cluster.node.admin.recent_work import recent_work
-from cluster.node.admin.replays import replaying_replicas
-from cluster.node.admin.shards import shards_changing
+from cluster.node.admin.shards import retired_copies
+from cluster.node.admin.shards.document_time import documents_ahead
+from cluster.node.admin.shards.incomplete import incomplete_replicas
+from cluster.node.admin.shards.listing import shards_changing
+from cluster.node.admin.shards.replays import replaying_replicas
+from cluster.node.core.node_core import NodeCore
+from cluster.node.core.replicas.lagging import Lagging
 from cluster.node.membership.membership import NodeStatus
-from cluster.node.resource_usage import MEBIBYTE
-from cluster.placement.tolerance import Tolerance, Voters
+from cluster.node.monitoring.resource_usage import MEBIBYTE
 from cluster.raft.messages import Configuration
-from cluster.shardmap.nodes import HOST_PREFIX, not_to_lead
+from cluster.shard.map.nodes import HOST_PREFIX, not_to_lead
+from cluster.shard.placement.tolerance import Tolerance, Voters
 
 LAGGING_SHOWN_MAX = 100
 """The most lagging replicas in one response. If a node stops accepting entries, all of its replicas lag."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from cluster.errors import InvalidRequest
 from cluster.node.admin.context import AdminContext, Row
+from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from cluster.shard.system.program import REQUIRE_CHANNEL
-from cluster.transport.peer_wire import PROTOCOL_VERSION_MAX
 
 
 async def finish_upgrade(context: AdminContext, request: Row) -> Row:

@@ -1,8 +1,8 @@
 """The builders that wire a node together. None of them opens a port: `Node` starts and stops what they return.
 
-storage    the open data directory, and the files that record how the previous process ended
-core       the node core with its replicas
-network    the peer transport, the loop that drives the core, gossip and membership
-services   the helpers that work after each turn: code analysis, archiving and tracing
-gateway    the servers for clients, operators and metrics
+storage.py   the open data directory, and the files that record how the previous process ended
+core.py      the node core with its replicas
+network.py   the peer transport, the loop that drives the core, gossip and membership
+services.py  the helpers that work after each turn: code analysis, archiving and tracing
+gateway.py   the servers for clients, operators and metrics
 """

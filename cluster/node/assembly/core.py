@@ -10,26 +10,26 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from cluster.archive.names import DAY_MS
-from cluster.config import NodeConfig
-from cluster.core.archiving.config import ArchiveConfig
-from cluster.core.assembly import CoreDependencies, open_core
-from cluster.core.deploy.analyses import AnalysedLoader
-from cluster.core.node_core import CoreConfig, NodeCore
-from cluster.core.placement.controller import LivenessSince
-from cluster.core.replicas.halts import HALTS_PROTOCOL_VERSION
-from cluster.core.replicas.witnesses import COPIES_PROTOCOL_VERSION
+from cluster.foundation.config import NodeConfig
 from cluster.ids import NodeId
 from cluster.node.assembly.storage import Storage
+from cluster.node.core.archiving.config import ArchiveConfig
+from cluster.node.core.assembly import CoreDependencies, open_core
+from cluster.node.core.deploy.analyses import AnalysedLoader
+from cluster.node.core.node_core import CoreConfig, NodeCore
+from cluster.node.core.placement.controller import LivenessSince
+from cluster.node.core.replicas.halts import HALTS_PROTOCOL_VERSION
+from cluster.node.core.replicas.witnesses import COPIES_PROTOCOL_VERSION
 from cluster.node.divergence_hook import loader_for
-from cluster.node.halt_log import HaltLog
-from cluster.node.handler_failures import HandlerFailures
 from cluster.node.loop import monotonic_ms
 from cluster.node.membership.bootstrap import first_hosts
-from cluster.placement.rules import PlacementRules
+from cluster.node.monitoring.halt_log import HaltLog
+from cluster.node.monitoring.handler_failures import HandlerFailures
 from cluster.raft.config import RaftConfig
+from cluster.shard.accounting.recent_work import RecentWork
+from cluster.shard.archive.names import DAY_MS
 from cluster.shard.compaction import CompactionConfig
-from cluster.shard.model.recent_work import RecentWork
+from cluster.shard.placement.rules import PlacementRules
 
 if TYPE_CHECKING:
     pass
@@ -114,7 +114,7 @@ def build_core(
     core.placement.controller.gossip_liveness = gossip_liveness
     core.placement.controller.full_nodes = full_nodes
     if core.archiver is not None:
-        from cluster.node.archiving import ARCHIVE_PROTOCOL_VERSION
+        from cluster.node.archive.uploads import ARCHIVE_PROTOCOL_VERSION
 
         core.archiver.knows_archive = lambda peer: peer_version(peer) >= ARCHIVE_PROTOCOL_VERSION
     return Core(core, loader, handler_failures)
@@ -124,7 +124,7 @@ def archive_rules(config: NodeConfig) -> ArchiveConfig | None:
     """Return this node's archiving configuration, or None if it has no archive."""
     if not config.archive:
         return None
-    from cluster.node.object_store import address_of
+    from cluster.node.archive.object_store import address_of
 
     return ArchiveConfig(
         every_ms=config.archive_every_ms,

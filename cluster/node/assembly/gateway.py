@@ -8,16 +8,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from cluster.config import NodeConfig, disclosed
-from cluster.core.clients.reserved_paths import ReservedPaths
-from cluster.core.node_core import NodeCore
-from cluster.gateway.guest_admission import GuestAdmission
-from cluster.gateway.identity import InsecureHeader
-from cluster.gateway.limits import Limits
-from cluster.gateway.logins import providers
-from cluster.gateway.server import Gateway
-from cluster.gateway.session import Dependencies
-from cluster.gateway.webhook_secrets import WebhookSecrets
+from cluster.foundation.config import NodeConfig, disclosed
+from cluster.foundation.session.operations import Operation, Reply
 from cluster.gossip.messages import State
 from cluster.ids import NodeId
 from cluster.node.admin.context import AdminContext
@@ -28,23 +20,31 @@ from cluster.node.assembly.network import Network
 from cluster.node.assembly.services import Services
 from cluster.node.assembly.storage import Storage
 from cluster.node.backend import NodeBackend, run_batch, run_operation
-from cluster.node.call_times import CallTimes
+from cluster.node.core.clients.reserved_paths import ReservedPaths
+from cluster.node.core.node_core import NodeCore
 from cluster.node.guest_spaces import GuestSpaces
 from cluster.node.loop import monotonic_ms
 from cluster.node.membership.membership import NodeStatus
-from cluster.node.node_metrics import NodeMetrics, Sources
-from cluster.node.open_files import OpenFiles
+from cluster.node.monitoring.call_times import CallTimes
 from cluster.node.public_pages import PublicPages
-from cluster.node.router.failures import serve_failures
-from cluster.session.operations import Operation, Reply
+from cluster.node.router_failures import serve_failures
+from cluster.node.telemetry.metrics import NodeMetrics, Sources
+from cluster.node.watchdogs.open_files import OpenFiles
+from cluster.router.auth.guest_admission import GuestAdmission
+from cluster.router.auth.identity import InsecureHeader
+from cluster.router.auth.logins import providers
+from cluster.router.auth.webhook_secrets import WebhookSecrets
+from cluster.router.limits import Limits
+from cluster.router.server import Gateway
+from cluster.router.sessions.session import Dependencies
 from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.system.program import OPERATOR
 
 if TYPE_CHECKING:
-    from cluster.gateway.guard import App
-    from cluster.gateway.http_server import HttpGateway, HttpServer
     from cluster.node.router.security import RouterSecurity
     from cluster.node.security import NodeSecurity
+    from cluster.router.http.guard import App
+    from cluster.router.http_server import HttpGateway, HttpServer
 
 GATEWAYS_TOLD_MAX = 8
 PRINCIPAL_OPERATIONS_PER_SECOND = 5_000
@@ -202,7 +202,7 @@ def build_gateway(
     backend = NodeBackend(loop, AdminService(context), times, ready, services.tracing)
     serve_failures(context.leaders, loop.core.metadata, core.handler_failures.note)
     if security is not None:
-        from cluster.node.router.issuers import serve_refreshes
+        from cluster.node.router_issuers import serve_refreshes
 
         serve_refreshes(context.leaders, loop.core.metadata, security.issuer_keys)
     return build_servers(config, loop.core, backend, security, node_metrics, times, files, network.members.node_statuses)
@@ -286,7 +286,7 @@ def _http_gateway(
 ) -> HttpGateway | None:
     if not config.http_port:
         return None
-    from cluster.gateway.http_server import HOST, HttpGateway
+    from cluster.router.http_server import HOST, HttpGateway
 
     return HttpGateway(
         backend,
@@ -303,13 +303,13 @@ def _http_gateway(
 def _metrics_server(config: NodeConfig, node_metrics: NodeMetrics, times: CallTimes) -> HttpServer | None:
     if not config.metrics_port:
         return None
-    from cluster.node.metrics import metrics_server
+    from cluster.node.telemetry.prometheus import metrics_server
 
     return metrics_server(node_metrics, times, config.metrics_port)
 
 
 def _metrics_app(node_metrics: NodeMetrics, times: CallTimes) -> App:
-    from cluster.node.metrics import metrics_app
+    from cluster.node.telemetry.prometheus import metrics_app
 
     return metrics_app(node_metrics, times)
 

@@ -9,24 +9,22 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from cluster.access import NodeAccess
-from cluster.config import NodeConfig, is_wildcard
-from cluster.core.lanes import Lane
-from cluster.core.node_core import NodeCore
+from cluster.foundation.access import NodeAccess
+from cluster.foundation.config import NodeConfig, is_wildcard
 from cluster.gossip.messages import Load
 from cluster.ids import NodeId
 from cluster.node.assembly.storage import Storage
 from cluster.node.backend import run_operation
-from cluster.node.disk_space import DiskSpace
-from cluster.node.guard import Guard
+from cluster.node.core.node_core import NodeCore
+from cluster.node.core.peers.lanes import Lane
 from cluster.node.loop import NodeLoop, monotonic_ms
 from cluster.node.membership.bootstrap import (
     Introduce,
     configured_node,
     save_peers,
 )
+from cluster.node.membership.clone_detection import process_id
 from cluster.node.membership.cluster_file import ClusterFile
-from cluster.node.membership.copies import process_id
 from cluster.node.membership.gossip import NodeGossip
 from cluster.node.membership.join_server import (
     JoinServer,
@@ -34,15 +32,17 @@ from cluster.node.membership.join_server import (
 )
 from cluster.node.membership.membership import Membership
 from cluster.node.membership.router_server import ROUTERS_MAX, RouterServer
-from cluster.node.own_clock import OwnClock
-from cluster.node.peer_packets import PeerPackets
-from cluster.node.stall_heartbeats import StallHeartbeater
+from cluster.node.monitoring.clock_skew import OwnClock
+from cluster.node.monitoring.peer_packets import PeerPackets
 from cluster.node.system_document import SystemDocumentClient
-from cluster.shardmap.nodes import Nodes
-from cluster.transport.delayed_links import DelayedLinks
-from cluster.transport.peer import PeerEvents
-from cluster.transport.tcp import TcpPeerTransport
-from cluster.transport.tcp_inbound import OnIntroduction
+from cluster.node.transport.delayed_links import DelayedLinks
+from cluster.node.transport.peer import PeerEvents
+from cluster.node.transport.tcp import TcpPeerTransport
+from cluster.node.transport.tcp_inbound import OnIntroduction
+from cluster.node.watchdogs.disk_space import DiskSpace
+from cluster.node.watchdogs.runaway_guard import Guard
+from cluster.node.watchdogs.stall_heartbeats import StallHeartbeater
+from cluster.shard.map.nodes import Nodes
 
 if TYPE_CHECKING:
     from cluster.node.security import NodeSecurity

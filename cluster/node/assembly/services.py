@@ -8,13 +8,13 @@ import random
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from cluster.config import NodeConfig
-from cluster.core.deploy.analyses import AnalysedLoader
-from cluster.environment import collector
 from cluster.errors import ConfigurationInvalid
-from cluster.logs import log_event
+from cluster.foundation.config import NodeConfig
+from cluster.foundation.environment import collector
+from cluster.foundation.logs import log_event
 from cluster.node.assembly.storage import Storage
 from cluster.node.code_analysis import CodeAnalysis
+from cluster.node.core.deploy.analyses import AnalysedLoader
 from cluster.node.loop import NodeLoop
 from cluster.node.membership.join_server import (
     wall_ms,
@@ -22,11 +22,11 @@ from cluster.node.membership.join_server import (
 from cluster.node.native_code import NativeCode
 
 if TYPE_CHECKING:
-    from cluster.node.archive_reads import ArchiveReads
-    from cluster.node.archiving import Archiving
-    from cluster.node.object_store import ObjectStore
-    from cluster.node.span_export import SpanExport
-    from cluster.node.tracing import Tracing
+    from cluster.node.archive.object_store import ObjectStore
+    from cluster.node.archive.reads import ArchiveReads
+    from cluster.node.archive.uploads import Archiving
+    from cluster.node.telemetry.span_export import SpanExport
+    from cluster.node.telemetry.tracing import Tracing
 
 _log = logging.getLogger(__name__)
 
@@ -54,8 +54,8 @@ def build_services(
     archiver = loop.core.archiver
     archiving = archive_reads = None
     if store is not None and archiver is not None:
-        from cluster.node.archive_reads import ArchiveReads
-        from cluster.node.archiving import Archiving
+        from cluster.node.archive.reads import ArchiveReads
+        from cluster.node.archive.uploads import Archiving
 
         archiving = Archiving(loop, archiver, store.of(storage.cluster_id.hex()), deletes=bool(config.archive_days))
         archive_reads = ArchiveReads(loop, archiver, archiving.store)
@@ -66,7 +66,7 @@ def build_span_export(config: NodeConfig) -> SpanExport | None:
     """Create the span exporter, if tracing is configured. Raises ConfigurationInvalid, unless only `OTEL_*` asked for it."""
     if config.traces:
         try:
-            from cluster.node.span_export import SpanExport
+            from cluster.node.telemetry.span_export import SpanExport
 
             return SpanExport(config)
         except ConfigurationInvalid as error:
@@ -83,7 +83,7 @@ def build_span_export(config: NodeConfig) -> SpanExport | None:
 
 def build_tracing(config: NodeConfig, loop: NodeLoop, export: SpanExport) -> Tracing:
     """Sample client calls, and export their spans after each turn."""
-    from cluster.node.tracing import Tracing
+    from cluster.node.telemetry.tracing import Tracing
 
     loop.core.traces.since_ms = wall_ms()
     tracing = Tracing(config, loop.core.traces, random.Random(), export)

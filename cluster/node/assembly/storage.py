@@ -6,18 +6,18 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from cluster.node.guard import Guard
 from cluster.node.membership.bootstrap import (
     Bootstrap,
 )
 from cluster.node.membership.cluster_file import ClusterFile
-from cluster.node.poison import PageMarker
-from cluster.node.power_loss import PowerLossDetector, kernel_boot_id
-from cluster.node.resource_usage import ResourceUsage, measure
+from cluster.node.monitoring.resource_usage import ResourceUsage, measure
 from cluster.node.safety_copies import DiskSafetyCopies
-from cluster.node.stuck_reads import StuckReads
-from cluster.node.watchdog import Watchdog
-from cluster.storage.rocks import RocksEngine
+from cluster.node.watchdogs.last_resort import Watchdog
+from cluster.node.watchdogs.poison import PageMarker
+from cluster.node.watchdogs.power_loss import PowerLossDetector, kernel_boot_id
+from cluster.node.watchdogs.runaway_guard import Guard
+from cluster.node.watchdogs.stuck_reads import StuckReads
+from cluster.shard.storage.rocks import RocksEngine
 
 if TYPE_CHECKING:
     pass

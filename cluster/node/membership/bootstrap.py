@@ -26,9 +26,6 @@ from typing import TYPE_CHECKING
 import msgspec
 
 import cluster
-from cluster.config import InitialNode, NodeConfig, is_wildcard, split_address
-from cluster.core import node_metadata
-from cluster.core.deploy.metadata import read_metadata
 from cluster.errors import (
     ClockSkewed,
     ClusterError,
@@ -40,10 +37,12 @@ from cluster.errors import (
     Unavailable,
     WrongCluster,
 )
-from cluster.gateway.identity import is_loopback_host
+from cluster.foundation.config import InitialNode, NodeConfig, is_wildcard, split_address
+from cluster.foundation.logs import log_event
+from cluster.foundation.session.failures import error_of
 from cluster.ids import NodeId
-from cluster.logs import log_event
-from cluster.node.disk_space import engine_settings
+from cluster.node.core import node_metadata
+from cluster.node.core.deploy.metadata import read_metadata
 from cluster.node.membership.cluster_file import CLUSTER_FILE, ClusterFile, load_cluster_file, store_cluster_file
 from cluster.node.membership.data_directory import (
     PROCESSES_FILE,
@@ -62,17 +61,18 @@ from cluster.node.membership.data_directory import (
 )
 from cluster.node.membership.hosts import hosts_to_separate, with_host_label
 from cluster.node.membership.join_server import STARTING_PROTOCOL_VERSION, wall_ms
-from cluster.node.open_files import open_files
-from cluster.session.failures import error_of
+from cluster.node.transport.gossip import bind_udp
+from cluster.node.transport.introduction import Introduced, IsNode, introduce, is_any_node
+from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Introduction
+from cluster.node.watchdogs.disk_space import engine_settings
+from cluster.node.watchdogs.open_files import open_files
+from cluster.router.auth.identity import is_loopback_host
+from cluster.shard.map import nodes as registry
+from cluster.shard.map.map import BOOTSTRAP_NODES_MAX
+from cluster.shard.map.nodes import Nodes
 from cluster.shard.model.cluster_metadata import ClusterMetadata
-from cluster.shardmap import nodes as registry
-from cluster.shardmap.map import BOOTSTRAP_NODES_MAX
-from cluster.shardmap.nodes import Nodes
-from cluster.storage.format import NodeIdentity
-from cluster.storage.rocks import RocksEngine, check_unused
-from cluster.transport.gossip import bind_udp
-from cluster.transport.introduction import Introduced, IsNode, introduce, is_any_node
-from cluster.transport.peer_wire import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Introduction
+from cluster.shard.storage.format import NodeIdentity
+from cluster.shard.storage.rocks import RocksEngine, check_unused
 
 if TYPE_CHECKING:
     from cluster.node.membership.credentials import Credentials

@@ -12,9 +12,9 @@ import json
 from dataclasses import dataclass
 from pathlib import Path
 
-from cluster.config import InitialNode
-from cluster.durable_files import replace_file
 from cluster.errors import ConfigurationInvalid, StorageDamaged
+from cluster.foundation.config import InitialNode
+from cluster.foundation.durable_files import replace_file
 
 CLUSTER_FILE = "CLUSTER"
 

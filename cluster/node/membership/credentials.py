@@ -19,17 +19,17 @@ from pathlib import Path
 
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from cluster.access import SecretsInForce
-from cluster.config import NodeConfig
 from cluster.errors import ConfigurationInvalid, InvitationInvalid
-from cluster.logs import log_event
+from cluster.foundation.access import SecretsInForce
+from cluster.foundation.config import NodeConfig
+from cluster.foundation.logs import log_event
+from cluster.foundation.security.certificates import certificate_fingerprint, key_fingerprint
+from cluster.foundation.security.invitation import Invitation
+from cluster.foundation.security.secrets import Secrets, SecretsFolder
+from cluster.foundation.security.tls import PeerContexts, newcomer_context, peer_contexts
+from cluster.foundation.text_files import text_of
 from cluster.node.membership.bootstrap import Introduce, JoinAnswer, Shown, introduce_to
-from cluster.security.certificates import certificate_fingerprint, key_fingerprint
-from cluster.security.invitation import Invitation
-from cluster.security.secrets import Secrets, SecretsFolder
-from cluster.security.tls import PeerContexts, newcomer_context, peer_contexts
-from cluster.text_files import text_of
-from cluster.transport.introduction import fetch_authority
+from cluster.node.transport.introduction import fetch_authority
 
 _log = logging.getLogger(__name__)
 

@@ -5,14 +5,14 @@
     IDENTITY          a copy of the node's identity and boot generation, written at each boot before anything is sent
     CLUSTER           the initial configuration and last known members; see `cluster.node.membership.cluster_file`
     RESTORING         marks an unfinished restore; see `cluster.node.membership.restored`
-    power.json        the state for detecting power loss; see `cluster.node.power_loss`
-    secrets/          the node's credentials in a secure cluster; see `cluster.security.secrets`
+    power.json        the state for detecting power loss; see `cluster.node.watchdogs.power_loss`
+    secrets/          the node's credentials in a secure cluster; see `cluster.foundation.security.secrets`
     store.damaged/    the corrupt store that was replaced, kept for inspection; there is at most one
     before-recovery/  copies of this directory from before quorum recoveries; see `cluster.node.safety_copies`
 
 All shards share one write-ahead log, which includes their votes. Corruption in it therefore affects every replica on the node,
 and none of them may vote or acknowledge again. IDENTITY still has the directory's ID and boot generation, so the node starts
-with an empty store that is marked blank, and its peers give it new replicas (`cluster.core.replicas.lost_logs`). A wiped
+with an empty store that is marked blank, and its peers give it new replicas (`cluster.node.core.replicas.lost_logs`). A wiped
 directory has no IDENTITY either, so it counts as new, and peers reject it under the old name.
 
 Invariants:
@@ -32,20 +32,20 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from cluster.core import node_metadata
-from cluster.core.deploy.metadata import read_metadata
-from cluster.durable_files import replace_file, sync_directory
 from cluster.errors import ConfigurationInvalid, StorageDamaged, WrongCluster
+from cluster.foundation.durable_files import replace_file, sync_directory
+from cluster.foundation.logs import log_event
+from cluster.foundation.private_directories import IGNORE_FILE, keep_private
 from cluster.ids import NodeId
-from cluster.logs import log_event
+from cluster.node.core import node_metadata
+from cluster.node.core.deploy.metadata import read_metadata
 from cluster.node.membership.cluster_file import CLUSTER_FILE
-from cluster.node.power_loss import POWER_FILE
-from cluster.own_folders import IGNORE_FILE, keep_private
-from cluster.storage.format import NodeIdentity, begin_boot, ensure_format, load_identity, store_identity
-from cluster.storage.reserve import RESERVE_FILE
+from cluster.node.watchdogs.power_loss import POWER_FILE
+from cluster.shard.storage.format import NodeIdentity, begin_boot, ensure_format, load_identity, store_identity
+from cluster.shard.storage.reserve import RESERVE_FILE
 
 if TYPE_CHECKING:
-    from cluster.storage.rocks import RocksEngine, RocksSettings
+    from cluster.shard.storage.rocks import RocksEngine, RocksSettings
 
 STORE = "store"
 SECRETS = "secrets"
@@ -56,7 +56,7 @@ IDENTITY_FILE = "IDENTITY"
 RESTORING_FILE = "RESTORING"
 PROCESSES_FILE = "PROCESSES"
 PROCESS_PREFIX = "process-"
-"""The entries of a directory that holds the data directories of several nodes; see `cluster.supervisor.directory`."""
+"""The entries of a directory that holds the data directories of several nodes; see `cluster.tools.supervisor.directory`."""
 NAMES = (
     STORE,
     SECRETS,
@@ -211,7 +211,7 @@ def _check_present(store: Path) -> None:
 
 def _open_engine(path: Path, settings: RocksSettings) -> RocksEngine:
     # The CLI reads IDENTITY through this module, even on a Python for which RocksDB is not installed.
-    from cluster.storage.rocks import RocksEngine
+    from cluster.shard.storage.rocks import RocksEngine
 
     return RocksEngine.open(path / STORE, settings)
 

@@ -16,20 +16,20 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec.structs import replace
 
 import cluster
-from cluster.config import InitialNode, NodeConfig
 from cluster.errors import UnknownNode
+from cluster.foundation.config import InitialNode, NodeConfig
+from cluster.foundation.logs import log_event
 from cluster.gossip.config import SMALL_MEMBERS_LEAVE, GossipConfig
 from cluster.gossip.core import Gossip
 from cluster.gossip.effects import Cut, DataPath, Endpoint, MemberChange, Stalled
 from cluster.gossip.messages import Address, Load, Path, State, Tags
 from cluster.ids import NodeId
-from cluster.logs import log_event
 from cluster.node.loop import monotonic_ms
-from cluster.placement.view import Liveness
-from cluster.transport.gossip import GossipTransport, clock_ms
+from cluster.node.transport.gossip import GossipTransport, clock_ms
+from cluster.shard.placement.view import Liveness
 
 if TYPE_CHECKING:
-    from cluster.security.sealing import Seal
+    from cluster.foundation.security.sealing import Seal
 
 LOAD_EVERY_MS: Final = 5_000
 """How often changes in load are gossiped. In a small cluster, a new shard map version is gossiped immediately."""

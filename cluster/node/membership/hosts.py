@@ -9,10 +9,10 @@ from __future__ import annotations
 from dataclasses import replace
 from hashlib import blake2b
 
-from cluster.config import InitialNode, NodeConfig, is_wildcard
-from cluster.gateway.identity import is_loopback_host
+from cluster.foundation.config import InitialNode, NodeConfig, is_wildcard
 from cluster.ids import NodeId
-from cluster.shardmap.nodes import MAINTAINED_HOST_CHARACTERS_MAX
+from cluster.router.auth.identity import is_loopback_host
+from cluster.shard.map.nodes import MAINTAINED_HOST_CHARACTERS_MAX
 
 
 def host_label(address: str) -> str:

@@ -23,9 +23,6 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 import cluster
-from cluster.access import NO_ACCESS, NodeAccess
-from cluster.config import InitialNode, is_wildcard
-from cluster.core.node_core import NodeCore
 from cluster.errors import (
     ClockSkewed,
     ClusterError,
@@ -38,23 +35,26 @@ from cluster.errors import (
     Unavailable,
     WrongCluster,
 )
-from cluster.gateway import audit
+from cluster.foundation.access import NO_ACCESS, NodeAccess
+from cluster.foundation.config import InitialNode, is_wildcard
+from cluster.foundation.logs import log_event
+from cluster.foundation.session.failures import failure_of
 from cluster.ids import NodeId, is_router
-from cluster.logs import log_event
-from cluster.node.membership.copies import check_not_running
+from cluster.node.core.node_core import NodeCore
+from cluster.node.membership.clone_detection import check_not_running
 from cluster.node.membership.router_server import RouterServer
 from cluster.node.membership.shared_secrets import SharedSecrets, may_give
 from cluster.node.system_document import SystemDocumentClient, refusal_of
-from cluster.session.failures import failure_of
+from cluster.node.transport.introduction import Introduced
+from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Introduction
+from cluster.router.auth import audit
+from cluster.shard.map import nodes as registry
+from cluster.shard.map.nodes import RegisteredNode, Standing
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.system import nodes as requests
-from cluster.shardmap import nodes as registry
-from cluster.shardmap.nodes import RegisteredNode, Standing
-from cluster.transport.introduction import Introduced
-from cluster.transport.peer_wire import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Introduction
 
 if TYPE_CHECKING:
-    from cluster.security.certificates import Proof
+    from cluster.foundation.security.certificates import Proof
 
 ACCESS_PROTOCOL_VERSION = 2
 """The first protocol version that supports the system document's channels `join` and `access`."""
@@ -258,7 +258,7 @@ class JoinServer:
 
     async def _check_invitation(self, secret: str, directory: bytes, authority: bytes) -> str:
         """Validate an invitation locally, so that unauthenticated clients cannot fill the system document's log."""
-        from cluster.security.invitation import Invitation  # not needed in a plain cluster
+        from cluster.foundation.security.invitation import Invitation  # not needed in a plain cluster
 
         try:
             digest = Invitation(authority, bytes.fromhex(secret)).digest

@@ -18,20 +18,20 @@ from typing import Protocol
 
 import msgspec
 
-from cluster.access import NodeAccess, SecretsInForce
-from cluster.config import InitialNode, NodeConfig, address_text
-from cluster.core.node_core import NodeCore
 from cluster.errors import ClusterError, IdentityFenced, NodeRemoved, Unavailable
+from cluster.foundation.access import NodeAccess, SecretsInForce
+from cluster.foundation.config import InitialNode, NodeConfig, address_text
+from cluster.foundation.logs import log_event
 from cluster.gossip.core import Gossip
 from cluster.gossip.messages import Address, Load, State, Tags
 from cluster.ids import SYSTEM_SHARD, NodeId
-from cluster.logs import log_event
+from cluster.node.core.node_core import NodeCore
 from cluster.node.membership.bootstrap import Introduce, configured_node, named_addresses
 from cluster.node.membership.join_server import initial_registration, register_message, wall_ms
 from cluster.node.membership.relocated import Relocated
 from cluster.node.membership.shared_secrets import SharedSecrets, lacks_secrets
-from cluster.shardmap import nodes as registry
-from cluster.shardmap.nodes import Nodes, RegisteredNode, Standing
+from cluster.shard.map import nodes as registry
+from cluster.shard.map.nodes import Nodes, RegisteredNode, Standing
 
 INTRODUCE_RETRY_S = 0.5
 RECHECK_S = 5.0

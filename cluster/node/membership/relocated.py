@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from cluster.ids import NodeId
-from cluster.shardmap.nodes import RegisteredNode
+from cluster.shard.map.nodes import RegisteredNode
 
 PeerAddress = tuple[str, int]
 

@@ -13,16 +13,16 @@ import time
 from collections.abc import Generator
 from pathlib import Path
 
-from cluster.config import PEER_PORT_DEFAULT
-from cluster.core import node_metadata
-from cluster.durable_files import replace_file, sync_directory
+from cluster.foundation.config import PEER_PORT_DEFAULT
+from cluster.foundation.durable_files import replace_file, sync_directory
 from cluster.ids import NodeId
+from cluster.node.core import node_metadata
 from cluster.node.membership.cluster_file import ClusterFile, store_cluster_file
 from cluster.node.membership.data_directory import RESTORING_FILE, open_directory
-from cluster.restore.catalog import Archive
-from cluster.restore.restore import Plan, Restore
-from cluster.shardmap.nodes import RegisteredNode, Standing
-from cluster.storage.rocks import RocksSettings
+from cluster.node.restore.catalog.catalog import Archive
+from cluster.node.restore.restore import Plan, Restore
+from cluster.shard.map.nodes import RegisteredNode, Standing
+from cluster.shard.storage.rocks import RocksSettings
 
 CLUSTER_ID_BYTES = 16
 UNKNOWN_PLACE = ("0.0.0.0", PEER_PORT_DEFAULT, PEER_PORT_DEFAULT + 1, PEER_PORT_DEFAULT - 1)
@@ -48,7 +48,7 @@ def write_directory(path: Path, node: NodeId, archive: Archive, plan: Plan, numb
     finally:
         engine.close()
     if plan.metadata.access.secure:
-        from cluster.security.secrets import Secrets, SecretsFolder
+        from cluster.foundation.security.secrets import Secrets, SecretsFolder
 
         SecretsFolder(path).store(Secrets.create())
     shards, factor = len(plan.shard_map.shards) - 1, plan.metadata.placement.replication_factor

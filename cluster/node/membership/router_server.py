@@ -10,17 +10,17 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final, Protocol
 
 import cluster
-from cluster.config import address_text, split_address
-from cluster.core.node_core import NodeCore
-from cluster.core.routers import AttachedRouter
 from cluster.errors import ConfigurationInvalid, ReleaseMismatch, Unavailable
+from cluster.foundation.config import address_text, split_address
+from cluster.foundation.logs import log_event
 from cluster.ids import NodeId, check_peer
-from cluster.logs import log_event
-from cluster.transport.peer_wire import Introduction
+from cluster.node.core.node_core import NodeCore
+from cluster.node.core.routers import AttachedRouter
+from cluster.node.transport.peer_wire import Introduction
 
 if TYPE_CHECKING:
+    from cluster.foundation.security.certificates import Proof
     from cluster.node.security import NodeSecurity
-    from cluster.security.certificates import Proof
 
 ROUTERS_PROTOCOL_VERSION: Final = 4
 ROUTERS_MAX: Final = 128

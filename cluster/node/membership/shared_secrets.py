@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from cluster.access import Access, SecretsInForce
+from cluster.foundation.access import Access, SecretsInForce
 
 
 class SharedSecrets(Protocol):

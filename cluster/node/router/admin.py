@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Any, Final, NoReturn
 
-from cluster.core.node_core import NodeCore
 from cluster.errors import MemberRequired
+from cluster.node.core.node_core import NodeCore
 
 NAMED_MAX: Final = 5
 

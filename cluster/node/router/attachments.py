@@ -11,10 +11,10 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
 
-from cluster.core.node_core import NodeCore
 from cluster.errors import ClusterError, ConfigurationInvalid
+from cluster.foundation.logs import log_event
 from cluster.ids import NodeId
-from cluster.logs import log_event
+from cluster.node.core.node_core import NodeCore
 from cluster.node.membership.membership import Dialer
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 

@@ -5,20 +5,20 @@ from __future__ import annotations
 import os
 import random
 
-from cluster.config import NodeConfig
-from cluster.core import node_metadata
-from cluster.core.assembly import CoreDependencies, open_core
-from cluster.core.node_core import CoreConfig, NodeCore
 from cluster.documents.quarantine import Read
 from cluster.documents.runaways import Runaway
 from cluster.documents.runtime import Loader
+from cluster.foundation.config import NodeConfig
 from cluster.ids import NodeId
+from cluster.node.core import node_metadata
+from cluster.node.core.assembly import CoreDependencies, open_core
+from cluster.node.core.node_core import CoreConfig, NodeCore
 from cluster.node.loop import monotonic_ms
 from cluster.node.membership.bootstrap import JoinAnswer
-from cluster.node.stuck_reads import log_interrupted
+from cluster.node.watchdogs.stuck_reads import log_interrupted
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.failures import OnFailure
-from cluster.storage.engine import Engine
+from cluster.shard.storage.engine import Engine
 
 
 class NoCrashRecord:

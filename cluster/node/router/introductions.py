@@ -1,4 +1,4 @@
-"""The requests with which a router finds its cluster and attaches to a member (see `cluster.transport.introduction`)."""
+"""The requests with which a router finds its cluster and attaches to a member (see `cluster.node.transport.introduction`)."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from cluster.config import NodeConfig, address_text
 from cluster.errors import ConfigurationInvalid, InvitationInvalid, ReleaseMismatch, Unavailable, WrongCluster
+from cluster.foundation.config import NodeConfig, address_text
 from cluster.ids import NodeId
 from cluster.node.membership.bootstrap import JoinAnswer, check_accepted, check_answer, introduction_of
 from cluster.node.membership.join_server import wall_ms
 from cluster.node.membership.router_server import ROUTERS_PROTOCOL_VERSION
-from cluster.transport.introduction import NOT_INVITED, Introduced, introduce, is_any_node
+from cluster.node.transport.introduction import NOT_INVITED, Introduced, introduce, is_any_node
 
 if TYPE_CHECKING:
     from cluster.node.router.security import RouterSecurity

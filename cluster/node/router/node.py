@@ -18,42 +18,42 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from cluster import queued_output
-from cluster.config import NodeConfig
-from cluster.core.deploy.analyses import AnalysedLoader
-from cluster.core.deploy.metadata import read_metadata
-from cluster.core.lanes import Lane
-from cluster.core.node_core import NodeCore
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.quarantine import QUARANTINE
+from cluster.foundation import queued_output
+from cluster.foundation.config import NodeConfig
+from cluster.foundation.logs import log_event
+from cluster.foundation.python_support import require_supported_python
 from cluster.ids import NodeId, router_id
-from cluster.logs import log_event
 from cluster.node.assembly.gateway import Gateways, build_servers
 from cluster.node.assembly.services import build_span_export, build_tracing
 from cluster.node.backend import NodeBackend, run_operation
-from cluster.node.call_times import CallTimes
 from cluster.node.code_analysis import CodeAnalysis
-from cluster.node.disk_space import DiskSpace
-from cluster.node.guard import Guard
+from cluster.node.core.deploy.analyses import AnalysedLoader
+from cluster.node.core.deploy.metadata import read_metadata
+from cluster.node.core.node_core import NodeCore
+from cluster.node.core.peers.lanes import Lane
 from cluster.node.loop import NodeLoop, monotonic_ms
 from cluster.node.membership.bootstrap import JoinAnswer, ask_until_answered, named_addresses
+from cluster.node.monitoring.call_times import CallTimes
+from cluster.node.monitoring.resource_usage import measure
 from cluster.node.native_code import NativeCode
 from cluster.node.node import log_fatal
-from cluster.node.node_metrics import NodeMetrics, Sources
-from cluster.node.open_files import open_files, raise_limit
-from cluster.node.resource_usage import measure
 from cluster.node.rotation import Rotation
 from cluster.node.router.admin import AdminReferral
 from cluster.node.router.attachments import Attachments, members_of
 from cluster.node.router.core import NoCrashRecord, build_core
-from cluster.node.router.failures import FailureRelay
 from cluster.node.router.introductions import Introductions
-from cluster.node.stall_heartbeats import StallHeartbeater
-from cluster.python_support import require_supported_python
-from cluster.storage.engine import Engine
-from cluster.storage.memory import MemoryEngine
-from cluster.transport.peer import PeerCounters
-from cluster.transport.tcp import TcpPeerTransport
+from cluster.node.router_failures import FailureRelay
+from cluster.node.telemetry.metrics import NodeMetrics, Sources
+from cluster.node.transport.peer import PeerCounters
+from cluster.node.transport.tcp import TcpPeerTransport
+from cluster.node.watchdogs.disk_space import DiskSpace
+from cluster.node.watchdogs.open_files import open_files, raise_limit
+from cluster.node.watchdogs.runaway_guard import Guard
+from cluster.node.watchdogs.stall_heartbeats import StallHeartbeater
+from cluster.shard.storage.engine import Engine
+from cluster.shard.storage.memory import MemoryEngine
 
 if TYPE_CHECKING:
     from cluster.node.router.security import RouterKeys, RouterSecurity

@@ -7,23 +7,23 @@ import math
 import ssl
 from pathlib import Path
 
-from cluster.access import Access
-from cluster.config import NodeConfig
-from cluster.core.node_core import NodeCore
 from cluster.errors import ConfigurationInvalid
-from cluster.gateway.audit import refused_peer
-from cluster.gateway.token_identity import TokenIdentity
+from cluster.foundation.access import Access
+from cluster.foundation.config import NodeConfig
+from cluster.foundation.logs import log_event
+from cluster.foundation.security.certificates import hosts_of
+from cluster.foundation.security.issuers import IssuedTokens
+from cluster.foundation.security.router_credential import RouterCredential, decode_token_keys, invalid_credential
+from cluster.foundation.security.tls import gateway_context, peer_contexts
+from cluster.foundation.security.tokens import TokenSigner, TokenVerifier
 from cluster.ids import NodeId
-from cluster.logs import log_event
-from cluster.node.router.issuers import DelegatedKeys
+from cluster.node.core.node_core import NodeCore
+from cluster.node.router_issuers import DelegatedKeys
 from cluster.node.security import ClientCertificate, gateway_names
 from cluster.node.system_document import Ask
-from cluster.security.certificates import hosts_of
-from cluster.security.issuers import IssuedTokens
-from cluster.security.router_credential import RouterCredential, decode_token_keys, invalid_credential
-from cluster.security.tls import gateway_context, peer_contexts
-from cluster.security.tokens import TokenSigner, TokenVerifier
-from cluster.transport.authentication import PeerAuthenticator
+from cluster.node.transport.authentication import PeerAuthenticator
+from cluster.router.auth.audit import refused_peer
+from cluster.router.auth.token_identity import TokenIdentity
 
 _log = logging.getLogger(__name__)
 

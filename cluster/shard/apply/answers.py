@@ -6,8 +6,8 @@ from typing import Final
 
 import msgspec
 
+from cluster.documents.execution.answers import WITHOUT_CODE
 from cluster.documents.runtime import ADOPT_CHANNEL, ANSWER_CHANNEL, NOT_ALLOWED, Answers, Code, refusal_of
-from cluster.documents.views.answers import WITHOUT_CODE
 from cluster.errors import (
     AnsweredError,
     BudgetExceeded,
@@ -21,10 +21,10 @@ from cluster.errors import (
     Poisoned,
     SequenceGap,
 )
+from cluster.foundation.session.failures import failure_of
+from cluster.foundation.session.operations import Failure, Operation, Reply
+from cluster.foundation.session.table import Answer, Verdict
 from cluster.ids import Principal
-from cluster.session.failures import failure_of
-from cluster.session.operations import Failure, Operation, Reply
-from cluster.session.table import Answer, Verdict
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import CommandKind, LogCommand

@@ -25,14 +25,14 @@ from cluster.documents.runtime import (
     RESTORE_CHANNEL,
     THAW_CHANNEL,
 )
-from cluster.documents.state.spellings import readable, respelled
+from cluster.documents.state.json_coercion import readable, respelled
 from cluster.errors import InvalidPayload, UnknownDocument
+from cluster.foundation.session.operations import Operation
 from cluster.ids import DocumentId, check_channel, check_key, check_space
-from cluster.session.operations import Operation
 from cluster.shard.apply import erasures, forks, imports, repairs, thaws
+from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.metadata_cache import MetadataCache
-from cluster.shard.model.program_cache import ProgramCache
 
 NO_PARAMETERS = b"{}"
 """The meaning of an empty payload (documents.proto)."""

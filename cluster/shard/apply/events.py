@@ -20,8 +20,8 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from cluster.documents.runtime import Emission, Instance
+from cluster.foundation.session.operations import Emitted
 from cluster.ids import Principal
-from cluster.session.operations import Emitted
 from cluster.shard.model.document import LiveDocument
 
 EVENTS_MAX = 256

@@ -26,8 +26,8 @@ from cluster.shard.apply.run import Run
 from cluster.shard.model.decoders import of_json
 from cluster.shard.model.document import DocumentCheckpoint, LiveDocument
 from cluster.shard.model.entries import CHAIN_MARK_BYTES, CommandKind, LogCommand
-from cluster.storage import refused_heals
-from cluster.storage.engine import Batch
+from cluster.shard.storage import refused_heals
+from cluster.shard.storage.engine import Batch
 
 HEALER: Final = str(Principal("heal", "moot"))
 """The principal that sends heals. Clients cannot impersonate it, because gateways reject the authority `moot`."""

@@ -16,18 +16,18 @@ import msgspec
 from msgspec import Struct
 
 from cluster.documents.canonical_json import INTEGER_MAX
-from cluster.documents.execution.blobs import files_of
 from cluster.documents.execution.foreign_state import adopted
 from cluster.documents.runtime import Code, Outcome, Settings
+from cluster.documents.state.blob_store import files_of
 from cluster.errors import CodeMissing, DocumentExists, InvalidRequest, TooLarge, UploadLost
 from cluster.ids import DocumentId
 from cluster.shard.apply import incarnations
 from cluster.shard.apply.run import Run
+from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.decoders import of_json
 from cluster.shard.model.document import FREEZE_AFTER_POISON, LiveDocument
 from cluster.shard.model.entries import RULES
 from cluster.shard.model.metadata_cache import MetadataCache
-from cluster.shard.model.program_cache import ProgramCache
 
 STATE_BYTES_MAX: Final = Settings().state_bytes_max
 INDEX_MAX: Final = INTEGER_MAX // 2

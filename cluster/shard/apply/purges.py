@@ -1,7 +1,7 @@
 """Purges documents: removes their checkpoints, index rows and histories, so that a shard no longer stores even their keys.
 
 A purge runs no document code and has no position. Its entry contains only purges, and the floors that take the place of the
-documents (`cluster.shard.model.floors`). The leader decides what to purge (`cluster.core.replicas.purger`).
+documents (`cluster.shard.model.purge_summary`). The leader decides what to purge (`cluster.node.core.retention.purger`).
 
 Invariant: a purge is unconditional. A fuzzy snapshot or base may already lack the document, so its last commands can replay
 against the wrong state. The purge then removes whatever they left, and all replicas agree again.
@@ -12,16 +12,16 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from cluster.foundation.session.table import created_ms
 from cluster.ids import DocumentId, LogIndex, Principal
 from cluster.raft.lineage import Lineage
-from cluster.session.table import created_ms
 from cluster.shard.model.document import DocumentCheckpoint, LiveDocument
 from cluster.shard.model.entries import CommandKind, Entry, LogCommand, floors_of
 from cluster.shard.model.epochs import epoch_after
-from cluster.shard.model.floors import NO_FLOOR, Floor, PurgeNote, merged
+from cluster.shard.model.purge_summary import NO_FLOOR, Floor, PurgeNote, merged
 from cluster.shard.persistence.cache import DocumentCache
-from cluster.storage.engine import Batch
-from cluster.storage.history import HistoryStore
+from cluster.shard.storage.engine import Batch
+from cluster.shard.storage.history import HistoryStore
 
 PURGER: Final = str(Principal("purge", "moot"))
 """The principal that sends purges. Clients cannot impersonate it, because gateways reject the authority `moot`."""

@@ -9,24 +9,24 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol
 
-from cluster.documents.execution.author_errors import error_id_at
+from cluster.documents.handlers.author_errors import error_id_at
 from cluster.documents.runtime import ADDED_CHANNEL, Code, Invocation, Limits, Outcome, Settings
 from cluster.errors import ApplyHalted, ClusterError, DocumentFrozen, Overloaded, PermissionDenied
+from cluster.foundation.payloads import Unredacted
+from cluster.foundation.session.failures import failure_of
+from cluster.foundation.session.operations import Reply
+from cluster.foundation.session.table import Answer, Verdict, payload_digest
+from cluster.foundation.session.trace_context import Context
 from cluster.ids import Principal, ShardId
-from cluster.payloads import Unredacted
-from cluster.session.failures import failure_of
-from cluster.session.operations import Reply
-from cluster.session.table import Answer, Verdict, payload_digest
-from cluster.session.trace_context import Context
 from cluster.shard.apply import aborts, deliveries, endings, incarnations, upgrades
 from cluster.shard.apply.answers import answers_of, failure_of_outcome, of_stranger, reply_to_verdict
 from cluster.shard.apply.events import note_events
 from cluster.shard.apply.kinds import KINDS, NEED_CODE, Trait, kinds_with
 from cluster.shard.apply.run import Run
 from cluster.shard.apply.task import Task
+from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.document import FREEZE_AFTER_POISON, LiveDocument, Ran
 from cluster.shard.model.entries import RULES, CommandKind, Isolation, LogCommand, Pin, pins_of
-from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.persistence.cache import DocumentCache
 
 PRINCIPALS_KEPT_MAX = 4096

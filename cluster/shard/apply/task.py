@@ -6,8 +6,8 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
+from cluster.foundation.session.operations import Reply
 from cluster.ids import LogIndex, Name, ShardId
-from cluster.session.operations import Reply
 from cluster.shard.apply.answers import Origin
 from cluster.shard.model.document import LiveDocument, Ran
 from cluster.shard.model.entries import Abort, Entry, Isolation

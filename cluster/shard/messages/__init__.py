@@ -1,10 +1,9 @@
 """The messages that nodes exchange about shards. They are plain data.
 
-ready          the output of one turn of a node, and the messages about shards and their replicas
-items          queries about messages between documents
-files          messages about large files
-placement      reports to the placement controller, and its orders
-halts          messages about a command that has halted a replica or parked a document
-copies         messages about retired copies
-divergence     messages about documents whose replicas have diverged
+ready.py       the output of one turn of a node, and the messages about shards and their replicas
+files.py       messages about large files
+placement.py   reports to the placement controller, and its orders
+halts.py       messages about a command that has halted a replica or parked a document
+copies.py      messages about retired copies
+divergence.py  messages about documents whose replicas have diverged
 """

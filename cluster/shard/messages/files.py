@@ -1,4 +1,4 @@
-"""The messages that nodes exchange about large files (`cluster.core.files`)."""
+"""The messages that nodes exchange about large files (`cluster.node.core.files`)."""
 
 from __future__ import annotations
 

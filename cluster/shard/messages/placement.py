@@ -33,7 +33,8 @@ class Weight(Struct, frozen=True, array_like=True, gc=False):
 
 
 class ShardState(Struct, frozen=True, array_like=True, gc=False):
-    """A leader's report of its shard's membership, replication lag and load. See `cluster.placement.move.ConfigurationStatus`.
+    """A leader's report of its shard's membership, replication lag and load. See
+    `cluster.shard.placement.move.ConfigurationStatus`.
 
     lags: the lag of each member, in the order of `places`.
     held: why the controller must not change the membership now, or empty if it may.
@@ -71,7 +72,7 @@ class ReportItem(Struct, frozen=True, array_like=True, tag=26):
 
 
 class OrderedMove(Struct, frozen=True, array_like=True, gc=False, tag=1):
-    """The placement controller's order to move a replica. See `cluster.placement.plan.Move`.
+    """The placement controller's order to move a replica. See `cluster.shard.placement.plan.Move`.
 
     leaving, joining: node names. An empty name means no node.
     index: for an order that only removes a replica, the log index of the Raft configuration for which the order is valid. None
@@ -85,7 +86,7 @@ class OrderedMove(Struct, frozen=True, array_like=True, gc=False, tag=1):
 
 
 class OrderedTransfer(Struct, frozen=True, array_like=True, gc=False, tag=2):
-    """The placement controller's order to transfer a shard's leadership. See `cluster.placement.plan.Transfer`."""
+    """The placement controller's order to transfer a shard's leadership. See `cluster.shard.placement.plan.Transfer`."""
 
     shard: ShardId
     to: NodeId

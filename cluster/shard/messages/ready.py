@@ -9,17 +9,17 @@ from __future__ import annotations
 
 from msgspec import Struct, field, structs
 
+from cluster.foundation.session.operations import Delta, Operation, Reply
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.raft.messages import Message
-from cluster.session.operations import Delta, Operation, Reply
 from cluster.shard.archived import Archived
+from cluster.shard.map.map import Shard
 from cluster.shard.messages.copies import CopyQuery, CopyReply, RetiredHistoryChunk, RetiredHistoryPull
 from cluster.shard.messages.divergence import AppliedItem, DivergenceItem, HealedItem
 from cluster.shard.messages.files import FileItem, PartReply
 from cluster.shard.messages.halts import AbortQuery, AbortReply, HaltQuery, HaltReply
 from cluster.shard.messages.placement import PlacementItem
-from cluster.shardmap.map import Shard
-from cluster.storage.engine import Batch
+from cluster.shard.storage.engine import Batch
 
 StreamKey = tuple[NodeId, int]
 """The ID of a client stream: the node whose gateway holds it, and its positive number on that node.
@@ -262,7 +262,7 @@ class SnapshotRequest(Struct, frozen=True, array_like=True, tag=8):
 
 
 class SnapshotOpening(Struct, frozen=True, array_like=True, tag=9):
-    """A leader's offer of a snapshot, which starts a transfer. See `cluster.core.snapshot.transfers`.
+    """A leader's offer of a snapshot, which starts a transfer. See `cluster.node.core.snapshot.transfers`.
 
     transfer: the sender's ID for this transfer.
     point: the sender's checkpoints include all entries up to this index.
@@ -418,9 +418,9 @@ class ReadyBuilder(Struct):
     files_kept: the uploaded files that become durable on this node once all writes so far are durable.
     sync_needed: whether to sync all writes so far, even if this batch is empty or nothing is waiting for it.
     complete: the number of operations in `batch` to keep if the replica that is being processed raises an exception
-    (`cluster.core.replicas.failures`).
+    (`cluster.node.core.replicas.failures`).
     logged_bytes: the size of the entries that were appended or applied, in this turn or earlier ones, since
-    `cluster.core.replicas.log_budget` last reset it.
+    `cluster.node.core.retention.log_budget` last reset it.
     """
 
     batch: Batch = field(default_factory=Batch)

@@ -1,4 +1,5 @@
-"""Causal dependencies between the logs of shards, from which a restore finds a consistent cut (`cluster.restore.cut`).
+"""Causal dependencies between the logs of shards, from which a restore finds a consistent cut
+(`cluster.node.restore.planning.cut`).
 
 All information that flows from one document to another carries a `Cause`: the log entry that last changed the source. The
 leader records it in the entry that it proposes as a result. The cause is part of the request or response, so a new leader
@@ -20,7 +21,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import UNSET, Raw, Struct, UnsetType
 
 from cluster.errors import StorageDamaged
-from cluster.session.operations import Cause
+from cluster.foundation.session.operations import Cause
 from cluster.shard.model.decoders import of_msgpack
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, decode_entry
 

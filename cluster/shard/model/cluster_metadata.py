@@ -12,15 +12,15 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import astuple
 
-from cluster.access import NO_ACCESS, Access, Authority, Login
+from cluster.foundation.access import NO_ACCESS, Access, Authority, Login
 from cluster.ids import SYSTEM_SHARD, NodeId
-from cluster.shard.model.deployments import Space
+from cluster.shard.map.map import MapState
+from cluster.shard.map.nodes import Nodes, PlacementSettings, find
+from cluster.shard.map.recoveries import Recovery
+from cluster.shard.model.code.deployments import Space
 from cluster.shard.model.entries import SEMANTICS, SEMANTICS_MIN
 from cluster.shard.model.settings import SpaceSettings
 from cluster.shard.model.usage import Balance
-from cluster.shardmap.map import MapState
-from cluster.shardmap.nodes import Nodes, PlacementSettings, find
-from cluster.shardmap.recoveries import Recovery
 
 
 class Isolated(Struct, frozen=True, array_like=True):

@@ -7,8 +7,8 @@ from typing import TypeVar
 
 import msgspec
 
-from cluster.decoding import UNDECODABLE
 from cluster.errors import ClusterError
+from cluster.foundation.decoding import UNDECODABLE
 
 T = TypeVar("T")
 

@@ -25,7 +25,7 @@ from typing import Final
 from msgspec import Struct
 
 from cluster.documents.runtime import ItemId
-from cluster.shard.messages.items import Fence
+from cluster.shard.model.outbox_queries import Fence
 
 MEMORY_BYTES: Final = 512
 """The approximate memory used per sender, excluding the response."""

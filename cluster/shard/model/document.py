@@ -22,26 +22,26 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec import Struct
 
-from cluster.documents.execution.blobs import files_of
 from cluster.documents.handlers.alarms import waits_of
 from cluster.documents.handlers.outbox import ITEM_BYTES
 from cluster.documents.runtime import Instance, Item, ItemId, OpenAsk, Outcome, Program
+from cluster.documents.state.blob_store import files_of
 from cluster.errors import StorageDamaged
+from cluster.foundation.session.forgotten_keys import DIGEST_BYTES
+from cluster.foundation.session.table import SessionTable, StoredTable
 from cluster.ids import DocumentId, Position, Principal
-from cluster.session.forgotten_keys import DIGEST_BYTES
-from cluster.session.table import SessionTable, StoredTable
 from cluster.shard.model.decoders import of_msgpack
 from cluster.shard.model.deduplication import DedupEntry, DedupTable
 from cluster.shard.model.entries import CHAIN_MARK_BYTES, LogCommand
 from cluster.shard.model.lifetime import Lifetime, first_due_ms
-from cluster.storage.records import NOT_WAITING, Waiting
+from cluster.shard.storage.records import NOT_WAITING, Waiting
 
 if TYPE_CHECKING:
     from cluster.shard.apply.events import EventBuffer, Watchers
 
 RECORD_FORMAT = 1
 STUB_FORMAT = 2
-"""The format of a stub, which is what remains of a cold document's checkpoint (`cluster.shard.apply.shelving`)."""
+"""The format of a stub, which is what remains of a cold document's checkpoint (`cluster.shard.apply.cold_storage`)."""
 CHAIN_BYTES = 32
 NO_CHAIN = bytes(CHAIN_BYTES)
 NO_CHAIN_MARK = NO_CHAIN[:CHAIN_MARK_BYTES]

@@ -14,14 +14,14 @@ import msgspec
 from msgspec import Struct
 
 from cluster.documents.runtime import Limits
-from cluster.empty import NO_ENTRIES
 from cluster.errors import StorageDamaged
+from cluster.foundation.empty import NO_ENTRIES
+from cluster.foundation.session.operations import Cause
 from cluster.ids import LogIndex
 from cluster.raft.messages import Configuration
-from cluster.session.operations import Cause
+from cluster.shard.map.map import Split
 from cluster.shard.model.decoders import of_msgpack
-from cluster.shard.model.floors import Floor
-from cluster.shardmap.map import Split
+from cluster.shard.model.purge_summary import Floor
 
 SEMANTICS = 5
 """The latest log version, which selects the rules that apply follows. See `RULES`."""
@@ -33,7 +33,7 @@ SEMANTICS_MIN = 1
 class Rules(NamedTuple):
     """The feature flags of one log version, which determine how its entries are applied.
 
-    keeps_keys: documents track evicted idempotency keys (`cluster.session.forgotten_keys`).
+    keeps_keys: documents track evicted idempotency keys (`cluster.foundation.session.forgotten_keys`).
     limits_answers: the total size of the responses that a document stores for deduplication is limited.
     many_sessions: documents retain more sessions than under earlier log versions.
     shelves: leaders may offload cold documents.
@@ -189,7 +189,7 @@ NOBODY = "nobody@moot"
 """The principal for reading public files. No document admits it, and those reads do not run a document."""
 
 ADDERS = "adders@moot"
-"""The principal that sends a node's coalesced tally increments (`cluster.core.clients.tallies`). Clients cannot use it."""
+"""The principal that sends a node's coalesced tally increments (`cluster.node.core.clients.tallies`). Clients cannot use it."""
 
 UPGRADER = "upgrade@moot"
 """The principal that sends upgrades. Clients cannot use it."""
@@ -208,7 +208,7 @@ class LogCommand(Struct, array_like=True, frozen=True, gc=False):
         DELIVER_CHANNEL: it is a message from another document.
         SENT_CHANNEL: it is the result of an outgoing message.
         REPAIR_CHANNEL, ERASE_CHANNEL and similar: it is an operator's request.
-    session, sequence, acked_through: see `cluster.session.table`. A command without a session is not deduplicated.
+    session, sequence, acked_through: see `cluster.foundation.session.table`. A command without a session is not deduplicated.
     code_hash: for CREATE, the new document's code. For SEND, the code that the payload was validated against. If the document
     runs different code when the command is applied, the payload is validated again.
     """
@@ -232,7 +232,8 @@ class Entry(Struct, array_like=True, frozen=True):
     seed: 32 random bytes from the leader's operating system.
     limits: the limits of each space that overrides the default limits. They are logged so that all replicas run a command under
     the same limits.
-    traces: the trace context of each traced command, by offset (`cluster.shard.model.traces`). They do not affect outcomes.
+    traces: the trace context of each traced command, by offset (`cluster.shard.accounting.traces`). They do not affect
+        outcomes.
     causes: the entries of other shards on which the commands depend (`cluster.shard.model.causes`). None unless a command comes
     from another document. The dependencies do not affect any document's state.
     """
@@ -281,9 +282,10 @@ Pin = tuple[int, bool]
 class ExtendedEntry(Entry, array_like=True, frozen=True):
     """A log entry with the optional fields of log version 4.
 
-    isolations: see `cluster.shard.isolations`. A leader logs an isolation after the isolated command, in an entry without
+    isolations: see `cluster.shard.faults.isolations`. A leader logs an isolation after the isolated command, in an entry
+        without
     commands. In the archive, the isolation is also recorded in the entry that contains the isolated command.
-    floors: the floor of each space in which the entry may create or purge documents (`cluster.shard.model.floors`).
+    floors: the floor of each space in which the entry may create or purge documents (`cluster.shard.model.purge_summary`).
     pins: by command offset. A pin is not a field of `LogCommand`, whose bytes replicas of different releases compare.
     """
 

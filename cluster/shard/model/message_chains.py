@@ -18,8 +18,8 @@ from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple, TypeVar
 
 from cluster.documents.handlers.outbox import decode_conclusion, decode_delivery
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import Name
-from cluster.session.operations import Kind, Operation
 from cluster.shard.model.document import LiveDocument, Ran
 from cluster.shard.model.entries import CommandKind, LogCommand, sender_in
 

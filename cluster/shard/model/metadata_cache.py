@@ -11,14 +11,14 @@ from collections.abc import Callable
 
 import msgspec
 
-from cluster.empty import NO_ENTRIES
 from cluster.errors import UnknownSpace
+from cluster.foundation.empty import NO_ENTRIES
 from cluster.ids import SYSTEM_SPACE
 from cluster.shard.model.cluster_metadata import ClusterMetadata, Isolated
-from cluster.shard.model.compilations import Compilations
-from cluster.shard.model.deployments import Space
+from cluster.shard.model.code.compilations import Compilations
+from cluster.shard.model.code.deployments import Space
+from cluster.shard.model.code.unlisted_code import UnlistedCode
 from cluster.shard.model.settings import KnownSettings
-from cluster.shard.model.unlisted_code import UnlistedCode
 from cluster.shard.model.usage import Usage
 
 

@@ -1,4 +1,6 @@
-"""The state of a document that lags behind its shard because one of its commands was interrupted (`cluster.shard.parking`)."""
+"""The state of a document that lags behind its shard because one of its commands was interrupted
+(`cluster.shard.faults.parking`).
+"""
 
 from __future__ import annotations
 

@@ -18,13 +18,13 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import astuple
 
-from cluster.access import Change
-from cluster.archive.names import DAY_MS
-from cluster.config import Range, is_origin, number_of
 from cluster.documents.http.content_policy import checked_extension
 from cluster.documents.runtime import Limits, Settings
-from cluster.documents.state.blob import FILE_BYTES_MAX
+from cluster.documents.state.values.blob import FILE_BYTES_MAX
 from cluster.errors import InvalidSetting
+from cluster.foundation.access import Change
+from cluster.foundation.config import Range, is_origin, number_of
+from cluster.shard.archive.names import DAY_MS
 
 PAGE_POLICY: Final = "page_policy"
 ORIGINS_MAX: Final = 32

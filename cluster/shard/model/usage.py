@@ -7,8 +7,8 @@ nothing is charged twice. Commands that were in flight when their leader failed 
 Views, policies and gates that run for a read are charged by the node that serves it. Reads continue when the balance is
 exhausted, and accrue no debt then; otherwise readers could consume the next payment before any write.
 
-A node may use the steps that the space's account has granted it (`cluster.core.clients.balances`), and a small overdraft while
-it waits for the next grant.
+A node may use the steps that the space's account has granted it (`cluster.node.core.clients.balances`), and a small overdraft
+while it waits for the next grant.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ PINNED_EXCESS_BYTES: Final = 64 << 20
 
 
 class CacheBudget:
-    """The limit and the current size of a node's document caches. `cluster.core.replicas.eviction` enforces the limit.
+    """The limit and the current size of a node's document caches. `cluster.node.core.retention.eviction` enforces the limit.
 
     used_bytes: an upper bound on the total size. Caches report all growth, and each eviction pass starts with an exact count.
     overrun_bytes: the size at which the next pass starts immediately.

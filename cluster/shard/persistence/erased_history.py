@@ -13,9 +13,9 @@ from cluster.documents.runtime import ERASE_CHANNEL, Code
 from cluster.errors import StorageDamaged
 from cluster.ids import DocumentId, LogIndex
 from cluster.shard.model.entries import CommandKind, decode_row, is_cut, row_index
-from cluster.storage import keys
-from cluster.storage.engine import Batch
-from cluster.storage.history import HistoryStore
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Batch
+from cluster.shard.storage.history import HistoryStore
 
 _MARK = ERASE_CHANNEL.encode()
 

@@ -32,8 +32,8 @@ from cluster.shard.model.entries import (
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.erased_history import erases
 from cluster.shard.persistence.old_history import stands_at
-from cluster.storage.engine import Batch
-from cluster.storage.history import HistoryStore, StoredCommands
+from cluster.shard.storage.engine import Batch
+from cluster.shard.storage.history import HistoryStore, StoredCommands
 
 _BEGINNINGS = frozenset((CommandKind.CREATE, CommandKind.FORK, CommandKind.IMPORT))
 

@@ -11,7 +11,7 @@ An idle document keeps only its last row. The stored checkpoint matches that row
 checkpoint is about to be replaced.
 
 Each replica truncates independently, so histories may start at different rows but are identical from there on. With an archive,
-nothing is deleted before it is archived (`cluster.core.archiving.history`).
+nothing is deleted before it is archived (`cluster.node.core.archiving.history`).
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ from cluster.ids import DocumentId
 from cluster.shard.model.document import STUB_FORMAT, LiveDocument, decode_head, decode_record
 from cluster.shard.model.entries import CHAIN_MARK_BYTES, FirstRow, decode_first_row, decode_row, encode_row, row_time_ms
 from cluster.shard.persistence.cache import DocumentCache
-from cluster.storage.engine import Batch
-from cluster.storage.history import HistoryStore, StoredCommands
+from cluster.shard.storage.engine import Batch
+from cluster.shard.storage.history import HistoryStore, StoredCommands
 
 MayGo = Callable[[StoredCommands], bool]
 """A predicate for whether all history before a given row may be deleted now."""

@@ -14,7 +14,7 @@ from cluster.errors import CodeMissing, StaleRoute, StorageDamaged
 from cluster.ids import Name
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.persistence.cache import DocumentCache
-from cluster.storage.keys import document_of
+from cluster.shard.storage.keys import document_of
 
 AT_ONCE: Final = 64
 """The number of documents per batch. A batch of large documents has fewer."""

@@ -10,9 +10,9 @@ from cluster.ids import DocumentId
 from cluster.shard.model.document import NO_CHAIN_MARK
 from cluster.shard.model.entries import decode_row, row_index
 from cluster.shard.persistence.cache import DocumentCache
-from cluster.storage.engine import Batch
-from cluster.storage.history import HistoryStore
-from cluster.storage.keys import INDEX_MAX
+from cluster.shard.storage.engine import Batch
+from cluster.shard.storage.history import HistoryStore
+from cluster.shard.storage.keys import INDEX_MAX
 
 
 def drop_purged(cache: DocumentCache, history: HistoryStore, document: DocumentId, batch: Batch) -> None:

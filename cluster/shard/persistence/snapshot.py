@@ -1,6 +1,6 @@
 """A replica's stored state as a whole, for sending and receiving snapshots.
 
-The sender reads its state in chunks, which `cluster.core.snapshot.transfers` sends. The receiver writes them into a new
+The sender reads its state in chunks, which `cluster.node.core.snapshot.transfers` sends. The receiver writes them into a new
 generation of keys, and then switches to that generation in one small batch.
 
 Each batch that stores a chunk also records the transfer's progress, so the transfer can resume after any crash. `partial`
@@ -21,24 +21,24 @@ from cluster.errors import InvalidName, StorageDamaged
 from cluster.ids import DocumentId, LogIndex, ShardId
 from cluster.raft.messages import HardState, SnapshotMeta
 from cluster.shard.archived import Archived
+from cluster.shard.files.state import Files
+from cluster.shard.map.hashing import Interval, key_hash
+from cluster.shard.map.map import Split
 from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.document import decode_head, waiting_of
 from cluster.shard.model.entries import Isolation, decode_first_row, is_cut, row_index
-from cluster.shard.model.files import Files
-from cluster.shard.model.floors import Floor, PurgeNote, merged
-from cluster.shard.model.program_cache import ProgramCache
+from cluster.shard.model.purge_summary import Floor, PurgeNote, merged
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.erased_history import erase_ahead, erased_through, erases, is_erasure
 from cluster.shard.persistence.last_rows import as_first
 from cluster.shard.persistence.old_history import OldHistory
 from cluster.shard.persistence.split_data import NO_HEIR, MayDelete, SplitChild, SplitLeftovers, SplitStaging
-from cluster.shardmap.hashing import Interval, key_hash
-from cluster.shardmap.map import Split
-from cluster.storage import keys
-from cluster.storage.engine import Batch
-from cluster.storage.history import HistoryStore, erase_history
-from cluster.storage.log import ShardLog, erase_log, found_log
-from cluster.storage.records import NOT_WAITING, RecordStore, Waiting, erase_records, found_records
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Batch
+from cluster.shard.storage.history import HistoryStore, erase_history
+from cluster.shard.storage.log import ShardLog, erase_log, found_log
+from cluster.shard.storage.records import NOT_WAITING, RecordStore, Waiting, erase_records, found_records
 
 Piece = tuple[bytes, bytes]
 """The stored name and body of a checkpoint or a history row."""

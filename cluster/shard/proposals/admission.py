@@ -27,11 +27,11 @@ from operator import attrgetter
 from typing import Final, NamedTuple
 
 from cluster.documents.http.webhooks import webhook_of
-from cluster.empty import NO_ITEMS
+from cluster.foundation.empty import NO_ITEMS
+from cluster.foundation.session.operations import Operation
 from cluster.ids import MOOT_AUTHORITY, LogIndex, Name, ShardId
-from cluster.session.operations import Operation
+from cluster.shard.accounting.fair_shares import LEAST_MS, UNKNOWN_MS, Account, SpaceAccount, payer_of
 from cluster.shard.messages.ready import NOBODY, StreamKey
-from cluster.shard.model.fair_shares import LEAST_MS, UNKNOWN_MS, Account, SpaceAccount, payer_of
 from cluster.shard.scheduling.fair_queue import FairQueue, Flow
 from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS, HandlerCost
 from cluster.shard.scheduling.permits import NEXT_ENTRY, SLOW_LANE, Job, Wait

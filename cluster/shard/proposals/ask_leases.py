@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from cluster.documents.runtime import OpenAsk, Pending
-from cluster.empty import NO_ENTRIES
+from cluster.foundation.empty import NO_ENTRIES
 from cluster.ids import Name
 from cluster.shard.messages.ready import StreamKey
 

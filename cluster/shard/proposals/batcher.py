@@ -23,11 +23,10 @@ from dataclasses import dataclass
 from msgspec import Struct
 
 from cluster.documents.canonical_json import SMALL_BYTES
-from cluster.documents.execution.blobs import files_of
 from cluster.documents.runtime import ADDED_CHANNEL, ADOPT_CHANNEL, UPGRADE_CHANNEL, Code, CodeFailure
 from cluster.documents.seeds import SEED_BYTES
-from cluster.documents.state.blob import uploads_in
-from cluster.empty import NO_ENTRIES, NO_ITEMS
+from cluster.documents.state.blob_store import files_of
+from cluster.documents.state.values.blob import uploads_in
 from cluster.errors import (
     AskClosed,
     BalanceExhausted,
@@ -47,20 +46,24 @@ from cluster.errors import (
     UnknownDocument,
     UploadLost,
 )
-from cluster.guests import guest_in
+from cluster.foundation.empty import NO_ENTRIES, NO_ITEMS
+from cluster.foundation.guests import guest_in
+from cluster.foundation.session.failures import failure_of
+from cluster.foundation.session.identity import IDENTITY_BYTES
+from cluster.foundation.session.operations import Cause, Failure, Kind, Operation, Reply
+from cluster.foundation.session.table import Answer, Verdict
 from cluster.ids import MOOT_AUTHORITY, SYSTEM_KEY, SYSTEM_SPACE, DocumentId, Name, Principal, check_key, check_space
-from cluster.session.failures import failure_of
-from cluster.session.identity import IDENTITY_BYTES
-from cluster.session.operations import Cause, Failure, Kind, Operation, Reply
-from cluster.session.table import Answer, Verdict
+from cluster.shard.accounting.traces import Traces
 from cluster.shard.apply import imports
 from cluster.shard.apply.answers import DENIED_BY, Origin, of_stranger, reply_to_verdict
 from cluster.shard.apply.drafts import NO_PARAMETERS, check_handler
 from cluster.shard.apply.kinds import ASKED, KINDS, Trait, copied_state, kinds_with
 from cluster.shard.apply.runner import PRINCIPALS_KEPT_MAX
 from cluster.shard.apply.upgrades import Upgrades
+from cluster.shard.files.references import UploadedFiles, Voters
 from cluster.shard.messages.ready import NOBODY, ReadyBuilder, StreamKey
 from cluster.shard.model.causes import UNKNOWN, newest
+from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import (
     COMMANDS_MAX,
@@ -76,14 +79,11 @@ from cluster.shard.model.entries import (
     is_document,
 )
 from cluster.shard.model.failures import HandlerFailure, record_failure, settle_reads
-from cluster.shard.model.floors import Floor
 from cluster.shard.model.link_freshness import Unconfirmed
 from cluster.shard.model.metadata_cache import MetadataCache, space_deleted
-from cluster.shard.model.program_cache import ProgramCache
-from cluster.shard.model.traces import Traces
+from cluster.shard.model.purge_summary import Floor
 from cluster.shard.model.usage import Usage
 from cluster.shard.persistence.cache import DocumentCache, Shelved
-from cluster.shard.proposals.uploaded_files import UploadedFiles, Voters
 from cluster.shard.reads.create_on_use import creation
 from cluster.shard.reads.waiting_watches import Waiting
 from cluster.shard.refusals import compared, failure_for_clients, refuse

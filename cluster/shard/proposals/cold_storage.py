@@ -1,9 +1,9 @@
-"""The leader's side of cold storage (`cluster.shard.apply.shelving`): queues operations for cold documents, and the commands
-that offload documents to the archive and reload them.
+"""The leader's side of cold storage (`cluster.shard.apply.cold_storage`): queues operations for cold documents, and the
+commands that offload documents to the archive and reload them.
 
 An operation on a cold document waits until the checkpoint is reloaded, and then runs as if it had just arrived. The node
-fetches the checkpoints (`cluster.core.archiving.fetching`). If the archive does not respond in time, the waiting operations are
-rejected.
+fetches the checkpoints (`cluster.node.core.archiving.fetching`). If the archive does not respond in time, the waiting
+operations are rejected.
 
 Invariant: every queued operation receives exactly one reply. Operations on the same document keep their order.
 
@@ -17,9 +17,9 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.errors import Overloaded
+from cluster.foundation.session.operations import Operation
 from cluster.ids import Name
-from cluster.session.operations import Operation
-from cluster.shard.apply.shelving import SHELVES
+from cluster.shard.apply.cold_storage import SHELVES
 from cluster.shard.messages.ready import StreamKey
 from cluster.shard.model.entries import COMMANDS_MAX, ENTRY_BYTES_MAX, CommandKind, LogCommand
 from cluster.shard.persistence.cache import DocumentCache

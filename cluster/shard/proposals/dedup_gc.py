@@ -17,14 +17,14 @@ from typing import Final
 import msgspec
 
 from cluster.documents.runtime import ItemId
+from cluster.foundation.session.operations import Cause, Kind, Reply
 from cluster.ids import Name
-from cluster.session.operations import Cause, Kind, Reply
 from cluster.shard.apply.deliveries import ForgetOrder
-from cluster.shard.messages.items import WAITS_CHANNEL, Question, encode
 from cluster.shard.model.causes import UNKNOWN
 from cluster.shard.model.deduplication import DedupEntry
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import SUBSCRIBER, CommandKind, LogCommand
+from cluster.shard.model.outbox_queries import WAITS_CHANNEL, Question, encode
 from cluster.shard.persistence.cache import DocumentCache
 
 FORGETS_FROM, KEEPS = 3 / 4, 1 / 2

@@ -24,7 +24,7 @@ import enum
 from typing import NamedTuple
 
 from cluster.documents.runtime import ABSENT, LOST, ItemId
-from cluster.shard.messages.items import Fence, Memory, Standing
+from cluster.shard.model.outbox_queries import Fence, Memory, Standing
 
 
 class Ending(NamedTuple):

@@ -11,16 +11,16 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.empty import NO_ENTRIES
+from cluster.foundation.empty import NO_ENTRIES
 from cluster.ids import Name
 from cluster.shard.apply import endings
 from cluster.shard.apply.upgrades import next_code
-from cluster.shard.model.deployments import Space
+from cluster.shard.model.code.deployments import Space
+from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.lifetime import Lifetime, first_due_ms
 from cluster.shard.model.metadata_cache import MetadataCache
-from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.reads.fanout import Fanout
 
 SETTLING_MS: Final = 3_600_000

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from cluster.empty import NO_ITEMS
 from cluster.errors import Applied, Unavailable
+from cluster.foundation.empty import NO_ITEMS
+from cluster.foundation.session.failures import failure_of
+from cluster.foundation.session.operations import Reply
 from cluster.ids import LogIndex, Name, Term
-from cluster.session.failures import failure_of
-from cluster.session.operations import Reply
 from cluster.shard.apply.answers import Origin
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import LogCommand

@@ -12,9 +12,9 @@ from __future__ import annotations
 import math
 from typing import Final, Self
 
-from cluster.empty import NO_ITEMS
+from cluster.foundation.empty import NO_ITEMS
+from cluster.foundation.session.operations import Cause, Delta, Operation, Reply
 from cluster.ids import Term
-from cluster.session.operations import Cause, Delta, Operation, Reply
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.metadata_cache import MetadataCache
@@ -29,7 +29,7 @@ class LeaderTask:
 
     operations, grants: outgoing operations for the leaders of other documents, and the flow-control credit to return for data
     received from those leaders. The node core sends both, and routes the responses back to the task
-    (`cluster.core.clients.document_streams`).
+    (`cluster.node.core.clients.document_streams`).
     causes: the causal dependencies of the commands from the last `take` (`cluster.shard.model.causes`).
     """
 

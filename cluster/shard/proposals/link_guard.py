@@ -12,8 +12,8 @@ import math
 from typing import Final
 
 from cluster.errors import CodeMissing, Overloaded, StaleRoute, StorageDamaged
+from cluster.foundation.session.operations import Operation
 from cluster.ids import Name
-from cluster.session.operations import Operation
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.model.link_freshness import CHANGES_AT_ONCE, Freshness, has_links, stale_link
 from cluster.shard.persistence.cache import DocumentCache, Shelved

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import Name
-from cluster.session.operations import Kind, Operation
 from cluster.shard.messages.ready import StreamKey
 from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches
 

@@ -15,10 +15,10 @@ documents.
 from __future__ import annotations
 
 from cluster.documents.runtime import MISSING_CHANNEL
-from cluster.empty import NO_ENTRIES
 from cluster.errors import DocumentExists, Overloaded
+from cluster.foundation.empty import NO_ENTRIES
+from cluster.foundation.session.operations import Failure, Kind, Operation, Reply
 from cluster.ids import ShardId
-from cluster.session.operations import Failure, Kind, Operation, Reply
 from cluster.shard.messages.ready import StreamKey
 from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches

@@ -1,13 +1,13 @@
-"""Serves other shards' queries about the outbox items that documents send. See `cluster.shard.messages.items`."""
+"""Serves other shards' queries about the outbox items that documents send. See `cluster.shard.model.outbox_queries`."""
 
 from __future__ import annotations
 
 from cluster.errors import DocumentFrozen, UnknownDocument
-from cluster.payloads import Stateless, Unredacted
-from cluster.session.operations import Operation, Reply
-from cluster.shard.messages.items import HEARD_CHANNEL, Memory, Standing, decode_question, encode
+from cluster.foundation.payloads import Stateless, Unredacted
+from cluster.foundation.session.operations import Operation, Reply
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import sender_in
+from cluster.shard.model.outbox_queries import HEARD_CHANNEL, Memory, Standing, decode_question, encode
 
 
 def answer(live: LiveDocument | None, operation: Operation) -> Reply:

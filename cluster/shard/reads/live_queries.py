@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from cluster.documents.views.indexes import Reach, Row
-from cluster.session.operations import Operation
+from cluster.foundation.session.operations import Operation
 from cluster.shard.messages.ready import StreamKey
 from cluster.shard.reads.waiting_watches import Waiting
 

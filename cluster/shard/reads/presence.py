@@ -16,8 +16,8 @@ import msgspec
 
 from cluster.documents.runtime import Presence
 from cluster.errors import ClusterError, Overloaded
+from cluster.foundation.payloads import Payload, Relayed
 from cluster.ids import Principal
-from cluster.payloads import Payload, Relayed
 from cluster.shard.messages.ready import StreamKey
 
 PRESENT_MAX: Final = 1024

@@ -9,9 +9,9 @@ import msgspec
 
 from cluster.documents.http.hashed_names import may_have_hash
 from cluster.errors import UnknownRoute
-from cluster.session.operations import Operation
+from cluster.foundation.session.operations import Operation
+from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.metadata_cache import MetadataCache
-from cluster.shard.model.program_cache import ProgramCache
 
 
 def public_file(operation: Operation, metadata: MetadataCache, programs: ProgramCache) -> tuple[bytes, bytes]:

@@ -17,9 +17,8 @@ from functools import lru_cache
 import msgspec
 from msgspec import Struct
 
-from cluster.documents.http.get_requests import FILES_KEPT_MAX
+from cluster.documents.execution.get_requests import FILES_KEPT_MAX
 from cluster.documents.runtime import HTTP_CHANNEL, PAGE_CHANNEL
-from cluster.empty import NO_ENTRIES, NO_ITEMS
 from cluster.errors import (
     ClusterError,
     DocumentDeleted,
@@ -34,25 +33,26 @@ from cluster.errors import (
     UnknownDocument,
     UnknownRoute,
 )
+from cluster.foundation.empty import NO_ENTRIES, NO_ITEMS
+from cluster.foundation.payloads import Payload, Relayed, Stateless, Unredacted
+from cluster.foundation.session.failures import failure_of
+from cluster.foundation.session.operations import COMMAND_KINDS, TAKES_CROWDS, Consistency, Kind, Operation, Reply, code_name
 from cluster.ids import DocumentId, Position, Principal, check_key
-from cluster.payloads import Payload, Relayed, Stateless, Unredacted
-from cluster.session.failures import failure_of
-from cluster.session.operations import COMMAND_KINDS, TAKES_CROWDS, Consistency, Kind, Operation, Reply, code_name
+from cluster.shard.accounting.recent_work import RecentWork
 from cluster.shard.apply.answers import of_stranger
 from cluster.shard.apply.upgrades import Upgrades
-from cluster.shard.messages.items import ITEM_CHANNELS
+from cluster.shard.files.references import UploadedFiles, Voters
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.model.causes import cause_of
+from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.document import LiveDocument, decode_record
 from cluster.shard.model.entries import DOCUMENTS, FILES, SUBSCRIBER, importer_of
 from cluster.shard.model.epochs import epoch_after
 from cluster.shard.model.link_freshness import Unconfirmed
 from cluster.shard.model.metadata_cache import MetadataCache, space_deleted
-from cluster.shard.model.program_cache import ProgramCache
+from cluster.shard.model.outbox_queries import ITEM_CHANNELS
 from cluster.shard.model.read_observer import NO_OBSERVER, ReadObserver
-from cluster.shard.model.recent_work import RecentWork
 from cluster.shard.persistence.cache import DocumentCache, Shelved
-from cluster.shard.proposals.uploaded_files import UploadedFiles, Voters
 from cluster.shard.reads import export_pages, items
 from cluster.shard.reads.connections import Connections
 from cluster.shard.reads.fanout import LARGE_BYTES, Fanout
@@ -61,7 +61,7 @@ from cluster.shard.reads.subscribers import Subscribers
 from cluster.shard.reads.totals import Totals
 from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches
 from cluster.shard.refusals import compared, failure_for_clients
-from cluster.storage.records import RecordStore
+from cluster.shard.storage.records import RecordStore
 
 LIST_PAGE_MAX = 1000
 LIST_ROWS_MAX = 4096

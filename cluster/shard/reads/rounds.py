@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from cluster.payloads import Payload
-from cluster.session.operations import Failure, Reply
+from cluster.foundation.payloads import Payload
+from cluster.foundation.session.operations import Failure, Reply
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.reads.viewers import Sight, Viewer
 from cluster.shard.reads.watched import WatchedDocument

@@ -39,22 +39,22 @@ from msgspec import Raw, Struct
 from cluster.documents.runtime import Aggregated, Total
 from cluster.documents.views.indexes import EVERYWHERE
 from cluster.errors import CodeMissing, InvalidRequest, Overloaded, Unavailable
+from cluster.foundation.session.operations import Operation
 from cluster.ids import DocumentId, Name
-from cluster.session.operations import Operation
 from cluster.shard.apply.upgrades import next_code
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
-from cluster.shard.model.deployments import Space
+from cluster.shard.model.code.deployments import Space
+from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.document import DocumentCheckpoint, LiveDocument, decode_record
 from cluster.shard.model.link_freshness import Freshness
 from cluster.shard.model.metadata_cache import MetadataCache
-from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.reads.changes import PUBLIC, Changes, Cursor, NextChanges, PublicChanges, Published, cursor_of
 from cluster.shard.reads.live_queries import LiveQueryRegistry
 from cluster.shard.reads.waiting_watches import Waiting
 from cluster.shard.scheduling.read_scheduler import EXPORTS
-from cluster.storage import keys
-from cluster.storage.records import RecordStore
+from cluster.shard.storage import keys
+from cluster.shard.storage.records import RecordStore
 
 SLICE_BYTES = 32 * 1024
 """The amount of checkpoint data scanned in one turn, which takes a few milliseconds."""
@@ -92,7 +92,7 @@ class Part(Struct, frozen=True, omit_defaults=True):
 
     upgraded: whether all of the shard's documents run the latest code that applies to them, and none has a stale link.
     merged: the input for `cluster.documents.runtime.Merged`.
-    left_out: see `cluster.session.operations.Found`. It is 0 unless this is a page of an index.
+    left_out: see `cluster.foundation.session.operations.Found`. It is 0 unless this is a page of an index.
     """
 
     upgraded: bool

@@ -1,8 +1,8 @@
 """The recipients of a document's deltas: individual viewers and watch groups.
 
 A watch group (`crowd` in identifiers) is a set of viewers on one node that have the same view. The leader sends each change to
-that node once, and the node forwards it to every member (`cluster.core.clients.watch_groups`). The leader's cost per change
-therefore scales with the number of nodes, not of viewers.
+that node once, and the node forwards it to every member (`cluster.node.core.clients.watch_groups`). The leader's cost per
+change therefore scales with the number of nodes, not of viewers.
 
 The fanout treats a group as one viewer, with its own position and credit. The node renews the credit once all members have
 received what was sent. The leader does not check the members individually, which is safe as long as no gate or policy can
@@ -15,7 +15,7 @@ from collections.abc import Hashable
 from dataclasses import dataclass
 from typing import Final
 
-from cluster.empty import NO_ENTRIES
+from cluster.foundation.empty import NO_ENTRIES
 from cluster.ids import Principal, ShardId
 from cluster.shard.messages.ready import StreamKey, crowds_of
 from cluster.shard.reads.presence import connection_name

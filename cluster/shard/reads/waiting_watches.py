@@ -11,9 +11,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from cluster.empty import NO_ENTRIES
+from cluster.foundation.empty import NO_ENTRIES
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import NodeId
-from cluster.session.operations import Kind, Operation
 from cluster.shard.messages.ready import StreamKey
 
 Waiting = tuple[StreamKey, Operation]

@@ -14,8 +14,8 @@ from collections.abc import Hashable, Iterator
 from itertools import chain
 
 from cluster.documents.runtime import Instance, Projection
-from cluster.empty import NO_ENTRIES, NO_ITEMS
 from cluster.errors import InvalidArguments
+from cluster.foundation.empty import NO_ENTRIES, NO_ITEMS
 from cluster.ids import NodeId, Principal
 from cluster.shard.messages.ready import StreamKey
 from cluster.shard.model.document import LiveDocument

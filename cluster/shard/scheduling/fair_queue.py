@@ -14,7 +14,7 @@ from collections.abc import Hashable, Iterator
 from itertools import count
 from typing import Final, Generic, TypeVar
 
-from cluster.shard.model.fair_shares import Account, raised
+from cluster.shard.accounting.fair_shares import Account, raised
 from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS, HandlerCost
 from cluster.shard.scheduling.scheduler import Claimant, Scheduler
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import Final
 
-from cluster.empty import NO_ENTRIES
+from cluster.foundation.empty import NO_ENTRIES
 from cluster.ids import ShardId
 
 EXPENSIVE_MS: Final = 40.0

@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct
 
+from cluster.foundation.session.operations import Cause
 from cluster.ids import Name, ShardId
-from cluster.session.operations import Cause
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS, IDLE_MS, HandlerCost
 from cluster.shard.scheduling.scheduler import Claimant, Scheduler, handler_of

@@ -8,12 +8,12 @@ from contextlib import contextmanager
 from typing import Final, NamedTuple
 
 from cluster.documents.runtime import Code
-from cluster.empty import NO_ENTRIES
 from cluster.errors import Overloaded
+from cluster.foundation.empty import NO_ENTRIES
 from cluster.ids import Name, ShardId
+from cluster.shard.accounting.fair_shares import FairShareAccounting, payer_of
 from cluster.shard.model.document import LiveDocument, Ran
 from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind, LogCommand
-from cluster.shard.model.fair_shares import FairShareAccounting, payer_of
 from cluster.shard.model.usage import MESSAGE_STEPS
 from cluster.shard.scheduling.backoff import Backoffs
 from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS, HandlerCost

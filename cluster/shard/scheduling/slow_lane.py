@@ -10,7 +10,7 @@ from collections.abc import Hashable
 from typing import Final
 
 from cluster.ids import Name
-from cluster.shard.model.fair_shares import HALF_LIFE_MS, Account
+from cluster.shard.accounting.fair_shares import HALF_LIFE_MS, Account
 
 SHARE: Final = 1 / 3
 """The share of a node's time that expensive runs get while other clients are active, so most requests wait for none."""

@@ -13,7 +13,14 @@ import msgspec
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from cluster.access import (
+from cluster.errors import (
+    IdentityFenced,
+    InvalidPayload,
+    InvalidRequest,
+    InvitationInvalid,
+    PermissionDenied,
+)
+from cluster.foundation.access import (
     ANYONE,
     NEVER_REPRESENTED,
     RESERVED_AUTHORITIES,
@@ -33,23 +40,16 @@ from cluster.access import (
     origin_of,
     represented,
 )
-from cluster.errors import (
-    IdentityFenced,
-    InvalidPayload,
-    InvalidRequest,
-    InvitationInvalid,
-    PermissionDenied,
-)
-from cluster.guests import GUEST_AUTHORITY
+from cluster.foundation.guests import GUEST_AUTHORITY
 from cluster.ids import Principal, check_space
+from cluster.shard.map import nodes as registry
+from cluster.shard.map.nodes import Standing
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.entries import RULES, Rules
 from cluster.shard.system.nodes import NUMBER_MAX, Registration, SetStanding, Time
 from cluster.shard.system.parts import DeployParts, Part
 from cluster.shard.system.settings import Configure
 from cluster.shard.system.spaces import Deploy, Retry, Rollback
-from cluster.shardmap import nodes as registry
-from cluster.shardmap.nodes import Standing
 
 LIMITS_PROTOCOL_VERSION = 3
 """The first peer protocol version that supports delegates, removed authorities, WebAssembly-only spaces, browser logins, size
@@ -260,7 +260,7 @@ def encode(request: AccessRequest) -> bytes:
 def check_sender(sender: Principal, access: Access, request: Struct) -> None:
     """Raise PermissionDenied unless the caller on whose behalf a node sent this request is authorized to make it.
 
-    sender: see `cluster.access.on_behalf_of`.
+    sender: see `cluster.foundation.access.on_behalf_of`.
     """
     who = represented(sender)
     if who is None or not access.secure:
@@ -278,7 +278,7 @@ def join(request: Join, now: ClusterMetadata, now_ms: int) -> ClusterMetadata:
     """Return the metadata after a node has registered, or the same object if nothing changes.
 
     Raises IdentityFenced if the key differs from the registered one, InvitationInvalid, or any error from
-    `cluster.shardmap.nodes.registered`.
+    `cluster.shard.map.nodes.registered`.
     """
     newcomer = request.node_at(now_ms)
     after = registry.registered(now.nodes, newcomer)

@@ -1,4 +1,4 @@
-"""Applies payments to the balances of spaces. Usage is tracked separately: see `cluster.core.clients.balances`."""
+"""Applies payments to the balances of spaces. Usage is tracked separately: see `cluster.node.core.clients.balances`."""
 
 from __future__ import annotations
 

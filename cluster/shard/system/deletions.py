@@ -1,4 +1,4 @@
-"""Applies the decision to delete a space. The shards then purge its documents (`cluster.core.replicas.purger`).
+"""Applies the decision to delete a space. The shards then purge its documents (`cluster.node.core.retention.purger`).
 
 Invariant: the name of a deleted space is never reused. Every document under that name may therefore be purged at any time, by a
 leader with arbitrarily old metadata. No later owner inherits the access that other spaces have granted to the name.
@@ -11,8 +11,8 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cluster.access import Change, Role
 from cluster.errors import InvalidRequest, UnknownSpace
+from cluster.foundation.access import Change, Role
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.entries import RULES
 from cluster.shard.system.access import noted

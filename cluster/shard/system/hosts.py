@@ -1,4 +1,4 @@
-"""Assigns host names to spaces. Gateways serve a space's public page at `/` of its names (`cluster.gateway.hosting`).
+"""Assigns host names to spaces. Gateways serve a space's public page at `/` of its names (`cluster.router.http.virtual_hosts`).
 
 Only operators assign names. Nodes accept requests and issue certificates for these names, so an owner who could choose one
 could capture the origin of another space's pages, or of the nodes themselves.
@@ -14,8 +14,8 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cluster.access import Change
 from cluster.errors import InvalidRequest
+from cluster.foundation.access import Change
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.system.access import Reason, noted
 

@@ -13,9 +13,9 @@ from msgspec import Meta, Struct
 
 from cluster.errors import InvalidPayload, InvalidRequest, NodeHolds, StaleRegistry
 from cluster.ids import NodeId, ShardId, check_node
-from cluster.shardmap import nodes as registry
-from cluster.shardmap.map import MapState
-from cluster.shardmap.nodes import DIRECTORY_BYTES, Nodes, PlacementSettings, RegisteredNode, Standing
+from cluster.shard.map import nodes as registry
+from cluster.shard.map.map import MapState
+from cluster.shard.map.nodes import DIRECTORY_BYTES, Nodes, PlacementSettings, RegisteredNode, Standing
 
 ANY_EPOCH = -1
 """An expected membership epoch that matches any epoch."""
@@ -113,7 +113,7 @@ def decide(request: NodeRequest, nodes: Nodes, epoch: int, shard_map: MapState |
     """Return the nodes after a request, or the same object if nothing changes.
 
     Raises StaleRegistry if the membership changed concurrently, NodeHolds if a node to be removed still has replicas, or any
-    error from `cluster.shardmap.nodes`.
+    error from `cluster.shard.map.nodes`.
     """
     if isinstance(request, Register):
         return registry.registered(nodes, request.node_at(now_ms))

@@ -19,9 +19,8 @@ import msgspec
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from cluster.access import caller_of
-from cluster.config import REPLICATION_FACTOR_DEFAULT
 from cluster.documents.deploy.bundle import BUNDLE_BYTES_MAX, format_of
+from cluster.documents.execution.answers import AnswerRedactor
 from cluster.documents.runtime import (
     CONSTRUCT_CHANNEL,
     NO_LINK_USES,
@@ -39,8 +38,6 @@ from cluster.documents.runtime import (
     Settings,
     Verdict,
 )
-from cluster.documents.views.answers import AnswerRedactor
-from cluster.empty import NO_ENTRIES
 from cluster.errors import (
     ClusterError,
     InvalidArguments,
@@ -52,20 +49,23 @@ from cluster.errors import (
     UnknownRoute,
     UnknownSpace,
 )
+from cluster.foundation.access import caller_of
+from cluster.foundation.config import REPLICATION_FACTOR_DEFAULT
+from cluster.foundation.empty import NO_ENTRIES
+from cluster.foundation.payloads import Redacted, Unredacted
 from cluster.ids import SHARD_ID_MAX, SYSTEM_SPACE, DocumentId, LogIndex, Principal, ShardId, check_node, check_space
-from cluster.payloads import Redacted, Unredacted
 from cluster.raft.configuration import MEMBERS_MAX
+from cluster.shard.map.hashing import HASH_SPACE
+from cluster.shard.map.map import BOOTSTRAP_NODES_MAX, MapState, Placement, ShardMap, Split, with_replicas
+from cluster.shard.map.nodes import PlacementSettings
+from cluster.shard.map.split import apply_split, plan_split
 from cluster.shard.model.cluster_metadata import ClusterMetadata, Isolated
-from cluster.shard.model.deployments import Space
+from cluster.shard.model.code.deployments import Space
+from cluster.shard.model.code.program_cache import Bundles
 from cluster.shard.model.entries import RULES
-from cluster.shard.model.program_cache import Bundles
 from cluster.shard.system import access, balances, deletions, held_alarms, hosts, nodes, recoveries, settings, spaces
 from cluster.shard.system.parts import PART_BYTES_MAX, PARTS_FORMAT_MIN, PARTS_MAX, DeployParts, Part
 from cluster.shard.system.spaces import SPACES_MAX, Deploy, Retry, Rollback
-from cluster.shardmap.hashing import HASH_SPACE
-from cluster.shardmap.map import BOOTSTRAP_NODES_MAX, MapState, Placement, ShardMap, Split, with_replicas
-from cluster.shardmap.nodes import PlacementSettings
-from cluster.shardmap.split import apply_split, plan_split
 
 SYSTEM_CODE = b"\0" * 31 + b"\1"
 OPERATOR = Principal("operator", "moot")
@@ -115,7 +115,10 @@ class SplitRequest(Struct, forbid_unknown_fields=True):
 
 
 class Divided(Struct, forbid_unknown_fields=True):
-    """A report of a completed shard split, sent by the parent's or child's leader. See `cluster.shardmap.split.apply_split`."""
+    """A report of a completed shard split, sent by the parent's or child's leader.
+
+    See `cluster.shard.map.split.apply_split`.
+    """
 
     shard: Annotated[int, Meta(ge=1, le=SHARD_ID_MAX)]
     at: Annotated[int, Meta(ge=1, lt=HASH_SPACE)]

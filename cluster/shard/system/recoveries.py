@@ -11,14 +11,14 @@ from typing import Annotated
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from cluster.config import SHARDS_MAX
 from cluster.errors import InvalidPayload
+from cluster.foundation.config import SHARDS_MAX
 from cluster.ids import SHARD_ID_MAX, SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, check_node
 from cluster.raft.lineage import LINES_PROTOCOL_VERSION
+from cluster.shard.map import nodes as registry
+from cluster.shard.map.map import MapState, Placement
+from cluster.shard.map.recoveries import RECOVERIES_KEPT_MAX, RecoveredShard, Recovery, recorded_system_fork
 from cluster.shard.model.cluster_metadata import ClusterMetadata, Isolated
-from cluster.shardmap import nodes as registry
-from cluster.shardmap.map import MapState, Placement
-from cluster.shardmap.recoveries import RECOVERIES_KEPT_MAX, RecoveredShard, Recovery, recorded_system_fork
 
 REASON_CHARACTERS_MAX = 1_000
 VERSIONS_SKIPPED = 1_000_000
@@ -75,7 +75,7 @@ def check(request: Recover) -> None:
 
 
 def decide(request: Recover, now: ClusterMetadata, now_ms: int) -> ClusterMetadata:
-    """Return the metadata after a recovery. Propagates errors from `cluster.shardmap.nodes.without`."""
+    """Return the metadata after a recovery. Propagates errors from `cluster.shard.map.nodes.without`."""
     lost = tuple([NodeId(node) for node in sorted(set(request.lost))])
     rows = tuple([row.kept() for row in request.shards])
     skipped = VERSIONS_SKIPPED if any(row.shard == SYSTEM_SHARD for row in rows) else 1

@@ -7,7 +7,7 @@ from typing import Annotated
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from cluster.access import Change
+from cluster.foundation.access import Change
 from cluster.shard.model.settings import NEWER, SETTINGS, SpaceSettings
 
 CHANGES_KEPT_MAX = 20

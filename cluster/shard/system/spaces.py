@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Annotated
 
 from msgspec import Meta, Struct
 
-from cluster.documents.deploy.spelling import spelt_for
+from cluster.documents.deploy.checks.typescript_terms import spelt_for
 from cluster.errors import InvalidBundle, InvalidRequest
 from cluster.ids import KEY_BYTES_MAX
-from cluster.shard.model.deployments import PLAN_KEYS_MAX, Deployment, Plan, Space, space_of
+from cluster.shard.model.code.deployments import PLAN_KEYS_MAX, Deployment, Plan, Space, space_of
 
 if TYPE_CHECKING:
     from cluster.shard.system.parts import DeployParts

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from cluster.command_errors import Exit
+from cluster.foundation.command_errors import Exit
 from tests.cli.terminal import called
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from chaos.bench.http import KEY, SOURCE, SPACE, _summary
 from chaos.bench.load import payload
 from cluster.v1 import documents_pb2 as wire
-from tests.gateway.http_serving import Browser, MemoryBackend
-from tests.gateway.serving import serving
+from tests.router.http_serving import Browser, MemoryBackend
+from tests.router.serving import serving
 
 
 async def test_a_call_and_a_request_set_the_same_word() -> None:

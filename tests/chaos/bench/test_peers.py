@@ -23,8 +23,8 @@ from chaos.bench.peers.programs import HERE, Programs
 from chaos.bench.peers.rounds import WAYS
 from chaos.bench.peers.server import ServerFailed, server
 from chaos.bench.peers.summary import Measured, cells, markdown, ratios, rows, sentences
-from cluster.command_errors import Exit
-from cluster.local.ports import choose_ports
+from cluster.foundation.command_errors import Exit
+from cluster.tools.local.ports import choose_ports
 from tests.cli.terminal import called
 
 LOCKS = ("package-lock.json", "conda.lock")

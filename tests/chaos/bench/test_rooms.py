@@ -21,8 +21,8 @@ from chaos.bench.rooms.generator import Step, load_generator
 from chaos.bench.rooms.search import next_rate
 from chaos.bench.rooms.summary import Run, peak_cells, rate_cells, summarize, sustained_cells
 from chaos.bench.rooms.systems import Moot, parse_system
-from cluster.cli.bench_rooms import FINER_RATES, RATES
-from cluster.command_errors import Exit
+from cluster.cli.bench.rooms import FINER_RATES, RATES
+from cluster.foundation.command_errors import Exit
 from tests.cli.terminal import called
 
 NODE = shutil.which("node") or ""

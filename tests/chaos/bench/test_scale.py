@@ -7,7 +7,7 @@ from itertools import combinations
 import pytest
 
 from chaos.bench.scale import counts
-from cluster.cli.bench_scale import COUNTS
+from cluster.cli.bench.scale import COUNTS
 from cluster.ids import NodeId
 
 

@@ -8,11 +8,11 @@ import pytest
 
 pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
+from cluster.documents.wasm.engine import settings
 from cluster.documents.wasm.guest import PROGRAM_FUEL_PER_STEP
-from cluster.projects import compilers
-from cluster.wasm import settings
+from cluster.tools.projects import compilers
 from tests.cli.terminal import called
-from tests.typescript.project import needs_node, with_packages
+from tests.documents.typescript.project import needs_node, with_packages
 
 
 def test_each_language_is_measured_or_named_with_what_installs_its_compiler(

@@ -10,9 +10,9 @@ from chaos.checkers.answers import Answers
 from chaos.checkers.history import NOWHERE, Call, History
 from chaos.checkers.violation import Violation
 from cluster.errors import BalanceExhausted, OutcomeUnknown
-from cluster.session.client_events import OVERLOADED_MS
-from cluster.session.failures import failure_of
-from cluster.session.operations import Consistency, Failure, Kind, Reply
+from cluster.foundation.session.client_events import OVERLOADED_MS
+from cluster.foundation.session.failures import failure_of
+from cluster.foundation.session.operations import Consistency, Failure, Kind, Reply
 
 ASKED = (Kind.SEND, ("ledger", "a"), "append", b"{}", Consistency.LINEARIZABLE)
 

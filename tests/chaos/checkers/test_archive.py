@@ -9,12 +9,12 @@ import pytest
 
 from chaos.checkers.archive import Archive
 from chaos.checkers.violation import Violation
-from cluster.archive.logs import LogPart, encode_log
-from cluster.archive.names import code_name, log_name
-from cluster.core.archiving.logs import CODE_PATIENCE_MS
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
+from cluster.node.core.archiving.logs import CODE_PATIENCE_MS
 from cluster.raft.configuration import encode
 from cluster.raft.messages import Configuration, Run
+from cluster.shard.archive.logs import LogPart, encode_log
+from cluster.shard.archive.names import code_name, log_name
 from cluster.shard.model.entries import CommandKind, LogCommand
 
 SHARD = ShardId(1)

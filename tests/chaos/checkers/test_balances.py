@@ -12,8 +12,8 @@ import pytest
 from chaos.checkers.balances import SPACE, Balances
 from chaos.checkers.violation import Violation
 from cluster.errors import BalanceExhausted
-from cluster.session.failures import failure_of
-from cluster.session.operations import Reply
+from cluster.foundation.session.failures import failure_of
+from cluster.foundation.session.operations import Reply
 from cluster.shard.model.entries import CommandKind, LogCommand
 
 SHARD, INDEX, TERM = 1, 7, 2

@@ -11,7 +11,7 @@ from chaos.checkers.violation import Violation
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.raft import configuration
 from cluster.raft.messages import Configuration
-from cluster.shardmap.map import bootstrap
+from cluster.shard.map.map import bootstrap
 
 SHARD = ShardId(1)
 

@@ -10,10 +10,10 @@ import pytest
 
 from chaos.checkers.kept import Kept
 from chaos.checkers.violation import Violation
-from cluster.core.replicas.narrowing import Narrowing
-from tests.core.replicas.test_splits import AT, CHILD, KEYS, PARENT
-from tests.core.replicas.test_splits_with_one_history import back_after_splits
-from tests.core.world import SimulatedNode
+from cluster.node.core.replicas.split_cleanup import Narrowing
+from tests.node.core.replicas.test_splits import AT, CHILD, KEYS, PARENT
+from tests.node.core.replicas.test_splits_with_one_history import back_after_splits
+from tests.node.core.world import SimulatedNode
 
 
 def disk_of(node: SimulatedNode) -> SimpleNamespace:

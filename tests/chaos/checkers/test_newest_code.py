@@ -12,10 +12,10 @@ from chaos.checkers.history import NOWHERE, Call
 from chaos.checkers.newest_code import SPACE, NewestCode
 from chaos.checkers.violation import Violation
 from cluster.documents.deploy.bundle import code_hash
+from cluster.foundation.session.operations import Consistency, Kind, Reply
 from cluster.ids import NodeId, ReplicaId
 from cluster.raft.messages import Configuration
-from cluster.session.operations import Consistency, Kind, Reply
-from cluster.shard.model.compilations import Compilations
+from cluster.shard.model.code.compilations import Compilations
 from cluster.shard.model.entries import CommandKind, LogCommand
 
 OLD, NEW = b"first", b"second"

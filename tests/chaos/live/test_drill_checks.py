@@ -3,7 +3,7 @@
 import pytest
 
 from chaos.live.drill.writers import Acknowledged, DrillFailed, check_journal
-from cluster.command_errors import Exit
+from cluster.foundation.command_errors import Exit
 from tests.cli.terminal import called
 
 ACKNOWLEDGED = [Acknowledged(number, epoch=1, at_s=number) for number in (1, 2, 3)]

@@ -9,7 +9,7 @@ import pytest
 from chaos.live.days_soak import Report
 from chaos.live.pauses import AFTERMATH_S, Fault, Pause, explanation, merged
 from chaos.live.usage import JUDGED_S, WARM_S, Sample, trends
-from cluster.command_errors import Exit
+from cluster.foundation.command_errors import Exit
 from tests.cli.terminal import called
 
 KILLED = Fault("n2 killed", 100.0, 100.1)

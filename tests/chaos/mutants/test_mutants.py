@@ -19,8 +19,8 @@ from chaos.mutants.results import markdown
 from chaos.sim.faults import Wipe
 from chaos.sim.run import Outcome
 from chaos.sim.scenario import Scenario, draw
+from cluster.documents.wasm.engine.pages import pages_are_known
 from cluster.shard.persistence.cache import DocumentCache
-from cluster.wasm.pages import pages_are_known
 from tests.cli.terminal import called
 from tests.seeds import chance, first_seed, share
 

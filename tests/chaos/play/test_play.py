@@ -23,14 +23,14 @@ from websockets.exceptions import ConnectionClosed, InvalidStatus
 from chaos.play import server
 from chaos.play.guests import Guests, name_of
 from chaos.play.house import HOUSE, move
-from cluster.cli import play
+from cluster.cli.local import play
 from cluster.errors import Unauthenticated
 from cluster.examples.cards import Cards
-from cluster.gateway import http_server
-from cluster.gateway.guard import Site
-from cluster.session.identity import new_identity
+from cluster.foundation.session.identity import new_identity
+from cluster.router import http_server
+from cluster.router.http.guard import Site
 from tests.cli.terminal import environment
-from tests.web.browser import CHROMIUM, Tab, browsing
+from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
 
 SECRET = "0123456789abcdef"
 NAMES = ("Ann", "Ben")

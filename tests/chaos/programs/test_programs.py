@@ -12,9 +12,9 @@ from chaos.checkers.violation import Violation
 from chaos.programs import confinement, growth
 from chaos.programs.run import SUITES, run_idioms, run_use
 from cluster.documents.deploy import class_check
-from cluster.documents.handlers import kept_values
-from cluster.documents.state.dicts import Keyed
-from cluster.documents.state.record import RecordType
+from cluster.documents.handlers.flows import values as kept_values
+from cluster.documents.state.values.dicts import Keyed
+from cluster.documents.state.values.record import RecordType
 from cluster.documents.views.evaluator import Evaluator
 from tests.seeds import seeds, stride
 

@@ -7,7 +7,7 @@ import pytest
 from chaos.runaways.bundles import bundle_of
 from chaos.runaways.triggers import TRIGGERS, WITHOUT_AUTHOR_CODE
 from cluster import on, read
-from cluster.session.operations import Kind
+from cluster.foundation.session.operations import Kind
 from cluster.shard.model.entries import CommandKind
 
 

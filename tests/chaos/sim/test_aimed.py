@@ -16,13 +16,13 @@ from chaos.sim.operator import Errand
 from chaos.sim.run import run
 from chaos.sim.scenario import Scenario, resized
 from chaos.sim.shrink import Shrinker
-from cluster.core import frames
-from cluster.core.archiving.packing import Packer
-from cluster.core.lanes import Lane
-from cluster.core.replicas.splits import SplitExecutor
-from cluster.core.snapshot.history import HistoryPuller
+from cluster.node.core.archiving.packing import Packer
+from cluster.node.core.peers import frames
+from cluster.node.core.peers.lanes import Lane
+from cluster.node.core.replicas.splits import SplitExecutor
+from cluster.node.core.snapshot.history import HistoryPuller
 from cluster.shard.messages.ready import SnapshotClose
-from cluster.storage.engine import Batch, Family
+from cluster.shard.storage.engine import Batch, Family
 
 
 def moving(*triggers: Trigger) -> Scenario:

@@ -11,7 +11,7 @@ import pytest
 from chaos.sim.buggify import SITES
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.reads.connections import GRACE_MS
-from tests.core.lobby import leader_of, view, watch, with_lobby
+from tests.node.core.lobby import leader_of, view, watch, with_lobby
 
 
 @pytest.mark.parametrize("site", ["early_checkpoint", "early_compaction"])

@@ -19,9 +19,10 @@ from chaos.sim.disasters.plan import Action
 from chaos.sim.disk import Disk
 from chaos.sim.report import failure_lines
 from chaos.sim.run import run
-from cluster.archive.retention import Needed
-from cluster.restore import catalog, restore, unreadable
-from cluster.storage.engine import Family
+from cluster.node.restore import restore
+from cluster.node.restore.catalog import catalog, unreadable
+from cluster.shard.archive.retention import Needed
+from cluster.shard.storage.engine import Family
 from tests.seeds import first_seed, fuzz_seed
 
 FRESH_SEEDS = 20

@@ -8,7 +8,7 @@ from chaos.sim.batch import DISASTERS
 from chaos.sim.disasters.draw import draw_disasters
 from chaos.sim.report import failure_lines
 from chaos.sim.run import run
-from cluster.restore.catalog import Catalog
+from cluster.node.restore.catalog.catalog import Catalog
 from tests.seeds import first_seed, fuzz_seed
 
 pytestmark = pytest.mark.slow

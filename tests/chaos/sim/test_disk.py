@@ -5,8 +5,8 @@ from __future__ import annotations
 import random
 
 from chaos.sim.disk import Disk
-from cluster.storage import keys
-from cluster.storage.engine import Batch, Family
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Batch, Family
 
 
 class Places(random.Random):

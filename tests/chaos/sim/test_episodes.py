@@ -19,7 +19,7 @@ from chaos.sim.disasters.plan import BACKLOG_COMMANDS, Scripted
 from chaos.sim.disasters.traffic import Traffic
 from chaos.sim.report import failure_lines, verdict
 from chaos.sim.run import run
-from cluster.restore.catalog import read_catalog
+from cluster.node.restore.catalog.catalog import read_catalog
 from tests.seeds import first_seed, share, thinned
 
 RARER = (

@@ -27,14 +27,14 @@ from chaos.sim.scenario import Scenario, draw
 from chaos.sim.store import ArchivePlan
 from chaos.sim.workload import Work
 from chaos.sim.world import World
-from cluster.access import Access
-from cluster.core.archiving.config import ArchiveConfig
-from cluster.core.snapshot.history import HistoryPuller
 from cluster.documents.deploy.bundle import code_hash
+from cluster.foundation.access import Access
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import SYSTEM_SHARD, DocumentId, ShardId
-from cluster.session.operations import Kind, Operation
-from cluster.storage import keys
-from cluster.storage.engine import Family
+from cluster.node.core.archiving.config import ArchiveConfig
+from cluster.node.core.snapshot.history import HistoryPuller
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Family
 
 pytestmark = pytest.mark.slow
 

@@ -14,10 +14,10 @@ from chaos.sim.run import _warm_up
 from chaos.sim.scenario import draw
 from chaos.sim.workload import Work
 from chaos.sim.world import World
+from cluster.foundation.session.operations import Kind
 from cluster.ids import ShardId
-from cluster.session.operations import Kind
 from cluster.shard.messages.ready import ReadyBuilder
-from cluster.storage.engine import Family
+from cluster.shard.storage.engine import Family
 
 pytestmark = pytest.mark.slow
 

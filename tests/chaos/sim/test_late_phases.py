@@ -21,9 +21,9 @@ from chaos.sim.steering import steer_pages
 from chaos.sim.store import ArchivePlan
 from chaos.sim.workload import Work
 from chaos.sim.world import World
-from cluster.core.archiving.config import ArchiveConfig
-from cluster.core.lanes import Lane
-from cluster.session.operations import Kind
+from cluster.foundation.session.operations import Kind
+from cluster.node.core.archiving.config import ArchiveConfig
+from cluster.node.core.peers.lanes import Lane
 
 pytestmark = pytest.mark.slow
 

@@ -10,8 +10,8 @@ from functools import partial
 import pytest
 
 from chaos.sim.network import SILENCE_MS, Network
-from cluster.core.lanes import Lane
 from cluster.ids import NodeId
+from cluster.node.core.peers.lanes import Lane
 
 A, B = NodeId("a"), NodeId("b")
 

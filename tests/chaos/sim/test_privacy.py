@@ -21,7 +21,7 @@ from chaos.sim.privacy.plan import CONTROL_SPACE, Circumstance, Episode, Interru
 from chaos.sim.report import failure_lines
 from chaos.sim.run import Outcome, run
 from chaos.sim.scenario import Scenario
-from cluster.session.operations import Reply
+from cluster.foundation.session.operations import Reply
 from tests.seeds import first_seed, fuzz_seed, share
 
 FOUND_AT = {

@@ -12,9 +12,9 @@ from chaos.sim.randomness import Streams
 from chaos.sim.run import run
 from chaos.sim.scenario import draw
 from chaos.sim.store import ArchivePlan, Bucket, SimulatedStore
-from cluster.core.archiving.config import ArchiveConfig
 from cluster.errors import Unavailable
-from cluster.node.object_store import Created
+from cluster.node.archive.object_store import Created
+from cluster.node.core.archiving.config import ArchiveConfig
 
 pytestmark = pytest.mark.slow
 

@@ -10,7 +10,8 @@ from chaos.mutants import restores
 from chaos.sim.batch import SCRIPTED
 from chaos.sim.report import verdict
 from chaos.sim.run import run
-from cluster.restore import omissions, restore
+from cluster.node.restore import restore
+from cluster.node.restore.planning import omissions
 from tests.seeds import share
 
 CASES = [

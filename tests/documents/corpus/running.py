@@ -16,7 +16,7 @@ from pathlib import Path
 from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Code, Invocation
-from cluster.documents.sandbox.instrument import yields
+from cluster.documents.sandbox.rewrite.instrument import yields
 from cluster.ids import DocumentId, Principal
 
 FOLDER = Path(__file__).parent

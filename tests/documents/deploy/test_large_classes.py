@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 import pytest
 
-from cluster.documents.deploy import mutable_globals
-from cluster.documents.deploy.lint import MEMBERS_MAX
+from cluster.documents.deploy.checks import mutable_globals
+from cluster.documents.deploy.checks.lint import MEMBERS_MAX
 from cluster.errors import InvalidBundle
 from tests.documents.conftest import loaded
 

@@ -12,7 +12,7 @@ import pytest
 
 import cluster.documents
 from cluster import Document
-from cluster.documents.deploy import lint_rules
+from cluster.documents.deploy.checks import lint_rules
 from cluster.documents.deploy.lint_explanations import EXPLANATIONS, Explanation, page, whole
 from cluster.documents.deploy.version_check import audiences_grown
 from cluster.errors import InvalidBundle

@@ -5,15 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 
 from cluster.documents.deploy.allowed_modules import AUTHOR_NAMES
-from cluster.documents.deploy.reference import GROUPS, page
+from docs.generators.authoring import GROUPS, page
 
 PAGE = Path(__file__).parents[3] / "docs" / "authoring" / "reference.md"
 
 
 def test_the_page_is_made_of_the_docstrings() -> None:
-    assert PAGE.read_text() == page(), (
-        "write it anew: python -m cluster.documents.deploy.reference > docs/authoring/reference.md"
-    )
+    assert PAGE.read_text() == page(), "write it anew: python -m docs.generators.authoring > docs/authoring/reference.md"
 
 
 def test_every_name_has_its_place() -> None:

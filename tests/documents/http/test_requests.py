@@ -14,8 +14,8 @@ from cluster.documents.canonical_json import parse
 from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.deploy.version_check import check_successor
-from cluster.documents.execution.author_errors import refusal_body
 from cluster.documents.execution.program import DocumentProgram
+from cluster.documents.handlers.author_errors import refusal_body
 from cluster.documents.http.requests import (
     REQUEST_HEADERS,
     BadRequest,

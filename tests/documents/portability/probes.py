@@ -34,7 +34,7 @@ from cluster.documents.deploy import allowed_modules
 from cluster.documents.meter import METER, SEMANTICS, Exhausted, Fault
 from cluster.documents.sandbox import author_builtins
 from cluster.documents.sandbox.author_types import PREFIX, TYPES_BY_GUARD
-from cluster.documents.sandbox.instrument import instrument
+from cluster.documents.sandbox.rewrite.instrument import instrument
 from cluster.documents.source import parsed
 
 STEPS = 20_000

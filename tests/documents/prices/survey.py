@@ -37,14 +37,15 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "portability"))
 import probes
 from edge_values import DECLARATIONS
 
-from cluster.documents.deploy import allowed_modules, lint_rules
+from cluster.documents.deploy import allowed_modules
+from cluster.documents.deploy.checks import lint_rules
 from cluster.documents.meter import METER, SEMANTICS, Exhausted, uncounted
 from cluster.documents.portable import attributes
 from cluster.documents.runtime import Settings
 from cluster.documents.sandbox.author_types import TYPES_BY_GUARD
 from cluster.documents.sandbox.builtin_methods import guarded_method
-from cluster.documents.sandbox.instrument import instrument, replaced_methods
-from cluster.documents.sandbox.messages import charge_caught
+from cluster.documents.sandbox.exception_messages import charge_caught
+from cluster.documents.sandbox.rewrite.instrument import instrument, replaced_methods
 from cluster.documents.source import parsed
 from tests.documents.conftest import Stage
 from tests.documents.prices.sized_values import (

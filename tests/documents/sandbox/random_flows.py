@@ -17,7 +17,7 @@ from typing import Any
 
 sys.path.insert(0, str(Path(__file__).parents[3]))
 
-from cluster.documents.sandbox.flows import flows_in, lower
+from cluster.documents.sandbox.rewrite.flows import flows_in, lower
 
 AWAITS_MAX = 300
 """A function that waits more often is taken for endless."""

@@ -21,10 +21,10 @@ from cluster.documents.state import (
     Text,
     apply_patch,
 )
-from cluster.documents.state.patch import same
-from cluster.documents.state.table import INSTEAD
+from cluster.documents.state.patches.patch import same
+from cluster.documents.state.values.table import INSTEAD
 from cluster.ids import Principal
-from tests.documents.state.patches import operations
+from tests.documents.state.patch_operations import operations
 
 
 class Rank(enum.Enum):

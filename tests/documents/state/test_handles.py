@@ -17,7 +17,7 @@ from cluster.documents.state import (
     WriteInReadHandler,
     apply_patch,
 )
-from tests.documents.state.patches import operations
+from tests.documents.state.patch_operations import operations
 
 
 class Item(Record):

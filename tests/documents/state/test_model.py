@@ -20,9 +20,9 @@ from cluster.documents.state import (
     apply_patch,
     diff,
 )
-from cluster.documents.state.patch import same
+from cluster.documents.state.patches.patch import same
 from cluster.ids import Principal
-from tests.documents.state.patches import operations
+from tests.documents.state.patch_operations import operations
 from tests.seeds import stride
 
 

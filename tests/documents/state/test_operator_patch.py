@@ -25,7 +25,7 @@ from cluster.documents.state import (
 )
 from cluster.documents.state.fields import FieldOptions
 from cluster.documents.state.operator_patch import OPERATIONS_MAX, check_operations, write_operations, write_scalars
-from tests.documents.state.patches import operations
+from tests.documents.state.patch_operations import operations
 
 Patch = list[dict[str, Any]]
 

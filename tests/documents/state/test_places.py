@@ -16,9 +16,9 @@ from hypothesis import strategies as st
 
 from cluster.documents.state import FieldOptions, Record, StateRoot, apply_patch
 from cluster.documents.state.errors import StoredTwice
-from cluster.documents.state.patch import same
+from cluster.documents.state.patches.patch import same
 from cluster.documents.state.places import settle
-from tests.documents.state.patches import operations
+from tests.documents.state.patch_operations import operations
 from tests.seeds import stride
 
 pytestmark = pytest.mark.slow

@@ -6,10 +6,10 @@ import json
 import pytest
 
 from cluster.documents.meter import METER
-from cluster.documents.state.patch import apply_patch
+from cluster.documents.state.patches.patch import apply_patch
 from cluster.documents.views import budget, seen_rows
 from cluster.ids import Principal
-from cluster.node.guard import Guard
+from cluster.node.watchdogs.runaway_guard import Guard
 from tests.documents.conftest import Stage
 from tests.documents.interrupts import hosting
 

@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from cluster.documents.state.lists import ListType
-from cluster.documents.state.scalars import BoolType, DecimalType, FloatType, IntType, PrincipalType, StrType
 from cluster.documents.state.types import OptionalType
+from cluster.documents.state.values.lists import ListType
+from cluster.documents.state.values.scalars import BoolType, DecimalType, FloatType, IntType, PrincipalType, StrType
 from cluster.documents.views import indexes
 from cluster.documents.views.indexes import Index, MergedPage, Order
 from cluster.documents.views.measures import AggregateTotal

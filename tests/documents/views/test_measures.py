@@ -8,8 +8,8 @@ from decimal import Decimal
 
 import pytest
 
-from cluster.documents.state.scalars import DecimalType, IntType, StrType
 from cluster.documents.state.types import OptionalType
+from cluster.documents.state.values.scalars import DecimalType, IntType, StrType
 from cluster.documents.views import measures
 from cluster.documents.views.measures import AggregateTotal, Amount, DecimalAmount, Extreme, Group, Sum, Top
 

@@ -12,7 +12,7 @@ import pytest
 from cluster.documents.deploy import bundle
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.state import Blob, OrderedSet, apply_patch, state_type
-from cluster.documents.views.record_redaction import public_part
+from cluster.documents.state.record_redaction import public_part
 from cluster.errors import InvalidArguments, InvalidBundle
 from cluster.ids import Principal
 from tests.documents.conftest import loaded

@@ -56,7 +56,10 @@ def as_component(module: str) -> str:
 
 
 def never_kept(module: str) -> str:
-    """The same module with an export that no instance is kept with (see cluster/wasm/reusable.py). It costs no fuel."""
+    """The same module with an export that no instance is kept with (see cluster/documents/wasm/engine/reusable.py).
+
+    It costs no fuel.
+    """
     return module.replace('(export "memory")', '(export "memory") (export "moot:never")')
 
 

@@ -19,16 +19,16 @@ from pathlib import Path
 import pytest
 
 from chaos.bench.wasm import WORK
-from cluster.command_errors import WrongUsage
-from cluster.projects.compilers import build_command
-from cluster.projects.scaffold import GUESTS
+from cluster.foundation.command_errors import WrongUsage
+from cluster.tools.projects.compilers import build_command
+from cluster.tools.projects.scaffold import GUESTS
 from tests.foreign import packages
 
 ROOT = Path(__file__).parents[3]
 PAGE = ROOT / "docs" / "authoring" / "wasm.md"
-LIBRARIES = ROOT / "cluster" / "wasm"
+LIBRARIES = ROOT / "cluster" / "documents" / "wasm" / "engine"
 HERE = Path(__file__).parent
-TEMPLATES = ROOT / "cluster" / "projects" / "templates" / "wasm"
+TEMPLATES = ROOT / "cluster" / "tools" / "projects" / "templates" / "wasm"
 SUFFIXES = {guest.suffix: guest.library for guest in GUESTS.values()}
 JAVASCRIPT = HERE / "javascript"
 """Has the packages that build it."""

@@ -12,9 +12,9 @@ pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
 from cluster.documents.handlers.context import Stream
 from cluster.documents.wasm.compiling import compile_module
+from cluster.documents.wasm.engine import moot
 from cluster.pytest_plugin import Simulate
 from cluster.simulate import Simulation
-from cluster.wasm import moot
 from tests.documents.wasm import example
 
 pytestmark = pytest.mark.slow

@@ -20,13 +20,13 @@ from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import READ_BYTES_MAX, Code
 from cluster.documents.state.operator_patch import OPERATIONS_MAX
+from cluster.documents.wasm.engine import instance_cache as kept
+from cluster.documents.wasm.engine.core_module import SLOTS
+from cluster.documents.wasm.engine.interpreter import JavaScript
 from cluster.errors import HandlerRefused, InvalidBundle
 from cluster.ids import DocumentId, Principal
 from cluster.pytest_plugin import Simulate
-from cluster.stubs import python_stub
-from cluster.wasm import kept
-from cluster.wasm.core_module import SLOTS
-from cluster.wasm.interpreter import JavaScript
+from cluster.tools.stubs import python_stub
 from tests.documents.wasm.auctions import ANN, Auction
 
 BANK: dict[str, Any] = {

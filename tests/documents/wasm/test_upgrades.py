@@ -1,4 +1,4 @@
-"""Tests for a module's upgrade hook. tests/core/test_languages.py changes the language of a document in use."""
+"""Tests for a module's upgrade hook. tests/node/core/test_languages.py changes the language of a document in use."""
 
 from __future__ import annotations
 

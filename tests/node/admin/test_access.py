@@ -11,7 +11,6 @@ import msgspec
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from cluster.access import on_behalf_of
 from cluster.documents.runtime import Code
 from cluster.errors import (
     HandlerRefused,
@@ -22,15 +21,16 @@ from cluster.errors import (
     TooLarge,
     Unauthenticated,
 )
-from cluster.gateway.token_identity import TokenIdentity
+from cluster.foundation.access import on_behalf_of
+from cluster.foundation.security.invitation import Invitation
+from cluster.foundation.security.tokens import TokenSigner, TokenVerifier
 from cluster.gossip.messages import State
 from cluster.node.admin import access
 from cluster.node.admin.context import AdminContext, Row, Security
 from cluster.node.membership.join_server import required_version
 from cluster.node.system_document import SystemDocumentClient
-from cluster.security.invitation import Invitation
-from cluster.security.tokens import TokenSigner, TokenVerifier
-from cluster.shard.model.deployments import Deployment, Space
+from cluster.router.auth.token_identity import TokenIdentity
+from cluster.shard.model.code.deployments import Deployment, Space
 from cluster.shard.system.access import INVITATIONS_MAX
 from tests.shard.system.test_access import Cluster
 

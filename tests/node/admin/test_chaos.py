@@ -11,7 +11,7 @@ import pytest
 
 from cluster.errors import InvalidRequest
 from cluster.node.admin import chaos
-from cluster.transport.delayed_links import DelayedLinks
+from cluster.node.transport.delayed_links import DelayedLinks
 
 
 async def cause(

@@ -6,11 +6,11 @@ from types import SimpleNamespace
 from typing import cast
 
 from cluster.errors import Overloaded
+from cluster.foundation.session.operations import Kind
 from cluster.ids import DocumentId
 from cluster.node.admin.context import AdminContext
-from cluster.node.admin.documents import checkpoint
-from cluster.session.operations import Kind
-from tests.core.world import World
+from cluster.node.admin.spaces.documents import checkpoint
+from tests.node.core.world import World
 
 
 async def test_records_are_durable_although_the_storage_engine_stalled() -> None:

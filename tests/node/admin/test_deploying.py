@@ -17,11 +17,11 @@ from cluster.documents.deploy import analysis, bundle
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import CodeMissing, InvalidBundle, PermissionDenied
 from cluster.node import code_analysis
-from cluster.node.admin import spaces
+from cluster.node.admin.spaces import deployments as spaces
+from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from cluster.simulate.node import SimulatedNode
-from cluster.transport.peer_wire import PROTOCOL_VERSION_MAX
 from tests.node.membership.test_bootstrap import a_cluster, comes
-from tests.node.membership.test_copies import prepared
+from tests.node.membership.test_clone_detection import prepared
 
 CODE = bundle.from_source("x = 1\n")
 FIRST = "from cluster import Document, anyone\n\nclass Note(Document, version=1):\n    gate = anyone\n    text: str = ''\n"

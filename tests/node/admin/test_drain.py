@@ -9,15 +9,15 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from cluster.access import Access, NodeAccess
 from cluster.errors import Unavailable
+from cluster.foundation.access import Access, NodeAccess
 from cluster.gossip.messages import State
 from cluster.ids import NodeId, ShardId
 from cluster.node.admin import drain
 from cluster.node.admin.drain import _empty_nodes, change_standing
+from cluster.shard.map.nodes import RegisteredNode, Standing
 from cluster.shard.model.cluster_metadata import ClusterMetadata
-from cluster.shardmap.nodes import RegisteredNode, Standing
-from tests.core.world import tallies
+from tests.node.core.world import tallies
 
 
 async def test_a_drain_does_not_cancel_a_decommission() -> None:

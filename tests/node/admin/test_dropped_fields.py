@@ -12,11 +12,11 @@ from msgspec.structs import replace
 
 from cluster.client import connect
 from cluster.errors import InvalidBundle, Unavailable
-from cluster.node.admin import spaces
 from cluster.node.admin.leader_messages import FIND_HELD
-from cluster.shard import held_values
-from cluster.shard.model.deployments import Plan
-from cluster.shardmap.hashing import key_hash
+from cluster.node.admin.spaces import deployments as spaces
+from cluster.shard import removed_fields as held_values
+from cluster.shard.map.hashing import key_hash
+from cluster.shard.model.code.deployments import Plan
 from tests.cli.terminal import called
 from tests.node.membership.test_bootstrap import a_cluster, comes
 

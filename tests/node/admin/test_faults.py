@@ -7,15 +7,15 @@ from typing import Any, cast
 
 import pytest
 
-from cluster.access import NO_ACCESS, Access, Grant, NodeAccess, Role
+from cluster.foundation.access import NO_ACCESS, Access, Grant, NodeAccess, Role
+from cluster.foundation.session.operations import Kind
 from cluster.gossip.messages import State
 from cluster.ids import NodeId, ShardId
 from cluster.node.admin.context import AdminContext, Row
 from cluster.node.admin.faults import list_divergences, list_halted
-from cluster.session.operations import Kind
 from cluster.shard.health import HealthEvent
 from cluster.shard.messages.divergence import Divergence, Remedy
-from tests.core.world import SimulatedNode, World
+from tests.node.core.world import SimulatedNode, World
 
 SHARD = ShardId(1)
 

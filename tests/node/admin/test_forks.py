@@ -10,13 +10,13 @@ import pytest
 
 from cluster.documents.deploy import bundle
 from cluster.errors import InvalidRequest, UnknownSpace
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import DocumentId
-from cluster.node.admin.documents import fork_document
+from cluster.node.admin.spaces.documents import fork_document
 from cluster.node.system_document import SystemDocumentClient
-from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.model.document import decode_record
-from tests.core.files.album import ALBUM, SOURCE, opened
-from tests.core.world import Client
+from tests.node.core.files.album import ALBUM, SOURCE, opened
+from tests.node.core.world import Client
 
 
 async def fork(client: Client, space: str, code: bytes, state: bytes = b"") -> Any:

@@ -12,16 +12,16 @@ from unittest.mock import Mock
 
 import pytest
 
-from cluster.access import on_behalf_of
 from cluster.client import connect
 from cluster.errors import InvalidRequest, InvalidSetting, PermissionDenied
-from cluster.node.admin.hosts import would_change
-from cluster.security.tokens import TokenSigner
+from cluster.foundation.access import on_behalf_of
+from cluster.foundation.security.tokens import TokenSigner
+from cluster.node.admin.spaces.hosts import would_change
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.system.hosts import AssignHosts, decide
 from cluster.shard.system.program import OPERATOR
-from tests.gateway.test_hosting import QUIZ, SOURCE, site
 from tests.node.test_access import a_cluster, load_credentials
+from tests.router.http.test_virtual_hosts import QUIZ, SOURCE, site
 from tests.shard.system.test_access import Cluster
 
 

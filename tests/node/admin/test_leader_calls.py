@@ -15,6 +15,7 @@ import msgspec
 import pytest
 
 from cluster.errors import InvalidRequest, NotLeader, OutcomeUnknown
+from cluster.foundation.session.operations import Operation, Reply
 from cluster.ids import NodeId, ShardId
 from cluster.node.admin import leader_messages
 from cluster.node.admin.leader_calls import LeaderCalls
@@ -24,7 +25,6 @@ from cluster.node.admin.leader_messages import (
     TransferLeaderRequest,
     TransferLeaderResponse,
 )
-from cluster.session.operations import Operation, Reply
 
 RECORDED = [
     tuple(recorded.split("\n"))

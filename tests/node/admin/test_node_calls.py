@@ -9,10 +9,10 @@ import msgspec
 import pytest
 
 from cluster.errors import InvalidRequest, NotLeader, OutcomeUnknown
+from cluster.foundation.session.failures import failure_of
+from cluster.foundation.session.operations import Operation, Reply
 from cluster.ids import NodeId
 from cluster.node.admin.node_calls import ADDED, ANSWERS, ASK_NODE, AskNode, call_node, serve_node_calls
-from cluster.session.failures import failure_of
-from cluster.session.operations import Operation, Reply
 
 ALICE = "alice@staff"
 

@@ -9,16 +9,16 @@ from typing import Any, cast
 
 import pytest
 
-from cluster.access import Access, Grant, NodeAccess, Role
+from cluster.foundation.access import Access, Grant, NodeAccess, Role
 from cluster.ids import DocumentId, NodeId
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.recent_work import recent_work
-from cluster.node.call_times import CallTimes
 from cluster.node.loop import monotonic_ms
-from cluster.node.peer_packets import PeerPackets
+from cluster.node.monitoring.call_times import CallTimes
+from cluster.node.monitoring.peer_packets import PeerPackets
+from cluster.shard.accounting.recent_work import RecentWork
 from cluster.shard.model.failures import HandlerFailure
 from cluster.shard.model.message_chains import LoopingDocument
-from cluster.shard.model.recent_work import RecentWork
 from cluster.shard.proposals.asks import Progress
 from cluster.shard.scheduling.scheduler import Scheduler
 

@@ -12,33 +12,33 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.core.archiving.config import ArchiveConfig
-from cluster.core.replicas.lagging import LAGGING_AFTER_MS
 from cluster.errors import InvalidRequest
+from cluster.foundation.session.operations import Kind
 from cluster.gossip.messages import MEBIBYTES_MAX, Address, Load, State, Tags
 from cluster.ids import DocumentId, NodeId
-from cluster.node import resource_usage
 from cluster.node.admin import context as admin_context
 from cluster.node.admin.context import PIECE, AdminContext, in_pieces
-from cluster.node.admin.document_time import set_document_speed
-from cluster.node.admin.shards import list_shards
+from cluster.node.admin.shards.document_time import set_document_speed
+from cluster.node.admin.shards.listing import list_shards
 from cluster.node.admin.status import UNREADABLE_SHOWN_MS, get_status, list_nodes, resource_usage_row, voters_by_shard
-from cluster.node.call_times import CallTimes
+from cluster.node.core.archiving.config import ArchiveConfig
+from cluster.node.core.replicas.lagging import LAGGING_AFTER_MS
 from cluster.node.membership.membership import NodeStatus
-from cluster.node.peer_packets import PeerPackets
-from cluster.node.resource_usage import MEBIBYTE, coarse, measure
-from cluster.session.operations import Kind
-from cluster.storage.engine import Batch
-from cluster.storage.records import NOT_WAITING, RecordStore, Waiting
-from tests.core.archiving.store import add, shard_of
-from tests.core.archiving.store import leader_of as leader_in
-from tests.core.archiving.store import started as archived
-from tests.core.moving import SHARD, followers, leader_of, move, started, step_of
-from tests.core.replicas.test_lagging import started as deaf_world
-from tests.core.replicas.test_lagging import write
-from tests.core.waiting import clocks, make, send, view
-from tests.core.waiting import leader_of as timed_leader
-from tests.core.world import SHORT_LOGS, SimulatedNode, World
+from cluster.node.monitoring import resource_usage
+from cluster.node.monitoring.call_times import CallTimes
+from cluster.node.monitoring.peer_packets import PeerPackets
+from cluster.node.monitoring.resource_usage import MEBIBYTE, coarse, measure
+from cluster.shard.storage.engine import Batch
+from cluster.shard.storage.records import NOT_WAITING, RecordStore, Waiting
+from tests.node.core.archiving.store import add, shard_of
+from tests.node.core.archiving.store import leader_of as leader_in
+from tests.node.core.archiving.store import started as archived
+from tests.node.core.moving import SHARD, followers, leader_of, move, started, step_of
+from tests.node.core.replicas.test_lagging import started as deaf_world
+from tests.node.core.replicas.test_lagging import write
+from tests.node.core.waiting import clocks, make, send, view
+from tests.node.core.waiting import leader_of as timed_leader
+from tests.node.core.world import SHORT_LOGS, SimulatedNode, World
 
 
 def names(*nodes: str) -> frozenset[NodeId]:

@@ -9,8 +9,8 @@ import pytest
 
 from cluster.errors import InvalidRequest
 from cluster.node.admin.upgrade import finish_upgrade
-from cluster.transport.peer_wire import PROTOCOL_VERSION_MAX
-from tests.core.world import tallies
+from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
+from tests.node.core.world import tallies
 
 
 async def test_an_upgrade_is_finished_only_when_no_older_node_is_connected():

@@ -10,18 +10,18 @@ from unittest.mock import AsyncMock, patch
 import msgspec
 import pytest
 
-from cluster.access import NO_ACCESS, Access, NodeAccess
-from cluster.config import InitialNode, NodeConfig
 from cluster.errors import ConfigurationInvalid, ReleaseMismatch, Unavailable
+from cluster.foundation.access import NO_ACCESS, Access, NodeAccess
+from cluster.foundation.config import InitialNode, NodeConfig
 from cluster.ids import NodeId
 from cluster.node.membership.bootstrap import bootstrap, introduce_to, introduction_of
 from cluster.node.membership.cluster_file import load_cluster_file
 from cluster.node.membership.data_directory import load_directory_identity
 from cluster.node.membership.join_server import register_message
 from cluster.node.membership.membership import Membership
+from cluster.node.transport.introduction import introduce
+from cluster.shard.map.nodes import RegisteredNode, Standing
 from cluster.shard.model.cluster_metadata import ClusterMetadata
-from cluster.shardmap.nodes import RegisteredNode, Standing
-from cluster.transport.introduction import introduce
 from tests.node.membership.test_bootstrap import a_cluster, boot, comes, configured, known
 
 LISTED = (InitialNode(NodeId("n1"), "one", 1, 2, 3), InitialNode(NodeId("n2"), "two", 1, 2, 3))

@@ -17,8 +17,6 @@ from unittest.mock import patch
 
 import pytest
 
-from cluster.config import InitialNode, NodeConfig
-from cluster.core import node_metadata
 from cluster.errors import (
     ClockSkewed,
     ConfigurationInvalid,
@@ -28,19 +26,21 @@ from cluster.errors import (
     Unavailable,
     WrongCluster,
 )
+from cluster.foundation.config import InitialNode, NodeConfig
+from cluster.foundation.session.failures import error_of
 from cluster.ids import NodeId
-from cluster.local.ports import choose_ports
+from cluster.node.core import node_metadata
 from cluster.node.membership import bootstrap as bootstrap_module
 from cluster.node.membership.bootstrap import Bootstrap, bootstrap, check_answer, cluster_id_of, introduce_to, save_peers
 from cluster.node.membership.cluster_file import CLUSTER_FILE, ClusterFile, load_cluster_file
 from cluster.node.membership.data_directory import IDENTITY_FILE, STORE, claim, identity_for_joining, load_directory_identity
 from cluster.node.membership.join_server import wall_ms
 from cluster.node.node import Node
-from cluster.session.failures import error_of
-from cluster.shardmap import nodes as registry
-from cluster.shardmap.nodes import RegisteredNode, Standing
-from cluster.transport.introduction import Introduced, introduce
-from cluster.transport.peer_wire import Introduction
+from cluster.node.transport.introduction import Introduced, introduce
+from cluster.node.transport.peer_wire import Introduction
+from cluster.shard.map import nodes as registry
+from cluster.shard.map.nodes import RegisteredNode, Standing
+from cluster.tools.local.ports import choose_ports
 
 pytestmark = pytest.mark.slow
 

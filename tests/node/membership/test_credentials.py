@@ -19,9 +19,7 @@ import grpc
 import pytest
 from msgspec.structs import replace
 
-from cluster.access import Access, SecretsInForce
 from cluster.client import HandshakeFailed, connect
-from cluster.config import InitialNode, NodeConfig
 from cluster.errors import (
     ConfigurationInvalid,
     IdentityFenced,
@@ -32,9 +30,15 @@ from cluster.errors import (
     Unauthenticated,
     WrongCluster,
 )
+from cluster.foundation.access import Access, SecretsInForce
+from cluster.foundation.config import InitialNode, NodeConfig
+from cluster.foundation.security.certificates import key_fingerprint
+from cluster.foundation.security.invitation import Invitation
+from cluster.foundation.security.secrets import Secrets, SecretsFolder
+from cluster.foundation.security.tls import newcomer_context
+from cluster.foundation.security.tokens import TokenSigner
 from cluster.gossip.messages import State
 from cluster.ids import NodeId
-from cluster.local.ports import choose_ports
 from cluster.node.admin.access import create_invitation
 from cluster.node.membership.bootstrap import JoinAnswer, Shown, introduce_to, most_agreed
 from cluster.node.membership.credentials import load_credentials, newest_credentials, read_invitation
@@ -42,13 +46,9 @@ from cluster.node.membership.data_directory import SECRETS
 from cluster.node.membership.join_server import wall_ms
 from cluster.node.node import Node
 from cluster.node.security import NodeSecurity
-from cluster.overview.calls import Way, ask_one
-from cluster.security.certificates import key_fingerprint
-from cluster.security.invitation import Invitation
-from cluster.security.secrets import Secrets, SecretsFolder
-from cluster.security.tls import newcomer_context
-from cluster.security.tokens import TokenSigner
 from cluster.shard.model.cluster_metadata import ClusterMetadata
+from cluster.tools.local.ports import choose_ports
+from cluster.tools.rpc.calls import Way, ask_one
 from cluster.v1 import admin_pb2, admin_pb2_grpc
 from tests.listening import TIMEOUT_S
 from tests.node.membership.test_bootstrap import STEADY, a_cluster, boot, comes, configured, known
@@ -390,7 +390,7 @@ async def replace_at_full_disk(node: Node, monkeypatch: pytest.MonkeyPatch, writ
     await node.network.system_document.send("access", {"do": "replace_secrets", **wanted})
 
 
-@pytest.mark.parametrize("writing", ["cluster.security.secrets.replace_file", "tempfile.NamedTemporaryFile"])
+@pytest.mark.parametrize("writing", ["cluster.foundation.security.secrets.replace_file", "tempfile.NamedTemporaryFile"])
 async def test_a_node_whose_disk_is_full_takes_new_secrets_when_there_is_room(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, writing: str
 ) -> None:
@@ -411,7 +411,7 @@ async def test_a_node_whose_disk_is_full_does_not_go_on_with_stolen_secrets(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with a_cluster(tmp_path, init="secure") as (node, _):
-        await replace_at_full_disk(node, monkeypatch, "cluster.security.secrets.replace_file", stolen=True)
+        await replace_at_full_disk(node, monkeypatch, "cluster.foundation.security.secrets.replace_file", stolen=True)
         with pytest.raises(OSError, match="No space left"):
             await asyncio.wait_for(node.wait(), TIMEOUT_S)
 

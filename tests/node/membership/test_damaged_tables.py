@@ -14,18 +14,18 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from cluster.config import InitialNode, NodeConfig
-from cluster.core import node_metadata
 from cluster.errors import StorageDamaged
+from cluster.foundation.config import InitialNode, NodeConfig
 from cluster.ids import NodeId
-from cluster.local.ports import choose_ports
+from cluster.node.core import node_metadata
 from cluster.node.membership.data_directory import CORRUPT_FILE, DAMAGED, STORE
 from cluster.node.node import Node
+from cluster.shard.map.map import bootstrap
 from cluster.shard.model.cluster_metadata import ClusterMetadata
-from cluster.shardmap.map import bootstrap
-from cluster.storage.bundles import note_named
-from cluster.storage.engine import Batch, Family
-from cluster.storage.rocks import RocksEngine
+from cluster.shard.storage.bundles import note_named
+from cluster.shard.storage.engine import Batch, Family
+from cluster.shard.storage.rocks import RocksEngine
+from cluster.tools.local.ports import choose_ports
 from tests.node.membership.test_bootstrap import boot, configured
 
 

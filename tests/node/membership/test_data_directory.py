@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from cluster.core import node_metadata
 from cluster.errors import StorageDamaged, WrongCluster
 from cluster.ids import NodeId
+from cluster.node.core import node_metadata
 from cluster.node.membership.data_directory import DAMAGED, STORE, open_directory
-from cluster.storage import keys
-from cluster.storage.engine import Batch, Family
-from cluster.storage.rocks import RocksEngine, RocksSettings
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Batch, Family
+from cluster.shard.storage.rocks import RocksEngine, RocksSettings
 
 CLUSTER, NODE = b"c" * 16, NodeId("n1")
 SETTINGS = RocksSettings()

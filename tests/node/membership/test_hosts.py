@@ -4,12 +4,12 @@ from collections import Counter
 
 import pytest
 
-from cluster.config import InitialNode, NodeConfig
+from cluster.foundation.config import InitialNode, NodeConfig
 from cluster.ids import NodeId
 from cluster.node.membership.bootstrap import _new_cluster, cluster_id_of, first_hosts
 from cluster.node.membership.hosts import host_label, with_host_label
-from cluster.shardmap.map import bootstrap
-from cluster.shardmap.nodes import MAINTAINED_HOST_CHARACTERS_MAX
+from cluster.shard.map.map import bootstrap
+from cluster.shard.map.nodes import MAINTAINED_HOST_CHARACTERS_MAX
 
 
 def listing(hosts: str) -> NodeConfig:

@@ -9,16 +9,16 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cluster.access import SecretsInForce
-from cluster.core import node_metadata
-from cluster.core.deploy.metadata import read_metadata
 from cluster.errors import Unavailable
-from cluster.local.ports import choose_ports
+from cluster.foundation.access import SecretsInForce
+from cluster.foundation.security.secrets import Secrets, SecretsFolder
 from cluster.node.admin import secrets as admin
+from cluster.node.core import node_metadata
+from cluster.node.core.deploy.metadata import read_metadata
 from cluster.node.membership import bootstrap
 from cluster.node.membership.credentials import newest_credentials
 from cluster.node.node import Node
-from cluster.security.secrets import Secrets, SecretsFolder
+from cluster.tools.local.ports import choose_ports
 from tests.node.membership.test_bootstrap import a_cluster, boot, comes, configured
 from tests.node.membership.test_credentials import invite, no_room, secrets_of
 
@@ -140,7 +140,7 @@ async def test_a_node_that_comes_back_with_a_full_disk_starts_with_its_old_secre
         config = configured(tmp_path / "n2", "n2", join=(address,), invitation=await invite(n1))
         await boot(config)
         await rotate(n1, stolen=stolen)
-        monkeypatch.setattr("cluster.security.secrets.replace_file", no_room)
+        monkeypatch.setattr("cluster.foundation.security.secrets.replace_file", no_room)
         if stolen:
             with pytest.raises(OSError, match="No space left"):
                 await boot(config)

@@ -15,16 +15,16 @@ from typing import Any
 
 import pytest
 
-from cluster.config import InitialNode
-from cluster.durable_files import replace_file
+from cluster.foundation.config import InitialNode
+from cluster.foundation.durable_files import replace_file
+from cluster.foundation.security.secrets import Secrets
 from cluster.gossip.messages import State
 from cluster.ids import NodeId
-from cluster.local.ports import choose_ports
 from cluster.node.membership import cluster_file, membership
 from cluster.node.membership.relocated import Relocated
 from cluster.node.node import Node
-from cluster.security.secrets import Secrets
-from cluster.shardmap.nodes import RegisteredNode, Standing
+from cluster.shard.map.nodes import RegisteredNode, Standing
+from cluster.tools.local.ports import choose_ports
 from tests.listening import TIMEOUT_S
 from tests.node.membership.test_bootstrap import STEADY, a_cluster, comes, configured
 

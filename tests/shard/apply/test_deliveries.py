@@ -1,4 +1,7 @@
-"""Tests for applying messages between documents as log commands. tests/core/clients/test_sends.py covers whole clusters."""
+"""Tests for applying messages between documents as log commands.
+
+tests/node/core/clients/test_sends.py covers whole clusters.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from cluster.shard.apply.deliveries import ForgetOrder
 from cluster.shard.model.deduplication import DedupEntry, DedupTable
 from cluster.shard.model.document import LiveDocument, decode_record
 from cluster.shard.model.entries import SUBSCRIBER, CommandKind, principal_of
-from tests.core.world import failure_of
+from tests.node.core.world import failure_of
 from tests.shard.parts import Parts, with_tally
 
 

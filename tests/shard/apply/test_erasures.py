@@ -6,14 +6,14 @@ import msgspec
 import pytest
 
 from cluster.documents.runtime import ERASE_CHANNEL
+from cluster.foundation.session.identity import new_identity
+from cluster.foundation.session.operations import Kind, Reply
 from cluster.ids import DocumentId
-from cluster.session.identity import new_identity
-from cluster.session.operations import Kind, Reply
 from cluster.shard.apply.erasures import EraseOrder
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, FREEZE_AFTER_POISON, decode_record
 from cluster.shard.model.entries import CommandKind, LogCommand, decode_row
-from cluster.storage.engine import Family
+from cluster.shard.storage.engine import Family
 from tests.shard.parts import Parts
 
 SESSION = new_identity(1_000, b"0123456789")

@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 
 from cluster.documents.runtime import Emission, Invocation, Outcome
+from cluster.foundation.session.operations import EMITTED_OVERHEAD_BYTES, Delta
 from cluster.ids import Principal
-from cluster.session.operations import EMITTED_OVERHEAD_BYTES, Delta
 from cluster.shard.apply.events import EVENTS_BYTES_MAX, EVENTS_MAX, note_events
 from cluster.shard.messages.ready import ReadyBuilder
-from tests.core.tally import TallyInstance
+from tests.node.core.tally import TallyInstance
 from tests.shard.parts import STREAM, Parts, with_tally
 
 ALICE, BOB = Principal("alice", "acme"), Principal("bob", "acme")

@@ -6,16 +6,16 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.errors import InvalidRequest
-from cluster.gateway.codec import session_operation
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import LogIndex
-from cluster.session.operations import Kind, Operation
+from cluster.router.sessions.codec import session_operation
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import CommandKind
 from cluster.v1 import documents_pb2 as wire
-from tests.core.tally import session_id
+from tests.node.core.tally import session_id
+from tests.shard.apply.test_cold_storage import shelved
 from tests.shard.apply.test_heals import heal_of
-from tests.shard.apply.test_shelving import shelved
 from tests.shard.parts import STREAM, Parts, with_tally
 
 DELETE = Operation(1, Kind.DELETE, "tally", "a", "alice@acme")

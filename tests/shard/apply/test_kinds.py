@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from cluster.documents import runtime
-from cluster.session.operations import COMMAND_KINDS, Kind
+from cluster.foundation.session.operations import COMMAND_KINDS, Kind
 from cluster.shard.apply.kinds import ASKED, KINDS
 from cluster.shard.model.entries import CommandKind
-from tests.core.world import failure_of
+from tests.node.core.world import failure_of
 from tests.shard.parts import with_tally
 
 DELIVERY = b'{"item":[1,1,1],"fence":[1,0]}'

@@ -8,7 +8,7 @@ from hashlib import blake2b
 
 import pytest
 
-from cluster.session.operations import Reply
+from cluster.foundation.session.operations import Reply
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import SEMANTICS, LogCommand
 from tests.shard.parts import STREAM, Parts, with_tally

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from cluster.session.identity import new_identity
+from cluster.foundation.session.identity import new_identity
 from cluster.shard.apply.thaws import ThawOrder
 from cluster.shard.model.entries import CommandKind
 from tests.shard.parts import Parts

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from cluster.ids import LogIndex
 from cluster.shard.model.digest import SUMS_KEPT, AppliedDigest, difference
 from cluster.shard.model.entries import LogCommand
-from cluster.storage.engine import Batch
+from cluster.shard.storage.engine import Batch
 from tests.shard.parts import Parts
 
 STEPS = st.lists(st.tuples(st.integers(1, 5), st.binary(min_size=32, max_size=32)), min_size=1, max_size=30)

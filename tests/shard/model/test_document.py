@@ -11,13 +11,13 @@ from hypothesis import strategies as st
 
 from cluster.documents.runtime import Code, Outcome
 from cluster.errors import StorageDamaged
+from cluster.foundation.session import table
+from cluster.foundation.session.table import Answer
 from cluster.ids import DocumentId
-from cluster.session import table
-from cluster.session.table import Answer
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import LiveDocument, Ran, decode_head, decode_record
 from cluster.shard.model.entries import SEMANTICS, SEMANTICS_MIN, CommandKind
-from tests.core.tally import session_id
+from tests.node.core.tally import session_id
 from tests.shard.parts import Parts, with_tally
 
 

@@ -1,9 +1,9 @@
 """Tests that different steps of a trace get different span IDs."""
 
+from cluster.foundation.session.trace_context import CONTEXT_BYTES
 from cluster.ids import LogIndex, NodeId, ShardId, Term
 from cluster.raft.effects import Ticket
-from cluster.session.trace_context import CONTEXT_BYTES
-from cluster.shard.model.traces import Traces
+from cluster.shard.accounting.traces import Traces
 
 
 def test_an_entry_that_is_proposed_again_at_its_index_gets_spans_of_its_own() -> None:

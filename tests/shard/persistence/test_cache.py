@@ -13,10 +13,10 @@ from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Settings
 from cluster.errors import CodeMissing, InvalidBundle, StorageDamaged
+from cluster.foundation.session.table import SESSION_MEMORY_BYTES, Answer
 from cluster.ids import DocumentId, LogIndex
-from cluster.local.examples import example
 from cluster.raft.lineage import Lineage
-from cluster.session.table import SESSION_MEMORY_BYTES, Answer
+from cluster.shard.map.hashing import key_hash
 from cluster.shard.model.document import DOCUMENT_MEMORY_BYTES, FREEZE_AFTER_POISON, LiveDocument
 from cluster.shard.model.entries import CommandKind
 from cluster.shard.persistence.cache import CHECKPOINT_BYTES_MIN, IDLE_MS, IDLE_MS_MAX, WEIGHED_AT_ONCE
@@ -26,9 +26,9 @@ from cluster.shard.proposals.asks import Asks
 from cluster.shard.proposals.links import Links
 from cluster.shard.reads.connections import GRACE_MS, Connections
 from cluster.shard.reads.waiting_watches import WaitingWatches
-from cluster.shardmap.hashing import key_hash
-from cluster.storage.engine import Batch, Family
-from tests.core.tally import TallyLoader
+from cluster.shard.storage.engine import Batch, Family
+from cluster.tools.local.examples import example
+from tests.node.core.tally import TallyLoader
 from tests.shard.parts import Parts, with_tally
 
 A = DocumentId("tally", "a")

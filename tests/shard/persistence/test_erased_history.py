@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from cluster.ids import LogIndex, ShardId
 from cluster.raft.lineage import Lineage
-from cluster.shard.apply.shelving import shelve_command, unshelve_command
+from cluster.shard.apply.cold_storage import shelve_command, unshelve_command
+from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, decode_record
 from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.persistence.last_rows import drop_packed, last_row
 from cluster.shard.persistence.snapshot import Lacking, Piece, StoredShard
 from cluster.shard.persistence.split_data import SplitChild, SplitLeftovers
-from cluster.shardmap.hashing import HASH_SPACE
-from cluster.storage.engine import Batch, Family
-from cluster.storage.log import ShardLog
+from cluster.shard.storage.engine import Batch, Family
+from cluster.shard.storage.log import ShardLog
 from tests.shard.apply.test_erasures import SECRET, A, erase, holds_secret, kept, told
 from tests.shard.parts import SHARD, TALLY, Parts
 

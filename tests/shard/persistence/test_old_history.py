@@ -6,17 +6,17 @@ import msgspec
 import pytest
 
 from cluster.ids import LogIndex, ShardId
+from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import decode_first_row, decode_row, encode_row
 from cluster.shard.persistence.old_history import OldHistory, first_record
 from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.persistence.split_data import SplitChild, SplitLeftovers
-from cluster.shardmap.hashing import HASH_SPACE
-from cluster.storage.engine import Batch
-from cluster.storage.log import ShardLog
+from cluster.shard.storage.engine import Batch
+from cluster.shard.storage.log import ShardLog
+from tests.shard.apply.test_cold_storage import shelved
 from tests.shard.apply.test_erasures import SECRET, A, erase, holds_secret, kept, told
-from tests.shard.apply.test_shelving import shelved
 from tests.shard.parts import SHARD, Parts, with_tally
 
 HEIR = ShardId(2)

@@ -10,14 +10,14 @@ import msgspec
 import pytest
 
 from cluster.ids import DocumentId, ShardId
+from cluster.shard.map.hashing import HASH_SPACE
+from cluster.shard.map.map import Split
 from cluster.shard.model.document import decode_record
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.split_data import CHANGED_FEW, GENERATION, SplitStaging
-from cluster.shardmap.hashing import HASH_SPACE
-from cluster.shardmap.map import Split
-from cluster.storage import keys
-from cluster.storage.engine import Batch
-from cluster.storage.records import RecordStore
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Batch
+from cluster.shard.storage.records import RecordStore
 from tests.shard.parts import SHARD, Parts, with_tally
 
 A = DocumentId("tally", "a")

@@ -6,10 +6,10 @@ from collections import Counter
 
 import pytest
 
+from cluster.foundation.session.client_events import OVERLOADED_MS
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import LogIndex, NodeId, ShardId, Term
-from cluster.session.client_events import OVERLOADED_MS
-from cluster.session.operations import Kind, Operation
-from cluster.shard.model.fair_shares import KNOWN_MIN
+from cluster.shard.accounting.fair_shares import KNOWN_MIN
 from cluster.shard.proposals.admission import (
     COMMANDS_MAX,
     PATIENCE_MS,

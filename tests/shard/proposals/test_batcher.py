@@ -9,15 +9,16 @@ import pytest
 
 from cluster.documents.canonical_json import INTEGER_MAX
 from cluster.documents.runtime import Limits
-from cluster.empty import NO_ENTRIES
 from cluster.errors import ClusterError, CodeMissing, StorageDamaged
+from cluster.foundation.empty import NO_ENTRIES
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE, NodeId
-from cluster.session.operations import Kind, Operation
 from cluster.shard.apply.forks import ForkOrder
 from cluster.shard.apply.thaws import ThawOrder
+from cluster.shard.map.map import bootstrap
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.cluster_metadata import ClusterMetadata
-from cluster.shard.model.deployments import Deployment, Space
+from cluster.shard.model.code.deployments import Deployment, Space
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import COMMANDS_MAX, ENTRY_BYTES_MAX, CommandKind, LogCommand
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
@@ -27,9 +28,8 @@ from cluster.shard.proposals.batcher import ENTRIES_AT_ONCE
 from cluster.shard.scheduling.permits import Permits
 from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.system.program import OPERATOR, SYSTEM_CODE, bundle_hash
-from cluster.shardmap.map import bootstrap
-from tests.core.tally import BUNDLE, TallyInstance, TallyLoader, TallyProgram, session_id
-from tests.core.world import failure_of
+from tests.node.core.tally import BUNDLE, TallyInstance, TallyLoader, TallyProgram, session_id
+from tests.node.core.world import failure_of
 from tests.shard.parts import SHARD, STREAM, TALLY, Parts, with_tally
 
 

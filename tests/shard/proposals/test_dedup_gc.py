@@ -12,8 +12,8 @@ import msgspec
 import pytest
 
 from cluster.documents.runtime import Settings
+from cluster.foundation.session.operations import Reply
 from cluster.ids import DocumentId
-from cluster.session.operations import Reply
 from cluster.shard.model.deduplication import DedupEntry, DedupTable
 from cluster.shard.proposals import dedup_gc
 from cluster.shard.proposals.dedup_gc import DedupGC

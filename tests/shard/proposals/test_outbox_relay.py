@@ -1,4 +1,4 @@
-"""Tests for which documents' outboxes a leader delivers. tests/core/clients/test_sends.py covers whole clusters."""
+"""Tests for which documents' outboxes a leader delivers. tests/node/core/clients/test_sends.py covers whole clusters."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ import pytest
 
 from cluster.documents.runtime import Item
 from cluster.errors import CodeMissing, Unavailable
+from cluster.foundation.session.failures import failure_of
+from cluster.foundation.session.operations import Reply
 from cluster.ids import DocumentId, Term
 from cluster.raft.lineage import UNFORKED
-from cluster.session.failures import failure_of
-from cluster.session.operations import Reply
-from cluster.shard.messages.items import Memory, Standing, encode
+from cluster.shard.model.outbox_queries import Memory, Standing, encode
 from cluster.shard.persistence import pending_work
 from cluster.shard.proposals import outbox_relay
 from cluster.shard.proposals.outbox_relay import LATER_MS, PAUSE_MS_MAX, OutboxRelay
-from cluster.storage.keys import record_name
+from cluster.shard.storage.keys import record_name
 
 AWAY = failure_of(Unavailable("nobody leads"))
 

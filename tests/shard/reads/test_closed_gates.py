@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
+from cluster.foundation.session.operations import Delta
 from cluster.ids import DocumentId, NodeId, Principal
-from cluster.session.operations import Delta
 from cluster.shard.apply import events
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import LiveDocument

@@ -10,14 +10,14 @@ import pytest
 
 from cluster.documents.runtime import Code, Outcome, Settings
 from cluster.errors import DocumentDeleted, PermissionDenied, PositionRewound
+from cluster.foundation.session.operations import Delta, Reply
 from cluster.ids import NodeId, Principal
-from cluster.session.operations import Delta, Reply
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.model.entries import CommandKind
 from cluster.shard.reads import fanout
 from cluster.shard.reads.fanout import Fanout
-from tests.core.tally import TallyInstance
-from tests.core.world import failure_of
+from tests.node.core.tally import TallyInstance
+from tests.node.core.world import failure_of
 from tests.shard.parts import STREAM, Parts, with_tally
 
 ALICE, EVE = Principal("alice", "acme"), Principal("eve", "outside")

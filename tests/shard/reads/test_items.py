@@ -5,11 +5,11 @@ from __future__ import annotations
 from types import SimpleNamespace
 
 from cluster.documents.runtime import Item
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId
-from cluster.session.operations import Kind, Operation
-from cluster.shard.messages.items import WAITS_CHANNEL, Question, encode
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import principal_of
+from cluster.shard.model.outbox_queries import WAITS_CHANNEL, Question, encode
 from cluster.shard.reads.items import answer
 
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from cluster.documents.views.indexes import EVERYWHERE, Reach
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import NodeId
-from cluster.session.operations import Kind, Operation
 from cluster.shard.reads.live_queries import LiveQueryRegistry
 
 STREAM = (NodeId("n1"), 7)

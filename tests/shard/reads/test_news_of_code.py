@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cluster.documents.deploy import bundle
-from cluster.session.operations import Delta, Kind, Operation, Reply, code_name
+from cluster.foundation.session.operations import Delta, Kind, Operation, Reply, code_name
 from cluster.simulate.node import SimulatedNode
 
 SOURCE = """

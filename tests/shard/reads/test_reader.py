@@ -6,16 +6,16 @@ import msgspec
 import pytest
 
 from cluster.errors import StorageDamaged, StorageError
+from cluster.foundation.session.operations import Consistency, Kind, Operation
 from cluster.ids import DocumentId
-from cluster.session.operations import Consistency, Kind, Operation
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import CommandKind
 from cluster.shard.reads import reader as reading
 from cluster.shard.reads.reader import Unanswered, WaitingReads
 from cluster.shard.reads.waiting_watches import WaitingWatches
 from cluster.shard.refusals import failure_for_clients
-from tests.core.tally import TallyInstance
-from tests.core.world import failure_of
+from tests.node.core.tally import TallyInstance
+from tests.node.core.world import failure_of
 from tests.shard.parts import STREAM, Parts, with_tally
 
 

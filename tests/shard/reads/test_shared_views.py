@@ -18,8 +18,8 @@ from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Code, Invocation
 from cluster.documents.state import apply_patch
+from cluster.foundation.session.operations import Delta
 from cluster.ids import DocumentId, NodeId, Principal, ShardId
-from cluster.session.operations import Delta
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.reads.fanout import Fanout

@@ -8,7 +8,9 @@ from hashlib import sha256
 import msgspec
 import pytest
 
-from cluster.access import (
+from cluster.documents.runtime import Code, Invocation, Outcome
+from cluster.errors import InvalidName, InvalidPayload
+from cluster.foundation.access import (
     NO_ACCESS,
     Access,
     Authority,
@@ -20,15 +22,13 @@ from cluster.access import (
     on_behalf_of,
     represented,
 )
-from cluster.documents.runtime import Code, Invocation, Outcome
-from cluster.errors import InvalidName, InvalidPayload
 from cluster.ids import DocumentId, NodeId, Principal
+from cluster.shard.map.map import bootstrap
+from cluster.shard.map.nodes import Standing
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.system.access import TOKEN_S_MAX
 from cluster.shard.system.program import OPERATOR, SystemInstance, SystemProgram
-from cluster.shardmap.map import bootstrap
-from cluster.shardmap.nodes import Standing
-from tests.core.tally import BUNDLE, TallyLoader
+from tests.node.core.tally import BUNDLE, TallyLoader
 
 SYSTEM = DocumentId("system", "cluster")
 KEY = "ab" * 32

@@ -10,10 +10,10 @@ import pytest
 from cluster.documents.runtime import Code
 from cluster.errors import InvalidName, InvalidPayload, RejectedError
 from cluster.ids import NodeId
+from cluster.shard.map import nodes as registry
+from cluster.shard.map.map import bootstrap
+from cluster.shard.map.nodes import PlacementSettings, Standing
 from cluster.shard.system.program import SystemInstance, SystemProgram
-from cluster.shardmap import nodes as registry
-from cluster.shardmap.map import bootstrap
-from cluster.shardmap.nodes import PlacementSettings, Standing
 from tests.shard.system.test_program import SYSTEM, code, fresh, run
 
 MAP = bootstrap([NodeId("n1"), NodeId("n2"), NodeId("n3")], 2, 3)

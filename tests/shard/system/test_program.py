@@ -12,15 +12,15 @@ from cluster.documents.runtime import Code, Invocation, Program
 from cluster.errors import ApplyHalted, InvalidBundle, InvalidName, InvalidPayload, RejectedError, UnknownChannel, UnknownSpace
 from cluster.ids import DocumentId, NodeId, Principal
 from cluster.node.membership.join_server import required_version
-from cluster.shard.model import program_cache
+from cluster.shard.map.map import MapState, bootstrap
 from cluster.shard.model.cluster_metadata import EVERYTHING_HELD, ClusterMetadata, HeldAlarms
-from cluster.shard.model.deployments import Space
-from cluster.shard.model.program_cache import ProgramCache
+from cluster.shard.model.code import program_cache
+from cluster.shard.model.code.deployments import Space
+from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.system import program as system
 from cluster.shard.system.parts import PART_BYTES_MAX
 from cluster.shard.system.program import OPERATOR, SystemInstance, SystemProgram, bundle_hash
-from cluster.shardmap.map import MapState, bootstrap
-from tests.core.tally import BUNDLE, TallyLoader, TallyProgram
+from tests.node.core.tally import BUNDLE, TallyLoader, TallyProgram
 from tests.shard.parts import Parts
 
 SYSTEM = DocumentId("system", "cluster")

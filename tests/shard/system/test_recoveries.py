@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.shard.map.recoveries import RECOVERIES_KEPT_MAX, recorded_system_replica
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.system.recoveries import Recover, Row, decide
-from cluster.shardmap.recoveries import RECOVERIES_KEPT_MAX, recorded_system_replica
 
 
 @pytest.mark.parametrize(("log_version", "oldest", "system_replica"), [(3, 5, 0), (4, 2, 2)])

@@ -29,9 +29,9 @@ from chaos.authored.live.report.figures import ANSWERED, ENDS, end_of, longest_p
 from chaos.authored.live.report.timeline import timeline
 from chaos.authored.report import cut, legible
 from cluster.chaos.actor import DONE, UNKNOWN
-from cluster.overview.words import counted, duration
+from cluster.foundation.humanize import counted, duration
 
-DASHBOARD: Final = "cluster.web.dashboard"
+DASHBOARD: Final = "cluster.tools.dashboard"
 STATE_CHARACTERS: Final = 50_000
 SIGNS: Final = {"good": "✓", "warn": "!", "bad": "✕"}
 

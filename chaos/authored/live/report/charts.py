@@ -13,7 +13,7 @@ from chaos.authored.live.report.bars import beside, placed, plot
 from chaos.authored.live.report.elements import make
 from chaos.authored.live.report.figures import ANSWERED, ENDS, REFUSED, end_of, longest_pause, rates
 from cluster.chaos.actor import DONE
-from cluster.overview.words import counted, duration
+from cluster.foundation.humanize import counted, duration
 
 HEIGHT: Final = 80
 PARTS_MAX: Final = 240

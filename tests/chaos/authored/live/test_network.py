@@ -12,11 +12,11 @@ import pytest
 from chaos.authored.live.links import Link, Pace, links_of, ways_of
 from chaos.authored.live.network import HOST, Network
 from chaos.authored.live.schedule import PlannedFault
-from cluster.config import load
+from cluster.foundation.config import load
 from cluster.gossip.messages import cluster_tag, encode_packet
 from cluster.ids import NodeId
-from cluster.local.local_cluster import LocalCluster
-from cluster.transport.peer_wire import Hello, encode_opening
+from cluster.node.transport.peer_wire import Hello, encode_opening
+from cluster.tools.local.local_cluster import LocalCluster
 
 NODES = ["n1", "n2", "n3"]
 WITHIN_S = 30

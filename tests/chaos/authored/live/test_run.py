@@ -21,7 +21,7 @@ from chaos.live.processes import LiveCluster
 from cluster.chaos import Actor, Chaos, Run, eventually, rule
 from cluster.chaos.declaration import read_declaration
 from cluster.errors import InvalidRequest
-from cluster.local.connections import way_of_local
+from cluster.tools.local.connections import way_of_local
 from tests.chaos.authored.live.lobby import Lobby
 from tests.chaos.authored.test_guide import printed
 from tests.cli.terminal import called, environment, moot, until

@@ -11,7 +11,7 @@ from chaos.authored.live import running_cluster
 from chaos.authored.live.running_cluster import FAULTS, RunningCluster
 from chaos.authored.live.schedule import PlannedFault
 from chaos.authored.live.tested import FaultOn
-from cluster.overview.calls import Way
+from cluster.tools.rpc.calls import Way
 
 
 async def test_it_is_not_healthy_before_its_faults_have_ended(monkeypatch: pytest.MonkeyPatch) -> None:

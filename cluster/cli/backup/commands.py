@@ -1,0 +1,306 @@
+"""`moot backup`: lists and verifies archives, and restores a cluster from one."""
+
+from __future__ import annotations
+
+import math
+import os
+import shlex
+import time
+from contextlib import closing
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+from rich.text import Text
+
+from cluster.cli.archive_options import ArchivePlace, KeyFile, MachineCredentials
+from cluster.cli.backup.plan import cut_fields, say_cut, say_shards, say_unarchived, say_unreadable_logs, shard_rows, warn
+from cluster.cli.backup.restore_target import check_empty, claimed
+from cluster.cli.cluster_calls import Cluster
+from cluster.cli.output import changing, command, err, if_json, out, progress, say, styled, table, wants_json
+from cluster.errors import ArchiveDamaged, InvalidRequest
+from cluster.foundation.command_errors import Exit, WrongUsage
+from cluster.foundation.humanize import counted, moment, size
+from cluster.foundation.private_directories import ONLY_OWNER
+from cluster.foundation.python_support import require_supported_python
+from cluster.ids import NodeId, check_node
+from cluster.node.restore.catalog.catalog import Archive, Catalog, read_catalog
+
+if TYPE_CHECKING:
+    from cluster.node.restore.restore import Plan
+
+Store = Annotated[
+    str,
+    typer.Argument(
+        help="Archive location, as in the nodes' `archive` setting: a directory, s3://BUCKET/PREFIX, gs://... or az://...",
+        metavar="STORE",
+    ),
+]
+ClusterId = Annotated[str, typer.Option("--cluster", help="Cluster ID, if the store holds several archives.")]
+
+
+@command
+def list_(store: Store, key_file: KeyFile = "", machine: MachineCredentials = False) -> Exit:
+    """List the clusters that have an archive in a store, and the time range to which each can be restored.
+
+    Exit codes: 0 all can be restored. 1 there is no archive, or one cannot be restored. 2 invalid store or credentials. 3 the
+    store is unreachable.
+
+    Example: moot backup list s3://backups/moot
+    """
+    place = ArchivePlace(store, machine, key_file)
+    with progress("reading", None) as advance:
+        rows = [_row(cluster, *_planned(place.archive(cluster, advance))) for cluster in place.clusters]
+    if_json({"clusters": rows})
+    if not rows:
+        say(f"no cluster has an archive in {store}")
+    else:
+        shown = table("=cluster", "=from (UTC)", "=to (UTC)", ">shards", "can be restored")
+        for row in rows:
+            can = _yes(row["restorable"])
+            oldest, newest = [moment(row[name], seconds=True) for name in ("oldest_ms", "newest_ms")]
+            shown.add(row["cluster"], oldest, newest, row["shards"], can)
+        out.print(shown)
+        for row in rows:
+            _say_wrong(row)
+            say_cut(row, f"{row['cluster']}: ")
+    return Exit.DONE if rows and all(row["restorable"] for row in rows) else Exit.NO
+
+
+@command
+def verify(store: Store, cluster: ClusterId = "", key_file: KeyFile = "", machine: MachineCredentials = False) -> Exit:
+    """Read an entire archive, and report every object that is missing, corrupt or from another cluster.
+
+    Exit codes: 0 the archive is intact. 1 problems were found. 2 invalid store or credentials. 3 the store is unreachable.
+
+    Example: moot backup verify s3://backups/moot
+    """
+    from cluster.node.restore.verify import verify_with_plan
+
+    place = ArchivePlace(store, machine, key_file)
+    cluster = place.chosen(cluster)
+    with progress("reading", None) as advance:
+        catalog, plan = verify_with_plan(place.archive(cluster, advance))
+    row = _row(cluster, catalog, plan) | {"files": catalog.files, "file_bytes": catalog.file_bytes}
+    row["files_unarchived"] = catalog.files_unarchived
+    sound = not row["problems"] and not row["missing"]
+    if_json(row)
+    _say_wrong(row)
+    if sound:
+        say(f"{cluster} is sound: {counted(row['shards'], 'shard')} up to {moment(row['newest_ms'], seconds=True)} UTC")
+        if catalog.files:
+            say(f"and {counted(catalog.files, 'file')} of more than 256 KiB, together {size(catalog.file_bytes)}")
+    elif plan is None:
+        say("the archive cannot be restored as is: `moot backup restore --dry-run` shows why, and which option helps")
+    say_unarchived(catalog.files_unarchived)
+    say_cut(row)
+    return Exit.DONE if sound else Exit.NO
+
+
+@command
+def restore(
+    store: Store,
+    directory: Annotated[
+        Path, typer.Argument(help="Data directory to create. If it exists, it must be empty.", metavar="DIRECTORY")
+    ],
+    at: Annotated[
+        str,
+        typer.Option(
+            "--at", help="Point in time to restore to, such as '2026-12-24 18:30'. Default time zone: UTC.", metavar="TIME"
+        ),
+    ] = "",
+    latest: Annotated[
+        bool,
+        typer.Option(
+            "--latest",
+            help="Restore each shard to its last entry, not to a consistent cut. Messages between documents may be lost or "
+            "duplicated.",
+        ),
+    ] = False,
+    before_gaps: Annotated[
+        bool,
+        typer.Option("--before-gaps", help="If a gap blocks the restore, discard commands after the newest complete state."),
+    ] = False,
+    skip_unreadable: Annotated[
+        bool,
+        typer.Option("--skip-unreadable", help="Discard commands and documents that may exist only in unreadable objects."),
+    ] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Print the plan without writing anything.")] = False,
+    node_id: Annotated[str, typer.Option("--node-id", help="Name of the new node or machine.")] = "n1",
+    cluster: ClusterId = "",
+    key_file: KeyFile = "",
+    machine: MachineCredentials = False,
+) -> None:
+    """Restore a cluster from its archive into the data directory of a single new node.
+
+    The new node has all documents, sessions and roles, and all spaces with their code. Start it, with or without --processes,
+    and then join other nodes to it. Nodes may reuse old names. The restored cluster has a new ID and never writes to the old
+    cluster's archive.
+
+    Shards are archived independently, so their logs end at different times. They are restored to the latest consistent cut: a
+    point at which every message or response that a document has received has also been sent by the other document. The command
+    reports what lies after the cut and is therefore omitted.
+
+    Use --at for point-in-time recovery, for example to a time before a bad deployment.
+
+    Make sure that no node of the old cluster is running, or clients could use both clusters. Alarms do not fire and asks are
+    not dispatched until you run `moot backup release`.
+
+    Exit codes: 0 restored, or the plan was printed. 2 invalid usage, store or credentials. 3 the store is unreachable. 4 the
+    directory is not empty. 6 the archive is incomplete, or the disk is full.
+
+    Example: moot backup restore s3://backups/moot /var/lib/moot/n1
+    """
+    require_supported_python()
+    from cluster.node.membership.restored import write_directory
+    from cluster.node.restore.restore import plan_restore
+
+    check_node(node_id)
+    at_ms = moment_ms(at) if at else math.inf
+    check_empty(directory)
+    place = ArchivePlace(store, machine, key_file)
+    cluster = place.chosen(cluster)
+    with progress("reading", None) as advance:
+        try:
+            archive = place.archive(cluster, advance)
+            plan = plan_restore(
+                archive, at_ms, latest=latest, before_gaps=before_gaps, skip_unreadable=skip_unreadable, read_files=dry_run
+            )
+        except InvalidRequest as error:
+            raise WrongUsage(error.message, next_step="pass a later time to --at") from None
+    row = _row(cluster, plan.catalog, plan) | {
+        "directory": str(directory),
+        "plan": shard_rows(archive, plan),
+        "dry_run": dry_run,
+    }
+    extent = f"{counted(row['shards'], 'shard')} up to {moment(row['newest_ms'], seconds=True)} UTC"
+    row["files_unarchived"] = plan.catalog.files_unarchived
+    if dry_run:
+        _say_wrong(row)
+        say_unarchived(plan.catalog.files_unarchived)
+        say_unreadable_logs(row["problems"])
+        if_json(row)
+        if not wants_json():
+            say_shards(row["plan"])
+        say(f"{directory} would have {extent}; nothing was written")
+        say_cut(row)
+        return
+    # An interrupted restore prints no result, but may leave a directory that can be started.
+    say_shards(row["plan"])
+    _print_problems(row)
+    say_unreadable_logs(row["problems"], warn)
+    say_unarchived(plan.catalog.files_unarchived, warn)
+    say_cut(row, show=warn)
+    number = place.numbered(cluster)
+    os.umask(ONLY_OWNER)  # RocksDB creates its files with the umask
+    written = write_directory(directory, NodeId(node_id), place.archive(cluster), plan, number)
+    with claimed(directory), progress("restoring", len(plan.objects)) as advance, closing(written):
+        for _ in written:
+            advance()
+    start = f"moot node start --node-id {node_id} --data-dir {shlex.quote(str(directory))} --host ADDRESS"
+    if_json({**row, "next": start})
+    say(f"{directory} has {extent}")
+    if plan.metadata.access.secure:
+        say("the cluster is secure, and has new secrets: its users need new tokens, and its routers a new credential")
+    say(f"next: {start}")
+    if plan.files:
+        say(f"files larger than 256 KiB are downloaded while the node runs, if its `archive` setting is {store}")
+    say("alarms and asks are suspended; check the data, then run: moot backup release")
+
+
+@changing("moot status")
+def release(
+    cluster: Cluster,
+    per_second: Annotated[
+        int,
+        typer.Option("--per-second", help="Cluster-wide rate at which overdue alarms fire, per second.", min=1, max=1_000_000),
+    ] = 100,
+) -> None:
+    """Resume alarms and asks after a restore.
+
+    Overdue alarms fire first, in order of their due times. They are rate-limited because their handlers may contact users and
+    external systems. A recurring alarm that missed several occurrences fires only once for all of them. To change the rate, run
+    the command again.
+
+    Exit codes: 0 released. 3 no node is reachable. 4 this cluster was not restored. 5 outcome unknown: check `moot status`.
+
+    Example: moot backup release --per-second 20
+    """
+    cluster.ask("ReleaseAlarms", per_second=per_second)
+    if_json({"released": True, "per_second": per_second})
+    say(f"asks and alarms are resumed; overdue alarms fire first, at {per_second} per second")
+
+
+def _planned(archive: Archive) -> tuple[Catalog, Plan | None]:
+    """Return the latest catalog and its restore plan. If there is no plan, the catalog's problems explain why."""
+    from cluster.node.restore.restore import draft_restore, refuse_losses
+
+    try:
+        plan = draft_restore(archive)
+        refuse_losses(plan)
+    except ArchiveDamaged as error:
+        catalog = read_catalog(archive)
+        catalog.problems.setdefault(error.details["object"], error.message)
+        return catalog, None
+    return plan.catalog, plan
+
+
+def moment_ms(text: str) -> float:
+    """Parse an ISO 8601 time into Unix milliseconds. Raises CommandFailed."""
+    try:
+        found = datetime.fromisoformat(text.strip())
+    except ValueError:
+        raise WrongUsage(f"{text!r} is not a valid time", next_step="for example: --at '2026-12-24 18:30'") from None
+    at = found if found.tzinfo is not None else found.replace(tzinfo=UTC)
+    if at.timestamp() > time.time():
+        raise WrongUsage(
+            f"{text} is in the future", next_step="times are in UTC unless they have an offset: 2026-12-24T18:30+01:00"
+        )
+    return at.timestamp() * 1000
+
+
+# -- output ------------------------------------------------------------------------------------------------------------------
+
+
+def _row(cluster: str, catalog: Catalog, plan: Plan | None) -> dict[str, Any]:
+    """Describe an archive for --json.
+
+    oldest_ms: the earliest time that --at accepts.
+    missing: why shards cannot be restored.
+    gaps: missing entries that only restores to earlier times need.
+    problems: error messages by object name.
+    """
+    found, missing = catalog.pasts()
+    shards = len(found) + len(missing)
+    if plan is not None:  # the last resort of --before-gaps assigns new IDs, under which nothing is archived
+        known = {*plan.system.ranges, *catalog.divisions, *[shard for shard, _ in catalog.lines]}
+        missing = {shard: why for shard, why in missing.items() if shard in known}
+    return {
+        "cluster": cluster,
+        "oldest_ms": -(-catalog.begins_ms // 1000) * 1000,
+        "newest_ms": catalog.newest_ms if plan is None else plan.newest_ms,
+        "shards": shards,
+        "restorable": plan is not None,
+        "missing": list(missing.values()),
+        "gaps": [gap for gap in catalog.gaps if gap not in missing.values()],
+        "problems": catalog.problems,
+        **cut_fields(plan),
+    }
+
+
+def _yes(can: bool) -> Text:
+    return styled("yes", "green") if can else styled("no", "red")
+
+
+def _say_wrong(row: dict[str, Any]) -> None:
+    if not wants_json():  # the JSON row already includes this
+        _print_problems(row)
+
+
+def _print_problems(row: dict[str, Any]) -> None:
+    for text in dict.fromkeys([*row["missing"], *row["problems"].values()]):
+        err.print(f"{row['cluster']}: {text}", style="red", soft_wrap=True)
+    suffix = "" if row["before_gaps"] else "; restores to later times do not need them"
+    for text in row["gaps"]:
+        err.print(f"{row['cluster']}: {text}{suffix}", soft_wrap=True)

@@ -1,0 +1,8 @@
+"""`moot bench`: the commands that run benchmarks.
+
+commands.py  `moot bench`
+peers.py     `moot bench peers`
+transfer.py  `moot bench transfer`
+rooms.py     `moot bench rooms`
+scale.py     `moot bench scale`
+"""

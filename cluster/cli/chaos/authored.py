@@ -1,0 +1,185 @@
+"""`moot chaos sim FILE::CLASS`: runs an author's chaos test in simulated clusters."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections import defaultdict
+from collections.abc import Mapping, Set
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from cluster.cli.output import err, only_text, out, print_json, progress, say, table, wants_json
+from cluster.errors import ClusterError
+from cluster.foundation.command_errors import Exit, WrongUsage
+from cluster.foundation.humanize import counted
+
+if TYPE_CHECKING:
+    from chaos.sim.batch import Totals
+    from chaos.sim.run import Outcome
+    from cluster.chaos.declaration import Declaration
+
+SHOWN: Final = 3
+"""The maximum number of failures to shrink and show, each from a different check."""
+SHRINK_RUNS: Final = 80
+HASH_SEED: Final = "PYTHONHASHSEED"
+
+
+def run_test(place: str, seeds: range, jobs: int) -> Exit:
+    """Run a test with the given seeds and print the outcomes. Raises WrongUsage if the test does not exist."""
+    _fix_hashes()
+    declaration = loaded(place)
+    from chaos.authored.seeds import draw_test
+    from chaos.sim.batch import sweep
+
+    with progress("seeds", len(seeds)) as advance:
+
+        def ended(outcome: Outcome) -> None:
+            if outcome.failed:
+                tell_failure(outcome, _again(place, outcome.seed))
+            advance()
+
+        totals = sweep(seeds, min(jobs, len(seeds)), ended, partial(draw_test, place))
+    if wants_json():
+        failures = [_row(place, outcome) for outcome in totals.failures]
+        print_json({"test": place, "seeds": totals.seeds, "first": seeds[0], "failures": failures})
+    else:
+        first = {outcome.checker: outcome for outcome in reversed(totals.failures)}
+        for outcome in list(first.values())[:SHOWN]:
+            _show_shrunk(place, outcome)
+        _show_totals(declaration, totals)
+        failed = len(totals.failures)
+        say(f"\n{failed} of {counted(totals.seeds, 'seed')} failed", "red" if failed else "green")
+    return Exit.NO if totals.failures else Exit.DONE
+
+
+def tell_failure(outcome: Outcome, again: str) -> None:
+    """Report a failed seed immediately, because the other seeds and shrinking are slow.
+
+    `again` is the command to reproduce it.
+    """
+    if wants_json():
+        return
+    what = outcome.violation.partition("\n")[0]
+    err.print(f"seed {outcome.seed} FAILED  {outcome.checker}: {what}\nagain    {again}", soft_wrap=True)
+
+
+def run_again(place: str, seed: int, only: str, *, debug: bool) -> Exit:
+    """Run one seed, restricted to the parts in `only`. With `debug`, open the debugger at the failing check."""
+    _fix_hashes()
+    only_text()
+    loaded(place)
+    from chaos.authored import parts
+    from chaos.authored.report import failure_text
+    from chaos.authored.seeds import draw_test, failure_of
+    from chaos.checkers.violation import Violation
+    from chaos.sim.run import run
+
+    scenario = draw_test(place, seed)
+    if only:
+        try:
+            scenario = parts.only(scenario, set(only.split(",")))
+        except ValueError as error:
+            raise WrongUsage(str(error), next_step=f"{_again(place, seed)} prints the parts that it needs") from None
+    broken: list[Violation] = []
+    outcome = run(scenario, detailed=True, on_violation=broken.append)
+    if not outcome.failed:
+        out.print("\n".join(outcome.story), soft_wrap=True)
+        say(f"seed {seed} passed", "green")
+        return Exit.DONE
+    again = _again(place, seed) + (f" --only {only}" if only else "")
+    out.print(failure_text(failure_of(outcome), again, whole=True), soft_wrap=True)
+    if debug and broken:
+        import pdb
+
+        pdb.post_mortem((broken[0].__cause__ or broken[0]).__traceback__)
+    return Exit.NO
+
+
+def _fix_hashes() -> None:
+    """Re-execute with a fixed string hash seed, because a rule may iterate over a set, whose order depends on that seed."""
+    if os.environ.get(HASH_SEED, "random") == "random":
+        os.environ[HASH_SEED] = "0"
+        os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
+
+
+def loaded(place: str) -> Declaration:
+    """Load the test at `FILE::CLASS`. Raises WrongUsage if it does not exist or its document cannot be deployed."""
+    from chaos.authored.code import versions_of
+    from chaos.authored.loading import NoSuchTest, load_test
+
+    try:
+        declaration = load_test(place)
+        versions_of(declaration)
+    except (NoSuchTest, TypeError, ClusterError) as error:
+        raise WrongUsage(str(error), next_step="see docs/authoring/chaos.md") from None
+    return declaration
+
+
+def _show_shrunk(place: str, outcome: Outcome) -> None:
+    """Shrink a failing run and print the result."""
+    from chaos.authored import parts
+    from chaos.authored.report import failure_text
+    from chaos.authored.seeds import draw_test, failure_of
+    from chaos.sim.shrink import Shrinker
+
+    drawn = draw_test(place, outcome.seed)
+    err.print(f"shrinking seed {outcome.seed}: rerunning it with fewer faults and steps")
+    with progress("runs", SHRINK_RUNS) as advance:
+        small = Shrinker(drawn, SHRINK_RUNS, lambda _: advance()).shrink()
+    assert drawn.authored is not None
+    assert small.scenario.authored is not None
+    faults, steps = len(small.scenario.faults), len(small.scenario.authored.steps)
+    shrunk = (
+        f"shrunk from {counted(len(drawn.faults), 'fault')} and {counted(len(drawn.authored.steps), 'step')} "
+        f"to {faults} and {steps}, in {counted(small.runs, 'run')}"
+    )
+    again = f"{_again(place, outcome.seed)} --only {','.join(parts.names_of(small.scenario, drawn))}"
+    out.print(failure_text(failure_of(small.outcome), again, shrunk), soft_wrap=True)
+    say("debug    the same with --pdb: stops where the check fails\n")
+
+
+def show_outcomes(declaration: Declaration, ended: Mapping[tuple[str, str], int], labels: Set[str]) -> None:
+    """Print which messages succeeded and which were refused.
+
+    ended: the count for each pair of channel and outcome.
+    labels: the labels that were reached.
+    """
+    from chaos.authored.reach import Reached
+    from cluster.chaos.actor import DONE, UNKNOWN
+
+    ends: dict[str, dict[str, int]] = defaultdict(dict)
+    for (channel, outcome), count in ended.items():
+        ends[channel][outcome] = count
+    shown = table("message", ">done", ">no answer", "refused")
+    for channel, counts in sorted(ends.items()):
+        refused = sorted((-count, name) for name, count in counts.items() if name not in (DONE, UNKNOWN))
+        told = ", ".join(f"{-count:,} {name}" for count, name in refused)
+        shown.add(channel, f"{counts.get(DONE, 0):,}", f"{counts.get(UNKNOWN, 0):,}", told)
+    out.print(shown)
+    reached = Reached()
+    reached.messages = {name for name, counts in ends.items() if counts.get(DONE)}
+    reached.labels = set(labels)
+    for line in reached.missed(declaration):
+        say(line, "yellow")
+
+
+def _show_totals(declaration: Declaration, totals: Totals) -> None:
+    from chaos.sim.authored import ENDED, REACHED
+
+    marks = totals.marks
+    ended: dict[tuple[str, str], int] = {}
+    for mark, count in marks.items():
+        if mark.startswith(ENDED):
+            channel, _, outcome = mark.removeprefix(ENDED).rpartition(" ")
+            ended[channel, outcome] = count
+    show_outcomes(declaration, ended, {mark.removeprefix(REACHED) for mark in marks if mark.startswith(REACHED)})
+
+
+def _row(place: str, outcome: Outcome) -> dict[str, object]:
+    replay = _again(place, outcome.seed)
+    return {"seed": outcome.seed, "check": outcome.checker, "what": outcome.violation, "replay": replay}
+
+
+def _again(place: str, seed: int) -> str:
+    return f"moot chaos sim {place} --seed {seed}"

@@ -1,0 +1,13 @@
+"""`moot doc`: the commands that act on one document.
+
+commands.py     `moot doc create`, `send`, `read`, `blob`, `watch`, `list`, `delete`
+history.py      `moot doc inspect`, `log`, `replay`
+past.py         `moot doc show`, `diff`, `why`, `audit`
+fork.py         `moot doc fork`
+repair.py       `moot doc repair`, `thaw`
+erase.py        `moot doc erase`
+divergences.py  `moot doc divergences`
+links.py        `moot doc links`
+flows.py        `moot doc flows`
+answer.py       `moot doc answer`
+"""

@@ -1,0 +1,61 @@
+"""`moot doc erase`: permanently erases a document or its history."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from cluster.cli.cluster_calls import Cluster, Who, document_of
+from cluster.cli.doc.commands import Address, place
+from cluster.cli.output import changing, if_json, say
+from cluster.foundation.humanize import day, moment
+from cluster.ids import Position
+
+
+@changing("moot doc log {document}")
+def erase(
+    cluster: Cluster,
+    document: Address,
+    reason: Annotated[str, typer.Option("--reason", help="Reason, recorded in the history.")],
+    history: Annotated[bool, typer.Option("--history", help="Erase only the history, and keep the current state.")] = False,
+    who: Who = "",
+) -> None:
+    """Permanently erase a document and all its content.
+
+    The document's state, history and stored responses are removed from all replicas immediately and irreversibly. No document
+    code runs, and the key can be reused. Copies elsewhere remain, such as forks and messages sent to other documents.
+    The key itself and the record of the erasure are removed a day later, unless the key is reused.
+
+    With --history, only the history is erased. The document keeps running, and clients stay connected.
+
+    `moot doc delete` keeps a document's history. To remove that history, run this command on the deleted document.
+
+    Exit codes: 0 success. 2 invalid usage. 3 no node is reachable. 4 rejected, nothing changed: the document never existed, or
+    its replicas have diverged. 5 outcome unknown: retry.
+
+    Example: moot doc erase chat/ann --reason "she asked for it, #12"
+    """
+    target = document_of(document)
+    named = {"space": target.space, "key": target.key}
+    answer = cluster.ask("EraseDocument", who, document=named, reason=reason, history=history)
+    position = Position(answer.position.epoch, answer.position.index)
+    disks, archive = day(answer.disks_clear_ms), day(answer.archive_clear_ms)
+    clear = {"disks_clear": disks, "archive_clear": archive, "archive_keeps": answer.archive_keeps}
+    clear["archive_keeps_versions"] = answer.archive_keeps_versions
+    clear["key_clear"] = day(answer.key_clear_ms)
+    if_json({"document": str(target), "position": place(position), "history": history, **clear})
+    later = ", or later if the document was offloaded there"  # a pack is deleted only when none of its documents is needed
+    say(f"{f'the past of {target}' if history else target} is erased at {position}")
+    if answer.key_clear_ms:
+        say(f"its key remains in `moot doc log` until {moment(answer.key_clear_ms)} UTC", "dim")
+    elif not history:
+        say("its key remains; to remove it, erase the document again after `moot node finish-upgrade`", "yellow")
+    say(f"the last traces leave the disks by {disks}" + (f", and the archive by {archive}{later}" if archive else ""), "dim")
+    if answer.archive_keeps:
+        say("the archive keeps everything (archive_days = 0), but no restore brings it back", "yellow")
+    if answer.archive_keeps_versions:
+        say(
+            "the bucket keeps deleted objects as old versions until its lifecycle rule for noncurrent versions expires them",
+            "yellow",
+        )

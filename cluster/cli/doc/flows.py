@@ -1,0 +1,75 @@
+"""`moot doc flows`: lists and stops the waiting flows of a document."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import asdict
+from typing import Annotated, Any
+
+import typer
+
+from cluster.cli.cluster_calls import Cluster, Who, document_of, run
+from cluster.cli.doc.commands import Address, place
+from cluster.cli.output import command, if_json, out, say, table
+from cluster.documents.handlers.flows.status import FlowStatus, flows_in
+from cluster.foundation.command_errors import Exit
+from cluster.ids import DocumentId, Position
+from cluster.tools.admin.history import current_record, holder_of
+from cluster.tools.rpc.calls import Place
+
+
+@command
+def flows(
+    cluster: Cluster,
+    document: Address,
+    stop: Annotated[str, typer.Option("--stop", help="ID of a flow to stop.", metavar="ID")] = "",
+    reason: Annotated[str, typer.Option("--reason", help="Reason for stopping, recorded in the history.")] = "stopped by hand",
+    who: Who = "",
+) -> Exit:
+    """Show where each flow of a document is waiting, since when, and for what.
+
+    A segment is the part of a flow between two awaits. If a segment fails, it is retried later; `moot space errors` shows the
+    failing line. --stop terminates a flow and its child flows. No document code runs, so the flow cannot clean up. If the flow
+    has received answers that it has not used, they are returned to the workers, which can reverse their side effects.
+
+    Exit codes: 0 success. 1 a segment has failed. 2 invalid usage. 3 no node is reachable. 4 no such document or flow. 5
+    outcome of --stop unknown: list the flows again.
+
+    Example: moot doc flows shop/order-7
+    """
+    target = document_of(document)
+    if stop:
+        position = _stopped(cluster, target, stop, reason, who)
+        if_json({"document": str(target), "stopped": stop, "position": place(position)})
+        say(f"{stop} ended at {position}", hint=f"moot doc log {target} --from {position.index}")
+        return Exit.DONE
+    found = run(_flows_of(cluster.places, target))
+    if_json({"document": str(target), "flows": [_row(each) for each in found]})
+    if not found:
+        say(f"{target} has no waiting flows", "dim")
+    else:
+        shown = table("id", "at", "since", "waits for", "until", ">failures")
+        for each in found:
+            until = "" if each.due is None else f"{each.due:%F %T}"
+            shown.add(each.id, each.at, f"{each.since:%F %T}", ", ".join(each.waits_for), until, str(each.failures or ""))
+        out.print(shown)
+    return Exit.NO if any(each.failures for each in found) else Exit.DONE
+
+
+def _row(each: FlowStatus) -> dict[str, Any]:
+    return asdict(each) | {"since": each.since.isoformat(), "due": None if each.due is None else each.due.isoformat()}
+
+
+async def _flows_of(places: Sequence[Place], document: DocumentId) -> list[FlowStatus]:
+    """Fetch the flows of a document. Raises UnknownDocument."""
+    ask = await holder_of(places, document)
+    record = await current_record(ask, document)
+    return flows_in(record.state)
+
+
+def _stopped(cluster: Cluster, document: DocumentId, id: str, reason: str, who: str) -> Position:
+    """Stop a flow with a repair that removes it from the state."""
+    patch = b'[{"op":"remove","path":"/-flows/%s"}]' % id.encode()
+    named = {"space": document.space, "key": document.key}
+    answer = cluster.ask("RepairDocument", who, document=named, patch=patch, reason=reason)
+    return Position(answer.position.epoch, answer.position.index)

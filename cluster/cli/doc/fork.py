@@ -1,0 +1,91 @@
+"""`moot doc fork`: copies an earlier state of a document, or what one principal saw of it, into a file or a new document."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from cluster.cli.cluster_calls import Cluster, document_of
+from cluster.cli.doc.commands import place
+from cluster.cli.doc.history import Source, reading, state_of, warn, write_export
+from cluster.cli.doc.past import Epoch, Viewer, principal_named
+from cluster.cli.output import changing, if_json, say
+from cluster.foundation.command_errors import WrongUsage
+from cluster.foundation.humanize import counted
+from cluster.ids import DocumentId, Position
+from cluster.replay.timeline import at as position_at
+from cluster.replay.timeline import cut, seen_by
+from cluster.tools.admin.history import exported_state
+from cluster.tools.rpc.calls import Place
+from cluster.tools.transfer.restoring import Restorer, Snapshot
+
+
+@changing("moot doc read {to}")
+def fork(
+    cluster: Cluster,
+    source: Source,
+    output: Annotated[Path | None, typer.Option("--output", help="Output file.")] = None,
+    to: Annotated[str, typer.Option("--to", help="Address of the new document: SPACE/KEY.", metavar="DOCUMENT")] = "",
+    index: Annotated[int, typer.Option("--at", help="Last index to include; 0 for all.", min=0)] = 0,
+    viewer: Viewer = None,
+    epoch: Epoch = 0,
+) -> None:
+    """Copy an earlier state of a document into a file or a new document.
+
+    With --output, the file contains the history up to the index --at. Tests can resume from the file with
+    `Document.simulate(history=FILE)`, and the `moot doc` commands replay, show, diff, why and audit can read it. With --as, the
+    file contains no commands, only the state that the principal could see: hidden fields have their default values.
+
+    With --to, a single logged command creates a new document with that state. The constructor and the gate do not run, pending
+    alarms do not fire, and open asks are not dispatched. The document's code must already have been deployed to the target
+    space.
+
+    Exit codes: 0 success. 2 no such position, or the gate denied the principal. 3 no node is reachable. 4 no such document, or
+    the target already exists.
+
+    Example: moot doc fork cards/table --at 12 --output before-the-quarrel.json; moot doc fork cards/table --to cards/copy
+    """
+    if (output is None) is (not to):
+        raise WrongUsage("exactly one of --output and --to is required", next_step="--output FILE, or --to SPACE/KEY")
+    who = principal_named(viewer)
+    target = document_of(to) if to else None
+    exported = state_of(source, cluster, epoch, index)
+    with reading():
+        position, _ = position_at(exported, index, epoch)
+        forked = cut(exported, position)
+        forked, left_out = (forked, []) if who is None else seen_by(forked, who)
+    told: dict[str, Any]
+    if target is not None:
+        snapshot = _snapshot_at(forked)._replace(seen_by=viewer or "")
+        made = cluster.call(lambda client: Restorer(client.admin).create(target, snapshot)).position
+        assert made is not None, "a real run has a position"
+        told = {"to": str(target), "made": place(made)}
+        text = f"{target} begins at {made} as {forked['document']} was"
+    else:
+        assert output is not None, "there is --output or --to"
+        write_export(forked, output)
+        count = len(forked["commands"])
+        told = {"file": str(output), "commands": count}
+        text = f"{counted(count, 'command') if who is None else f'what {who} saw'} of {forked['document']} written to {output}"
+    told = {"document": forked["document"], "position": forked["position"]} | told
+    if who is not None:
+        told |= {"as": viewer, "left_out": left_out}
+    if_json(told)
+    say(text)
+    if left_out:
+        say(f"these fields were only partly visible and are omitted: {', '.join(left_out)}", "yellow")
+
+
+def _snapshot_at(exported: dict[str, Any], index: int = 0, epoch: int = 0) -> Snapshot:
+    with reading():
+        position, instance = position_at(exported, index, epoch)
+    return Snapshot(DocumentId.parse(exported["document"]), position, instance.code_hash, instance.dump())
+
+
+async def earlier_snapshot(places: Sequence[Place], document: DocumentId, position: Position) -> Snapshot:
+    """Replay a document's history up to a position, where epoch 0 means the last one. Raises UnknownDocument."""
+    exported = await exported_state(places, document, (position.epoch, position.index), warn)
+    return _snapshot_at(exported, position.index, position.epoch)

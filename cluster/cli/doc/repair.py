@@ -1,0 +1,209 @@
+"""`moot doc repair`, `thaw`: lets an operator patch the state of a document, or choose between diverged replicas.
+
+Each operation is one command in the document's history.
+"""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from cluster.cli.cluster_calls import Cluster, Who, document_of, run
+from cluster.cli.doc.commands import Address, place, position_of
+from cluster.cli.doc.fork import earlier_snapshot
+from cluster.cli.doc.history import Source, reading, state_of
+from cluster.cli.doc.past import show_patch
+from cluster.cli.output import changing, if_json, say
+from cluster.client import Client
+from cluster.errors import ClusterError
+from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
+from cluster.foundation.humanize import counted
+from cluster.foundation.text_files import json_of
+from cluster.ids import DocumentId, Position, Principal
+from cluster.replay.timeline import repaired
+from cluster.tools.local.connections import principal_of
+from cluster.tools.rpc.calls import ask_one
+from cluster.tools.rpc.gateways import gateways
+from cluster.tools.transfer.restoring import Restorer, Result, current_snapshot
+
+Patch = list[dict[str, Any]]
+
+
+@changing("moot doc log {source}")
+def repair(
+    cluster: Cluster,
+    source: Source,
+    patch: Annotated[str, typer.Option("--patch", help="JSON Patch of the state, inline or as a file path.")] = "",
+    like: Annotated[
+        str, typer.Option("--like", help="Document (SPACE/KEY) whose state to copy, instead of --patch.", metavar="DOCUMENT")
+    ] = "",
+    back_to: Annotated[
+        str,
+        typer.Option(
+            "--back-to", help="Earlier position (INDEX or EPOCH.INDEX) to revert to, instead of --patch.", metavar="POSITION"
+        ),
+    ] = "",
+    reason: Annotated[str, typer.Option("--reason", help="Reason, recorded in the history.")] = "",
+    expect: Annotated[
+        str, typer.Option("--expect-position", help="Apply the repair only if the document is at this position (EPOCH.INDEX).")
+    ] = "",
+    thaw: Annotated[
+        bool, typer.Option("--thaw", help="Also unfreeze a document that repeated aborts or `moot shards isolate` froze.")
+    ] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the changes without applying them.")] = False,
+    who: Who = "",
+) -> None:
+    """Modify the state of a document manually with a JSON Patch.
+
+    The supported operations are add, replace, remove, test and splice, and each path must start with a declared field. The
+    patch is applied atomically as one logged command: viewers see the change, and `moot doc log` shows who made it and why. No
+    document code runs, but types and limits are checked as for a handler.
+
+    Instead of --patch, you can pass --back-to, which resets the fields to their values at an earlier position, or --like, which
+    copies them from another document. Both work for states of any size, including their files. They leave alarms and asks
+    unchanged, as well as any field that only one of the two states has. --back-to creates a deleted document again.
+
+    With --dry-run and --patch, you can pass a file written by `moot doc log --export` instead of a document.
+
+    Exit codes: 0 success. 2 invalid usage, or the patch does not apply (--dry-run). 3 no node is reachable. 4 rejected, nothing
+    changed: the patch does not apply, or the document is not at the expected position. 5 outcome unknown: check `moot doc log`.
+
+    Example: moot doc repair chat/lobby --patch '[{"op": "replace", "path": "/title", "value": "tea"}]' --reason "typo, #12"
+    """
+    if len([each for each in (patch, like, back_to) if each]) > 1:
+        what = "--patch, --like and --back-to are mutually exclusive"
+        raise WrongUsage(what, state="nothing was sent", next_step="pass only one of them")
+    operations = _operations(patch or "[]")
+    if not reason.strip():
+        raise WrongUsage("a repair requires a reason", state="nothing was sent", next_step="--reason TEXT")
+    expected = position_of(expect) if expect else None
+    if dry_run and not (like or back_to):
+        wanted = [expected.epoch, expected.index] if expected is not None else None
+        tried = {"patch": operations, "reason": reason, "expect": wanted, "thaw": thaw}
+        _tried(source, tried, principal_of(who), cluster)
+        return
+    target = document_of(source)
+    if like or back_to:
+        model = document_of(like) if like else position_of(back_to if "." in back_to else f"0.{back_to}")
+
+        async def restore(client: Client) -> Result:
+            restorer = Restorer(client.admin, reason, thaw, dry_run)
+            if isinstance(model, DocumentId):
+                return await restorer.replace(target, await current_snapshot(client.admin, model), expected)
+            snapshot = await earlier_snapshot(cluster.places, target, model)
+            return await (restorer.replace(target, snapshot, expected) if expected else restorer.put_back(target, snapshot))
+
+        result = cluster.call(restore, who)
+        if result.position is None:
+            if_json({"document": str(target), "dry_run": True, "created": True})
+            say(f"{target} was deleted, and would be created again; nothing was changed", "dim")
+            return
+        position, operations = result.position, result.patch
+        if dry_run:
+            _say_tried(str(target), position, operations)
+            return
+    else:
+        order = {"reason": reason, "thaw": thaw, "expected": place(expected) if expected is not None else None}
+        answer = cluster.ask("RepairDocument", who, document=target._asdict(), patch=json.dumps(operations).encode(), **order)
+        position = Position(answer.position.epoch, answer.position.index)
+    if_json({"document": str(target), "position": place(position), "operations": len(operations), "thawed": thaw})
+    say(f"{target} repaired at {position}", hint=f"moot doc log {target} --from {position.index}")
+
+
+def _operations(given: str) -> Patch:
+    """Read the patch from a file or from the argument itself. Raises CommandFailed."""
+    written = given.lstrip().startswith("[")
+    what = f"{'the patch' if written else given} is not a JSON array of operations"
+    try:
+        operations = json_of(given if written else Path(given).read_bytes())
+        if isinstance(operations, list):
+            return operations
+    except OSError as error:
+        what = f"cannot read {given}: {error.strerror}"
+    except (ValueError, RecursionError) as error:
+        what += f": {error}"
+    raise WrongUsage(
+        what,
+        state="nothing was sent",
+        next_step="""for example --patch '[{"op": "replace", "path": "/title", "value": "tea"}]', or a file with that""",
+    )
+
+
+def _tried(source: str, order: dict[str, Any], who: str, cluster: Cluster) -> None:
+    exported = state_of(source, cluster)
+    with reading():
+        position, changes = repaired(exported, json.dumps(order).encode(), Principal.parse(who))
+    _say_tried(exported["document"], position, changes)
+
+
+def _say_tried(document: str, position: Position, changes: Patch) -> None:
+    if_json({"document": document, "position": place(position), "dry_run": True, "patch": changes})
+    say(f"{document} at {position} would change in {counted(len(changes), 'place')}; nothing was changed", "dim")
+    show_patch(changes)
+
+
+@changing("moot doc inspect {document}")
+def thaw(
+    cluster: Cluster,
+    document: Address,
+    node: Annotated[str, typer.Option("--from", help="Node whose replica to keep.")],
+    reason: Annotated[str, typer.Option("--reason", help="Reason, recorded in the history.")],
+    who: Who = "",
+) -> None:
+    """Unfreeze a document whose replicas have diverged, by choosing the replica to keep.
+
+    The document continues in a later epoch, with the state of the replica on the node that --from names. Changes that only
+    other replicas have are lost, and viewers receive the full view again. Inspect the replicas first with `moot doc
+    divergences` and `moot doc inspect SPACE/KEY`.
+
+    Exit codes: 0 success. 2 invalid usage. 3 the chosen node or all nodes are unreachable. 4 the document is not frozen;
+    nothing changed. 5 outcome unknown: check `moot doc inspect`.
+
+    Example: moot doc thaw chat/lobby --from n2 --reason "n1 and n3 had the old release"
+    """
+    target = document_of(document)
+    position, lost, unasked = run(_thawed(target, node, reason, who, cluster))
+    if_json({"document": document, "position": place(position), "from": node, "replaced": lost, "unasked": sorted(unasked)})
+    say(f"{document} continues at {position} with the state from {node}; replaced: {', '.join(lost) or 'nothing'}")
+    for name, why in unasked.items():
+        say(f"cannot query the replica on {name}: {why}", "yellow")
+
+
+async def _thawed(
+    target: DocumentId, node: str, reason: str, who: str, cluster: Cluster
+) -> tuple[Position, list[str], dict[str, str]]:
+    """Thaw the document.
+
+    Returns the new position, the nodes whose replica differed, and the error for each node that could not be queried.
+    """
+    named = {"space": target.space, "key": target.key}
+    places = await gateways(cluster.places)
+    async with cluster.client(who) as client:
+        where: Any = await client.admin("Where", document=named)
+        found: dict[str, Any] = {}
+        unasked: dict[str, str] = {}
+        for holder in {replica.node_id: None for replica in where.shard.replicas}:
+            try:
+                asked = ask_one(places[holder], "InspectDocument", document=named, with_record=holder == node)
+                found[holder] = await asked
+            except ClusterError as error:
+                unasked[holder] = error.message
+        if node not in found:
+            held = ", ".join(replica.node_id for replica in where.shard.replicas)
+            raise CommandFailed(
+                f"{node} does not answer: {unasked[node]}" if node in unasked else f"{node} has no replica of {target}",
+                state="nothing changed",
+                next_step=f"choose one of {held}",
+                code=Exit.UNREACHABLE if node in unasked else Exit.USAGE,
+                reason="NO_REPLICA",
+            )
+        epoch = 1 + max(each.position.epoch for each in found.values())
+        right = found[node]
+        answer: Any = await client.admin(
+            "ThawDocument", document=named, node_id=node, record=right.record, epoch=epoch, reason=reason
+        )
+    lost = [holder for holder, each in found.items() if each.record_hash != right.record_hash]
+    return Position(answer.position.epoch, answer.position.index), lost, unasked

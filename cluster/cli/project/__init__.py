@@ -1,0 +1,12 @@
+"""The commands with which authors create, run, test and deploy a project.
+
+new.py               `moot new`
+dev.py               `moot dev`
+deploy.py            `moot deploy`
+dev_supervisor.py    restarts the server of `moot dev` when it gets stuck
+testkit.py           `moot testkit`
+worker.py            `moot worker`
+worker_processes.py  supervises the worker processes
+module_builder.py    rebuilds compiled documents for `moot dev`
+wasm.py              `moot wasm build`, `check`
+"""

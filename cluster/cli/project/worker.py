@@ -1,0 +1,219 @@
+"""`moot worker`: runs the worker functions that answer asks from documents."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import signal
+import sys
+from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Annotated, Any, Final
+
+import typer
+
+from cluster.cli.cluster_calls import Cluster, reached, run
+from cluster.cli.output import command, err, failure_of, print_line, report, say, wants_json
+from cluster.cli.project.worker_processes import LOOK_S, Supervisor
+from cluster.cli.standard_streams import outlive_hangups
+from cluster.client import Client
+from cluster.client.credentials import claims_of
+from cluster.client.worker_runner import Working
+from cluster.errors import ClusterError, InvalidName, UnknownSpace
+from cluster.foundation import queued_output
+from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
+from cluster.ids import check_space
+from cluster.tools.local.connections import NamedCluster
+from cluster.workers.calls import traceback_of
+from cluster.workers.functions import Function
+from cluster.workers.loading import Project, load, worker_files
+
+CONCURRENCY: Final = 50
+CONCURRENCY_MAX: Final = 1_000
+PROCESSES_MAX: Final = 64
+GRACE_S: Final = 25.0
+"""The grace period for running functions after SIGTERM. Kubernetes kills a process after 30 s."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Order:
+    """The configuration of one worker process.
+
+    first: whether this process prints the list of functions.
+    parent: the ID of the process whose exit stops this one, or 0.
+    """
+
+    path: Path
+    spaces: tuple[str, ...]
+    concurrency: int
+    way: NamedCluster
+    first: bool = True
+    parent: int = 0
+
+
+@command
+def worker(
+    cluster: Cluster,
+    path: Annotated[Path, typer.Argument(help="Python file or directory with worker functions.")],
+    spaces: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--space",
+            help="Space to serve. Can be repeated. Default: the spaces of the document classes in the directory.",
+            metavar="NAME",
+        ),
+    ] = None,
+    processes: Annotated[int, typer.Option("--processes", help="Number of worker processes.", min=1, max=PROCESSES_MAX)] = 1,
+    concurrency: Annotated[
+        int, typer.Option("--concurrency", help="Maximum number of concurrent calls per process.", min=1, max=CONCURRENCY_MAX)
+    ] = CONCURRENCY,
+    reload: Annotated[bool, typer.Option("--reload", help="Restart when a Python file in the directory changes.")] = False,
+    until_stdin_closes: Annotated[
+        bool,
+        typer.Option("--until-stdin-closes", help="Stop when stdin closes, for example when the parent process exits."),
+    ] = False,
+) -> Exit:
+    """Run a project's worker functions, which answer asks from documents.
+
+    Worker functions are marked with @worker, and each acts as the principal that its decorator names. In a plain cluster, or
+    one created by `moot up`, a function can act as any principal. In other clusters, your token must belong to that principal
+    or to a user with the `delegate` role.
+
+    The command prints a line for each function, and the traceback of each failure. On SIGTERM or Ctrl-C, it stops accepting
+    asks, gives running functions 25 seconds to finish, and releases the remaining asks to other workers.
+
+    Exit codes: 0 normal exit. 2 a file is invalid or has no worker function. 3 no node is reachable.
+
+    Example: moot worker shop/ --processes 4
+    """
+    if not path.exists():
+        raise WrongUsage(f"there is no {path}", state="nothing was started")
+    if path.is_file() and path.suffix.lower() != ".py":
+        raise WrongUsage(f"{path} is not a .py file", state="nothing was started")
+    if not worker_files(path):
+        raise WrongUsage(f"{path} has no functions with @worker", next_step="from moot.workers import worker")
+    for space in spaces or ():
+        try:
+            check_space(space)
+        except InvalidName as error:
+            raise WrongUsage(error.message, next_step="--space shop") from None
+    order = _Order(path, tuple(spaces or ()), concurrency, cluster.way)
+    outlive_hangups()
+    if processes == 1 and not reload and not until_stdin_closes:
+        run(_work(order))
+        return Exit.DONE
+    order = replace(order, parent=os.getpid())
+    supervisor = Supervisor(lambda number: _in_child(replace(order, first=not number)), processes, path if reload else None)
+    return Exit(supervisor.run(until_stdin_closes=until_stdin_closes))
+
+
+def _in_child(order: _Order) -> int:
+    """Run the worker in a child process, and return its exit code."""
+    try:
+        run(_work(order))
+    except (CommandFailed, ClusterError) as error:
+        failed = error if isinstance(error, CommandFailed) else failure_of(error)
+        report(failed, wants_json())
+        return int(failed.code)
+    return 0
+
+
+async def _work(order: _Order) -> None:
+    """Answer asks until the process is signaled to stop. Raises CommandFailed."""
+    queued_output.install()  # before the project's modules are loaded, which may keep references to the streams
+    project, spaces = _loaded(order)
+    stop = asyncio.Event()
+    for number in (signal.SIGINT, signal.SIGTERM):
+        asyncio.get_running_loop().add_signal_handler(number, _stop, stop, number)
+
+    def told(text: str) -> None:
+        if wants_json():
+            print_line({"failed": text})
+        else:
+            err.print(text, soft_wrap=True)
+
+    principals: dict[str, list[Function[..., Any]]] = {}
+    for function in project.functions:
+        principals.setdefault(function.principal, []).append(function)
+    async with contextlib.AsyncExitStack() as stack:
+        working = Working(order.concurrency, told)
+        for principal, functions in principals.items():
+            client = await stack.enter_async_context(_client_of(order.way, principal))
+            for space in spaces:
+                working.serve(client, space, functions)
+        if order.first:
+            _tell(project, spaces)
+            stack.callback(asyncio.ensure_future(_tell_missing(client, spaces, told)).cancel)
+        while not stop.is_set() and order.parent in (0, os.getppid()):
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(stop.wait(), LOOK_S)
+        await working.stop(GRACE_S)
+
+
+def _stop(stop: asyncio.Event, number: int) -> None:
+    """Stop gracefully on the first signal, and immediately on a later Ctrl-C. Both systemd and the parent may send SIGTERM."""
+    if stop.is_set() and number == signal.SIGINT:
+        os._exit(int(Exit.INTERRUPTED))
+    stop.set()
+
+
+def _loaded(order: _Order) -> tuple[Project, tuple[str, ...]]:
+    try:
+        project = load(order.path)
+    except Exception as error:
+        told = str(error) if type(error) is ValueError else traceback_of(error)
+        raise WrongUsage(told, state="no function runs") from None
+    spaces = order.spaces or project.spaces
+    if not project.functions:
+        raise WrongUsage(f"{order.path} has no functions with @worker", next_step="from moot.workers import worker")
+    if not spaces:
+        raise WrongUsage(
+            f"cannot determine the space to serve: {order.path} has no document classes", next_step="name it: --space shop"
+        )
+    return project, spaces
+
+
+def _tell(project: Project, spaces: tuple[str, ...]) -> None:
+    for function in project.functions:
+        if wants_json():
+            row = {"function": function.name, "principal": function.principal, "takes": function.takes.name}
+            print_line({**row, "spaces": list(spaces)})
+        else:
+            say(f"{function.name} answers {function.takes.name} for {function.principal} in {', '.join(spaces)}")
+    sys.stdout.flush()
+
+
+async def _tell_missing(client: Client, spaces: tuple[str, ...], told: Callable[[str], None]) -> None:
+    """Warn about spaces that are not deployed. If a space name is wrong, the functions would wait indefinitely."""
+    for space in spaces:
+        try:
+            await client.admin("GetSpace", space=space)
+        except UnknownSpace:
+            told(
+                f"{space} is not deployed yet. If it is deployed under another name, pass --space NAME, or set"
+                ' space="NAME" in the class'
+            )
+        except ClusterError:
+            return  # a worker may not have a role that can read spaces
+
+
+@contextlib.asynccontextmanager
+async def _client_of(way: NamedCluster, principal: str) -> AsyncIterator[Client]:
+    """Yield a client that acts as a principal. Raises the same errors as `reached`."""
+    try:
+        way.proof(principal)
+    except WrongUsage:  # the token determines the principal
+        async with reached(way) as client:
+            yield client if await _subject(way.proof("")["token"]) in ("", principal) else client.acting_as(principal)
+    else:
+        async with reached(way, principal) as client:
+            yield client
+
+
+async def _subject(token: Any) -> str:
+    """Return the principal of a token, or "" if the token does not name one."""
+    given = token() if callable(token) else token
+    claims = claims_of(await given if isinstance(given, Awaitable) else given)
+    return f"{claims.sub}@{claims.authority}" if claims.sub and claims.authority else ""

@@ -1,0 +1,111 @@
+"""Supervises the processes of `moot worker`.
+
+The processes are forked from this one, which has imported their shared modules but none of the project's.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import select
+import signal
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from cluster.documents.deploy.project_files import saved_files
+from cluster.foundation import queued_output
+
+LOOK_S: Final = 0.4
+AGAIN_S: Final = 1.0
+"""The delay before a killed process is replaced."""
+
+
+class Supervisor:
+    """A supervisor that forks worker processes, replaces any that are killed, and restarts all of them when a file changes.
+
+    work: the function that each process runs. It takes the zero-based process number and returns the exit code.
+    watched: the path to watch for changes, if any.
+    """
+
+    def __init__(self, work: Callable[[int], int], processes: int, watched: Path | None) -> None:
+        self._work = work
+        self._count = processes
+        self._watched = watched
+        self._running: dict[int, int] = {}
+        """The number of each running process, by process ID."""
+        self._stopped = False
+
+    def run(self, *, until_stdin_closes: bool) -> int:
+        """Run until this process is signaled or all workers have exited. Returns the exit code."""
+        for each in (signal.SIGINT, signal.SIGTERM):
+            signal.signal(each, lambda *_: setattr(self, "_stopped", True))
+        seen, code = self._files(), 0
+        self._start_all()
+        while not self._stopped:
+            if until_stdin_closes and select.select([sys.stdin], [], [], 0)[0] and not os.read(0, 4_096):
+                break
+            time.sleep(LOOK_S)
+            for number, ended in self._reap():
+                if ended < 0:  # killed by a signal, for example by the OOM killer
+                    time.sleep(AGAIN_S)
+                    self._start(number)
+                else:
+                    code = code or ended
+            if not self._running and self._watched is None:
+                return code
+            if (files := self._files()) != seen:
+                seen = files
+                self._stop_all()
+                self._start_all()
+        self._stop_all()
+        return 0
+
+    def _start_all(self) -> None:
+        for number in range(self._count):
+            self._start(number)
+
+    def _start(self, number: int) -> None:
+        sys.stdout.flush()
+        sys.stderr.flush()
+        pid = os.fork()
+        if pid:
+            self._running[pid] = number
+            return
+        code = 1
+        try:
+            os.setpgid(0, 0)  # only the supervisor receives Ctrl-C, and it signals the workers
+            signal.signal(signal.SIGINT, signal.default_int_handler)
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+            code = self._work(number)
+        finally:
+            with contextlib.suppress(OSError):
+                sys.stdout.flush()
+                sys.stderr.flush()
+            queued_output.flush()
+            os._exit(code)
+
+    def _reap(self) -> list[tuple[int, int]]:
+        """Return (number, exit code) for each exited process. A negative code is a signal number."""
+        found = []
+        for pid in list(self._running):
+            ended, status = os.waitpid(pid, os.WNOHANG)
+            if ended:
+                found.append((self._running.pop(pid), os.waitstatus_to_exitcode(status)))
+        return found
+
+    def _stop_all(self) -> None:
+        for pid in self._running:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGTERM)
+        for pid in self._running:
+            os.waitpid(pid, 0)
+        self._running = {}
+
+    def _files(self) -> dict[Path, int]:
+        """Return the modification times of the project's Python files."""
+        if self._watched is None:
+            return {}
+        return saved_files(self._watched if self._watched.is_dir() else self._watched.parent, ".py")

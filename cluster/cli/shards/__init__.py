@@ -1,0 +1,10 @@
+"""`moot shards`: the commands that inspect, move, split and recover shards.
+
+commands.py   `moot shards list`, `show`, `transfer`, `isolate`
+move.py       `moot shards move`
+split.py      `moot shards split`
+placement.py  `moot shards why`, `freeze`, `thaw`
+retired.py    `moot shards retired list`, `keep`, `give-up`
+time.py       `moot shards time`
+recover.py    `moot shards recover`
+"""

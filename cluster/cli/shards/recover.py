@@ -1,0 +1,376 @@
+"""`moot shards recover`: recovers shards from permanent quorum loss.
+
+This module parses the options and prints the plan. The procedure is in `cluster.tools.admin.recovery`.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import asdict
+from functools import partial
+from typing import Annotated, Any
+
+import typer
+
+from cluster.cli.archive_options import ArchivePlace, KeyFile, MachineCredentials
+from cluster.cli.backup.plan import SETTINGS_LOST, say_unarchived, say_unreadable_logs
+from cluster.cli.cluster_calls import Cluster, run
+from cluster.cli.output import changing, err, if_json, in_terminal, out, progress, say, styled, table, wants_json
+from cluster.errors import ApplyHalted, InvalidRequest, NothingSurvives
+from cluster.foundation.command_errors import CommandFailed, Refused, WrongUsage
+from cluster.foundation.humanize import counted, moment, numbers
+from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+from cluster.node.restore.catalog.catalog import Archive
+from cluster.shard.archive.erased import ErasedName
+from cluster.shard.recovery.plan import RETIRED, Origin, RecoveryPlan, ShardRecovery
+from cluster.tools.admin.recovery import Recovery, RecoveryInterrupted
+from cluster.tools.admin.recovery_safety import SafetyCopyFailed, SafetyStep, SavedCopy
+from cluster.tools.rpc.calls import Place, ask_one
+from cluster.tools.rpc.gateways import gateways
+from cluster.tools.rpc.rows import rows_of
+from cluster.tools.status import lost_code
+from cluster.tools.status.lost_hosts import lost_hosts
+
+
+@changing("moot shards recover --list")
+def recover(
+    cluster: Cluster,
+    lost: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--lost",
+            help="Permanently lost nodes or hosts, such as n2,n3. Must cover every unreachable node.",
+            metavar="NODES",
+        ),
+    ] = None,
+    reason: Annotated[str, typer.Option("--reason", help="Reason, recorded for auditing.")] = "",
+    unsafe: Annotated[
+        bool, typer.Option("--unsafe", help="Accept the data loss that --dry-run describes, including its warnings.")
+    ] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show the plan.")] = False,
+    shard: Annotated[
+        list[int] | None,
+        typer.Option(
+            "--shard", help="Shard to recover. Can be repeated. Default: all that lost their quorum.", metavar="SHARD", min=0
+        ),
+    ] = None,
+    archive: Annotated[
+        str,
+        typer.Option(
+            "--archive",
+            help="Archive from which to recover data that no survivor has, as in the nodes' `archive` setting.",
+            metavar="STORE",
+        ),
+    ] = "",
+    key_file: KeyFile = "",
+    machine: MachineCredentials = False,
+    give_up: Annotated[
+        bool,
+        typer.Option("--give-up", help="Proceed without newer, unusable copies. A shard with no usable copy restarts empty."),
+    ] = False,
+    skip_unreadable: Annotated[
+        bool, typer.Option("--skip-unreadable", help="Continue even if unreadable archive objects may contain more data.")
+    ] = False,
+    accept_less: Annotated[
+        bool, typer.Option("--accept-less", help="Resume an interrupted recovery even if the new plan keeps less data.")
+    ] = False,
+    retry_halted: Annotated[
+        bool, typer.Option("--retry-halted", help="Recover shard 0 from a halted retired copy, once the cause is removed.")
+    ] = False,
+    no_safety_copy: Annotated[
+        bool, typer.Option("--no-safety-copy", help="Do not save a copy of each survivor's data directory first.")
+    ] = False,
+    listed: Annotated[bool, typer.Option("--list", help="List earlier recoveries.")] = False,
+) -> None:
+    """Recover shards that have permanently lost their quorum. Acknowledged commands may be lost.
+
+    Use this command only if the disks of the lost nodes are gone. If a lost node can be restarted, restart it instead, which
+    loses nothing. Each shard continues from the surviving replica with the most recent log. Acknowledged commands that no
+    survivor has are lost, unless the cluster has an archive: --archive recovers all but the last few seconds. Documents
+    continue in a later epoch, so clients that saw lost commands receive the full view again.
+
+    The lost nodes are fenced permanently, even if their disks are intact, and exit if they are started. The command is rejected
+    without changes if a surviving node can still reach a node listed as lost, if an unreachable node is not listed, or if the
+    shards still have a quorum.
+
+    Before anything changes, each survivor saves a safety copy of its data directory, and keeps it for 7 days.
+
+    If all nodes are running, but too many voters of a shard have lost their logs, pass --shard without --lost.
+
+    You can interrupt the command at any time. When you run it again, it computes a new plan, which can keep less data if
+    another copy has been lost in the meantime. In a terminal, it asks for confirmation first. Without a terminal, it continues
+    with a plan that keeps less data only if you pass --accept-less. After recovery, each shard has a single replica until the
+    cluster rebuilds the others (see `moot status --wait-healthy`).
+
+    Exit codes: 0 every shard with a survivor is serving, or the plan was printed (--dry-run). 1 not finished: run the command
+    again. 2 --unsafe or --reason is missing. 3 no node is reachable. 4 rejected, nothing changed.
+
+    Example: moot shards recover --unsafe --lost n2,n3 --reason "rack 4 burnt down"
+    """
+    addresses = cluster.places
+    if listed:
+        _list(addresses)
+        return
+    names = _named(lost, asked=dry_run or (unsafe and bool(reason)), unsafe=unsafe, needed=not shard)
+    gone = _lost_nodes(names, cluster)
+    place = ArchivePlace(archive, machine, key_file) if archive else None
+    safety = SafetyStep(_say_saved, enabled=not no_safety_copy)
+    with progress("planning", None) as advance:
+        open_archive = None if place is None else partial(_archive_of, place, advance)
+        work = Recovery(addresses, gone, frozenset(map(ShardId, shard or ())), open_archive, safety)
+        plan = run(work.plan(skip_unreadable=skip_unreadable, read_files=dry_run))
+    for _, problem in sorted(work.problems.items()):
+        _warn(f"archive: {problem}")
+    say_unreadable_logs(work.problems, _warn)
+    say_unarchived(work.files_unarchived, _warn)
+    for row in work.lost_code:
+        _warn(f"{lost_code.describe(row)}; {lost_code.REMEDY}")
+    if not (give_up or dry_run or plan.done):
+        _check_nothing_given_up(plan, offer=not archive and work.archives)
+    _show(plan, work.lost_erasures, offer=not archive and work.archives)
+    if not dry_run and not plan.done:
+        if not retry_halted:
+            _check_system_not_halted(plan)
+        if not accept_less:
+            _confirm_again(plan)
+        out.print()
+        plan = _carry_out(work, plan, reason)
+    if not dry_run:
+        cluster.forget(plan.lost)
+    erasures = [each._asdict() for each in work.lost_erasures]
+    lacks = {"archive_problems": dict(work.problems), "files_unarchived": work.files_unarchived, "code_lost": work.lost_code}
+    copies = [asdict(each) for each in safety.saved.values()]
+    if_json({**_row(plan, done=not dry_run), "lost_erasures": erasures, "safety_copies": copies, **lacks})
+    if dry_run:
+        say("\nnothing changed", hint="to run it, replace --dry-run with --unsafe --reason TEXT")
+    else:
+        back = f"{', '.join(plan.lost)} can never rejoin; " if plan.lost else ""
+        say(f"\n{back}replicas are rebuilt automatically", hint="moot status --wait-healthy")
+
+
+def _named(lost: list[str] | None, *, asked: bool, unsafe: bool, needed: bool) -> list[str]:
+    """Return the lost nodes, which may be empty unless `needed`. Raises CommandFailed unless the loss was confirmed."""
+    names = [part.strip() for each in lost or [] for part in each.split(",") if part.strip()]
+    if asked and (names or not needed):
+        return names
+    missing = "--lost NODES" if needed and not names else "--reason TEXT" if unsafe else "--unsafe"
+    raise WrongUsage(
+        f"{missing} is required: a recovery discards data that only the lost nodes have",
+        state="nothing changed",
+        next_step="--dry-run shows what would be done; starting the nodes again loses nothing",
+    )
+
+
+def _lost_nodes(names: list[str], cluster: Cluster) -> frozenset[NodeId]:
+    """Return the nodes that these names stand for, and print those of each host."""
+    hosts = run(lost_hosts(cluster.places, names)) if names else {}
+    for host, nodes in hosts.items():
+        _warn(f"host {host} is lost with all of its nodes: {', '.join(nodes)}", style="")
+    return frozenset(NodeId(node) for name in names for node in hosts.get(name) or [_lost_node(name, cluster)])
+
+
+def _lost_node(name: str, cluster: Cluster) -> str:
+    """Resolve the ID of a lost node. An unknown name is accepted, because a local cluster drops the node after a recovery."""
+    try:
+        return cluster.node_id(name)
+    except InvalidRequest:
+        return name
+
+
+def _check_nothing_given_up(plan: RecoveryPlan, *, offer: bool) -> None:
+    """Raise CommandFailed if a shard has no source, or if a copy that cannot be used has more than the source.
+
+    offer: whether to suggest the archive, which was not read.
+    """
+    forfeits = [f"shard {each.shard}: {each.caution}" for each in plan.shards if each.needs_give_up] + _superseded(plan)
+    archive = ["add --archive STORE"] if offer else []
+    if plan.dead:
+        steps = ["start one of the nodes that hold it", *archive, "add --give-up, and its documents are lost"]
+        raise Refused(". ".join([_no_copy(plan), *forfeits]), next_step="; or ".join(steps), reason=NothingSurvives.reason)
+    if forfeits:
+        steps = [*archive, "add --give-up to continue without the commands that only these copies have"]
+        raise Refused(". ".join(forfeits), next_step="; or ".join(steps), reason=NothingSurvives.reason)
+
+
+def _superseded(plan: RecoveryPlan) -> list[str]:
+    return [
+        f"shard {shard} is already recovered, but {node} may have more of its earlier data: that copy {RETIRED}"
+        for node, shard in plan.superseded
+    ]
+
+
+def _no_copy(plan: RecoveryPlan) -> str:
+    is_unusable = any(each.forfeited for each in plan.shards if each.shard in plan.dead)
+    return f"no {'usable ' if is_unusable else ''}copy of {numbers(plan.dead)} survives"
+
+
+def _check_system_not_halted(plan: RecoveryPlan) -> None:
+    """Raise Refused if the source of shard 0 is a halted retired copy. Only the operator knows if it would halt again."""
+    for each in plan.shards:
+        if each.shard == SYSTEM_SHARD and each.halted_at:
+            raise Refused(
+                f"shard 0 must record the recovery, but its retired copy on {each.source} has halted",
+                next_step=f"remove the cause, delete suspects.json in the data directory of {each.source}, restart it, and "
+                "add --retry-halted; or restore an earlier time: moot backup restore --help",
+                reason=ApplyHalted.reason,
+            )
+
+
+def _confirm_again(plan: RecoveryPlan) -> None:
+    """Ask for confirmation before resuming an interrupted recovery. Raises Refused.
+
+    The operator's `--unsafe` applied to the first plan, and a source may have been lost since then.
+    """
+    asks = in_terminal() and not wants_json()
+    if plan.lowered and not asks:
+        raise Refused(
+            f"this plan keeps less data of {numbers(plan.lowered)} than the plan of the interrupted run",
+            next_step="restore the missing source, or review the plan with --dry-run and add --accept-less",
+            reason=NothingSurvives.reason,
+        )
+    if not ((plan.barred or plan.lowered) and plan.shards and asks):  # a recovery without --lost fences no node
+        return
+    if not typer.confirm("An earlier run was interrupted, and this plan may keep less than that one. Continue?", err=True):
+        raise Refused(
+            "the recovery was cancelled",
+            next_step="restore the missing source, and repeat the command",
+            reason="NOT_DONE",
+        )
+
+
+def _archive_of(place: ArchivePlace, advance: Callable[[], None], cluster: str) -> Archive:
+    """The archive of the cluster. Raises CommandFailed, ConfigurationInvalid and Unavailable."""
+    if cluster not in place.clusters:
+        raise WrongUsage(
+            "the store has no archive of this cluster",
+            state="nothing changed",
+            next_step="pass the `archive` setting of the nodes: moot config show",
+        )
+    return place.archive(cluster, advance)
+
+
+def _carry_out(work: Recovery, plan: RecoveryPlan, reason: str) -> RecoveryPlan:
+    """Execute the plan. Raises CommandFailed."""
+    try:
+        return run(work.carry_out(plan, reason, lambda step: say(styled("  done", "green") + f"  {step}")))
+    except SafetyCopyFailed as error:
+        remedy = "fix the cause and repeat the command; or copy the survivors' data directories, and add --no-safety-copy"
+        raise Refused(error.message, next_step=remedy, reason=error.reason) from None
+    except RecoveryInterrupted as error:
+        raise CommandFailed(
+            error.message, state=error.state, next_step="repeat the command to resume", reason=error.reason
+        ) from None
+
+
+# -- output ----------------------------------------------------------------------------------------------------------------
+
+
+def _row(plan: RecoveryPlan, *, done: bool) -> dict[str, Any]:
+    return {
+        "lost": list(plan.lost),
+        "done": done,
+        "shards": [
+            {
+                "shard": each.shard,
+                "hash_begin": each.start,
+                "hash_end": each.end,
+                "origin": each.origin.value,
+                "source": each.source,
+                "last_index": each.last_index,
+                "commit_index": each.commit_index,
+                "voters_before": list(each.voters),
+                "rebuilt": list(each.rebuilt),
+                "forfeited": list(each.forfeited),
+                "abandoned": list(each.abandoned),
+                "kept_index": each.kept[1],
+                "caution": each.caution or None,
+                "archive_index": None if each.archived is None else each.archived.last_index,
+            }
+            for each in plan.shards
+        ],
+        "dead": list(plan.dead),
+    }
+
+
+def _show(plan: RecoveryPlan, erasures: list[ErasedName], *, offer: bool) -> None:
+    """Print the plan. With `offer`, suggest the archive, which was not read."""
+    for warning in _superseded(plan):
+        _warn(warning)
+    if not plan.shards:
+        say("no shard is left to recover" + ("" if plan.done else "; the lost nodes are still to be removed"))
+        return
+    shown = table(">shard", "=hashes", "voters were", "continues on", "from", ">keeps entries to", "rebuilt")
+    for each in plan.shards:
+        hashes = f"{each.start:08x}-{each.end - 1:08x}" if each.end else ""
+        voters = " ".join(f"{voter}(lost)" if voter in plan.lost else voter for voter in each.voters)
+        _, last = each.kept
+        shown.add(each.shard, hashes, voters, styled(each.source, "bold"), _origin(each), last, " ".join(each.rebuilt))
+    out.print(shown)
+    for each in plan.shards:
+        if each.caution:
+            _warn(f"shard {each.shard}: {each.caution}")
+    for shard, count in sorted(Counter(each.shard for each in erasures).items()):
+        _warn(f"shard {shard}: the plan loses {counted(count, 'erasure')}, so erased data reappears: erase it again")
+    if plan.dead:
+        _warn(f"{_no_copy(plan)}: all documents there are lost", "red")
+    _warn("\nlater entries are lost, even if their commands were acknowledged; data that they erased reappears", style="")
+    _warn(
+        "files of more than 256 KiB that only the lost nodes had are lost too, even if a surviving document names them",
+        style="",
+    )
+    if unconfirmed := [each.shard for each in plan.shards if each.keeps_unconfirmed]:
+        _warn(
+            f"the last entries of {numbers(unconfirmed)} may be uncommitted: a later leader's entries there are lost too",
+            style="",
+        )
+    _warn("documents in these shards and in others may then disagree about the last messages that they exchanged", style="")
+    if plan.shards[0].shard == SYSTEM_SHARD:
+        _warn(SETTINGS_LOST, style="")
+    if offer:
+        _warn("the cluster has an archive: it may still have them, and --archive STORE brings them back")
+
+
+def _say_saved(copy: SavedCopy) -> None:
+    if copy.expires_ms is None:
+        _warn(f"{copy.node_id} saves no safety copy, because it runs a release before 0.4")
+    else:
+        _warn(f"{copy.node_id} keeps a safety copy until {moment(copy.expires_ms)} UTC: {copy.path}", style="")
+
+
+def _warn(text: str, style: str = "yellow") -> None:
+    """Print a warning about a loss, to stderr with --json.
+
+    An interrupted run prints no result, and the next plan omits the losses that have already happened.
+    """
+    (err if wants_json() else out).print(text, style=style, soft_wrap=True)
+
+
+def _origin(each: ShardRecovery) -> str:
+    """Describe the source from which a shard is recovered."""
+    if each.origin is Origin.RESERVE:
+        return f"a retired copy of shard {each.reserve_of}"
+    local = {Origin.SURVIVOR: ["its replica"], Origin.PARENT: ["a replica from before its split"]}.get(each.origin, [])
+    end = each.stale_end or each.archived
+    archived = [] if end is None else [f"the archive, to {moment(end.time_ms, seconds=True)} UTC"]
+    return " and ".join(local + archived) or "nothing"
+
+
+def _list(addresses: list[Place]) -> None:
+    """Print earlier recoveries, oldest first, as reported by the first reachable node."""
+
+    async def ask() -> Any:
+        places = await gateways(addresses)
+        return await ask_one(next(iter(places.values())), "ListRecoveries")
+
+    rows = rows_of(run(ask()).recoveries)
+    if_json({"recoveries": rows})
+    if not rows:
+        say("no shard was ever recovered without its majority")
+        return
+    shown = table("=when", "by", "why", "lost", "shards (from, log to)", "dead")
+    for row in rows:
+        shards = ", ".join(f"{each['shard']} ({each['source']}, {each['last_index']})" for each in row["shards"])
+        lost, dead = " ".join(row["lost"]), " ".join(map(str, row["dead"]))
+        shown.add(moment(row["at_ms"]), row["by"], row["reason"], lost, shards, dead)
+    out.print(shown)

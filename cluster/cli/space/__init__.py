@@ -1,0 +1,20 @@
+"""`moot space`: the commands that act on a space, its code and its data.
+
+commands.py        `moot space list`, `show`, `errors`
+aggregate.py       `moot space aggregate`, `find`
+feed.py            `moot space feed`
+deploy.py          `moot space deploy`, `rollback`, `retry`
+check.py           `moot space deploy --check`
+editions.py        `moot space check`
+deploy_edition.py  agrees with a cluster on the edition of a deployment
+restore_code.py    `moot space restore-code`
+restore_fields.py  `moot space restore-fields`
+explain.py         `moot space explain`
+schema.py          `moot space schema`
+transfer.py        `moot space export`, `import`
+restore.py         `moot space restore`
+fork.py            `moot space fork`
+settings.py        `moot space settings`
+usage.py           `moot space usage`, `fund`
+delete.py          `moot space delete`
+"""

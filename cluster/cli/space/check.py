@@ -1,0 +1,281 @@
+"""`moot space deploy --check`: replays the histories of real documents locally with new code, and shows the differences.
+
+The check only reads from the cluster. Documents are sampled by key hash, so repeated checks use the same ones.
+"""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import asdict
+from hashlib import blake2b
+from typing import Any, Final
+
+import msgspec
+from rich.text import Text
+
+from cluster.cli.cluster_calls import Cluster, run
+from cluster.cli.output import if_json, out, progress, say, shortened_apart, styled, table
+from cluster.cli.space.deploy_edition import Agreed
+from cluster.client import Client
+from cluster.documents.deploy.checks.link_check import BrokenLink, broken_links, may_link, sources_of
+from cluster.documents.deploy.checks.send_check import BrokenMessage, broken_messages, may_send, targets_of
+from cluster.documents.deploy.checks.viewer_check import ChosenViewer, chosen_viewers
+from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.execution.program import DocumentProgram
+from cluster.documents.runtime import Program
+from cluster.errors import ClusterError, HistoryGap, InvalidRequest, PermissionDenied, UnknownSpace
+from cluster.foundation.command_errors import Exit
+from cluster.foundation.humanize import counted
+from cluster.ids import DocumentId, Principal
+from cluster.replay.file import abort_of_row, limits_of
+from cluster.replay.redacted_export import NO_SEED
+from cluster.replay.shadow import DIFFERENCES_MAX, Difference, Past, Shadowed, shadow, telling
+from cluster.shard.apply.thaws import ThawOrder
+from cluster.shard.model.document import decode_record
+from cluster.shard.model.entries import TIME_PRINCIPAL
+from cluster.tools.admin.history import exported_history
+
+LISTED_MAX: Final = 100_000
+"""The maximum number of keys to sample from."""
+SHOWN_MAX: Final = 30
+
+DIFFERENCE_KINDS: Final = ("upgrade", "message", "outcome", "answer", "effect", "state", "view", "aggregate", "steps")
+
+
+def check_code(name: str, agreed: Agreed, sample: int, cluster: Cluster) -> Exit:
+    """Replay the histories and print the differences. The exit code indicates whether there are any."""
+    bundle, judged = agreed.bundle, agreed.dry_run
+
+    gapped: dict[str, str] = {}
+
+    async def ask() -> tuple[dict[str, Program] | None, list[dict[str, Any]]]:
+        async with cluster.client() as client:
+            programs = await _linked_code(client, name, bundle)
+            try:
+                await client.admin("GetSpace", space=name)
+            except UnknownSpace:
+                return programs, []
+            keys: list[str] = []
+            async for key, _ in client.list(name, page_size=1000):
+                keys.append(key)
+                if len(keys) >= LISTED_MAX:
+                    break
+        chosen = sorted(sorted(keys, key=lambda key: blake2b(key.encode(), digest_size=8).digest())[:sample])
+        histories = []
+        for document in [DocumentId(name, key) for key in chosen]:
+            try:
+                histories.append(await exported_history(cluster.places, document))
+            except HistoryGap as gap:
+                gapped[str(document)] = gap.message
+        return programs, histories
+
+    programs, histories = run(ask())
+    program = BundleLoader().load(bundle)
+    viewers, warnings = chosen_viewers(program), [*judged.warnings, *agreed.warnings(), *_warnings(program)]
+    links = None if programs is None else broken_links(name, programs)
+    messages = None if programs is None else broken_messages(name, programs)
+    found, skipped = _shadowed(histories, bundle)
+    skipped |= gapped
+    differs = bool(links or messages) or any(one.counts for one in found)
+    dropped = list(judged.fields_dropped)
+    if_json(
+        {
+            "space": name,
+            "code_hash": judged.space.code_hash.hex(),
+            "version": judged.space.version,
+            "edition": agreed.edition,
+            "differs": differs,
+            "fields_dropped": dropped,
+            "warnings": warnings,
+            "links_broken": None if links is None else [asdict(each) for each in links],
+            "messages_broken": None if messages is None else [asdict(each) for each in messages],
+            "viewers_chosen": [asdict(each) for each in viewers],
+            "documents": [_row(one) for one in found],
+            "not_compared": skipped,
+        }
+    )
+    print_differences(found, skipped, dropped)
+    say_warnings(warnings)
+    if programs is None:
+        say("links and messages were not checked: only operators may see the code of all spaces", "yellow")
+    _say_broken(links or (), messages or ())
+    _say_chosen(viewers)
+    return Exit.NO if differs else Exit.DONE
+
+
+def say_doubts(name: str, bundle: bytes, cluster: Cluster) -> None:
+    """Print warnings after a deployment.
+
+    They cover code that can never work, views whose caller chooses a principal, and broken links and messages between spaces.
+    The last are skipped if the caller cannot read the code of other spaces.
+    """
+    with suppress(ClusterError):  # the deployment has succeeded even if these checks fail
+        program = BundleLoader().load(bundle)
+        say_warnings(_warnings(program))
+        _say_chosen(chosen_viewers(program))
+        if programs := cluster.call(lambda client: _linked_code(client, name, bundle)):
+            _say_broken(broken_links(name, programs), broken_messages(name, programs))
+
+
+def say_warnings(warnings: Iterable[str]) -> None:
+    """Print warnings about code."""
+    for warning in warnings:
+        say(warning, "yellow")
+
+
+def _warnings(program: Program) -> list[str]:
+    return program.warnings() if isinstance(program, DocumentProgram) else []
+
+
+def _say_broken(links: Iterable[BrokenLink], messages: Iterable[BrokenMessage]) -> None:
+    for link in links:
+        say(f"{link.space}: {link.link} gets no value from {link.export} with this code: {link.why}", "yellow")
+    for sent in messages:
+        say(f"{sent.space}: {sent.message} may reject the message: {sent.why}", "yellow")
+
+
+def _say_chosen(viewers: Iterable[ChosenViewer]) -> None:
+    for viewer in viewers:
+        say(str(viewer), "yellow")
+
+
+async def _linked_code(client: Client, name: str, bundle: bytes) -> dict[str, Program] | None:
+    """Return the new code of a space, and the code of every space that may exchange links or messages with it.
+
+    Returns None if the caller cannot read the code of other spaces, as is the case for a space owner.
+    """
+    loader = BundleLoader()
+    programs: dict[str, Program] = {name: loader.load(bundle)}
+    others = sources_of(name, programs[name]) | targets_of(name, programs[name])
+    try:
+        listed: Any = await client.admin("ListSpaces")
+        for space in listed.spaces:
+            if space.name != name:
+                code: Any = await client.admin("GetBundle", code_hash=space.code_hash)
+                if space.name in others or may_link(code.bundle) or may_send(code.bundle):
+                    programs[space.name] = loader.load(code.bundle)
+    except PermissionDenied:
+        return None
+    return programs
+
+
+def _shadowed(histories: list[dict[str, Any]], bundle: bytes) -> tuple[list[Shadowed], dict[str, str]]:
+    loader = BundleLoader()
+    after = loader.load(bundle)
+    programs: dict[bytes, Program] = {}
+    found: list[Shadowed] = []
+    skipped: dict[str, str] = {}
+    with progress("running histories", len(histories)) as count:
+        for exported in histories:
+            document = DocumentId.parse(exported["document"])
+            for code, encoded in exported["bundles"].items():
+                if bytes.fromhex(code) not in programs:
+                    programs[bytes.fromhex(code)] = loader.load(base64.b64decode(encoded))
+            try:
+                found.append(shadow(document, _pasts(exported), programs, after))
+            except InvalidRequest as error:
+                skipped[str(document)] = error.message
+            count()
+    return found, skipped
+
+
+def _pasts(exported: dict[str, Any]) -> list[Past]:
+    """Return the commands of a history. A truncated history starts with a synthetic thaw that carries its initial state."""
+    pasts = [_past(row) for row in exported["commands"]]
+    body = base64.b64decode(exported.get("record", ""))
+    if not body or not (record := decode_record(body)).alive:
+        return pasts
+    time_ms = pasts[0].now_ms if pasts else 0
+    order = msgspec.json.encode(ThawOrder("", "", record.epoch, body))
+    place = (record.epoch, record.index, "OK", record.code_hash)
+    return [Past("thaw", "", order, Principal.parse(TIME_PRINCIPAL), time_ms, NO_SEED, *place), *pasts]
+
+
+def _past(row: dict[str, Any]) -> Past:
+    return Past(
+        row["kind"],
+        row["channel"],
+        row["payload"].encode(),
+        Principal.parse(row["sender"]),
+        row["time_ms"],
+        bytes.fromhex(row["seed"]),
+        row["position"]["epoch"],
+        row["position"]["index"],
+        row["code"],
+        bytes.fromhex(row["code_hash"]),
+        limits_of(row),
+        aborted=abort_of_row(row) is not None,
+    )
+
+
+def _row(one: Shadowed) -> dict[str, Any]:
+    return {
+        "document": one.document,
+        "commands": one.commands,
+        "counts": one.counts,
+        "differences": [
+            {"position": each.position, "what": each.what, "where": each.where, "before": each.before, "after": each.after}
+            | ({"why": each.why} if each.why else {})
+            for each in one.differences
+        ],
+        "steps": {channel: {"before": now, "after": then} for channel, (now, then) in one.steps.items()},
+    }
+
+
+def print_differences(found: list[Shadowed], skipped: dict[str, str], dropped: list[str]) -> None:
+    """Print the results of a check.
+
+    skipped: why each skipped document was not compared.
+    dropped: the fields that documents would lose.
+    """
+    if found:
+        shown = table("document", ">commands", *(f">{what}" for what in DIFFERENCE_KINDS))
+        for one in found:
+            counts = [one.counts[what] for what in DIFFERENCE_KINDS]
+            cells = [styled(str(count), "bold red") if count else "" for count in counts]
+            shown.add(styled(one.document, "bold"), one.commands, *cells)
+        out.print(shown)
+    total = sum(one.counts.total() for one in found)
+    differences = telling([each for one in found for each in one.differences], SHOWN_MAX)
+    if differences:
+        _print_rows([each for each in differences if each.what != "effect"])
+        effects = [each for each in differences if each.what == "effect"]
+        _print_rows(
+            effects, "Side effects that the same commands would have had with the new code. Deploying it does not change them:"
+        )
+        for why, places in _reasons(differences).items():
+            out.print(Text(f"\n{', '.join(places)}:", style="bold"))
+            out.print(Text(why), soft_wrap=True)
+    if total > len(differences):
+        kept_all = total == sum(len(one.differences) for one in found)
+        has = "them all" if kept_all else f"{DIFFERENCES_MAX} of each document"
+        say(f"and {total - len(differences)} more: --json has {has}", "dim")
+    for document, why in skipped.items():
+        out.print(Text(f"{document} was not compared: {why}", style="yellow"))
+    if dropped:
+        say(f"documents lose {', '.join(dropped)}", "yellow")
+    if not total:
+        say(f"nothing would differ in {counted(len(found), 'document')}")
+
+
+def _print_rows(differences: list[Difference], heading: str = "") -> None:
+    if differences:
+        told = table("document", ">position", "what", "where", "now", "then")
+        for each in differences:
+            now, then = shortened_apart(each.before, each.after, 48)
+            told.add(each.document, each.position, each.what, each.where, now, then)
+        out.print()
+        if heading:
+            say(heading, "bold")
+        out.print(told)
+
+
+def _reasons(differences: list[Difference]) -> dict[str, list[str]]:
+    """Group the failed commands by error, because many documents usually fail for the same reason."""
+    found: dict[str, list[str]] = {}
+    for each in differences:
+        if each.why:
+            found.setdefault(each.why, []).append(f"{each.document} at {each.position}")
+    return found

@@ -1,0 +1,324 @@
+"""`moot space deploy`, `rollback`, `retry`: changes the code of a space, for all or some of its documents."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+from typing import Annotated, Any, Final
+
+import typer
+
+from cluster.cli.cluster_calls import Cluster
+from cluster.cli.output import changing, if_json, in_terminal, print_json, say, styled, wants_json
+from cluster.cli.space.check import check_code, say_doubts, say_warnings
+from cluster.cli.space.commands import SpaceName, checked_space
+from cluster.cli.space.deploy_edition import Agreed, agree
+from cluster.client import Client
+from cluster.documents.deploy.bundle import Bundle, classes_as_typed, code_hash, from_path
+from cluster.documents.deploy.checks.omitted_files import omission_warnings
+from cluster.documents.typescript.building import build, is_typescript
+from cluster.errors import Applied, ClusterError, CodeMissing, InvalidBundle, OutcomeUnknown, Unavailable, UnknownSpace
+from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
+from cluster.tools.rpc.rows import row_of
+
+CodePath = Annotated[Path, typer.Argument(help="Python file, FILE.py:Class, or the directory of a package or project.")]
+Force = Annotated[bool, typer.Option("--force", help="Deploy even if the new code rejects messages that the old code accepts.")]
+DropFields = Annotated[bool, typer.Option("--drop-fields", help="Deploy even if documents lose the data in removed fields.")]
+Hosts = Annotated[
+    list[str] | None,
+    typer.Option("--host", help="Host name at whose root the public page is served. Can be repeated.", metavar="NAME"),
+]
+CALL_TIMEOUT_MS: Final = 30_000
+"""A node responds within this time even if it is still compiling."""
+COMPILING_S_MAX: Final = 600
+"""A node stops compiling after 120 seconds of CPU time, which can take longer on a busy machine."""
+LOST_MAX: Final = 20
+"""How many attempts may have an unknown outcome. A proxy that limits the size of requests fails every one."""
+
+
+def read_bundle(path: Path) -> Bundle:
+    """Bundle a file or directory, building TypeScript first. Raises CommandFailed if it is unreadable, or InvalidBundle."""
+    try:
+        build(path)
+        return from_path(path)
+    except OSError as error:
+        raise WrongUsage(f"cannot read {path}: {error.strerror}", state="nothing was deployed") from None
+
+
+def plan_of(text: str) -> dict[str, Any]:
+    """Parse --plan (`all`, `keys A,B`, `prefix P` or `percent N`) into a rollout plan for AdminService."""
+    kind, _, value = text.strip().partition(" ")
+    value = value.strip()
+    if kind == "all" and not value:
+        return {}
+    if kind == "keys" and value:
+        return {"keys": [key for key in value.replace(",", " ").split() if key]}
+    if kind == "prefix" and value:
+        return {"prefix": value}
+    if kind == "percent" and value.isascii() and value.isdigit() and int(value) <= 100:
+        return {"percent": int(value)}
+    raise WrongUsage(
+        f"--plan must be `all`, `keys A,B`, `prefix P` or `percent 0..100`, not {text!r}",
+        state="nothing was deployed",
+    )
+
+
+@changing("moot space show {name}")
+def deploy(
+    cluster: Cluster,
+    name: SpaceName,
+    file: CodePath,
+    plan: Annotated[
+        str, typer.Option("--plan", help="Documents that receive the code: all, 'keys A,B', 'prefix P' or 'percent N'.")
+    ] = "all",
+    check: Annotated[
+        bool,
+        typer.Option("--check", help="Replay real histories with the new code and show the differences, without deploying."),
+    ] = False,
+    sample: Annotated[
+        int, typer.Option("--sample", help="Number of documents to replay with --check.", min=1, max=10_000)
+    ] = 20,
+    force: Force = False,
+    drop_fields: DropFields = False,
+    hosts: Hosts = None,
+) -> Exit:
+    """Deploy a document type, or a new version of one.
+
+    Each document is upgraded on its next use by one logged command. The code is rejected, with a list of findings, if it might
+    be nondeterministic or if a changed field has no upgrade hook.
+
+    The code runs in the edition that it pins. Without a pin, a space keeps its edition, and a new space gets the newest one
+    that the cluster supports.
+
+    The command asks for confirmation if the new code removes a field that holds data, removes a name that clients can read,
+    or shows a field to more viewers. Without a terminal it warns, and dropping data requires --drop-fields. To keep the data of
+    a renamed field, declare its old name with `was`.
+
+    Python code runs in the node processes with their privileges, so deploy only code that you trust. WebAssembly code runs in a
+    sandbox, which is defense in depth and not a guaranteed boundary against a hostile author (see "Trust in document code" in
+    docs/security.md).
+
+    A name given with --host stays with the space until you change its setting `hosts`. Only an operator can add a name.
+
+    With --check, nothing is deployed: the histories of sample documents are replayed locally with the new code, and the
+    differences are shown.
+
+    With or without --check, the command warns if the new code breaks a link or a message between spaces, because of a missing
+    name or a type mismatch. It also warns about a view parameter that looks like the viewer's identity but that the caller can
+    set to any principal.
+
+    Exit codes: 0 deployed, already deployed, or no differences (--check). 1 differences found (--check). 2 the file cannot be
+    read. 3 no node is reachable. 4 the code is rejected, nothing changed. 5 outcome unknown: check `moot space show NAME`.
+
+    Example: moot space deploy guestbook guestbook.py --check; moot space deploy guestbook guestbook.py --plan 'percent 10'
+    """
+    checked_space(name)
+    chosen = plan_of(plan)
+    files = read_bundle(file)
+    was = ".was()" if is_typescript(file) else "was="
+    order: dict[str, Any] = {"space": name, "force": force}
+    with classes_as_typed(file):
+        if check:
+            return check_code(name, checked(cluster, files, order), sample, cluster)
+        order |= {"plan": chosen, "hosts": hosts or []}
+        agreed = checked(cluster, files, order | {"drop_fields": drop_fields})
+        bundle, judged, warnings = agreed.bundle, agreed.dry_run, [*agreed.warnings(), *omission_warnings(file, files)]
+        say_warnings(warnings)
+        answer = call_deploy(cluster, **order, bundle=bundle, drop_fields=may_drop(judged, drop_fields, force, was))
+    row = {**row_of(answer.space), "changed": answer.changed, "fields_dropped": list(answer.fields_dropped)}
+    urls = [url for host in hosts or () for url in urls_of(cluster, host.lower())]
+    if wants_json():
+        print_json({**row, "edition": agreed.edition, "warnings": [*judged.warnings, *warnings], "urls": urls})
+        return Exit.DONE
+    if answer.changed:
+        whom = "" if not chosen else f" for {plan}"
+        say(styled(name, "bold") + f" runs {code_hash(bundle).hex()[:12]} now{whom} (deployment {row['deployments']})")
+        if files.manifest and not is_typescript(file):
+            say("new documents wait until most nodes have compiled it", "dim")
+        say_dropped(row["fields_dropped"])
+        if row["fields_dropped"]:
+            say(f"back     write {was} on the new fields, deploy that, then: moot space restore-fields {name}", "dim")
+        say_doubts(name, bundle, cluster)
+        say(f"try      moot space show {name}; moot doc create {name}/KEY", "dim")
+    else:
+        say(f"{name} already runs this code ({row['code_hash'][:12]})")
+    say_urls(cluster, urls)
+    return Exit.DONE
+
+
+def say_urls(cluster: Cluster, urls: list[str]) -> None:
+    """Print the URLs of host names, with a hint if they depend on one node of a local cluster."""
+    for url in urls:
+        say(f"open     {url}")
+    if urls and cluster.way.local and not _router_port(cluster):
+        say("for a URL that survives the loss of any node, run `moot up --detach --routers 1` and deploy again", "dim")
+
+
+def urls_of(cluster: Cluster, host: str) -> list[str]:
+    """Return the URL of a host name at a local router, or else its URLs at the first node.
+
+    In a local cluster, the first URL needs no certificate.
+    """
+    if router_port := _router_port(cluster):
+        return [f"http://{host}:{router_port}/"]
+    way = cluster.way
+    port = way.addresses[0].rpartition(":")[2]
+    if "token" not in way.proof(""):
+        return [f"http://{host}:{port}/"]
+    plain = [f"http://{host}:{node.http_port}/" for node in way.local.nodes if node.http_port] if way.local else []
+    return [*plain[:1], f"https://{host}:{port}/"]
+
+
+def _router_port(cluster: Cluster) -> int:
+    """Return the plain HTTP port of a running local router, or 0."""
+    local = cluster.way.local
+    return next((each.http_port for each in local.routers if local.process(each)), 0) if local else 0
+
+
+def checked(cluster: Cluster, files: Bundle, order: dict[str, Any]) -> Agreed:
+    """Have the cluster check a deployment, in the edition that the code gets there. order: the other fields of the request."""
+    return agree(cluster, order["space"], files, lambda bundle: call_deploy(cluster, **order, bundle=bundle, check_only=True))
+
+
+def call_deploy(cluster: Cluster, **fields: Any) -> Any:
+    """Connect to the cluster, and return the result of `deployed`."""
+    return cluster.call(lambda client: deployed(client, **fields), call_timeout_ms=CALL_TIMEOUT_MS)
+
+
+async def deployed(client: Client, **fields: Any) -> Any:
+    """Deploy code and return the response, retrying while nodes compile it, which is slow for a module with an interpreter.
+
+    The call is also retried if the response is lost, because redeploying the newest code has no effect.
+    """
+    until = time.monotonic() + COMPILING_S_MAX
+    lost = 0
+    while True:
+        try:
+            return await client.admin("DeploySpace", **fields)
+        except InvalidBundle:
+            raise  # no earlier attempt can have deployed it either
+        except ClusterError as error:
+            is_lost = isinstance(error, Unavailable | OutcomeUnknown) and error.applied is not Applied.NO
+            lost += is_lost
+            if lost:  # a refusal describes only the last attempt
+                error.applied = Applied.UNKNOWN
+            if time.monotonic() >= until or lost >= LOST_MAX or not (is_lost or isinstance(error, CodeMissing)):
+                raise
+            if is_lost and await _is_replaced(client, **fields):
+                raise
+
+
+async def _is_replaced(client: Client, space: str, bundle: bytes, **_: Any) -> bool:
+    """Whether this code may have been deployed and since superseded. A retry would then undo the newer deployment."""
+    wanted = code_hash(bundle)
+    try:
+        told: Any = await client.admin("GetSpace", space=space)
+    except UnknownSpace:
+        return False
+    except ClusterError:
+        return True
+    return told.space.code_hash != wanted and any(each.code_hash == wanted for each in told.timeline)
+
+
+def may_drop(judged: Any, drop_fields: bool, force: bool, was: str) -> bool:
+    """Return whether documents may drop field data, prompting if necessary. Raises CommandFailed if the user does not consent.
+
+    judged: the response to a check-only run of the same deployment.
+    was: the syntax for renaming a field in the document's language.
+    """
+    loses = bool(judged.fields_dropped) and not drop_fields
+    # Nodes of earlier releases return only the field names.
+    told = "\n".join(judged.warnings) or f"documents would lose {', '.join(judged.fields_dropped)}; a renamed field needs {was}"
+    if not loses and not judged.warnings:
+        return drop_fields
+    asks = not wants_json() and in_terminal() and (loses or not force)
+    if asks or not loses:
+        say(told, "yellow")
+        if not asks or typer.confirm("Deploy anyway?", err=True):
+            return drop_fields or loses
+    raise CommandFailed(
+        f"the code was not deployed:\n{told}" if not asks else "the code was not deployed",
+        state="nothing was changed",
+        next_step=f"write {was} on renamed fields; or --drop-fields" if loses else "",
+        code=Exit.REFUSED,
+        reason="FIELDS_LOST" if loses else "NOT_AGREED",
+    )
+
+
+def say_dropped(fields: list[str]) -> None:
+    """Print the fields whose values documents lose, if any."""
+    if fields:
+        say(f"documents that get it lose {', '.join(fields)}", "yellow")
+
+
+@changing("moot space show {name}")
+def rollback(
+    cluster: Cluster,
+    name: SpaceName,
+    drop_fields: Annotated[
+        bool | None,
+        typer.Option(
+            "--drop-fields/--keep-fields",
+            help="Whether to roll back if documents would lose fields that the earlier code does not have.",
+            show_default="prompt in a terminal, otherwise drop",
+        ),
+    ] = None,
+) -> None:
+    """Roll back all documents of a space to the previously deployed code.
+
+    Each document reverts on its next use, provided that the earlier code can take over its state without an upgrade hook.
+    Otherwise the document keeps running the withdrawn code until a later deployment.
+
+    Reverted documents lose the fields that exist only in the withdrawn code, including values that a hook migrated from older
+    fields. In a terminal, the command lists these fields and asks for confirmation. It also asks before the earlier code
+    shows a field to more viewers; without a terminal, it only warns.
+
+    Exit codes: 0 success. 3 no node is reachable. 4 there is no earlier code, or you declined. 5 outcome
+    unknown: check `moot space show NAME`.
+
+    Example: moot space rollback guestbook
+    """
+    checked_space(name)
+    asks = not wants_json() and in_terminal()
+    keep_fields = asks if drop_fields is None else not drop_fields
+    answer = cluster.ask("RollbackSpace", space=name, keep_fields=keep_fields, keep_audience=asks)
+    say_warnings(list(answer.warnings))
+    if answer.held_back:
+        loses = keep_fields and bool(answer.fields_dropped)
+        would = "more viewers may see these fields"
+        if loses:
+            would = f"documents would lose {', '.join(answer.fields_dropped)}, with all values"
+        if not asks or (loses and drop_fields is False) or not typer.confirm(f"{would}. Roll back?", err=True):
+            raise CommandFailed(
+                would,
+                state="nothing was changed",
+                next_step=f"moot space rollback {name} --drop-fields" if loses else "",
+                code=Exit.REFUSED,
+                reason="FIELDS_LOST" if loses else "NOT_AGREED",
+            )
+        answer = cluster.ask("RollbackSpace", space=name)
+    row = {**row_of(answer.space), "returns": answer.returns, "fields_dropped": list(answer.fields_dropped)}
+    if_json(row | {"warnings": list(answer.warnings)})
+    say(styled(name, "bold") + f" runs {row['code_hash'][:12]} again (deployment {row['deployments']})")
+    if answer.returns:
+        say("documents that have the withdrawn code revert on their next use")
+        say_dropped(row["fields_dropped"])
+        say(f"to recover values that the withdrawn code dropped: moot space restore-fields {name}", "dim")
+    else:
+        say(
+            "documents that have the withdrawn code stay on it: going back would need a hook. Deploy a later version.", "yellow"
+        )
+
+
+@changing("moot space show {name}")
+def retry(cluster: Cluster, name: SpaceName) -> None:
+    """Retry failed document upgrades on each document's next use.
+
+    Exit codes: 0 success. 3 no node is reachable. 4 no such space.
+
+    Example: moot space retry guestbook
+    """
+    checked_space(name)
+    row = row_of(cluster.ask("RetryUpgrades", space=name).space)
+    if_json(row)
+    say(f"documents of {name} whose upgrade failed are tried again when they are used next")

@@ -1,0 +1,121 @@
+"""Agrees with a cluster on the edition of a deployment.
+
+The CLI proposes an edition in a dry run, and proposes an earlier one if a node cannot run it. That works with nodes of every
+release, and needs no permission beyond the one to deploy.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
+from importlib.util import find_spec
+from typing import Any, Final
+
+from cluster.cli.cluster_calls import Cluster
+from cluster.client import Client
+from cluster.documents.deploy.bundle import FORMAT, FORMAT_MIN, Bundle, format_of
+from cluster.documents.deploy.edition_choice import Choice, candidates, choose
+from cluster.documents.deploy.editions import EDITIONS
+from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.execution.program import DocumentProgram
+from cluster.errors import InvalidBundle, UnknownSpace, UnsupportedPython
+from cluster.tools.transfer.calls import insist
+
+_UNKNOWN_FORMAT: Final = re.compile(r"bundle format \d+ is not (known here|supported)")
+"""How a node of any release rejects a format that it does not have."""
+
+
+@dataclass(frozen=True, slots=True)
+class Agreed:
+    """Code in an edition that the cluster accepts.
+
+    dry_run: the cluster's response to the check.
+    choice: None if this machine cannot load the code, for example without `moot[wasm]`.
+    """
+
+    bundle: bytes
+    dry_run: Any
+    choice: Choice[DocumentProgram] | None
+
+    @property
+    def edition(self) -> str:
+        """The name of the edition."""
+        return EDITIONS[format_of(self.bundle)]
+
+    def warnings(self) -> Iterator[str]:
+        """Yield the warnings about the edition."""
+        if self.choice is not None:
+            yield from self.choice.warnings()
+            format = self.choice.bundle.format
+            if format < FORMAT and not self.choice.bundle.is_pinned and self.choice.passed_over is None:
+                yield (
+                    f"the code runs in edition {self.edition} here, but in {EDITIONS[FORMAT]} in tests and `moot dev`. "
+                    f"To use {self.edition} everywhere, {self.choice.how_to_pin(format)}"
+                )
+
+
+def load(bundle: Bundle) -> DocumentProgram:
+    """Load a bundle on this machine. Raises InvalidBundle, TooLarge or UnsupportedPython."""
+    return BundleLoader().load(bundle.encode())
+
+
+def deployed_bundle(cluster: Cluster, space: str) -> bytes:
+    """Return the code that a space runs, waiting while the node fetches or compiles it. Raises UnknownSpace."""
+
+    async def fetch(client: Client) -> bytes:
+        described: Any = await insist(client.admin, "GetSpace", space=space)
+        code: Any = await client.admin("GetBundle", code_hash=described.space.code_hash)
+        return bytes(code.bundle)
+
+    return cluster.call(fetch)
+
+
+def agree(cluster: Cluster, space: str, files: Bundle, dry_run: Callable[[bytes], Any]) -> Agreed:
+    """Choose the edition of code for a space, and have the cluster check the deployment. Raises ClusterError."""
+    current = None if files.is_pinned else _format_of_space(cluster, space)
+    newest, choice = FORMAT, _local_choice(files, current, FORMAT)
+    while True:
+        bundle = choice.bundle if choice else replace(files, format=candidates(files, current, newest)[0])
+        try:
+            return Agreed(bundle.encode(), dry_run(bundle.encode()), choice)
+        except InvalidBundle as error:
+            if error.details.get("first") != "release" and not _UNKNOWN_FORMAT.search(error.message):
+                raise
+            too_new = _too_new(bundle, error)
+        if files.is_pinned or bundle.format <= (current or FORMAT_MIN):
+            raise too_new
+        newest = bundle.format - 1
+        try:
+            choice = _local_choice(files, current, newest)
+        except InvalidBundle:
+            raise too_new from None
+
+
+def _too_new(bundle: Bundle, cause: InvalidBundle) -> InvalidBundle:
+    """Return the error for code whose edition some node does not have."""
+    edition = EDITIONS[bundle.format]
+    why, remedy = ("pins", "pin an earlier edition") if bundle.is_pinned else ("needs", "do without its features")
+    return InvalidBundle(
+        f"release: the code {why} edition {edition}, which requires release {edition} on every node; upgrade them, or "
+        f"{remedy}\n{cause.message.removeprefix('release: ')}",
+        findings=1,
+        first="release",
+    )
+
+
+def _format_of_space(cluster: Cluster, space: str) -> int | None:
+    try:
+        return format_of(deployed_bundle(cluster, space))
+    except UnknownSpace:
+        return None
+
+
+def _local_choice(files: Bundle, current: int | None, newest: int) -> Choice[DocumentProgram] | None:
+    """Choose an edition, or return None if this machine cannot load such code. Raises InvalidBundle."""
+    if files.manifest and find_spec("wasmtime") is None:
+        return None
+    try:
+        return choose(files, load, current, newest)
+    except UnsupportedPython:
+        return None

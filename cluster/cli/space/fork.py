@@ -1,0 +1,180 @@
+"""`moot space fork`: copies the documents of a space from a restored node into a running cluster.
+
+The copies go into a separate space whose newest code is that of the restored node. Later code, which may have corrupted the
+documents, therefore does not run on them.
+
+Invariant: existing documents are never modified, so repeating the command resumes the copy.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Container
+from pathlib import Path
+from typing import Annotated, Any, Final
+
+import typer
+
+from cluster.cli.cluster_calls import Cluster, reached, run
+from cluster.cli.output import changing, if_json, progress, say, styled
+from cluster.cli.space.commands import SpaceName, checked_space, plan_text
+from cluster.client import Client
+from cluster.errors import (
+    ClusterError,
+    DocumentExists,
+    FileGone,
+    InvalidRequest,
+    OutcomeUnknown,
+    RetryableError,
+    TooLarge,
+    UnknownSpace,
+)
+from cluster.foundation.command_errors import Exit, Refused
+from cluster.foundation.humanize import counted
+from cluster.ids import DocumentId, Position
+from cluster.shard.model.document import DocumentCheckpoint, decode_record
+from cluster.tools.local.connections import NamedCluster, way_of_node
+from cluster.tools.transfer.restoring import AT_ONCE, Restorer, Snapshot
+
+PAGE: Final = 1_000
+ATTEMPTS: Final = 30
+PAUSE_S: Final = 1.0
+"""The delay before a retry, for example after a leader failure or on a full disk."""
+READS_MAX: Final = 20
+"""The maximum number of reads that try to trigger a document's upgrade. The node may need to compile the code first."""
+
+
+@changing("moot doc list {to}")
+def fork(
+    cluster: Cluster,
+    name: SpaceName,
+    to: Annotated[str, typer.Argument(help="Target space.", metavar="NEW")],
+    restored: Annotated[
+        Path,
+        typer.Option(
+            "--from",
+            help="Data directory created by `moot backup restore`. Its node must be running on this machine.",
+            metavar="DIRECTORY",
+        ),
+    ],
+) -> Exit:
+    """Copy all documents of a space from a restored node into a new space of a running cluster.
+
+    The new space gets the code that the original had at the restored point in time. In the copies, pending alarms do not fire
+    and open asks are not dispatched.
+
+    Documents that already exist in the target space are left unchanged, so you can repeat the command after an interruption. To
+    put documents back under their own keys, use `moot space restore`.
+
+    Exit codes: 0 all documents were copied. 1 some were skipped (the reasons are printed). 2 not a node's data directory. 3 no
+    node is reachable. 4 the target space has different code, nothing changed. 5 outcome unknown: retry.
+
+    Example: moot space fork ledger ledger-before --from /var/lib/moot/before
+    """
+    checked_space(name)
+    checked_space(to)
+    count, left_out = run(_forked(way_of_node(restored), cluster, name, to))
+    if_json({"space": name, "to": to, "documents": count, "left_out": left_out})
+    say(styled(to, "bold") + f" has {counted(count - len(left_out), 'document')} of {name} as they were")
+    for key, why in left_out.items():
+        say(f"{name}/{key} is left out: {why}", "yellow")
+    return Exit.NO if left_out else Exit.DONE
+
+
+async def _forked(way: NamedCluster, cluster: Cluster, name: str, to: str) -> tuple[int, dict[str, str]]:
+    """Return the number of documents in the restored space, and why each skipped one was skipped."""
+    left_out: dict[str, str] = {}
+    async with reached(way) as past, cluster.client() as present:
+        codes = await _deployed(past, present, name, to)
+        there = {key async for key, _ in present.list(to, page_size=PAGE)}
+        keys = [key async for key, _ in past.list(name, page_size=PAGE)]
+
+        async def copy(key: str) -> None:
+            why = await _copied(past, present, name, to, key, codes)
+            if why:
+                left_out[key] = why
+            advance()
+
+        lacking = [key for key in keys if key not in there]
+        with progress("copying", len(lacking)) as advance:
+            for first in range(0, len(lacking), AT_ONCE):
+                await asyncio.gather(*map(copy, lacking[first : first + AT_ONCE]))
+    return len(keys), left_out
+
+
+async def ask_patiently(client: Client, method: str, **fields: Any) -> Any:
+    """Make an admin call, retrying until the cluster responds. The call must be idempotent."""
+    for _ in range(ATTEMPTS):
+        with contextlib.suppress(RetryableError, OutcomeUnknown):
+            return await client.admin(method, **fields)
+        await asyncio.sleep(PAUSE_S)
+    return await client.admin(method, **fields)
+
+
+# -- code --------------------------------------------------------------------------------------------------------------------
+
+
+async def _deployed(past: Client, present: Client, name: str, to: str) -> frozenset[bytes]:
+    """Create the target space with the code that is in use in the source space, and return the code hashes.
+
+    Raises CommandFailed if the target space exists and its documents would get different code.
+    """
+    standing = standing_in(await ask_patiently(past, "GetSpace", space=name))
+    wanted = in_use(standing)
+    try:
+        found = {each.code_hash for each in standing_in(await ask_patiently(present, "GetSpace", space=to))}
+    except UnknownSpace:
+        for code, each in wanted.items():
+            bundle = (await ask_patiently(past, "GetBundle", code_hash=code)).bundle
+            await ask_patiently(present, "DeploySpace", space=to, bundle=bundle, plan=each.plan, drop_fields=True)
+    else:
+        if found - {each.code_hash for each in standing} or wanted.keys() - found:
+            raise Refused(
+                f"the code of space {to} differs from that of the restored space {name}, and would run on the copied documents",
+                next_step=f"name a new space; or if the code of {to} is wrong: moot space rollback {to}",
+                reason="OTHER_CODE",
+            )
+    return frozenset(wanted)
+
+
+def in_use(standing: list[Any]) -> dict[bytes, Any]:
+    """Return the deployments that documents upgrade to on their next use, by code hash."""
+    newest = max([place for place, each in enumerate(standing) if plan_text(each.plan) == "all"], default=0)
+    return {each.code_hash: each for each in standing[newest:]}
+
+
+def standing_in(shown: Any) -> list[Any]:
+    """The deployments of a space that were not rolled back."""
+    return [each for each in shown.timeline if not each.withdrawn]
+
+
+# -- documents ---------------------------------------------------------------------------------------------------------------
+
+
+async def _copied(past: Client, present: Client, name: str, to: str, key: str, codes: frozenset[bytes]) -> str:
+    """Copy a document. Returns the reason if that is impossible, and "" otherwise."""
+    record = await used_record(past, name, key, codes)
+    if record.code_hash not in codes:
+        return "it has older code, because it is frozen or its upgrade failed"
+    snapshot = Snapshot(DocumentId(name, key), Position(record.epoch, record.index), record.code_hash, record.state, past.admin)
+    try:
+        await Restorer(present.admin).create(DocumentId(to, key), snapshot)
+    except DocumentExists:
+        return ""
+    except (FileGone, InvalidRequest, TooLarge) as error:
+        return error.message
+    return ""
+
+
+async def used_record(past: Client, name: str, key: str, codes: Container[bytes]) -> DocumentCheckpoint:
+    """Return the checkpoint of a document, first reading the document to trigger any pending upgrade."""
+    for reads in range(READS_MAX):
+        answer = await ask_patiently(past, "InspectDocument", document={"space": name, "key": key}, with_record=True)
+        record = decode_record(answer.record)
+        if record.code_hash in codes or record.frozen or record.upgrade_failed:
+            break
+        await asyncio.sleep(reads * 0.1)
+        with contextlib.suppress(ClusterError):  # the gate may deny the read, but only after the upgrade
+            await past.read(name, key)
+    return record

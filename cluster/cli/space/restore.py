@@ -1,0 +1,169 @@
+"""`moot space restore`: puts many documents back under their own keys, from their histories or from a restored node."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Sequence
+from contextlib import AsyncExitStack, suppress
+from functools import partial
+from pathlib import Path
+from typing import Annotated, Any, Final, get_args
+
+import typer
+
+from cluster.cli.backup.commands import moment_ms
+from cluster.cli.cluster_calls import Cluster, Who, document_of, reached
+from cluster.cli.doc.fork import earlier_snapshot
+from cluster.cli.output import command, failure_of, if_json, named_file, say
+from cluster.cli.space.commands import SpaceName, checked_space
+from cluster.cli.space.fork import PAGE
+from cluster.client import Client
+from cluster.errors import ClusterError, OutcomeUnknown, RetryableError, UnknownDocument
+from cluster.foundation.command_errors import Exit, WrongUsage
+from cluster.ids import DocumentId
+from cluster.tools.admin.history import position_at_time
+from cluster.tools.local.connections import way_of_node
+from cluster.tools.rpc.calls import Place
+from cluster.tools.transfer.calls import Admin, Backoff
+from cluster.tools.transfer.restoring import Outcome, Restorer, Result, Snapshot, current_snapshot
+
+_ABSENT: Final = Result("skipped", cause="it did not exist at that time")
+
+
+@command
+def restore(
+    cluster: Cluster,
+    name: SpaceName,
+    at: Annotated[
+        str, typer.Option("--at", help="Point in time, such as '2026-12-24 18:30'. Default time zone: UTC.", metavar="TIME")
+    ] = "",
+    restored: Annotated[
+        Path | None,
+        typer.Option(
+            "--from",
+            help="Data directory created by `moot backup restore`, instead of --at. Its node must be running on this machine.",
+            metavar="DIRECTORY",
+        ),
+    ] = None,
+    prefix: Annotated[str, typer.Option("--prefix", help="Restore only the keys with this prefix.")] = "",
+    keys: Annotated[list[str] | None, typer.Option("--key", help="Restore only this key. Repeatable.", metavar="KEY")] = None,
+    reason: Annotated[str, typer.Option("--reason", help="Reason, recorded in the histories.")] = "",
+    thaw: Annotated[bool, typer.Option("--thaw", help="Also unfreeze documents, as in `moot doc repair`.")] = False,
+    log: Annotated[
+        Path | None, typer.Option("--log", help="File that records each result, for resuming.", metavar="FILE")
+    ] = None,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Check each document without changing it.")] = False,
+    who: Who = "",
+) -> Exit:
+    """Put the documents of a space back to their state at an earlier time.
+
+    Each document gets its earlier fields and files with one logged command, as with `moot doc repair --back-to`. Its later
+    writes are lost. Documents that did not exist at that time are skipped. Roll back bad code first.
+
+    With --at, the states come from the documents' histories, and a deleted document is created again only if --key names it.
+    With --from, they come from an archive, and all deleted documents are created again.
+
+    To resume after an interruption or a failure, repeat the command with the same --log. It skips the documents that are done,
+    so the writes that they have received since are preserved.
+
+    Exit codes: 0 success. 1 some documents failed (the causes are printed). 2 invalid usage. 3 no node is reachable. 4 the
+    request was rejected. 5 outcome unknown: run it again.
+
+    Example: moot space restore ledger --at '2026-12-21 18:30' --reason "version 2 was wrong" --log restore.jsonl
+    """
+    checked_space(name)
+    if bool(at) == (restored is not None):
+        raise WrongUsage("exactly one of --at and --from is required", state="nothing was sent")
+    if prefix and keys:
+        raise WrongUsage("--prefix and --key are mutually exclusive", state="nothing was sent")
+    if not reason.strip():
+        raise WrongUsage("a restore requires a reason", state="nothing was sent", next_step="--reason TEXT")
+    named = {document_of(f"{name}/{key}") for key in keys or ()}
+    at_ms, way = moment_ms(at) if at else 0.0, None if restored is None else way_of_node(restored)
+    results = _Results(log, at or str(restored), dry_run=dry_run)
+
+    async def put_back(client: Client) -> None:
+        async with AsyncExitStack() as stack:
+            past = None if way is None else await stack.enter_async_context(reached(way))
+            documents = set(named)
+            for each in () if named else filter(None, (client, past)):
+                documents |= {DocumentId(name, key) async for key, _ in each.list(name, prefix=prefix, page_size=PAGE)}
+            source = partial(_from_node, past.admin) if past else partial(_from_history, client.admin, cluster.places, at_ms)
+            remaining = sorted(each for each in documents if str(each) not in results.done)
+            await Restorer(client.admin, reason, thaw, dry_run).put_back_all(remaining, source, results.add)
+
+    try:
+        cluster.call(put_back, who)
+    except ClusterError as error:
+        failed = failure_of(error)
+        if results.rows and not dry_run:
+            failed.state = "some documents may have been restored; repeat the command to resume"
+        raise failed from None
+    counts = Counter(row["outcome"] for row in results.rows)
+    totals = {outcome: counts[outcome] for outcome in get_args(Outcome)} | {"done_before": len(results.done)}
+    if_json({"space": name, "dry_run": dry_run, **totals, "documents": results.rows})
+    summary = ", ".join(f"{count:,} {what.replace('_', ' ')}" for what, count in totals.items() if count)
+    say(f"{'dry run of ' if dry_run else ''}{name}: {summary or 'no documents'}")
+    return Exit.NO if counts["failed"] else Exit.DONE
+
+
+class _Results:
+    """Prints the result of each document, and appends it to the log file.
+
+    source: the value of --at or --from. The file's lines about other sources are ignored.
+    done: the documents that the file lists as finished by an earlier run.
+    """
+
+    def __init__(self, log: Path | None, source: str, *, dry_run: bool) -> None:
+        self._log = None if dry_run else log
+        self._source = source
+        self.rows: list[dict[str, Any]] = []
+        self.done: set[str] = set()
+        text = b""
+        if log is not None:
+            with named_file("read", log, "nothing was sent"), suppress(FileNotFoundError):
+                text = log.read_bytes()
+        for line in text.splitlines():
+            with suppress(ValueError, KeyError, TypeError):  # a crash can truncate a line
+                row = json.loads(line)
+                if row["source"] == source and row["outcome"] != "failed":
+                    self.done.add(row["document"])
+        self._append("\n" if text and not text.endswith(b"\n") else "")
+
+    def add(self, document: DocumentId, result: Result) -> None:
+        fields = [each["path"].removeprefix("/") for each in result.patch]
+        row = {"document": str(document), "outcome": result.outcome, "fields": fields, "cause": result.cause}
+        self.rows.append(row)
+        self._append(json.dumps(row | {"source": self._source}) + "\n")
+        line = ": ".join(filter(None, (str(document), result.outcome, result.cause or ", ".join(fields))))
+        say(line, "yellow" if result.outcome == "failed" else "dim")
+
+    def _append(self, text: str) -> None:
+        if self._log is not None:
+            with named_file("write", self._log, "the restore has stopped"), self._log.open("a") as file:
+                file.write(text)
+
+
+async def _from_history(admin: Admin, places: Sequence[Place], at_ms: float, document: DocumentId) -> Snapshot | Result:
+    backoff = Backoff()
+    while True:
+        try:
+            position = await position_at_time(places, document, at_ms)
+            if position is None:
+                return _ABSENT
+            with suppress(UnknownDocument):
+                if (current := await current_snapshot(admin, document)).position == position:
+                    return current  # most documents need no replay
+            return await earlier_snapshot(places, document, position)
+        except UnknownDocument:
+            return _ABSENT
+        except (RetryableError, OutcomeUnknown) as error:
+            await backoff.wait(error)
+
+
+async def _from_node(origin: Admin, document: DocumentId) -> Snapshot | Result:
+    try:
+        return (await current_snapshot(origin, document))._replace(origin=origin)
+    except UnknownDocument:
+        return _ABSENT

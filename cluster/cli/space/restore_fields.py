@@ -1,0 +1,126 @@
+"""`moot space restore-fields`: recovers the values of fields that a deployment dropped.
+
+The values are taken from each document's history and written back by one logged command, like any repair.
+
+Invariant: later writes are preserved, so repeating the command resumes the recovery.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Mapping
+from typing import Any, Final
+
+from cluster.cli.cluster_calls import Cluster, Who, run
+from cluster.cli.output import changing, if_json, progress, say, styled
+from cluster.cli.space.commands import SpaceName, checked_space
+from cluster.cli.space.fork import PAGE, ask_patiently, in_use, standing_in, used_record
+from cluster.client import Client
+from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.runtime import Program
+from cluster.documents.state.operator_patch import OPERATIONS_MAX
+from cluster.errors import ClusterError, PositionMoved
+from cluster.foundation.command_errors import Exit
+from cluster.foundation.humanize import counted
+from cluster.ids import DocumentId
+from cluster.replay.dropped_values import regained
+from cluster.tools.admin.history import best_export
+from cluster.tools.rpc.calls import Place
+from cluster.tools.rpc.gateways import gateways
+from cluster.tools.transfer.restoring import AT_ONCE
+
+ATTEMPTS: Final = 10
+"""The maximum number of attempts for a document that is modified concurrently."""
+SHOWN_MAX: Final = 20
+BEGINNING: Final = (1, 1)
+"""The full history is needed. If the nodes have truncated it, the archive is read."""
+
+
+@changing("moot space show {name}")
+def restore_fields(cluster: Cluster, name: SpaceName, who: Who = "") -> Exit:
+    """Recover the values of fields that a deployment dropped.
+
+    First deploy code that has these fields: either roll back, or declare `was="old name"` on the new fields. The command then
+    finds in each document's history the values from just before the fields were dropped, and writes them back as a repair. A
+    value that has been written since is not overwritten. You can repeat the command after an interruption.
+
+    Exit codes: 0 success. 1 some documents were skipped (the reasons are printed). 3 no node is reachable. 4 no such space. 5
+    outcome unknown: retry.
+
+    Example: moot space restore-fields guestbook
+    """
+    checked_space(name)
+    changed, left_out = run(_restored(name, who, cluster))
+    if_json({"space": name, "documents": changed, "left_out": left_out})
+    say(styled(name, "bold") + f": {counted(changed, 'document')} got values back")
+    for key, why in list(left_out.items())[:SHOWN_MAX]:
+        say(f"{name}/{key}: {why}", "yellow")
+    if len(left_out) > SHOWN_MAX:
+        say(f"and {len(left_out) - SHOWN_MAX} more: --json has them all", "dim")
+    return Exit.NO if left_out else Exit.DONE
+
+
+async def _restored(name: str, who: str, cluster: Cluster) -> tuple[int, dict[str, str]]:
+    """Return the number of documents that changed, and why each skipped one was skipped."""
+    left_out: dict[str, str] = {}
+    changed: set[str] = set()
+    places = await gateways(cluster.places)
+    async with cluster.client(who) as client:
+        codes = in_use(standing_in(await ask_patiently(client, "GetSpace", space=name)))
+        loader = BundleLoader()
+        programs: dict[str, Program] = {}
+        for code in codes:
+            programs[code.hex()] = loader.load((await ask_patiently(client, "GetBundle", code_hash=code)).bundle)
+        keys = [key async for key, _ in client.list(name, page_size=PAGE)]
+
+        async def restore(key: str) -> None:
+            try:
+                count, why = await _restored_one(client, places, DocumentId(name, key), programs, codes)
+            except ClusterError as error:
+                count, why = 0, error.message
+            if count:
+                changed.add(key)
+            if why:
+                left_out[key] = why
+            advance()
+
+        with progress("restoring", len(keys)) as advance:
+            for first in range(0, len(keys), AT_ONCE):
+                await asyncio.gather(*map(restore, keys[first : first + AT_ONCE]))
+    return len(changed), dict(sorted(left_out.items()))
+
+
+async def _restored_one(
+    client: Client,
+    places: Mapping[str, Place],
+    document: DocumentId,
+    programs: dict[str, Program],
+    codes: Mapping[bytes, Any],
+) -> tuple[int, str]:
+    """Return the number of values restored to a document, and a description of any that were not. Raises ClusterError."""
+    named = {"space": document.space, "key": document.key}
+    written = 0
+    for attempt in range(ATTEMPTS):
+        record = await used_record(client, *document, codes)
+        if record.code_hash not in codes:
+            return 0, "it has older code, because it is frozen or its upgrade failed"
+        if record.epoch == 1 and not record.upgraded_index:
+            return 0, ""  # the document was never upgraded
+        exported = (await best_export(places, document, BEGINNING)).unwrap()
+        found = regained(exported, programs[record.code_hash.hex()], record.state, programs)
+        expected = {"epoch": record.epoch, "index": record.index}
+        try:
+            for first in range(0, len(found.patch), OPERATIONS_MAX):
+                operations = found.patch[first : first + OPERATIONS_MAX]
+                patch = json.dumps(operations).encode()
+                answer: Any = await client.admin(
+                    "RepairDocument", document=named, patch=patch, reason=found.reason, expected=expected
+                )
+                expected = {"epoch": answer.position.epoch, "index": answer.position.index}
+                written += len(operations)
+            return written, f"{', '.join(found.left_out)} changed since, and keeps its elements" if found.left_out else ""
+        except PositionMoved:
+            if attempt + 1 == ATTEMPTS:
+                raise
+    return written, ""

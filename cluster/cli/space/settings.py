@@ -1,0 +1,83 @@
+"""`moot space settings`: shows and changes the settings that apply to all documents of a space."""
+
+from __future__ import annotations
+
+import json
+from typing import Annotated, Any
+
+import typer
+
+from cluster.cli.cluster_calls import Cluster
+from cluster.cli.output import Reason, changing, if_json, out, say, table
+from cluster.cli.space.commands import SpaceName, checked_space
+from cluster.errors import UnknownSpace
+from cluster.foundation.command_errors import WrongUsage
+from cluster.foundation.humanize import moment
+from cluster.tools.rpc.rows import rows_of
+
+
+@changing("moot space settings {name}")
+def settings(
+    cluster: Cluster,
+    name: SpaceName,
+    changes: Annotated[
+        list[str] | None, typer.Option("--set", help="Setting to change. Can be repeated.", metavar="NAME=VALUE")
+    ] = None,
+    reset: Annotated[
+        list[str] | None, typer.Option("--reset", help="Setting to reset to its default. Can be repeated.", metavar="NAME")
+    ] = None,
+    reason: Reason = "",
+) -> None:
+    """Show or change the settings of a space.
+
+    Exit codes: 0 success; all nodes have the settings. 2 invalid usage. 3 no node is reachable. 4 rejected, nothing changed.
+
+    Example: moot space settings chat --set steps_max=100000 --set history_days=30
+    """
+    checked_space(name)
+    given = _given(changes or [], reset or [])
+    changed = False
+    if given:
+        changed = cluster.ask("ConfigureSpace", space=name, settings=given, reason=reason).changed
+    try:
+        found = cluster.ask("GetSpaceSettings", space=name)
+    except UnknownSpace:
+        if not given:
+            raise
+        if_json({"space": name, "changed": changed, "settings": {}, "changes": []})
+        say(f"the settings take effect when {name} is first deployed")
+        return
+    values = {each.name: json.loads(each.value) if each.value else None for each in found.settings}
+    if_json({"space": name, "changed": changed, "settings": values, "changes": rows_of(found.changes)})
+    shown = table("setting", "value", "allowed", "description")
+    for each in found.settings:
+        value = _text(json.loads(each.value)) if each.value else f"{each.usual} (default)"
+        shown.add(each.name, value, each.legal, each.about)
+    out.print(shown)
+    if found.changes:
+        listed = table("=changed at (UTC)", "what", "by", "reason")
+        for each in found.changes[-5:]:
+            listed.add(moment(each.at_ms), each.what, each.by, each.reason)
+        out.print(listed)
+    if given and not changed:
+        say("nothing changed: the space already has these settings", "dim")
+
+
+def _given(changes: list[str], reset: list[str]) -> dict[str, str]:
+    """Convert the options into the settings of a request. Raises WrongUsage."""
+    given = {}
+    for change in changes:
+        setting, equals, value = change.partition("=")
+        if not equals:
+            raise WrongUsage(f"--set {change} has no value", state="nothing was sent", next_step=f"--set {change}=VALUE")
+        given[setting.strip()] = json.dumps(value.strip())
+    given |= dict.fromkeys(reset, "null")
+    if len(given) < len(changes) + len(reset):
+        raise WrongUsage("a setting is given twice", state="nothing was sent")
+    return given
+
+
+def _text(value: Any) -> str:
+    if isinstance(value, list):
+        return ", ".join(value) or "none"
+    return value if isinstance(value, str) else f"{value:,}"

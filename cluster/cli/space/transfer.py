@@ -1,0 +1,163 @@
+"""`moot space export` and `import`. The logic is in `cluster.tools.transfer`."""
+
+from __future__ import annotations
+
+import sys
+import zoneinfo
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Annotated, Any, Final
+
+import typer
+
+from cluster.cli.cluster_calls import Cluster, Who
+from cluster.cli.output import command, err, failure_of, if_json, named_file, progress, say
+from cluster.cli.space.commands import SpaceName, checked_space
+from cluster.client import Client
+from cluster.errors import Applied, ClusterError, RejectedError
+from cluster.foundation.command_errors import Exit, WrongUsage
+from cluster.foundation.durable_files import replacing
+from cluster.foundation.humanize import counted
+from cluster.tools.transfer.calls import Problem, Report
+from cluster.tools.transfer.export_file import is_export, verify
+from cluster.tools.transfer.exporting import export_space
+from cluster.tools.transfer.importing import import_export
+from cluster.tools.transfer.row_import import RowOptions, import_rows
+from cluster.tools.transfer.text_input import as_text, rereadable
+
+LISTED_MAX: Final = 1_000
+"""The number of problems in the JSON result. All problems are printed to stderr."""
+
+
+def _report(space: str) -> tuple[Report, list[dict[str, Any]]]:
+    """Return a report that prints to stderr, and the list that collects its first problems."""
+    listed: list[dict[str, Any]] = []
+
+    def warn(text: str) -> None:
+        err.print(text, style="yellow", soft_wrap=True)
+
+    def on_problem(problem: Problem) -> None:
+        parts = (f"line {problem.line}" if problem.line else "", problem.key and f"{space}/{problem.key}", problem.cause)
+        warn(": ".join(filter(None, parts)))
+        if len(listed) < LISTED_MAX:
+            listed.append(problem._asdict())
+
+    return Report(on_problem, on_note=warn), listed
+
+
+def _zone(name: str) -> zoneinfo.ZoneInfo | None:
+    try:
+        return zoneinfo.ZoneInfo(name) if name else None
+    except (zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):
+        raise WrongUsage(f"--zone must be a name such as UTC or Europe/Berlin, not {name!r}", state="nothing changed") from None
+
+
+@command
+def export(
+    cluster: Cluster,
+    name: SpaceName,
+    file: Annotated[Path, typer.Argument(help="File to write.", metavar="FILE")],
+    force: Annotated[bool, typer.Option("--force", help="Replace the file if it exists.")] = False,
+) -> Exit:
+    """Write all documents of a space to a JSON Lines file.
+
+    The file contains private fields, files, pending alarms, asks and flows, and the space's code and settings, but no history.
+    Only you can read it, and it appears only when it is complete.
+
+    Each document is consistent, but documents are read at different times. To move a space, stop its clients first.
+
+    Exit codes: 0 success. 1 some documents were omitted (the reasons are printed). 2 the file exists or cannot be written. 3 no
+    node is reachable. 4 the request was rejected.
+
+    Example: moot space export chat chat.jsonl
+    """
+    checked_space(name)
+    if str(file) == "-" or file.is_symlink() or (file.exists() and not file.is_file()):
+        raise WrongUsage(f"{file} is not a regular file", state="nothing was written")
+    if file.exists() and not force:
+        raise WrongUsage(f"{file} already exists", state="nothing was written", next_step="replace it with --force")
+    report, listed = _report(name)
+    with named_file("write", file, "nothing was written"), replacing(file) as out, progress("exporting", None) as advance:
+        report.on_progress = advance
+        cluster.call(lambda client: export_space(client.admin, name, out, report))
+    if_json({"space": name, "file": str(file), "exported": report.transferred, "omitted": report.problems, "problems": listed})
+    omitted = f"; {report.problems:,} omitted" if report.problems else ""
+    say(f"exported {counted(report.transferred, 'document')} of {name} to {file}{omitted}")
+    return Exit.NO if report.problems else Exit.DONE
+
+
+@command
+def import_(
+    cluster: Cluster,
+    name: SpaceName,
+    file: Annotated[Path, typer.Argument(help="An export, or your own data as CSV or JSON. Use - for stdin.", metavar="FILE")],
+    key: Annotated[str, typer.Option("--key", help="Column that holds each document's key.", metavar="COLUMN")] = "key",
+    ignore: Annotated[list[str] | None, typer.Option("--ignore", help="Column to skip. Repeatable.", metavar="COLUMN")] = None,
+    fields: Annotated[bool, typer.Option("--fields", help="Set fields directly instead of calling the constructor.")] = False,
+    decimal: Annotated[str, typer.Option("--decimal", help="Decimal separator in CSV: a period or a comma.")] = "",
+    date_order: Annotated[str, typer.Option("--date-order", help="Order in dates such as 1/2/2030: dmy or mdy.")] = "",
+    zone: Annotated[str, typer.Option("--zone", help="Time zone of times without one, such as UTC or Europe/Berlin.")] = "",
+    unix_time: Annotated[str, typer.Option("--unix-time", help="Unit of times that are numbers: s or ms.")] = "",
+    null: Annotated[str | None, typer.Option("--null", help="Cell that means None in CSV, such as NULL, NA or ''.")] = None,
+    encoding: Annotated[str, typer.Option("--encoding", help="Encoding of the file. Default: detected.")] = "",
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Validate the file without changing anything.")] = False,
+    who: Who = "",
+) -> Exit:
+    """Create documents from an export, or from your own CSV or JSON.
+
+    An export brings its code, and creates the space if necessary. For your own data, deploy the class first. Each row then
+    holds the arguments of its constructor or, if it has none, the values of its fields.
+
+    The whole file is checked first. If its numbers, dates or missing values are ambiguous, nothing is imported, and the error
+    names the option to add.
+
+    Existing documents are never changed. To resume an interrupted import, or after correcting refused rows, run it again.
+
+    Exit codes: 0 success. 1 some documents were refused (their lines and the causes are printed). 2 the file is unusable,
+    nothing changed. 3 no node is reachable. 4 the request was rejected. 5 outcome unknown: run it again.
+
+    Example: moot space import customers customers.csv --key email --dry-run
+    """
+    checked_space(name)
+    for flag, given, allowed, described in (
+        ("--decimal", decimal, (".", ","), "a period or a comma"),
+        ("--date-order", date_order, ("dmy", "mdy"), "dmy or mdy"),
+        ("--unix-time", unix_time, ("s", "ms"), "s or ms"),
+    ):
+        if given and given not in allowed:
+            raise WrongUsage(f"{flag} must be {described}, not {given!r}", state="nothing changed")
+    options = RowOptions(key, tuple(ignore or ()), fields, decimal, date_order, _zone(zone), unix_time, null, dry_run)
+    report, listed = _report(name)
+    with ExitStack() as stack:
+        with named_file("read", file, "nothing changed"):
+            source = sys.stdin.buffer if str(file) == "-" else stack.enter_context(file.open("rb"))
+            source = stack.enter_context(rereadable(source))
+        text = stack.enter_context(as_text(source, encoding, report.on_note))
+        summary = verify(text) if is_export(text) else None
+        if summary is not None and options != RowOptions(dry_run=dry_run):
+            raise WrongUsage("options for columns and their values do not apply to an export", state="nothing changed")
+
+        async def send(client: Client) -> None:
+            if summary is None:
+                await import_rows(client.admin, name, text, options, report)
+            else:
+                await import_export(client.admin, name, text, summary, report, dry_run=dry_run)
+
+        total = None if summary is None else summary.end.documents + summary.end.omitted
+        try:
+            with progress("checking" if dry_run else "importing", total) as advance:
+                report.on_progress = advance
+                cluster.call(send, who)
+        except ClusterError as error:
+            failed = failure_of(error)
+            is_rejected = isinstance(error, RejectedError) and error.applied is Applied.NO
+            if not dry_run and (report.transferred or not is_rejected):
+                failed.state = f"stopped after at least {counted(report.transferred, 'document')}; repeat the command to resume"
+            raise failed from None
+    counts = {"imported": report.transferred, "existing": report.existing, "refused": report.problems}
+    if_json({"space": name, "dry_run": dry_run, **counts, "problems": listed})
+    documents = counted(report.transferred, "document")
+    done = f"dry run: {documents} passed validation" if dry_run else f"imported {documents} into {name}"
+    others = ((report.existing, "already present"), (report.problems, "refused"))
+    say(done + "".join(f"; {count:,} {what}" for count, what in others if count))
+    return Exit.NO if report.problems else Exit.DONE

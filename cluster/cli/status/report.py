@@ -1,0 +1,125 @@
+"""Renders the result of `cluster.tools.status.status` as the text output of `moot status`."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from rich.console import Group, RenderableType
+from rich.text import Text
+
+from cluster.cli.output import sign, state, styled, table
+from cluster.foundation.command_errors import CommandFailed, Exit, Unreachable
+from cluster.foundation.humanize import counted, duration, size
+from cluster.tools.status.finding import Finding
+
+STATE_STYLES: Final = {"healthy": "green", "unknown": "yellow", "degraded": "yellow"}
+CLOCK_BLUR_MS: Final = 100
+"""Smaller clock offsets are noise: offsets are measured by heartbeats, whose responses can be delayed until the next one."""
+SEVERITY_STYLES: Final = {"error": "red", "warning": "yellow", "note": "cyan"}
+
+
+def not_shown(data: dict[str, Any]) -> CommandFailed:
+    """Return the failure for a cluster that is not `reachable`."""
+    if data["state"] == "refused":
+        why = next(iter(data["errors"].values()))
+        return CommandFailed(f"the cluster refused: {why}", next_step=data["next"], code=Exit.REFUSED, reason=data["reason"])
+    return Unreachable(next_step=f"{data['next']}; if their disks are gone: moot backup restore ARCHIVE DIRECTORY")
+
+
+def overview(data: dict[str, Any], hint: str = "") -> RenderableType:
+    """Render the result of `overview_data` as text and tables."""
+    if not data["reachable"]:
+        text = Text(f"{sign('●', '*')} {data['state']}", style="bold red")
+        for address, error in data["errors"].items():
+            text.append(f"\n  {address}: {error}", style="dim")
+        return text
+    head = Text()
+    head.append(f"{sign('●', '*')} {data['state']}", style=f"bold {STATE_STYLES[data['state']]}")
+    alive, total = data["nodes_alive"], data["nodes_total"]
+    head.append(f"   {alive} of {counted(total, 'node')}   {counted(data['shards_total'], 'shard')}   {data['tolerance']}")
+    if data["archive"] is not None:
+        head.append(f"   archive {_archive(data['archive'])}")
+    head.append(f"   {data['cluster_id'][:8]}\n", style="dim")
+    parts: list[RenderableType] = [head, _nodes_table(data["nodes"])]
+    if data["routers"]:
+        parts += [Text(), routers_table(data["routers"])]
+    if data["failure_domains"]:
+        parts += [Text(), _domains_table(data["failure_domains"])]
+    if data["findings"]:
+        parts += [Text(), _findings_table(data["findings"])]
+    if hint:
+        parts.append(Text(f"\n{hint}", style="dim"))
+    return Group(*parts)
+
+
+def _archive(archive: dict[str, Any]) -> str:
+    lag = f"lags by {duration(archive['lag_ms'])}" if archive["lag_ms"] else ""
+    if archive["complete"]:
+        return lag or "up to date"
+    return f"incomplete, {lag}" if lag else "incomplete"
+
+
+def _nodes_table(rows: list[dict[str, Any]]) -> RenderableType:
+    """Render one row for each node."""
+    shown = table("node", "state", "gateway", ">leads", ">holds", ">disk free", ">memory", ">clock", ">up")
+    for row in rows:
+        ahead_ms, up_ms = row["clock_ahead_ms"], row["uptime_ms"]
+        shown.add(
+            styled(row["node_id"], "bold"),
+            _condition(row),
+            row["gateway_address"],
+            row["shards_led"],
+            row["replicas"],
+            _known(row["disk_free_bytes"], size),
+            _known(row["memory_bytes"], size),
+            _known(ahead_ms, _clock),
+            _known(up_ms, duration),
+        )
+    return shown
+
+
+def routers_table(rows: list[dict[str, Any]]) -> RenderableType:
+    """Render one row for each connected router."""
+    shown = table("router", "gateway", "release")
+    for row in rows:
+        shown.add(styled(row["name"], "bold"), row["gateway_address"], row["version"])
+    return shown
+
+
+def _known(figure: Any, told: Any) -> Any:
+    return styled("?", "dim") if figure is None else told(figure)
+
+
+def _condition(row: dict[str, Any]) -> Any:
+    """Return a node's state in one word. The known state of a local process overrides the view of other nodes."""
+    process = row.get("process")
+    if process is not None and process != "running":
+        return state(process)
+    if row["state"] == "alive" and row["standing"] not in ("active", "unspecified"):
+        return state(row["standing"])
+    return state(row["state"])
+
+
+def _clock(ahead_ms: int) -> str:
+    if abs(ahead_ms) < CLOCK_BLUR_MS:
+        return "ok"
+    return f"{'+' if ahead_ms > 0 else '-'}{duration(abs(ahead_ms))}"
+
+
+def _domains_table(rows: list[dict[str, Any]]) -> RenderableType:
+    shown = table("if it fails", "nodes", "then")
+    for row in rows:
+        meaning = styled(row["impact"], "green" if row["may_be_lost"] else "yellow")
+        shown.add(f"{row['label']} {row['name']}", " ".join(row["nodes"]), meaning)
+    return shown
+
+
+def _findings_table(found: list[Finding]) -> RenderableType:
+    shown = table("", "")
+    for each in found:
+        text = Text(each["text"])
+        if each["next"]:
+            text.append(f"\n{each['next']}", style="dim")
+        label = "  so" if each["consequence"] else each["severity"]
+        shown.add(styled(label, SEVERITY_STYLES[each["severity"]]), text)
+    return shown

@@ -1,0 +1,152 @@
+"""`moot top`: shows the current load of a cluster."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from typing import Annotated, Any, Final
+
+import typer
+from rich.console import Group, RenderableType
+from rich.live import Live
+from rich.table import Table
+from rich.text import Text
+
+from cluster.cli.cluster_calls import Cluster, run
+from cluster.cli.output import command, if_json, out, styled, table, wants_json
+from cluster.cli.tables import Rows
+from cluster.foundation.command_errors import Exit
+from cluster.foundation.humanize import duration
+from cluster.tools.rpc.calls import Place
+from cluster.tools.rpc.next_steps import Unreached
+from cluster.tools.status.load import KINDS, busy_data
+
+REFRESH_S: Final = 1.0
+GAP: Final = 4
+
+Listed = Sequence[dict[str, Any]]
+
+
+@command
+def top(cluster: Cluster, once: Annotated[bool, typer.Option("--once", help="Print once and exit.")] = False) -> Exit:
+    """Show the current load by node, shard, document, user, handler and worker.
+
+    The display covers the last 30 seconds and refreshes every second until Ctrl-C. Percentages are relative to one core, so a
+    node at 100% is saturated and delays all its clients. Only operators see the names of documents and users. To diagnose high
+    latency, use `moot status`.
+
+    Exit codes: 0 success. 3 no node is reachable. 4 authentication failed, or you have no role.
+
+    Example: moot top --once
+    """
+    places = cluster.places
+    if not once and not wants_json():
+        return run(_follow(places))
+    data = run(busy_data(places))
+    if_json(data)
+    out.print(_shown(data))
+    return Exit.DONE
+
+
+async def _follow(places: Sequence[Place]) -> Exit:
+    """Redraw in place. Pipes and dumb terminals get consecutive frames instead."""
+    if not out.is_terminal or out.is_dumb_terminal:
+        async for picture in _pictures(places):
+            out.print(Group(picture, Text()))
+    else:
+        with Live(console=out, auto_refresh=False) as live:
+            async for picture in _pictures(places):
+                live.update(picture, refresh=True)
+    return Exit.DONE
+
+
+async def _pictures(places: Sequence[Place]) -> AsyncIterator[RenderableType]:
+    """Yield one frame per second. After the first frame, tolerate unreachable nodes, which may be restarting."""
+    yield _shown(await busy_data(places))
+    while True:
+        await asyncio.sleep(REFRESH_S)
+        try:
+            picture = _shown(await busy_data(places))
+        except Unreached as error:
+            picture = Text(error.message, style="yellow")
+        yield picture
+
+
+def _shown(data: dict[str, Any]) -> RenderableType:
+    """Render one frame. Tables are placed side by side where they fit, because a live view cannot scroll."""
+    parts: list[RenderableType] = [Text(f"the last {duration(data['window_ms'])}\n", style="dim"), _nodes(data["nodes"])]
+    if data["silent"]:
+        parts.append(Text(f"\n{', '.join(data['silent'])}: no answer", style="yellow"))
+    tables = [_spent(kind, data[kind]) for kind in KINDS if data[kind]]
+    tables += [show(data[kind]) for kind, show in _OTHERS.items() if data[kind]]
+    if not tables and not data["named"]:
+        parts.append(Text("\nonly operators can see the load by document and user", style="dim"))
+    line: list[Rows] = []
+    for shown in tables:
+        if line and sum(each.width + GAP for each in (*line, shown)) - GAP > out.width:
+            parts += [Text(), _side_by_side(line)]
+            line = []
+        line.append(shown)
+    return Group(*parts, *([Text(), _side_by_side(line)] if line else []))
+
+
+def _side_by_side(tables: Sequence[Rows]) -> RenderableType:
+    grid = Table.grid(padding=(0, GAP, 0, 0))
+    for each in tables:
+        grid.add_column(width=each.width)
+    grid.add_row(*tables)
+    return grid
+
+
+def _nodes(rows: Listed) -> Rows:
+    shown = table("node", ">busy", ">calls/s", ">p99", ">disk sync", ">packets resent")
+    for row in rows:
+        resent = "" if row["resent"] is None else _percent(row["resent"])
+        times = [_time(row["p99_ms"]), _time(row["sync_ms"])]
+        shown.add(styled(row["name"], "bold"), _percent(row["busy"]), row["calls_per_second"], *times, resent)
+    return shown
+
+
+def _spent(kind: str, rows: Listed) -> Rows:
+    shown = table(kind.removesuffix("s"), ">busy", *(["for"] if "reads" in rows[0] else []))
+    for row in rows:
+        shown.add(row["name"], _percent(row["busy"]), *([_whose(row)] if "reads" in row else []))
+    return shown
+
+
+def _handlers(rows: Listed) -> Rows:
+    shown = table("handler", ">busy", ">each")
+    for row in rows:
+        shown.add(row["name"], _percent(row["busy"]), _time(row["each_ms"]))
+    return shown
+
+
+def _clients(rows: Listed) -> Rows:
+    shown = table("client", ">streams", ">watches")
+    for row in rows:
+        shown.add(row["name"], row["streams"], row["watches"])
+    return shown
+
+
+def _workers(rows: Listed) -> Rows:
+    shown = table("workers", "of", ">in progress", ">oldest", ">documents waiting", ">behind for")
+    for row in rows:
+        oldest, behind = [duration(row[name]) if row[name] else "" for name in ("oldest_ms", "behind_ms")]
+        shown.add(row["principal"], row["space"], row["in_work"], oldest, row["documents_waiting"], behind)
+    return shown
+
+
+_OTHERS: Final = {"handlers": _handlers, "clients": _clients, "workers": _workers}
+
+
+def _time(ms: float | None) -> str:
+    """Format a duration, with decimals for handlers and disks that take less than a millisecond."""
+    return "" if ms is None else f"{ms:.2f} ms" if ms < 1 else duration(ms)
+
+
+def _whose(row: dict[str, Any]) -> str:
+    return f"{'reads' if row['reads'] else 'messages'} of {row['principal'] or 'several'}"
+
+
+def _percent(share: float) -> str:
+    return f"{100 * share:.1f} %"

@@ -1,0 +1,252 @@
+"""Loads a bundle whose entry point is a manifest, and presents it to the loader like a bundle of executed Python modules.
+
+The classes are placed in one module named after the manifest, so tests can import them: `from document import Auction, Closed`.
+
+Compiling a WebAssembly module can be slow, so a node does it in advance in the background (see `CompiledManifest`).
+"""
+
+from __future__ import annotations
+
+import json
+import linecache
+import re
+import sys
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from functools import cache
+from types import FunctionType, ModuleType
+from typing import Any, Final
+
+import msgspec
+
+from cluster.documents.declaration.class_reader import read_class
+from cluster.documents.declaration.class_source import ClassSource
+from cluster.documents.declaration.declaration import Declaration, InvalidDeclaration
+from cluster.documents.deploy.analysis import filename_of, namespace_of
+from cluster.documents.deploy.bundle import Bundle
+from cluster.documents.deploy.checks.findings import Finding, invalid
+from cluster.documents.deploy.checks.typescript_terms import spelt
+from cluster.documents.state import Record
+from cluster.documents.wasm.compiling import compile_module
+from cluster.documents.wasm.document_class import DocumentClasses, Place
+from cluster.documents.wasm.guest import Guest, Program, UnfitModule
+from cluster.documents.wasm.manifest import Manifest
+from cluster.documents.wasm.packing import unpacked
+from cluster.documents.wasm.source_map import SourceMap
+from cluster.errors import InvalidBundle
+from cluster.foundation.text_files import json_of, text_of
+
+CODE: Final = "manifest"
+"""The code of all findings about manifests."""
+_HOW: Final = "see docs/authoring/wasm.md"
+_HOW_IN_TYPESCRIPT: Final = "see docs/authoring/typescript.md"
+_ADVISED_IN_TYPESCRIPT: Final = ("construct", "on-missing", "upgrade")
+"""The class rules whose advice also applies to TypeScript, once deploy/spelling.py has translated it."""
+
+
+@dataclass(frozen=True, slots=True)
+class CompiledManifest:
+    """A WebAssembly document's bundle together with its compiled module.
+
+    guest: the compiled module, or None if the bundle does not contain the module that the manifest names.
+    """
+
+    bundle: Bundle
+    code_hash: bytes
+    guest: Guest | Program | None
+
+
+class ManifestModule:
+    """The synthetic Python module that holds the classes generated from a manifest.
+
+    It has the same interface as BundleModules.
+    """
+
+    def __init__(self, bundle: Bundle, code_hash: bytes, origins: Mapping[str, str]) -> None:
+        self.path = bundle.manifest
+        self.namespace = namespace_of(code_hash)
+        self.filename = filename_of(self.path, code_hash, origins)
+        self.files = {self.filename: self.path}
+        self.places: dict[str, Place] = {}
+        self._is_authors = self.path in origins
+        self._written = SourceMap.beside(self.path, dict(bundle.files))
+        """The manifest's source map, if the manifest was generated."""
+        self.is_generated = self._written is not None
+        self.text = ""
+        self.module = ModuleType(f"{self.namespace}.{self.path.removesuffix('.json')}")
+        self.module.__file__ = self.filename
+
+    def register(self, text: str) -> None:
+        """Register the module for imports, and its text for tracebacks."""
+        self.text = text
+        root = ModuleType(self.namespace)
+        root.__path__ = []
+        sys.modules[self.namespace] = root
+        sys.modules[self.module.__name__] = self.module
+        linecache.cache[self.filename] = (len(text), None, text.splitlines(keepends=True), self.filename)
+
+    def line_of(self, place: Place) -> int:
+        """Return the line number of a member in the manifest."""
+        at = 0
+        for name in place:
+            found = re.compile(rf"{re.escape(json.dumps(name, ensure_ascii=False))}\s*:").search(self.text, at)
+            if found is None:
+                break
+            at = found.end()
+        return 1 + self.text.count("\n", 0, at)
+
+    def place_of(self, owner: type, member: str) -> tuple[str, int]:
+        """Return the file and line that declare a member of the document class or a record."""
+        if issubclass(owner, Record):
+            return self._author_place(("records", owner.__name__))
+        return self._author_place(self.places.get(member, ("document",)))
+
+    def _author_place(self, place: Place) -> tuple[str, int]:
+        """Return the original source location of a member, or else of the nearest preceding line that has one."""
+        line = self.line_of(place)
+        written = self._written
+        found = None if written is None else next(filter(None, map(written.place, range(line, 0, -1))), None)
+        return (self.path, line) if found is None else (found.source, found.line)
+
+    def finding(self, place: Place, reason: str, instead: str = "") -> Finding:
+        """Build a finding about a member of the manifest. For a generated manifest, it links to the TypeScript guide."""
+        instead = instead or (_HOW_IN_TYPESCRIPT if self.is_generated else _HOW)
+        reason = f"{'.'.join(place)}: {reason}" if place else reason
+        return spelt(Finding(*self._author_place(place), CODE, reason, instead), self.text)
+
+    def unknown_options(self) -> list[Finding]:
+        """Return a finding for each unknown option in the source of a generated manifest."""
+        options = [] if self._written is None else self._written.unknown_options
+        return [Finding(file, line, CODE, reason, "correct or remove it") for file, line, reason in options]
+
+    def discard(self) -> None:
+        """Remove everything that was registered."""
+        sys.modules.pop(self.namespace, None)
+        sys.modules.pop(self.module.__name__, None)
+        if not self._is_authors:
+            linecache.cache.pop(self.filename, None)
+
+
+def module_of(bundle: Bundle) -> tuple[str, bytes]:
+    """Return the path and content of the module that a manifest names. Raises InvalidBundle if it cannot be decompressed.
+
+    Both are empty if the module is missing, which is reported later.
+    """
+    files = dict(bundle.files)
+    try:
+        path = json_of(files[bundle.manifest])["module"]
+        module = files[path]
+    except (ValueError, RecursionError, LookupError, TypeError):
+        return "", b""
+    try:
+        return path, unpacked(module)
+    except UnfitModule as error:
+        raise unfit(path, error) from None
+
+
+def compile_manifest(bundle: Bundle, code_hash: bytes) -> CompiledManifest:
+    """Compile a manifest's module synchronously. Raises InvalidBundle."""
+    path, module = module_of(bundle)
+    try:
+        return CompiledManifest(bundle, code_hash, compile_module(module, bundle.format) if module else None)
+    except UnfitModule as error:
+        raise unfit(path, error) from None
+
+
+def unfit(path: str, error: UnfitModule) -> InvalidBundle:
+    """Build the error that rejects a bundle because of an invalid module."""
+    return invalid([Finding(path, 1, "module", str(error), _HOW)])
+
+
+def load_manifest(given: CompiledManifest, origins: Mapping[str, str]) -> tuple[ManifestModule, Declaration]:
+    """Build the classes that a manifest declares.
+
+    On error, unregisters the module and raises InvalidBundle with all findings.
+    """
+    bundle, code_hash = given.bundle, given.code_hash
+    module = ManifestModule(bundle, code_hash, origins)
+    try:
+        text = text_of(dict(bundle.files)[module.path])
+        module.register(text)
+        members = json_of(text)
+    except json.JSONDecodeError as error:
+        module.discard()
+        raise invalid([Finding(module.path, error.lineno, CODE, f"invalid JSON: {error.msg}", "correct it")]) from None
+    except (ValueError, RecursionError) as error:
+        module.discard()
+        raise invalid([module.finding((), str(error))]) from None
+    try:
+        return module, _declaration(module, _manifest(module, members), given)
+    except BaseException:
+        module.discard()
+        raise
+
+
+def _manifest(module: ManifestModule, members: object) -> Manifest:
+    """Convert decoded JSON to a Manifest. Raises InvalidBundle."""
+    try:
+        return msgspec.convert(members, Manifest)
+    except msgspec.ValidationError as error:
+        found = [module.finding(*each) for each in _misfits(members)]
+        raise invalid(found or [module.finding((), str(error))]) from None
+
+
+def _misfits(members: object) -> Iterator[tuple[Place, str]]:
+    """Yield every malformed member with its location.
+
+    msgspec reports only the first, and omits dictionary keys from its path.
+    """
+    needed: dict[str, Any] = {"document": "", "module": "", "gate": ""}
+    for name, value in members.items() if isinstance(members, dict) else ():
+        has_parts = isinstance(value, dict) and name in Manifest.__struct_fields__
+        for part in value if has_parts else ("",):
+            try:
+                msgspec.convert(needed | {name: {part: value[part]} if has_parts else value}, Manifest)
+            except msgspec.ValidationError as error:
+                yield ((name, part) if has_parts else (name,)), str(error)
+
+
+def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledManifest) -> Declaration:
+    bundle, guest = given.bundle, given.guest
+    named = bundle.entry.partition(":")[2]
+    if named and named != manifest.document:
+        raise invalid([module.finding(("document",), f"the manifest declares {manifest.document}, not {named}")])
+    if guest is None:
+        reason = f"there is no file {manifest.module!r} in the manifest's directory"
+        raise invalid([module.finding(("module",), reason, "run moot wasm build to compile it")])
+    unknown = module.unknown_options()
+    if unknown and bundle.format >= 5 and bundle.is_pinned:
+        raise invalid(unknown)
+    zones = bundle.zones()
+    if manifest.time_zones and not zones.rules:
+        instead = "deploy it with `moot space deploy`, which adds them"
+        raise invalid([module.finding(("time_zones",), "the bundle has no time zone rules", instead)])
+    found = DocumentClasses(manifest, guest, module.module.__name__, module.filename, module.line_of, bundle.format)
+    if found.findings:
+        raise invalid([module.finding(*finding) for finding in found.findings])
+    files = dict(bundle.files)
+    found.declared.source_map = cache(lambda: SourceMap.beside(manifest.module, files))
+    vars(module.module).update(found.by_name)
+    module.places = found.places
+    try:
+        aggregates = tuple(found.aggregates.values())
+        made = read_class(found.document, found.refusals, found.events, aggregates, bundle.format, lambda cls: ClassSource())
+    except InvalidDeclaration as error:
+        advised = _ADVISED_IN_TYPESCRIPT if module.is_generated else ()
+        told = [(_place_of(where, found), why, how if code in advised else "") for where, code, why, how in error.findings]
+        raise invalid([module.finding(*each) for each in told]) from None
+    made.documents = (found.document,)
+    made.warnings += found.warnings
+    made.doubts += map(str, unknown)
+    made.zones = found.declared.zones = zones
+    made.engine = guest.engine
+    return made
+
+
+def _place_of(where: object, found: DocumentClasses) -> Place:
+    """Map a finding about the generated class to a location in the manifest."""
+    owner = where[0] if isinstance(where, tuple) else where
+    if isinstance(owner, type) and owner in found.aggregates.values():
+        return "aggregates", owner.__name__
+    name = where.__name__ if isinstance(where, FunctionType) else where[1] if isinstance(where, tuple) else ""
+    return found.places.get(name, ("document",))

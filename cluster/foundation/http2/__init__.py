@@ -1,0 +1,17 @@
+"""An HTTP/2 server and client for gRPC, optimized for batching many calls into each socket read and write.
+
+`grpc.aio` passes each call through a thread and several event-loop iterations. This package handles all frames from one socket
+read together, and sends all responses from one loop iteration in one write.
+
+frames.py          the frame encoding of RFC 9113
+limits.py          a named limit on each resource that a peer can consume
+headers.py         decoding, caching and validation of header blocks
+endpoint.py        the sans-I/O state machine that both ends of a connection share
+server/            the server: listeners, calls and admission control
+client/            the client: channels, calls and connection setup
+messages.py        the gRPC wire protocol: length-prefixed messages, headers, timeouts, trailers
+status.py          gRPC status codes
+link.py            the adapter between a connection and an asyncio transport
+listening.py       closing a listener without leaking a connection that was just accepted
+chunked_writes.py  a transport that writes to the sockets of unauthenticated clients in small chunks
+"""

@@ -1,0 +1,386 @@
+"""The asyncio protocols for accepted connections. HTTP/2 is served here, and HTTP/1.1 is delegated to another server."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import re
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from cluster.foundation.http2.endpoint import DataReceived, Event, RequestReceived, Stream, StreamDrained
+from cluster.foundation.http2.frames import PREFACE
+from cluster.foundation.http2.headers import RequestHead
+from cluster.foundation.http2.link import Link
+from cluster.foundation.http2.messages import ENCODINGS, CallFailed, metadata_of, timeout_s
+from cluster.foundation.http2.server import asgi
+from cluster.foundation.http2.server import descriptor_reserve as spare_files
+from cluster.foundation.http2.server.admission_queue import Line
+from cluster.foundation.http2.server.call import Call, Conversation, Route, Single, refuse
+from cluster.foundation.http2.server.connection import Connection
+from cluster.foundation.http2.server.queued_call import LinedCall
+from cluster.foundation.http2.server.request_budget import NO_ADDRESS
+from cluster.foundation.http2.server.response_budget import Backlog
+from cluster.foundation.http2.status import StatusCode
+from cluster.foundation.logs import log_event
+
+if TYPE_CHECKING:
+    from cluster.foundation.http2.server.server import Http1, Http2Server
+
+logger = logging.getLogger(__name__)
+
+_IS_GRPC: Final = re.compile(rb"application/grpc(?![A-Za-z0-9-])")
+"""Does not match `application/grpc-web`, which is a different protocol."""
+
+TOLD_APART_BYTES = 4
+"""The number of bytes that distinguishes the HTTP/2 preface from every HTTP/1.1 method."""
+
+TURN_BYTES_MAX = 256 * 1024
+"""With more unread input than this, a connection is read only once per event-loop iteration."""
+UNTAKEN_BYTES_MAX: Final = 256 * 1024
+"""HEADERS and RST_STREAM frames are not flow-controlled, so they are written even while the socket is full. After this many
+such bytes, the server also stops reading from the connection.
+"""
+
+
+class FirstBytes(asyncio.Protocol):
+    """The initial protocol of an accepted connection, which detects HTTP/2 or HTTP/1.1 from ALPN or from the first bytes."""
+
+    def __init__(self, server: Http2Server) -> None:
+        self._server = server
+        self._transport: asyncio.Transport
+        self._data = b""
+        self._opening: asyncio.Task[None] | None = None
+        self.began_s = server.loop.time()
+
+    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
+        """Admit or reject the connection, and switch to HTTP/2 if ALPN selected it."""
+        self._transport = transport
+        server = None if spare_files.must_refuse(transport) else self._server.admit()
+        if server is None:
+            transport.abort()
+            return
+        self._server = server
+        server.connections.add(self)
+        tls = transport.get_extra_info("ssl_object")
+        if tls is not None and tls.selected_alpn_protocol() == "h2":
+            self._hand_over(Http2Protocol(server))
+        else:
+            server.silent[self] = None
+
+    def data_received(self, data: bytes) -> None:
+        """Buffer bytes until the protocol is known, then hand the connection over."""
+        self._server.silent.pop(self, None)
+        self._data += data
+        if len(self._data) < TOLD_APART_BYTES and PREFACE.startswith(self._data):
+            return
+        if PREFACE.startswith(self._data[:TOLD_APART_BYTES]):
+            self._hand_over(Http2Protocol(self._server))
+        elif self._server.http1 is not None:
+            self._transport.pause_reading()
+            self._opening = self._server.loop.create_task(self._open_http1(self._server.http1))
+        else:
+            self._transport.abort()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Unregister the connection."""
+        self._server.forget(self)
+
+    def _hand_over(self, protocol: asyncio.Protocol) -> None:
+        self._server.connections.discard(self)
+        self._transport.set_protocol(protocol)
+        protocol.connection_made(self._transport)
+        if self._data:
+            protocol.data_received(self._data)
+
+    async def _open_http1(self, http1: Http1) -> None:
+        try:
+            protocol = await http1()
+        except Exception:  # the HTTP/1.1 server is imported lazily, which fails if file descriptors run out
+            logger.exception("cannot serve an HTTP/1.1 connection", log_event("http1_connection_failed"))
+            self._transport.abort()
+            return
+        if not self._transport.is_closing():
+            self._hand_over(Http1Protocol(self._server, protocol))
+            self._transport.resume_reading()
+        self._server.forget(self)
+
+    def tick(self) -> None:
+        """Close the connection if it has not identified its protocol within the handshake timeout."""
+        if self._opening is None and (self._server.loop.time() - self.began_s) * 1000 > self._server.limits.handshake_ms:
+            self._transport.abort()
+
+    def drain(self) -> None:
+        """Close the connection, which has no requests yet."""
+        self._transport.abort()
+
+    abort = drain
+
+
+class Http1Protocol(asyncio.Protocol):
+    """A wrapper that registers an HTTP/1.1 connection with the server and delegates all work to the protocol `served_by`."""
+
+    def __init__(self, server: Http2Server, served_by: asyncio.Protocol) -> None:
+        self._server = server
+        self._transport: asyncio.Transport
+        self._served_by = served_by
+
+    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
+        """Register the connection and delegate to `served_by`."""
+        self._transport = transport
+        self._server.connections.add(self)
+        self._served_by.connection_made(transport)
+
+    def data_received(self, data: bytes) -> None:
+        """Delegate to `served_by`."""
+        self._served_by.data_received(data)
+
+    def eof_received(self) -> bool | None:
+        """Delegate to `served_by`."""
+        return self._served_by.eof_received()
+
+    def pause_writing(self) -> None:
+        """Delegate to `served_by`."""
+        self._served_by.pause_writing()
+
+    def resume_writing(self) -> None:
+        """Delegate to `served_by`."""
+        self._served_by.resume_writing()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Unregister the connection and delegate to `served_by`."""
+        self._server.forget(self)
+        self._served_by.connection_lost(exc)
+
+    def tick(self) -> None:
+        """Do nothing: `served_by` has its own timeouts."""
+
+    def drain(self) -> None:
+        """Do nothing: `served_by` closes the connection after responding to the current request."""
+
+    def abort(self) -> None:
+        """Close the connection immediately."""
+        self._transport.abort()
+
+
+class Http2Protocol(Link):
+    """The asyncio protocol for one accepted HTTP/2 connection. It routes each stream to a gRPC method or the ASGI application.
+
+    peer: the client's address, in gRPC's peer format.
+    """
+
+    connection: Connection
+
+    def __init__(self, server: Http2Server) -> None:
+        super().__init__(Connection(server.limits, server.loop.time() * 1000), server.loop)
+        self.server = server
+        self.peer = ""
+        self.client: tuple[str, int] | None = None
+        self.has_account = False
+        """Whether a message on this connection has authenticated its caller."""
+        self.incomplete: dict[Call, float] = {}
+        """The calls that await the rest of a message, and when each began to wait."""
+        self._requests = 0
+        """The number of open streams that are not gRPC calls."""
+        self._backlog: Backlog | None = None
+        self._line: Line | None = None
+        """The admission queue, created on the first unauthenticated request."""
+        self._paused_at: int | None = None
+        """The value of `_written_bytes` when writing was paused, or None while the socket is writable."""
+        self._counted = 0
+        self._counted_bytes = 0
+
+    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
+        """Record the client's address and register the connection."""
+        super().connection_made(transport)
+        self.client = _client_of(transport)
+        self.peer = peer_name(self.client)
+        self.server.connections.add(self)
+
+    def data_received(self, data: bytes) -> None:
+        """Process input. One loop iteration can deliver megabytes, so reading pauses to let the handlers run first."""
+        super().data_received(data)
+        if self.connection.unread_bytes > TURN_BYTES_MAX and not self._transport.is_closing():
+            self._transport.pause_reading()
+            self.loop.call_soon(self._read_on)
+
+    def _read_on(self) -> None:
+        if not self._transport.is_closing() and not self._is_clogged:
+            self._transport.resume_reading()
+
+    @property
+    def _is_clogged(self) -> bool:
+        return self._paused_at is not None and self._written_bytes - self._paused_at > UNTAKEN_BYTES_MAX
+
+    def pause_writing(self) -> None:
+        """Hold back output while the write buffer is full."""
+        super().pause_writing()
+        if self._backlog is not None:
+            self._backlog.transport.pause()
+        if self._paused_at is None:
+            self._paused_at = self._written_bytes
+
+    def resume_writing(self) -> None:
+        """Resume output, and resume reading if it was paused because of unsent output."""
+        if self._backlog is not None and not self._backlog.transport.resume():
+            return
+        was_clogged, self._paused_at = self._is_clogged, None
+        super().resume_writing()
+        if was_clogged:
+            self._read_on()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Cancel all streams and release the connection's resources."""
+        self.server.forget(self)
+        for stream in self.connection.lost():
+            if stream.owner is not None:
+                stream.owner.cancel()
+                stream.owner = None
+        self.incomplete.clear()
+        if self._backlog is not None:
+            self._backlog.close()
+        self._count()
+
+    def tick(self) -> None:
+        """Run the keepalive checks, and fail the calls whose incomplete messages have timed out."""
+        super().tick()
+        if self.incomplete:
+            now_s = self.loop.time()
+            for call, since_s in list(self.incomplete.items()):
+                call.look(now_s - since_s)
+
+    def drain(self) -> None:
+        """Close the connection once the calls in progress have ended."""
+        self.connection.drain()
+        self.wants_to_write()
+
+    def _write(self) -> None:
+        super()._write()
+        if self._is_clogged and not self._transport.is_closing():
+            self._transport.pause_reading()
+        if self._line is not None:
+            self._line.go_on(socket_takes=self._paused_at is None)
+        self._count()
+
+    def _count(self) -> None:
+        open_now, held = len(self.connection.streams) - self._requests, self.connection.unread_bytes
+        self.server.calls += open_now - self._counted
+        self.server.unfinished.held_bytes += held - self._counted_bytes
+        self._counted, self._counted_bytes = open_now, held
+
+    def _handle(self, events: list[Event]) -> None:
+        for event in events:
+            stream = event.stream
+            owner = stream.owner
+            if type(event) is RequestReceived:
+                if not stream.closed:  # a stream that was reset immediately never starts a handler
+                    self._begin(stream, event.ended)
+            elif owner is None:
+                continue
+            elif type(event) is DataReceived:
+                if not stream.closed:
+                    owner.take(event.data, event.ended)
+            elif type(event) is StreamDrained:
+                owner.drained()
+            else:
+                owner.cancel()
+                stream.owner = None
+        self.wants_to_write()
+
+    def _begin(self, stream: Stream[RequestHead], ended: bool) -> None:
+        head = stream.head
+        route = head.context
+        if route is None:
+            route = self._route(head)
+            is_doubted = route is asgi.PLAIN_OF_STRANGER or (isinstance(route, Route) and route.is_lined)
+            if not (is_doubted and any(name == b"authorization" for name, _ in head.headers)):
+                head.context = route  # a rejected token is not cached: it may pass once its provider's keys are fetched
+        if route is asgi.PLAIN:
+            self._requests += 1
+            stream.at_end = self._request_ended
+            stream.owner = asgi.Request(self, stream, ended)
+        elif route is asgi.PLAIN_OF_STRANGER:
+            self._requests += 1
+            stream.owner = request = asgi.Request(self, stream, ended, self._line or self._new_line())
+            stream.at_end = partial(self._request_ended, request)
+        elif isinstance(route, CallFailed):
+            refuse(self, stream, route)
+        elif (refusal := self._refusal(stream, route)) is not None:
+            refuse(self, stream, refusal)
+        else:
+            if route.is_lined:
+                call: Call = LinedCall(self, stream, route, self._line or self._new_line())
+            else:
+                call = Call(self, stream, route)
+            stream.owner = call
+            if not route.has_account:
+                self.incomplete[call] = self.loop.time()
+            if ended or isinstance(route.method, Conversation):
+                call.begin(ended)
+
+    def _new_line(self) -> Line:
+        is_paused = self._paused_at is not None
+        backlog = self._backlog = Backlog(self.server.unfinished.untaken, self._transport, is_paused=is_paused)
+        backlog.wakes.add(self.wants_to_write)
+        self._transport, self._line = backlog.transport, Line(backlog)
+        return self._line
+
+    def _refusal(self, stream: Stream[RequestHead], route: Route) -> CallFailed | None:
+        """Return an error if another call would exceed a limit.
+
+        Unauthenticated clients have a quota, but always get one call.
+        """
+        server, is_alone = self.server, len(self.connection.streams) == 1
+        if server.calls - self._counted + len(self.connection.streams) - self._requests > server.calls_max:
+            if is_alone and stream.head.path == server.first:
+                return None
+            return CallFailed(StatusCode.RESOURCE_EXHAUSTED, "too many concurrent calls", "calls_max")
+        if route.has_account or is_alone:
+            return None
+        client = self.client or NO_ADDRESS
+        if not server.unfinished.enter(client):
+            return CallFailed(StatusCode.RESOURCE_EXHAUSTED, "too many concurrent unauthenticated calls", "calls_max")
+        stream.at_end = partial(server.unfinished.leave, client)
+        return None
+
+    def _request_ended(self, in_line: asgi.Request | None = None) -> None:
+        self._requests -= 1
+        if self._line is not None and in_line is not None:
+            self._line.leave(in_line)
+
+    def _route(self, head: RequestHead) -> object:
+        """Route a request by its headers. Returns a `Route`, a `CallFailed`, or a marker for a non-gRPC request."""
+        named = dict(head.headers)
+        if not _IS_GRPC.match(named.get(b"content-type", b"")):
+            shown = tuple([(name.decode("latin-1"), value.decode("latin-1")) for name, value in head.headers])
+            return asgi.PLAIN if self.server.doubt(self.peer, shown) is None else asgi.PLAIN_OF_STRANGER
+        try:
+            metadata = metadata_of(head.headers)
+            method = self.server.method(head.path.decode("latin-1"))
+            if head.method != b"POST" or method is None:
+                raise CallFailed(StatusCode.UNIMPLEMENTED, "unknown gRPC method")
+            encoding = named.get(b"grpc-encoding", b"identity")
+            if encoding not in ENCODINGS:
+                raise CallFailed(StatusCode.UNIMPLEMENTED, f"the message encoding {encoding!r} is not supported")
+            given = named.get(b"grpc-timeout")
+            has_account = self.server.doubt(self.peer, metadata) is None
+            limit_s = None if given is None else timeout_s(given)
+            is_lined = not has_account and b"authorization" in named and head.path != self.server.introducing
+            if is_lined and isinstance(method, Single):
+                method = method._replace(direct=None)
+            return Route(method, metadata, limit_s, ENCODINGS[encoding], has_account=has_account, is_lined=is_lined)
+        except CallFailed as failed:
+            return failed
+
+
+def _client_of(transport: asyncio.Transport) -> tuple[str, int] | None:
+    address = transport.get_extra_info("peername")
+    return (address[0], address[1]) if isinstance(address, tuple) else None
+
+
+def peer_name(client: tuple[str, int] | None) -> str:
+    """Format a client's address in gRPC's peer format."""
+    if client is None:
+        return "unix:"
+    host, port = client
+    return f"ipv6:[{host}]:{port}" if ":" in host else f"ipv4:{host}:{port}"

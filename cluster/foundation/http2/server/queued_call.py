@@ -1,0 +1,85 @@
+"""gRPC calls whose token does not identify an account. Anyone can get such a token, so they wait in the admission queue."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from cluster.foundation.http2.endpoint import Stream
+from cluster.foundation.http2.headers import RequestHead
+from cluster.foundation.http2.server.admission_queue import Line
+from cluster.foundation.http2.server.call import Call, Route
+from cluster.foundation.http2.server.response_budget import READ_BYTES
+
+if TYPE_CHECKING:
+    from cluster.foundation.http2.server.protocol import Http2Protocol
+
+
+class LinedCall(Call):
+    """A gRPC call from an unauthenticated or anonymous client.
+
+    Its handler runs only after the admission queue (`Line`) admits the call.
+
+    Such a call never takes the fast path.
+
+    backlog: the connection's response budget, for streaming handlers.
+    """
+
+    __slots__ = ("_line", "_turn", "backlog")
+
+    def __init__(self, protocol: Http2Protocol, stream: Stream[RequestHead], route: Route, line: Line) -> None:
+        super().__init__(protocol, stream, route)
+        self._line = line
+        self.backlog = line.backlog
+        self._turn = _Turn(stream)
+        stream.at_end = partial(_ended, line, self._turn, stream.at_end)
+
+    async def _run(self, rest: Coroutine[Any, Any, None]) -> None:
+        await super()._run(self._in_turn(rest))
+
+    async def _in_turn(self, rest: Coroutine[Any, Any, None]) -> None:
+        self._line.come_back(self._turn)
+        self._protocol.wants_to_write()
+        try:
+            await self._turn.has_come.wait()
+            await rest
+        finally:
+            rest.close()
+            self._made()
+
+    def _send(self, message: bytes) -> None:
+        super()._send(message)
+        self._line.step_aside(self._turn)
+        self._made()
+
+    def _made(self) -> None:
+        self._line.made(self._turn, is_wanted=not self._stream.closed)
+        self._protocol.wants_to_write()
+
+
+class _Turn:
+    """The entry of a `LinedCall` in the admission queue.
+
+    It implements `cluster.foundation.http2.server.admission_queue.Served`.
+    """
+
+    answer_bytes = READ_BYTES
+
+    def __init__(self, stream: Stream[RequestHead]) -> None:
+        self._stream = stream
+        self.has_come = asyncio.Event()
+
+    @property
+    def untaken_bytes(self) -> int:
+        return self._stream.unsent_bytes
+
+    def begin(self) -> None:
+        self.has_come.set()
+
+
+def _ended(line: Line, turn: _Turn, also: Callable[[], None] | None) -> None:
+    line.leave(turn)
+    if also is not None:
+        also()

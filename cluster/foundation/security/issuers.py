@@ -1,0 +1,180 @@
+"""Verification of tokens from external OpenID Connect issuers, such as Firebase, Auth0, Keycloak and Supabase.
+
+The cluster metadata lists the trusted issuers, with their audiences and keys. If a token names a key that the cluster does not
+know, the node fetches the issuer's latest keys (`KeySource`), and the caller retries shortly.
+
+The agent is taken from `sub`, never from the email address, which can be reassigned.
+
+Invariants:
+- The key determines the signature algorithm, never the token.
+- A verified token is cached until it expires or any authority changes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from functools import lru_cache
+from hashlib import sha256
+from typing import Any, Final, Protocol
+
+import msgspec
+from cryptography.hazmat.primitives.serialization import load_der_public_key
+
+from cluster.errors import Unavailable
+from cluster.foundation.access import Authority, Issuer
+from cluster.foundation.decoding import UNDECODABLE
+from cluster.foundation.security.key_sets import SHARED_SECRET
+from cluster.foundation.security.tokens import REMEMBERED_MAX, Signatures, Token, check_times, principal_of, refuse
+
+KINDS: Final = ("", "jwt", "at+jwt")
+"""The accepted `typ` values. Issuers use the same keys for tokens that do not authenticate a user, such as `logout+jwt`."""
+ASKED_AGAIN_S: Final = 60
+"""The minimum interval between key refreshes that an unknown key triggers."""
+CONFIRMED_S: Final = 3_600
+"""The interval of routine key refreshes while an issuer's tokens are in use, which detect withdrawn keys."""
+RETRY_MS: Final = 500
+VALID_S_MAX: Final = 365 * 86_400
+"""The maximum lifetime of a token, regardless of its `exp` claim."""
+
+
+class KeySource(Protocol):
+    """A service that fetches a token issuer's latest signing keys and stores them in the cluster metadata."""
+
+    def refresh(self, authority: Authority, after_s: float) -> bool:
+        """Fetch the issuer's keys unless that was done within `after_s` seconds. Returns whether new keys may arrive soon."""
+        ...
+
+
+class _Claims(msgspec.Struct):
+    """The claims that are read from an external issuer's token."""
+
+    sub: str
+    exp: float
+    iat: float
+    nbf: float = 0.0
+    aud: str | list[str] = ""
+    azp: object = ""
+    token_use: object = ""
+    """`azp` and `token_use` identify the provider of a token that has no audience."""
+
+
+class IssuedTokens:
+    """A caching verifier for tokens from external OpenID Connect issuers."""
+
+    def __init__(self, keys: KeySource) -> None:
+        self._keys = keys
+        self._authorities: tuple[Authority, ...] = ()
+        self._by_name: dict[str, Authority] = {}
+        self._by_issuer: dict[str, list[tuple[Authority, Issuer]]] = {}
+        self._known: dict[bytes, Token] = {}
+        """Verified tokens, oldest first. They are keyed by SHA-256 to save memory, because they are long and numerous."""
+        self._published: set[tuple[str, str]] = set()
+        """The (authority, key ID) of every published key."""
+
+    def know(self, authorities: tuple[Authority, ...]) -> None:
+        """Update the trusted authorities from the cluster metadata."""
+        if authorities == self._authorities:
+            return
+        self._authorities, self._known, self._by_issuer = authorities, {}, {}
+        self._by_name = {each.name: each for each in authorities}
+        self._published = set()
+        for each in authorities:
+            if each.issuer is not None:
+                self._by_issuer.setdefault(each.issuer.url, []).append((each, each.issuer))
+                self._published.update((each.name, key.id) for key in each.issuer.keys)
+
+    def __bool__(self) -> bool:
+        """Whether any issuer is configured."""
+        return bool(self._by_issuer)
+
+    def counts(self, token: Token) -> bool:
+        """Whether the issuer still publishes the key that signed a valid token."""
+        return (token.principal.authority, token.key) in self._published
+
+    def remembered(self, token: str, now_s: float) -> Token | None:
+        """Return the cached result for a token that was verified before and has not expired."""
+        known = self._known.get(_digest(token)) if self._known else None
+        if known is None or now_s >= known.expires_s:
+            return None
+        self._keys.refresh(self._by_name[known.principal.authority], CONFIRMED_S)
+        return known
+
+    def verify(
+        self,
+        token: str,
+        url: str,
+        header: Mapping[str, Any],
+        payload: bytes,
+        signatures: Signatures,
+        address: str,
+        now_s: float,
+    ) -> Token:
+        """Verify a token and return its identity.
+
+        url: the token's issuer.
+        header, payload: its decoded but unverified parts.
+        address: the caller's address.
+
+        Raises Unauthenticated, or Unavailable while the issuer's latest keys are being fetched.
+        """
+        candidates = self._by_issuer.get(url)
+        if candidates is None:
+            refuse(
+                "issuer",
+                f"issuer {url!r} is not trusted; add it with: moot authority add NAME --issuer URL --audience AUDIENCE",
+            )
+        if str(header.get("typ") or "").lower().removeprefix("application/") not in KINDS:
+            refuse("malformed", "this token's type (typ) is not valid for authentication")
+        try:
+            claims = msgspec.json.decode(payload, type=_Claims)
+        except UNDECODABLE:
+            refuse("malformed", "this token must have valid sub, exp and iat claims")
+        authority, issuer = _for_audience(candidates, claims)
+        from_s, expires_s = max(claims.iat, claims.nbf), min(claims.exp, claims.iat + VALID_S_MAX)
+        if str(header.get("alg")).startswith("HS"):
+            refuse("shared_secret", SHARED_SECRET)
+        name = header.get("kid")
+        key = next((each for each in issuer.keys if each.id == name), None)
+        if key is None:
+            check_times(from_s, expires_s, now_s)  # report expiry first, because an old token's key may have been retired
+            if name and self._keys.refresh(authority, ASKED_AGAIN_S):
+                raise Unavailable(f"the latest signing keys of {authority.name} are being fetched", retry_after_ms=RETRY_MS)
+            refuse("key", f"this token is signed with a key that its issuer does not publish: {url}")
+        signatures.check(token, _loaded(key.key), key.algorithm, address, now_s)
+        check_times(from_s, expires_s, now_s)
+        self._keys.refresh(authority, CONFIRMED_S)
+        valid = Token(principal_of(claims.sub, authority.name), int(expires_s), int(claims.iat), key=key.id)
+        if len(self._known) >= REMEMBERED_MAX:
+            del self._known[next(iter(self._known))]
+        self._known[_digest(token)] = valid
+        return valid
+
+
+def _for_audience(candidates: Iterable[tuple[Authority, Issuer]], claims: _Claims) -> tuple[Authority, Issuer]:
+    """Return the authority whose audience the token names. Raises Unauthenticated."""
+    named = [claims.aud] if isinstance(claims.aud, str) else claims.aud
+    wanted = []
+    for authority, issuer in candidates:
+        if issuer.audience in named:
+            return authority, issuer
+        wanted.append(repr(issuer.audience))
+    told = ", ".join(repr(each) for each in named if each) or f"missing ({_how_to_name_one(claims)})"
+    refuse("audience", f"this token's audience is {told}, but this cluster requires {' or '.join(wanted)}")
+
+
+def _how_to_name_one(claims: _Claims) -> str:
+    """Return provider-specific advice for a token without an `aud` claim."""
+    if isinstance(claims.azp, str) and "://" in claims.azp:
+        return "Clerk: add the claim `aud` to the session token"
+    if claims.token_use:
+        return "Cognito: send the ID token"
+    return "Keycloak: the client needs an audience mapper"
+
+
+@lru_cache(1_024)
+def _loaded(key: bytes) -> Any:
+    return load_der_public_key(key)
+
+
+def _digest(token: str) -> bytes:
+    return sha256(token.encode()).digest()

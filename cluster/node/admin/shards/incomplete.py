@@ -1,0 +1,55 @@
+"""Reports the shards of which this node is a voter but does not have a complete copy.
+
+The report is computed from memory when it is requested, so it causes no work in idle shards. It reads the disk only while
+large files may be missing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from cluster.errors import StorageDamaged
+from cluster.ids import NodeId, ShardId
+from cluster.node.admin.context import Row, in_pieces
+from cluster.node.core.node_core import NodeCore
+from cluster.shard.placement.tolerance import Voters
+from cluster.shard.replica import ShardReplica
+
+FILES_LOOKED_UP_MAX: Final = 16
+"""If more files are missing, every shard that references any file counts as incomplete, to bound the number of reads."""
+
+
+async def incomplete_replicas(core: NodeCore, voters: Iterable[tuple[ShardId, Voters]]) -> list[Row]:
+    """Return `GetStatusResponse.replicas_incomplete`. voters: the voters of each shard."""
+    files = [each for each in (*core.files.lacking, *core.files.away) if each not in core.files.gone]
+    groups: dict[tuple[str, frozenset[NodeId]], list[ShardId]] = {}
+    async for shard, halves in in_pieces(voters):
+        own = [half for half in halves if core.node in half]
+        if own and (missing := _missing(core.replicas.get(shard), files, is_scanned=shard not in core.files.unread)):
+            for half in own:
+                groups.setdefault((missing, half), []).append(shard)
+    return [
+        {"missing": f"MISSING_DATA_{missing}", "voters": sorted(half), "shards": sorted(shards)}
+        for (missing, half), shards in groups.items()
+    ]
+
+
+def _missing(replica: ShardReplica | None, files: list[str], *, is_scanned: bool) -> str:
+    """Return the name of the `MissingData` value for a replica, or "" if it is complete.
+
+    files: the files that this node is fetching.
+    is_scanned: whether `files` includes those of this replica.
+    """
+    if replica is None or not replica.raft.configuration.voters or replica.wants_snapshot or replica.stored.partial is not None:
+        return "STATE"
+    stored = replica.stored
+    try:
+        is_known = is_scanned and len(files) <= FILES_LOOKED_UP_MAX
+        if any(map(stored.names_file, files)) if is_known else stored.named_files(b"", 1)[0]:
+            return "FILES"
+    except StorageDamaged:
+        return "FILES"
+    if stored.lacking is None:
+        return ""
+    return "HISTORY" if stored.expects_history or replica.health.no_room else "UNAVAILABLE_HISTORY"

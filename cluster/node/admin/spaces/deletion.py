@@ -1,0 +1,61 @@
+"""Deletes a space, and reports whether its shards have purged its documents."""
+
+from __future__ import annotations
+
+from cluster.errors import ClusterError, InvalidRequest
+from cluster.ids import SYSTEM_SHARD, SYSTEM_SPACE, ShardId, check_space
+from cluster.node.admin.context import AdminContext, Row, serving_replica
+from cluster.node.admin.leader_messages import FIND_PURGED, FindPurgedRequest, FindPurgedResponse
+from cluster.node.admin.spaces.deployments import wait_until_known
+from cluster.shard.archive.names import DAY_MS
+from cluster.shard.archive.retention import CLEAR_AFTER_DAYS
+from cluster.shard.model.usage import ACCOUNTS
+from cluster.shard.purging import holds_documents
+from cluster.shard.system.deletions import check_supported
+from cluster.shard.system.program import DELETE_SPACE_CHANNEL
+
+
+async def delete_space(context: AdminContext, request: Row) -> Row:
+    """AdminService.DeleteSpace. Repeating the call only reports the progress."""
+    name, metadata, changed = request["space"], context.core.metadata, False
+    check_space(name)
+    if name in (SYSTEM_SPACE, ACCOUNTS):
+        raise InvalidRequest(f"the built-in space {name} cannot be deleted")
+    if name not in metadata.deleted:
+        await context.system_document.catch_up()
+    if name not in metadata.deleted:
+        metadata.space(name)
+        check_supported(metadata.current)  # an older replica could not apply the command
+        if request["check_only"]:
+            return {"changed": True}
+        answer = await context.system_document.decide(DELETE_SPACE_CHANNEL, {"space": name})
+        await wait_until_known(context, answer["version"])
+        changed = answer["changed"]
+    days = context.archive_days
+    return {
+        "changed": changed,
+        "waiting_for": await _waiting_for(context, name),
+        "archive_clear_ms": context.wall_ms() + (days + CLEAR_AFTER_DAYS) * DAY_MS if days else 0,
+        "archive_keeps": days == 0,
+    }
+
+
+async def _waiting_for(context: AdminContext, space: str) -> str:
+    """Describe the first shard that may still have documents of a space, or return an empty string."""
+    for shard in context.core.router.map.shards:
+        if shard.shard == SYSTEM_SHARD:
+            continue
+        try:
+            response = await context.leaders.call(FIND_PURGED, shard.shard, FindPurgedRequest(shard.shard, space, shard.end))
+        except ClusterError as error:
+            return f"shard {shard.shard} is unavailable: {error.message}"
+        if not response.purged:
+            return f"shard {shard.shard} is still deleting documents"
+    return ""
+
+
+async def find_purged_as_leader(context: AdminContext, request: FindPurgedRequest) -> FindPurgedResponse:
+    """Serve FindPurged. Raises NotLeader."""
+    replica = serving_replica(context.core, ShardId(request.shard_id))
+    informed = request.space in context.core.metadata.deleted and replica.request_tracker.led_term is not None
+    return FindPurgedResponse(informed and replica.shard.end >= request.end and not holds_documents(replica, request.space))

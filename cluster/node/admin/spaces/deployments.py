@@ -1,0 +1,464 @@
+"""Manages the code of spaces: deploys it, rolls it back, retries upgrades, and reports what is running.
+
+New code is checked for compatibility with the code that it replaces. The message to the system document carries the deployment
+count at the time of the check, so a concurrent deployment is never overwritten silently.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+from collections.abc import Iterable
+from contextlib import suppress
+from itertools import count
+
+import msgspec
+
+from cluster.documents.api.policies import RESOLVING_SEMANTICS
+from cluster.documents.deploy.bundle import MANIFEST, Bundle, decode, format_of
+from cluster.documents.deploy.checks.typescript_terms import spelt_for
+from cluster.documents.deploy.edition_choice import choose
+from cluster.documents.deploy.editions import EDITIONS
+from cluster.documents.deploy.same_code import as_deployed
+from cluster.documents.deploy.version_check import (
+    audiences_grown,
+    author_file,
+    check_successor,
+    document_place,
+    fields_dropped,
+    goes_back,
+    handlers_lost,
+    keeps_state,
+    names_gone,
+    values_lost,
+)
+from cluster.documents.execution.program import DocumentProgram
+from cluster.documents.runtime import Program
+from cluster.errors import ClusterError, InvalidBundle, InvalidRequest, Unavailable
+from cluster.foundation.access import caller_of
+from cluster.ids import SYSTEM_SHARD, ShardId
+from cluster.node.admin.context import AdminContext, Row, serving_replica
+from cluster.node.admin.leader_messages import (
+    FIND_HELD,
+    FIND_PENDING,
+    FindHeldRequest,
+    FindHeldResponse,
+    FindPendingRequest,
+    FindPendingResponse,
+)
+from cluster.node.admin.spaces import hosts
+from cluster.node.core.node_core import NodeCore
+from cluster.node.membership.join_server import BUNDLE_PROTOCOL_VERSIONS
+from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
+from cluster.shard.model.code.deployments import Deployment, Plan, Space
+from cluster.shard.model.document import LiveDocument
+from cluster.shard.model.settings import given_settings
+from cluster.shard.pending_handlers import pending
+from cluster.shard.removed_fields import PIECE_BYTES, HeldValues
+from cluster.shard.replica import ShardReplica
+from cluster.shard.system.deletions import check_unused
+from cluster.shard.system.hosts import AssignHosts
+from cluster.shard.system.parts import PART_BYTES_MAX, PARTS_FORMAT_MIN
+from cluster.shard.system.program import bundle_hash
+from cluster.shard.system.spaces import version_stands
+
+FAILED_LISTED_MAX = 100
+WHOLE_BYTES_MAX = 1024 * 1024
+"""The largest bundle that is deployed in a single command."""
+KNOWN_WAIT_MS = 3_000
+KNOWN_POLL_MS = 10
+
+
+# -- deploying -----------------------------------------------------------------------------------------------------------
+
+
+async def deploy_space(context: AdminContext, request: Row) -> Row:
+    """AdminService.DeploySpace. Raises InvalidBundle, with all findings, if the code is incompatible with the deployed code."""
+    if request["settings"]:
+        raise InvalidRequest("a deployment cannot include settings; call ConfigureSpace")
+    metadata = context.core.metadata
+    name = request["space"]
+    check_unused(name, metadata.current)
+    files = _files_of(request)
+    _check_language(context, name, python=not files.manifest)  # before any of the code runs
+    plan = _plan_of(request["plan"])
+    before = metadata.find_space(name)
+    deployed = context.core.bundle(before.code_hash) if before is not None else None
+    load = context.code.loader.load
+    given = request["bundle"] or await _in_edition(context, files, deployed)
+    bundle = await context.code.run_long(lambda: as_deployed(given, deployed, load))
+    _check_releases(context, bundle)
+    program = await context.code.run_long(lambda: load(bundle))
+    names = AssignHosts(name, hosts.normalized(request.get("hosts", ())), adds=True)
+    adds_hosts = bool(names.hosts) and hosts.would_change(context, names, format_of(bundle))
+    if names.hosts and not (isinstance(program, DocumentProgram) and program.declaration.routes.page):
+        option = spelt_for(author_file(program), 'option page="static/index.html"')
+        raise InvalidRequest(f"a host name serves the public page, but the code has none; add the {option}")
+    told: Row = {"fields_dropped": [], "warnings": []}
+    if before is not None and (before.code_hash != program.code_hash or before.walked[-1].plan != plan):
+        told = await _compare(context, before, program, plan, request)
+    if request["check_only"]:
+        return {"space": _checked_row(name, before, program, len(bundle)), "changed": False, **told}
+    message = {
+        "space": name,
+        "plan": {"keys": plan.keys, "prefix": plan.prefix, "percent": plan.percent},
+        "expected": before.deployments if before is not None else 0,
+    }
+    answer = await _propose(context, message, bundle)
+    version = await hosts.commit(context, names) if adds_hosts else answer["version"]
+    await wait_until_known(context, version, program.code_hash)  # `program` keeps it compiled on this node
+    space = _space_row(context.core, metadata.space(name))
+    return {"space": space, "changed": answer["changed"], **told}
+
+
+async def _in_edition(context: AdminContext, files: Bundle, deployed: bytes | None) -> bytes:
+    """Encode the files of a request in the edition that they get in this cluster. An encoded bundle has its edition already."""
+    oldest_peer = min(context.versions().values(), default=PROTOCOL_VERSION_MAX)
+    newest = max(format for format, needed in BUNDLE_PROTOCOL_VERSIONS.items() if needed <= oldest_peer)
+    current = None if deployed is None else format_of(deployed)
+    rejections: dict[int, InvalidBundle] = {}
+
+    def load(bundle: Bundle) -> DocumentProgram:
+        # The choice starts again after each analysis, and the loader caches fewer analyses than there are editions.
+        if bundle.format not in rejections:
+            try:
+                return context.code.loader.load(bundle.encode())
+            except InvalidBundle as error:
+                rejections[bundle.format] = error
+        raise rejections[bundle.format]
+
+    choice = await context.code.run_long(lambda: choose(files, load, current, newest))
+    return choice.bundle.encode()
+
+
+async def _propose(context: AdminContext, message: Row, bundle: bytes) -> Row:
+    """Commit a deployment. A large bundle is first logged in chunks, unless its format must be readable by release 0.1.0."""
+    send = context.system_document.send
+    if len(bundle) <= WHOLE_BYTES_MAX or format_of(bundle) < PARTS_FORMAT_MIN:
+        return await send("deploy", message | {"bundle": base64.b64encode(bundle).decode()})
+    parts = [bundle[at : at + PART_BYTES_MAX] for at in range(0, len(bundle), PART_BYTES_MAX)]
+    message = message | {"parts": [bundle_hash(part).hex() for part in parts]}
+    if {bundle_hash(part) for part in parts} <= set(context.core.metadata.current.parts):
+        with suppress(InvalidBundle):  # a new leader may have the metadata from a snapshot, but not the chunks
+            return await send("deploy_parts", message)  # a retry after the leader was still compiling
+    for part in parts:
+        await send("part", {"space": message["space"], "part": base64.b64encode(part).decode()})
+    return await send("deploy_parts", message)
+
+
+def _check_releases(context: AdminContext, bundle: bytes) -> None:
+    """Raise InvalidBundle if a connected node's release is too old to run the code."""
+    needed = BUNDLE_PROTOCOL_VERSIONS[format_of(bundle)]
+    old = sorted(node for node, version in context.versions().items() if version < needed)
+    if old:
+        raise InvalidBundle(
+            f"release: {', '.join(old)} cannot run edition {EDITIONS[format_of(bundle)]}; upgrade all nodes first",
+            findings=1,
+            first="release",
+        )
+
+
+def _check_language(context: AdminContext, space: str, *, python: bool) -> None:
+    """Raise InvalidBundle for Python code in a space that is restricted to WebAssembly."""
+    if python and space in context.core.metadata.current.wasm_only:
+        raise InvalidBundle(
+            f"language: space {space} accepts only WebAssembly, because Python would run inside the node processes; use "
+            f"another language (moot new --help), or ask an operator to run: moot space settings {space} --reset code",
+            findings=1,
+            first="language",
+        )
+
+
+async def _compare(context: AdminContext, space: Space, after: Program, plan: Plan, request: Row) -> Row:
+    """Check new code against the deployed code, and return the dropped fields and warnings. Raises InvalidBundle."""
+    newest, *predecessors = await _programs(context, space.code_hash, *_predecessors(space, after.code_hash))
+    warnings: list[str] = []
+    if newest.code_hash != after.code_hash:
+        await _check_follows(context, space, newest, predecessors, after, force=request["force"])
+        warnings = [*audiences_grown(newest, after), *names_gone(newest, after)]
+    ending = {name: None for before in predecessors for name in fields_dropped(before, after)}
+    dropped = [*ending] if request["drop_fields"] else await _held(context, space, [*ending], plan)
+    if (refusal := values_lost(predecessors, after, dropped)) is not None:
+        if not request["drop_fields"] and not request["check_only"]:
+            raise refusal
+        warnings = [*refusal.message.splitlines(), *warnings]
+    return {"fields_dropped": dropped, "warnings": warnings}
+
+
+async def _check_follows(
+    context: AdminContext, space: Space, newest: Program, predecessors: list[Program], after: Program, *, force: bool
+) -> None:
+    """Raise InvalidBundle if documents cannot be upgraded to the code, or if it would break existing clients."""
+    version = int(after.schema()["version"])
+    withdrawn = {each.code_hash for each in space.walked if each.withdrawn}
+    stands = version < space.version_max or (version == space.version_max and not keeps_state(newest, after))
+    if stands and after.code_hash not in withdrawn:
+        raise version_stands(space, version, _other_space(context, space, newest, after), file=author_file(after))
+    check_successor(predecessors, after, clients=None if force else newest)
+    lost = frozenset().union(*(handlers_lost(before, after) for before in predecessors))
+    if lost:
+        check_successor([], after, armed=await _pending_handlers(context, space.name, lost), waiting=predecessors)
+
+
+def _other_space(context: AdminContext, space: Space, newest: Program, after: Program) -> str:
+    """Return advice for code that appears to come from another project with the same space name, or an empty string."""
+    had, has = document_place(newest), document_place(after)
+    if had == has:
+        return ""
+    free = next(name for number in count(2) if context.core.metadata.find_space(name := f"{space.name}{number}") is None)
+    return (
+        f" if {has} should replace {had}, which {space.deployed_by} deployed there; otherwise deploy it under another name, "
+        f"such as {free}"
+    )
+
+
+async def _programs(context: AdminContext, *codes: bytes) -> list[Program]:
+    """Return deployed programs, compiling them first if necessary."""
+    return await context.code.run_long(lambda: [context.core.programs.get(code) for code in codes])
+
+
+def _predecessors(space: Space, code: bytes) -> list[bytes]:
+    """Return the hashes of the code that would upgrade directly to `code` if it were deployed to all documents."""
+    after = space.deployed(Deployment(code, space.version_max + 1, "", 0, Plan()))
+    codes = dict.fromkeys(each.code_hash for each in space.walked)
+    return [each for each in codes if after.next_code("", each) == code]
+
+
+async def _pending_handlers(context: AdminContext, space: str, handlers: frozenset[str]) -> frozenset[str]:
+    """Return the subset of `handlers` that are the target of a pending alarm or ask in any document.
+
+    Queries the leader of every shard, and raises ClusterError if one does not respond, because its documents may need them.
+    """
+    found: set[str] = set()
+    for shard in context.core.router.map.shards:
+        if shard.shard != SYSTEM_SHARD and found != handlers:
+            request = FindPendingRequest(shard.shard, space, tuple(sorted(handlers)), shard.end)
+            response = await context.leaders.call(FIND_PENDING, shard.shard, request)
+            found |= set(response.handlers)
+    return frozenset(found)
+
+
+async def find_pending_as_leader(context: AdminContext, request: FindPendingRequest) -> FindPendingResponse:
+    """Serve FindPending. An incomplete scan reports all handlers as pending. Raises NotLeader or Unavailable."""
+    replica = _whole_replica(context.core, request)
+    wanted = frozenset(request.handlers)
+    found = context.loop.run_long(lambda: pending(replica.cache, request.space, wanted))
+    return FindPendingResponse(tuple(sorted(found.handlers if found.complete else wanted)))
+
+
+async def _held(context: AdminContext, space: Space, fields: list[str], plan: Plan) -> list[str]:
+    """Return the subset of `fields` that hold a value in any document in the plan, or all of them if a query fails."""
+    found: set[str] = set()
+    for shard in context.core.router.map.shards:
+        if shard.shard != SYSTEM_SHARD and len(found) < len(fields):
+            wanted = tuple(name for name in fields if name not in found)
+            request = FindHeldRequest(
+                shard.shard, space.name, wanted, plan.keys, plan.prefix, plan.percent, shard.end, space.deployments
+            )
+            try:
+                found |= set((await context.leaders.call(FIND_HELD, shard.shard, request)).fields)
+            except ClusterError:
+                return fields
+    return [name for name in fields if name in found]
+
+
+async def find_held_as_leader(context: AdminContext, request: FindHeldRequest) -> FindHeldResponse:
+    """Serve FindHeld, yielding to the event loop between chunks. Raises NotLeader, Unavailable, or like `ProgramCache.get`."""
+    space = context.core.metadata.find_space(request.space)
+    if space is None or space.deployments < (request.deployments or 0):
+        raise Unavailable(f"this node does not know the latest deployment of {request.space} yet", retry_after_ms=200)
+    plan = Plan(request.keys, request.prefix, request.percent)
+    search = HeldValues(space, frozenset(request.fields), plan, context.core.programs)
+    while not search.complete:
+        replica = _whole_replica(context.core, request)
+        search.take(replica.cache, replica.stored.read(replica.cache.generation, search.after, PIECE_BYTES))
+        await asyncio.sleep(0)
+    while search.has_upgrades:
+        await context.code.run_long(search.check_upgrade)
+        await asyncio.sleep(0)
+    return FindHeldResponse(tuple(sorted(search.found)))
+
+
+def _whole_replica(core: NodeCore, request: FindPendingRequest | FindHeldRequest) -> ShardReplica:
+    """Return the replica to scan. Raises NotLeader, or Unavailable if a split moved documents that the caller would miss."""
+    replica = serving_replica(core, ShardId(request.shard_id))
+    if replica.shard.end < request.end:
+        raise Unavailable(f"shard {request.shard_id} was just split", retry_after_ms=200)
+    return replica
+
+
+async def wait_until_known(context: AdminContext, version: int, code: bytes = b"") -> None:
+    """Wait until this node and all connected nodes have applied a metadata version.
+
+    code: also wait until they have compiled this code. A leader needs both to upgrade a document on its next use. A restarted
+    node compiles code only on demand.
+    """
+    await context.system_document.wait_for_version(version)
+    core = context.core
+    compilations = core.programs.compilations
+    asked: set[str] = set()
+    for _ in range(KNOWN_WAIT_MS // KNOWN_POLL_MS):
+        behind = [node for node in core.connected if core.metadata_sync.versions.get(node, 0) < version]
+        core.pacer.wanted.update(behind)  # heartbeats carry the versions
+        if not behind and (not code or all(compilations.has(node, code) for node in (core.node, *core.connected))):
+            return
+        if code and core.pacer.enabled:  # only neighbors report without being asked
+            for node in sorted(core.connected.difference(behind, asked)):
+                asked.add(node)
+                core.ask_compiled(node, code)
+                context.loop.wake()
+        await asyncio.sleep(KNOWN_POLL_MS / 1000)
+
+
+async def roll_back_space(context: AdminContext, request: Row) -> Row:
+    """AdminService.RollbackSpace. Raises InvalidRequest if there is no earlier deployment."""
+    metadata = context.core.metadata
+    space = metadata.space(request["space"])
+    before = space.behind()
+    if before is None:
+        raise InvalidRequest(f"space {space.name} has no earlier deployment to roll back to")
+    newest, target = await _programs(context, space.code_hash, before.code_hash)
+    _check_language(context, space.name, python=not target.engine)
+    returns = goes_back(newest, target)
+    dropped = fields_dropped(newest, target) if returns else ()
+    warnings = audiences_grown(newest, target) if returns else []
+    effects = {"returns": returns, "fields_dropped": list(dropped), "warnings": warnings}
+    if (dropped and request["keep_fields"]) or (warnings and request.get("keep_audience")):
+        return {"space": _space_row(context.core, space), "held_back": True, **effects}
+    message = {"space": space.name, "returns": returns, "expected": space.deployments}
+    answer = await context.system_document.send("rollback", message)
+    await wait_until_known(context, answer["version"], before.code_hash)
+    return {"space": _space_row(context.core, metadata.space(space.name)), **effects}
+
+
+async def retry_upgrades(context: AdminContext, request: Row) -> Row:
+    """AdminService.RetryUpgrades."""
+    metadata = context.core.metadata
+    space = metadata.space(request["space"])
+    answer = await context.system_document.send("retry", {"space": space.name})
+    await context.system_document.wait_for_version(answer["version"])
+    return {"space": _space_row(context.core, metadata.space(space.name))}
+
+
+# -- reporting -----------------------------------------------------------------------------------------------------------
+
+
+async def list_spaces(context: AdminContext, request: Row) -> Row:
+    """AdminService.ListSpaces."""
+    spaces = context.core.metadata.current.spaces
+    checked = spaces if request.get("with_exposures") else ()  # a gateway of 0.3.0 does not forward this field
+    exposures = [row for space in checked for row in await _exposures(context, space)]
+    return {"spaces": [_space_row(context.core, space) for space in spaces], "exposures": exposures}
+
+
+async def _exposures(context: AdminContext, space: Space) -> list[Row]:
+    """Return the potential data exposures of all code that a space's documents may still run, if this node has it."""
+    found: list[str] = []
+    for deployment in reversed([each for each in space.walked if not each.withdrawn]):
+        bundle = context.core.bundle(deployment.code_hash)
+        if bundle is not None and format_of(bundle) < RESOLVING_SEMANTICS:
+            (program,) = await _programs(context, deployment.code_hash)
+            found += program.declaration.exposures if isinstance(program, DocumentProgram) else []
+        if deployment.plan.everybody:
+            break
+    return [{"space": space.name, "what": what} for what in dict.fromkeys(found)]
+
+
+async def get_space(context: AdminContext, request: Row) -> Row:
+    """AdminService.GetSpace. Documents are counted in the shards that this node leads."""
+    core = context.core
+    space = core.metadata.space(request["space"])
+    (program,) = await _programs(context, space.code_hash)
+    counts: dict[bytes, int] = {}
+    failed: list[Row] = []
+    for live in _documents_led(core, space.name):
+        counts[live.code_hash] = counts.get(live.code_hash, 0) + 1
+        if live.upgrade_failed and len(failed) < FAILED_LISTED_MAX:
+            failed.append({"document": {"space": live.id.space, "key": live.id.key}, "code_hash": live.code_hash})
+    return {
+        "space": _space_row(core, space),
+        "schema": msgspec.json.encode(program.schema()),
+        "settings": given_settings(core.metadata.settings.by_space.get(space.name)),
+        "timeline": [_deployment_row(each) for each in space.walked],
+        "documents": [{"code_hash": code, "documents": counts[code]} for code in sorted(counts)],
+        "failed_upgrades": failed,
+    }
+
+
+async def get_bundle(context: AdminContext, request: Row) -> Row:
+    """AdminService.GetBundle."""
+    bundle = context.core.bundle(request["code_hash"])
+    if bundle is None:
+        raise InvalidRequest(f"this node has no code {request['code_hash'].hex()}")
+    return {"bundle": bundle}
+
+
+def _documents_led(core: NodeCore, space: str) -> Iterable[LiveDocument]:
+    for replica in core.replicas.values():
+        if replica.serves:
+            yield from (live for live in replica.cache.living() if live.id.space == space)
+
+
+def _space_row(core: NodeCore, space: Space) -> Row:
+    bundle = core.bundle(space.code_hash)
+    return {
+        "name": space.name,
+        "code_hash": space.code_hash,
+        "version": space.walked[-1].version,
+        "deployed_by": caller_of(space.deployed_by),
+        "deployed_at_ms": space.deployed_ms,
+        "deployments": space.deployments,
+        "bundle_bytes": len(bundle) if bundle else 0,
+    }
+
+
+def _checked_row(name: str, before: Space | None, program: Program, size: int) -> Row:
+    """Describe the space as it would be after a dry-run deployment. size: the bundle's size in bytes."""
+    return {
+        "name": name,
+        "code_hash": program.code_hash,
+        "version": program.schema()["version"],
+        "deployments": before.deployments if before is not None else 0,
+        "bundle_bytes": size,
+    }
+
+
+def _deployment_row(deployment: Deployment) -> Row:
+    plan = deployment.plan
+    return {
+        "code_hash": deployment.code_hash,
+        "version": deployment.version,
+        "deployed_by": caller_of(deployment.deployed_by),
+        "deployed_at_ms": deployment.deployed_ms,
+        "plan": {"keys": list(plan.keys), "prefix": plan.prefix, "percent": plan.percent},
+        "withdrawn": deployment.withdrawn,
+    }
+
+
+# -- requests ------------------------------------------------------------------------------------------------------------
+
+
+def _plan_of(given: Row | None) -> Plan:
+    """Return the rollout plan of a request, which includes all documents by default."""
+    if given is None:
+        return Plan()
+    percent = given["percent"]
+    return Plan(tuple(given["keys"]), given["prefix"], 100 if percent is None else int(percent))
+
+
+def _files_of(request: Row) -> Bundle:
+    """Decode a request's bundle, or build one from its files. Raises InvalidRequest or InvalidBundle."""
+    if request["bundle"]:
+        return decode(request["bundle"])
+    files = tuple(sorted((file["path"], file["content"]) for file in request["files"]))
+    return Bundle(_entry_module(files), files).with_own_pin()
+
+
+def _entry_module(files: tuple[tuple[str, bytes], ...]) -> str:
+    """Return a bundle's entry module: its manifest, its only file, or its package. Raises InvalidRequest."""
+    if not files:
+        raise InvalidRequest("a deployment must include a bundle or files")
+    if any(path == MANIFEST for path, _ in files):
+        return MANIFEST.removesuffix(".json")
+    first = files[0][0]
+    return first.split("/")[0] if "/" in first else first.removesuffix(".py")

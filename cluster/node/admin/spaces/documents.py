@@ -1,0 +1,358 @@
+"""Admin operations on one document: reading its history, and inspecting, repairing, thawing, forking, restoring or erasing it.
+
+Each change is a command to the document, which this node sends on the operator's behalf.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable
+from contextlib import suppress
+from functools import partial
+from hashlib import blake2b
+from itertools import chain
+from typing import Final
+
+import msgspec
+
+from cluster.documents.canonical_json import INTEGER_MAX
+from cluster.documents.execution.repairs import RepairOrder, WholeState
+from cluster.documents.runtime import RESTORE_CHANNEL
+from cluster.errors import (
+    ArchiveDamaged,
+    HistoryTrimmed,
+    InvalidName,
+    InvalidPatch,
+    InvalidRequest,
+    RejectedError,
+    TooLarge,
+    Unavailable,
+    UnknownDocument,
+)
+from cluster.foundation.decoding import UNDECODABLE
+from cluster.foundation.session.identity import IDENTITY_BYTES
+from cluster.foundation.session.operations import Kind, Operation
+from cluster.ids import SYSTEM_SPACE, DocumentId, check_key, check_space
+from cluster.node.admin.context import AdminContext, Row, list_limit, make_durable, named_document, no_replica, wait_until
+from cluster.node.core.config import TOMBSTONES_KEPT_MS
+from cluster.node.core.peers.lanes import FRAME_BYTES_MAX
+from cluster.node.core.retention.purger import ROUND_MS
+from cluster.node.restore.catalog.history import NOTHING_OLDER, OlderPage, read_older, read_packed
+from cluster.node.system_document import send_until_answered
+from cluster.shard.apply.erasures import EraseOrder
+from cluster.shard.apply.forks import ForkOrder, deployed_code
+from cluster.shard.apply.thaws import ThawOrder
+from cluster.shard.archive.names import DAY_MS
+from cluster.shard.archive.retention import CLEAR_AFTER_DAYS
+from cluster.shard.model.document import NO_CHAIN_MARK, LiveDocument
+from cluster.shard.model.entries import RULES, CommandKind, HistoryRow, command_seed, decode_row, is_cut
+from cluster.shard.persistence.old_history import first_record
+from cluster.shard.replica import ShardReplica
+from cluster.shard.storage.history import HistoryStore, StoredCommands
+from cluster.shard.storage.keys import EPOCH_MAX
+from cluster.shard.system.program import OPERATOR
+
+DISKS_CLEAR_DAYS: Final = 33
+"""The time until erased data is gone from disk. Logs are truncated within two days (`cluster.node.core.retention.log_age`),
+RocksDB rewrites files with deleted values within 30 more, and it checks for them once a day (`Node._flush_daily`).
+"""
+PAGE_BYTES_MAX: Final = FRAME_BYTES_MAX
+"""The size above which a page of history could reach neither a client nor a peer."""
+_CODE_NAMES = ("OK", "REFUSED", "FAILED", "BUDGET", "DENIED", "POISONED", "REJECTED")
+
+
+# -- reading -------------------------------------------------------------------------------------------------------------
+
+
+def _replica_of(context: AdminContext, document: DocumentId) -> ShardReplica:
+    """This node's replica of the document's shard. Raises NoReplica or UnknownSpace."""
+    context.core.metadata.check_not_deleted(document.space)
+    shard = context.core.router.shard_of(document.space, document.key)
+    replica = context.core.replicas.get(shard)
+    if replica is None:
+        raise no_replica(context.core, shard)
+    return replica
+
+
+async def read_history(context: AdminContext, request: Row) -> Row:
+    """AdminService.ReadHistory: return a document's commands as stored on this node."""
+    document = named_document(request)
+    if request["epoch"] > EPOCH_MAX or request["from_index"] > INTEGER_MAX:
+        raise InvalidRequest(f"the epoch must be at most {EPOCH_MAX}, and the index at most {INTEGER_MAX}")
+    replica = _replica_of(context, document)
+    live = await context.code.run_long(lambda: replica.cache.get(document.space, document.key))
+    store = HistoryStore(context.engine, replica.id)
+    packed = _needs_pack(store, live, request)
+    if packed:
+        store = await _packed_history(context, live)
+    bounds, limit = store.bounds(document), list_limit(request)
+    begins = None if bounds is None else bounds[0]
+    if bounds is None or packed or replica.incomplete:  # the bounds do not determine the epochs, so skip the cache
+        epochs = store.epochs(document)
+    else:
+        epochs = context.histories.read(store, document, replica.id, begins, bounds[1][0])
+    epoch = request["epoch"] or (epochs or [live.epoch])[-1]
+    earliest, start = store.earliest_index(document, epoch), request["from_index"]
+    older, trouble = NOTHING_OLDER, ""
+    if request["archived"] and begins is not None and (not start or (epoch, start) < begins):
+        own = store.first(document)
+        assert own is not None, "a history with bounds must have a first row"
+        if is_cut(own.body):
+            older, trouble = await _read_older(context, document, own, epoch, start, limit)
+        epochs, earliest = sorted({*older.epochs, *epochs}), older.earliest or earliest
+    if trouble and (earliest is None or 0 < start < earliest):
+        raise Unavailable(f"older commands of {document} are in the archive, which cannot be read now: {trouble}")
+    if earliest is None:
+        if not live.epoch:
+            raise UnknownDocument(f"{document} was never created")
+        raise HistoryTrimmed(f"no history of {document} in epoch {epoch} is kept on this node")
+    start = start or earliest
+    if start < earliest:
+        raise HistoryTrimmed(f"the earliest retained index of {document} is {earliest}", earliest=earliest)
+    rows: Iterable[tuple[int, int, bytes]] = older.rows
+    end = start + limit
+    following = older.rows[-1][0] + older.rows[-1][1] if older.rows else start
+    if following < end and (begins is None or (epoch, following) >= begins):
+        rows = chain(rows, store.read(document, epoch, following, end - following))
+    commands = _page(
+        command for first, _, body in rows for command in _history_rows(epoch, first, decode_row(body), start, end)
+    )
+    record = older.record
+    if request["with_record"] and epoch == epochs[0] and not older.rows:
+        if not packed and replica.cache.is_shelved(document.space, document.key):
+            await _bring_back(context, replica, document)
+        record = first_record(replica.cache, store, document)
+    return {
+        "commands": commands,
+        "earliest_index": earliest,
+        "position": {"epoch": live.epoch, "index": live.index},
+        "epochs": epochs,
+        "record": record if request["with_record"] else b"",
+        "archive_trouble": trouble,
+    }
+
+
+def _needs_pack(store: HistoryStore, live: LiveDocument, request: Row) -> bool:
+    """Whether only the archive has the last row of a cold document's history, or the checkpoint at which it starts."""
+    if live.last_row is None:
+        return False
+    first, last = store.first(live.id), store.last(live.id)
+    return first is None or last is None or last.first < live.last_row or (request["with_record"] and first == last)
+
+
+async def _packed_history(context: AdminContext, live: LiveDocument) -> HistoryStore:
+    """Return a cold document's history as it will be once the document is loaded again. Raises Unavailable."""
+    if context.read_archive is None:
+        raise Unavailable(f"the last command of {live.id} is in the archive, but this node has no archive configured")
+    try:
+        history: HistoryStore = await context.read_archive(partial(read_packed, context.cluster_id, live.id, live.pack))
+    except (Unavailable, ArchiveDamaged) as error:
+        raise Unavailable(
+            f"the last command of {live.id} is in the archive, which cannot be read now: {error.message}"
+        ) from error
+    return history
+
+
+async def _read_older(
+    context: AdminContext, document: DocumentId, own: StoredCommands, epoch: int, first: int, limit: int
+) -> tuple[OlderPage, str]:
+    """Return the archived commands that precede `own`, and an error message if the archive cannot be read."""
+    if context.read_archive is None:
+        return NOTHING_OLDER, ""
+    read = partial(read_older, context.cluster_id, document, own, epoch, first, limit)
+    try:
+        return await context.read_archive(read), ""
+    except (Unavailable, ArchiveDamaged) as error:
+        return NOTHING_OLDER, error.message
+
+
+def _page(commands: Iterable[Row]) -> list[Row]:
+    """Collect the commands of a response. Raises TooLarge as soon as they cannot fit, so that the rest is never read.
+
+    The page is not shortened instead, because clients take a short page for the last one.
+    """
+    page: list[Row] = []
+    size = 0
+    for command in commands:
+        size += len(command["payload"]) + len(command["answer"])
+        if size > PAGE_BYTES_MAX:
+            raise TooLarge(f"these commands do not fit into one response; set `limit` to {len(page)}", limit=PAGE_BYTES_MAX)
+        page.append(command)
+    return page
+
+
+def _history_rows(epoch: int, first: int, row: HistoryRow, start: int, end: int) -> list[Row]:
+    """Return the commands of one stored row with indexes in [start, end). first: the index of the row's first command."""
+    skipped = max(start - first, 0)
+    return [
+        {
+            "position": {"epoch": epoch, "index": first + place},
+            "kind": CommandKind(command.kind).public_name,
+            "sender": command.principal,
+            "channel": command.channel,
+            "payload": command.payload,
+            "time_ms": row.now_ms,
+            "code": _CODE_NAMES[row.codes[place]],
+            "answer": row.answers[place],
+            "code_hash": command.code_hash,
+            "seed": command_seed(row.seed, row.offsets[place]),
+            "starts_chain": not place and row.before == NO_CHAIN_MARK,
+            **({} if row.limits is None else msgspec.structs.asdict(row.limits)),
+        }
+        for place, command in enumerate(row.commands[skipped : max(end - first, 0)], skipped)
+    ]
+
+
+def _with_record(replica: ShardReplica, document: DocumentId) -> tuple[LiveDocument, bytes]:
+    live = replica.cache.get(document.space, document.key)
+    return live, live.record()
+
+
+async def inspect_document(context: AdminContext, request: Row) -> Row:
+    """AdminService.InspectDocument: describe this node's copy, for comparison with other replicas."""
+    document = named_document(request)
+    replica = _replica_of(context, document)
+    if request["with_record"] and replica.cache.is_shelved(document.space, document.key):
+        await _bring_back(context, replica, document)
+    live, record = await context.code.run_long(lambda: _with_record(replica, document))
+    return {
+        "record": record if request["with_record"] else b"",
+        "node_id": context.core.node,
+        "exists": live.epoch > 0 or live.index > 0,
+        "position": {"epoch": live.epoch, "index": live.index},
+        "record_hash": blake2b(record, digest_size=32).digest(),
+        "chain": live.chain,
+        "dirty": bool(live.first_unsaved),
+        "applied_raft_index": live.applied_through,
+        "code_hash": live.code_hash,
+        "state_bytes": live.instance.size_bytes() if live.instance is not None else 0,
+        "sessions": len(live.sessions),
+        "deleted": live.epoch > 0 and not live.alive and not live.pack,
+        "frozen": bool(live.frozen),
+        "shard_id": replica.id,
+    }
+
+
+async def _bring_back(context: AdminContext, replica: ShardReplica, document: DocumentId) -> None:
+    """Read a cold document to load it from the archive, and wait until it is loaded. Raises Unavailable."""
+    operation = Operation(1, Kind.READ, document.space, document.key, str(OPERATOR))
+    with suppress(RejectedError):  # even a rejected read loads the document
+        await send_until_answered(context.ask, operation, keyed=False)
+    await wait_until(lambda: not replica.cache.is_shelved(document.space, document.key))
+
+
+async def checkpoint(context: AdminContext, request: Row) -> Row:
+    """AdminService.Checkpoint: write the checkpoints of changed documents to disk, for one shard or all."""
+    records = context.loop.run_long(lambda: context.core.save_records(request["shard_id"]))
+    await make_durable(context)
+    return {"records": records}
+
+
+# -- changing ------------------------------------------------------------------------------------------------------------
+
+
+async def repair_document(context: AdminContext, request: Row, principal: str) -> Row:
+    """AdminService.RepairDocument. Raises ClusterError; nothing is changed unless it is OutcomeUnknown."""
+    document = _document_to_change(request)
+    try:
+        patch = msgspec.json.decode(request["patch"] or b"[]", type=list[Row])
+    except UNDECODABLE as error:
+        raise InvalidPatch(f"the patch is not a list of operations: {error}") from None
+    order = RepairOrder(patch, request["reason"], _expected(request), request["thaw"])
+    return await _send(context, Kind.REPAIR, document, principal, order)
+
+
+async def thaw_document(context: AdminContext, request: Row, principal: str) -> Row:
+    """AdminService.ThawDocument. Raises ClusterError; nothing is changed unless it is OutcomeUnknown.
+
+    The command has no idempotency key, because keys are looked up in the document's session table, which can differ between the
+    replicas of a frozen document. The epoch in the command ensures that it runs only once.
+    """
+    document = _document_to_change(request)
+    order = ThawOrder(request["node_id"], request["reason"], request["epoch"], request["record"])
+    return await _send(context, Kind.THAW, document, principal, order, keyed=False)
+
+
+async def fork_document(context: AdminContext, request: Row, principal: str) -> Row:
+    """AdminService.ForkDocument. Raises ClusterError; nothing is changed unless it is OutcomeUnknown."""
+    document = _document_to_change(request)
+    return await _send(context, Kind.FORK, document, principal, await _fork_order(context, document, request))
+
+
+async def restore_document(context: AdminContext, request: Row, principal: str) -> Row:
+    """AdminService.RestoreDocument. Raises ClusterError; nothing is changed unless it is OutcomeUnknown."""
+    document, dry_run, key = _document_to_change(request), request["dry_run"], request["idempotency_key"]
+    if len(key) != IDENTITY_BYTES:
+        raise InvalidRequest(f"the idempotency key must be {IDENTITY_BYTES} bytes long")
+    if dry_run or not request["create"]:
+        await _check_restores(context)
+    operation = Operation(1, Kind.FORK, *document, principal)
+    operation.dry_run = int(dry_run)
+    if request["create"]:
+        operation.payload = msgspec.json.encode(await _fork_order(context, document, request))
+    else:
+        state = WholeState(request["code_hash"].hex(), request["state"], tuple(request["kept_fields"]))
+        operation.kind, operation.channel = Kind.REPAIR, RESTORE_CHANNEL
+        operation.payload = msgspec.json.encode(RepairOrder([], request["reason"], _expected(request), request["thaw"], state))
+    reply = await send_until_answered(context.ask, operation, keyed=not dry_run, entropy=lambda size: key)
+    return {} if dry_run else {"position": {"epoch": reply.epoch, "index": reply.index}}
+
+
+async def _check_restores(context: AdminContext) -> None:
+    """Raise InvalidRequest while a node may join that would not apply a restore, or would take a dry run for a real one."""
+    if not RULES[context.core.metadata.semantics].restores:
+        await context.system_document.catch_up()
+    if not RULES[context.core.metadata.semantics].restores:
+        why = "cannot restore this while nodes of an older release may join; run `moot node finish-upgrade` first"
+        raise InvalidRequest(why, requires="upgrade")
+
+
+def _expected(request: Row) -> tuple[int, int] | None:
+    expected = request["expected"]
+    return None if expected is None else (expected["epoch"], expected["index"])
+
+
+async def _fork_order(context: AdminContext, document: DocumentId, request: Row) -> ForkOrder:
+    """Build the payload of a fork. Raises InvalidRequest if its code was never deployed to the document's space."""
+    position = request["position"] or {"epoch": 0, "index": 0}
+    place = (position["epoch"], position["index"])
+    order = ForkOrder(request["source"], place, request["seen_by"], request["code_hash"].hex(), request["state"])
+    metadata = context.core.metadata
+    if deployed_code(order, document.space, metadata) is None:
+        await context.system_document.catch_up()  # the code may have just been deployed through another node
+        metadata.space(document.space)
+        if deployed_code(order, document.space, metadata) is None:
+            raise InvalidRequest(f"the code of {order.source} was never deployed to the space {document.space}")
+    return order
+
+
+async def erase_document(context: AdminContext, request: Row, principal: str) -> Row:
+    """AdminService.EraseDocument. Raises ClusterError; nothing is changed unless it is OutcomeUnknown."""
+    document = _document_to_change(request)
+    purges = not request["history"] and RULES[context.core.metadata.semantics].purges
+    erased = await _send(context, Kind.ERASE, document, principal, EraseOrder(request["reason"], request["history"]))
+    last_ms, days = int(time.time() * 1000), context.archive_days
+    if purges:  # the purge is the last entry that contains the key
+        last_ms = erased["key_clear_ms"] = last_ms + TOMBSTONES_KEPT_MS + int(ROUND_MS)
+    erased["disks_clear_ms"] = last_ms + DISKS_CLEAR_DAYS * DAY_MS
+    erased["archive_clear_ms"] = last_ms + (days + CLEAR_AFTER_DAYS) * DAY_MS if days else 0
+    erased["archive_keeps"] = days == 0
+    archiver = context.core.archiver
+    erased["archive_keeps_versions"] = bool(days) and archiver is not None and archiver.uploads.keeps_versions
+    return erased
+
+
+def _document_to_change(request: Row) -> DocumentId:
+    """Return the document that a request changes. Raises InvalidName for the system document, which only Moot may change."""
+    document = named_document(request)
+    check_space(document.space)
+    check_key(document.key)
+    if document.space == SYSTEM_SPACE:
+        raise InvalidName(f"the space {SYSTEM_SPACE} holds the cluster metadata and cannot be changed directly")
+    return document
+
+
+async def _send(context: AdminContext, kind: Kind, to: DocumentId, principal: str, order: object, *, keyed: bool = True) -> Row:
+    operation = Operation(1, kind, to.space, to.key, principal, payload=msgspec.json.encode(order))
+    reply = await send_until_answered(context.ask, operation, keyed=keyed)
+    return {"position": {"epoch": reply.epoch, "index": reply.index}}

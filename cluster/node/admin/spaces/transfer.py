@@ -1,0 +1,194 @@
+"""Exports and imports the documents and files of a space, one page or chunk per call. `cluster.tools.transfer` is the client.
+
+The calls are stateless and idempotent, so the client can repeat any of them on any node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+import msgspec
+
+from cluster.documents.state.values.blob import FILE_BYTES_MAX, UPLOAD_DIGITS
+from cluster.errors import (
+    ArchiveDamaged,
+    DocumentExists,
+    InvalidRequest,
+    OutcomeUnknown,
+    RejectedError,
+    Unavailable,
+)
+from cluster.foundation.session.operations import Kind, Operation, Reply
+from cluster.ids import DocumentId, check_key
+from cluster.node.admin.context import AdminContext, Row, named_document
+from cluster.node.system_document import COMMAND_TIMEOUT_MS, send_until_answered
+from cluster.shard.apply.imports import ImportOrder
+from cluster.shard.archive.objects import Objects
+from cluster.shard.archive.packs import decode_pack
+from cluster.shard.model.decoders import of_json
+from cluster.shard.model.document import decode_record
+from cluster.shard.model.entries import RULES, importer_of
+from cluster.shard.model.usage import ACCOUNTS
+from cluster.shard.reads.export_pages import Exported, ExportPage
+from cluster.shard.storage.keys import record_name
+
+DOCUMENTS_MAX: Final = 512
+"""The maximum number of documents in one import call."""
+EXPORT_PROTOCOL: Final = 4
+"""The first version of the peer protocol that has EXPORT."""
+
+_page_of: Final = of_json(ExportPage, Unavailable, "cannot decode the page from the shard's leader")
+
+
+async def _deployed(context: AdminContext, space: str, wanted: set[bytes]) -> set[bytes]:
+    """Return a space's code hashes, refreshing the metadata first if a wanted one is unknown. Raises UnknownSpace."""
+    metadata = context.core.metadata
+    known = metadata.find_space(space)
+    if known is None or wanted - {each.code_hash for each in known.walked}:
+        await context.system_document.catch_up()
+    return {each.code_hash for each in metadata.space(space).walked}
+
+
+# -- export ----------------------------------------------------------------------------------------------------------------
+
+
+async def export_documents(context: AdminContext, request: Row, principal: str) -> Row:
+    """AdminService.ExportDocuments."""
+    space, key = request["space"], request["key"]
+    if key:
+        check_key(key)
+    if old := sorted(node for node, version in context.versions().items() if version < EXPORT_PROTOCOL):
+        raise InvalidRequest(f"cannot export while an older release is running on {', '.join(old)}; upgrade all nodes first")
+    await _deployed(context, space, set())
+    operation = Operation(1, Kind.EXPORT, space, key, principal)
+    operation.page_token, operation.page_size = request["page_token"].encode(), request["limit"]
+    page = _page_of((await send_until_answered(context.ask, operation, keyed=False)).payload)
+    for pack in dict.fromkeys(each.pack for each in page.documents if each.pack):
+        await _read_cold(context, space, [each for each in page.documents if each.pack == pack], principal)
+    codes = await _deployed(context, space, {each.code_hash for each in page.documents if not each.problem})
+    return {"documents": [_exported_row(each, codes) for each in page.documents], "next_page_token": page.next_page_token}
+
+
+def _exported_row(document: Exported, codes: set[bytes]) -> Row:
+    if document.problem or document.code_hash not in codes:
+        return {"key": document.key, "problem": document.problem or "its code is older than all retained deployments"}
+    return {
+        "key": document.key,
+        "position": {"epoch": document.epoch, "index": document.index},
+        "code_hash": document.code_hash,
+        "state": document.state,
+        "frozen": document.frozen,
+    }
+
+
+async def _read_cold(context: AdminContext, space: str, documents: list[Exported], principal: str) -> None:
+    """Fill in the states of cold documents that share a pack. They stay cold if this node can read the archive."""
+    if context.read_archive is None:
+        await asyncio.gather(*[_load(context, space, each.key, principal) for each in documents])
+        raise Unavailable("cold documents are being loaded from the archive")
+    pack = documents[0].pack
+    problem = f"{pack} does not contain it"
+    try:
+        records = await context.read_archive(partial(_read_pack, context.cluster_id, pack))
+    except ArchiveDamaged as error:
+        records, problem = {}, error.message
+    for document in documents:
+        if (body := records.get(record_name(DocumentId(space, document.key)))) is None:
+            document.problem = f"it is cold, and the archive is damaged: {problem}"
+        else:
+            document.state = decode_record(body).state
+
+
+def _read_pack(cluster: str, pack: str, objects: Objects) -> dict[bytes, bytes]:
+    return dict(decode_pack(pack, objects.read(pack), cluster).records)
+
+
+async def _load(context: AdminContext, space: str, key: str, principal: str) -> None:
+    with suppress(RejectedError):  # even a rejected read loads the document
+        await send_until_answered(context.ask, Operation(1, Kind.READ, space, key, principal), keyed=False)
+
+
+async def export_file(context: AdminContext, request: Row, principal: str) -> Row:
+    """AdminService.ExportFile."""
+    operation = Operation(1, Kind.EXPORT, *named_document(request), principal, f"{request['hash']}/{request['chunk'] + 1}")
+    return {"data": (await send_until_answered(context.ask, operation, keyed=False)).payload}
+
+
+# -- import ----------------------------------------------------------------------------------------------------------------
+
+
+async def _check_importable(context: AdminContext, space: str) -> None:
+    if space == ACCOUNTS:
+        raise InvalidRequest("cannot import into the built-in space for accounts")
+    if not RULES[context.core.metadata.semantics].imports:
+        await context.system_document.catch_up()
+    if not RULES[context.core.metadata.semantics].imports:
+        raise InvalidRequest("cannot import while nodes of an older release may join; run `moot node finish-upgrade` first")
+
+
+async def import_documents(context: AdminContext, request: Row, principal: str) -> Row:
+    """AdminService.ImportDocuments. It makes one attempt for each document, and leaves retries to the client."""
+    space, documents = request["space"], request["documents"]
+    if len(documents) > DOCUMENTS_MAX:
+        raise InvalidRequest(f"at most {DOCUMENTS_MAX} documents can be imported in one call")
+    wanted = {each["code_hash"] for each in documents if each["state"]}
+    if unknown := wanted - await _deployed(context, space, wanted):
+        raise InvalidRequest(f"the code {min(unknown).hex()[:64]} was never deployed to the space {space}")
+    await _check_importable(context, space)
+    operations = [_operation(number, space, each, principal) for number, each in enumerate(documents, 1)]
+    replies = {each.id: each for each in await context.ask_batch(operations, COMMAND_TIMEOUT_MS)} if operations else {}
+    return {"results": [_result(each, replies.get(each.id)) for each in operations], "principal": principal}
+
+
+def _operation(number: int, space: str, document: Row, principal: str) -> Operation:
+    check_key(key := document["key"])
+    if not document["state"]:
+        return Operation(number, Kind.CREATE, space, key, principal, payload=document["arguments"])
+    code, uploads = document["code_hash"].hex(), dict(sorted(document["uploads"].items()))
+    for upload in uploads.values():
+        _check_upload(upload)
+    order = ImportOrder(document["index"], code, document["state"], document["frozen"], uploads)
+    return Operation(number, Kind.IMPORT, space, key, principal, payload=msgspec.json.encode(order))
+
+
+def _result(operation: Operation, reply: Reply | None) -> Row:
+    if reply is None:
+        return {"reason": Unavailable.reason, "message": "the shard's leader did not respond in time", "retryable": True}
+    if (failure := reply.failure) is None:
+        return {}
+    if failure.reason == DocumentExists.reason and (operation.kind == Kind.CREATE or "same" in failure.details):
+        return {"existed": True}
+    retryable = failure.retryable or failure.reason == OutcomeUnknown.reason
+    logged = f" (error {failure.details['error_id']} in `moot space errors`)" if failure.details.get("error_id") else ""
+    return {"reason": failure.reason, "message": failure.message + logged, "retryable": retryable}
+
+
+def _check_upload(upload: str) -> None:
+    if not re.fullmatch(f"[0-9a-f]{{{UPLOAD_DIGITS}}}", upload):
+        raise InvalidRequest(f"the upload ID must have {UPLOAD_DIGITS} hexadecimal digits")
+
+
+async def import_file(context: AdminContext, request: Row) -> Row:
+    """AdminService.ImportFile."""
+    document, size, offset, data = named_document(request), request["size"], request["offset"], request["data"]
+    _check_upload(request["upload"])
+    if not data or not offset + len(data) <= size <= FILE_BYTES_MAX:
+        raise InvalidRequest(f"the chunk must be part of a file of at most {FILE_BYTES_MAX} bytes")
+    await _deployed(context, document.space, set())
+    await _check_importable(context, document.space)
+
+    async def send(at: int, chunk: bytes) -> None:
+        operation = Operation(1, Kind.UPLOAD, *document, importer_of(document.space), request["upload"], chunk)
+        operation.size, operation.offset = size, at
+        await send_until_answered(context.ask, operation, keyed=False)
+
+    if offset == 0:
+        await send(-1, b"")
+    await send(offset, data)
+    if offset + len(data) == size:
+        await send(size, b"")
+    return {}

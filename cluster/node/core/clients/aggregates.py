@@ -1,0 +1,223 @@
+"""Scatter-gather queries for aggregates, index pages and feeds: queries all shard leaders and merges their partial results.
+
+Identical queries that arrive together share one round. A query that arrives during a round waits for the next one, because its
+result must include every write that was acknowledged before it. The cost is thus independent of the number of clients.
+
+Invariant: each document is counted once, at one position. A round queries every shard of one shard map for its whole range, and
+a shard that has since split rejects the query. If any partial result is missing, the query fails and the client retries.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from dataclasses import dataclass
+from typing import NamedTuple
+
+import msgspec
+
+from cluster.documents.runtime import Aggregated, Merged
+from cluster.errors import ClusterError, InvalidRequest, PermissionDenied, Unavailable
+from cluster.foundation.payloads import Relayed
+from cluster.foundation.session.operations import Delta, Failure, Kind, Operation, Reply
+from cluster.ids import SYSTEM_SHARD
+from cluster.node.core.clients.feeds import MergedChanges, mark_of
+from cluster.node.core.clients.listings import check_may_list
+from cluster.node.core.clients.streams import Streams
+from cluster.node.core.context import CoreContext
+from cluster.shard.reads.changes import PUBLIC
+from cluster.shard.reads.totals import Part
+from cluster.shard.refusals import failure_for_clients
+
+MERGED_BYTES = 64 * 1024
+"""The bytes of partial results to merge per turn. Merging this much takes a few milliseconds."""
+
+Asker = tuple[int, int]
+"""A client's request, identified by its stream number and operation ID."""
+
+
+class Question(NamedTuple):
+    """The identity of a query on an aggregate, a secondary index or a feed. Requests with the same identity share one result.
+
+    name: the name of the aggregate or index.
+    page: for an index, the requested page. For a feed, the token from which to resume.
+    who: the principal that sent the query, if the index's results depend on the principal. Otherwise empty.
+    public: whether a feed has only the documents that a public index shows.
+    """
+
+    space: str
+    name: str
+    page: bytes
+    who: str
+    public: bool = False
+
+
+@dataclass(slots=True)
+class _Round:
+    """One scatter-gather execution of a query across the shards, shared by all clients that are waiting for it.
+
+    missing: the number of partial results that have not been merged yet.
+    left_out: the number of documents that are excluded from the result (see `Part`).
+    """
+
+    question: Question
+    merged: Merged
+    askers: list[Asker]
+    missing: int = 0
+    complete: bool = True
+    left_out: int = 0
+
+    def answer(self) -> bytes:
+        """Encode the response for clients. An aggregate's result supplies its own `left_out`."""
+        return msgspec.json.encode({"complete": self.complete, "left_out": self.left_out, **self.merged.result()})
+
+
+class Aggregates:
+    """A background task that runs the aggregate, index and feed queries of this node's clients across all shards."""
+
+    def __init__(self, context: CoreContext, streams: Streams) -> None:
+        self._gates = context.gates
+        self._node = context.node
+        self._router = context.router
+        self._metadata = context.metadata
+        self._programs = context.programs
+        self._cluster_id = context.cluster_id
+        self._streams = streams
+        self.deadline_ms = math.inf  # this task has no timers
+        streams.answer_here(Kind.QUERY, lambda number, query: self._asked.append((number, query)))
+        self._asked: list[tuple[int, Operation]] = []
+        """The queries received since the last tick, with their stream numbers."""
+        self._waiting: dict[Question, list[Asker]] = {}
+        """The requests that are waiting for the next round of each query."""
+        self._admitted_by: dict[Question, bytes] = {}
+        """For each waiting query, the hash of the code whose gate admitted its first request."""
+        self._next: list[Question] = []
+        """The waiting queries that have no round in progress."""
+        self._running: set[Question] = set()
+        self._rounds: dict[int, _Round] = {}
+        """The rounds in progress, by the number of the internal stream that queries the shards."""
+        self._arrived: deque[tuple[int, Reply | Delta]] = deque()
+        """Responses from shards that have not been merged yet, with their stream numbers."""
+
+    @property
+    def busy(self) -> bool:
+        """Whether `tick` has work. This is polled often and is usually false."""
+        return bool(self._asked or self._next or self._arrived)
+
+    def tick(self, now_ms: float) -> None:
+        """Admit new queries, merge partial results, and start every round that can start."""
+        queries, self._asked = self._asked, []
+        for number, query in queries:
+            try:
+                question = self.admitted(query)
+            except ClusterError as error:
+                self._answer([(number, query.id)], b"", failure_for_clients(error), now_ms)
+                continue
+            if question not in self._waiting and question not in self._running:
+                self._next.append(question)
+            self._waiting.setdefault(question, []).append((number, query.id))
+            self._admitted_by.setdefault(question, self._metadata.space(question.space).code_hash)
+        merged_bytes = 0
+        while self._arrived and merged_bytes < MERGED_BYTES:
+            number, reply = self._arrived.popleft()
+            if number in self._rounds:
+                merged_bytes += self._merge(number, reply, now_ms)
+        questions, self._next = self._next, []
+        for question in questions:
+            self._begin(question, self._waiting.pop(question), now_ms)
+
+    def _answer(self, askers: list[Asker], payload: bytes, failure: Failure | None, now_ms: float) -> None:
+        for number, query in askers:
+            self._streams.answered(number, self._node, [], [Reply(query, payload=Relayed(payload), failure=failure)], now_ms)
+
+    def admitted(self, query: Operation) -> Question:
+        """Authorize a query and return its identity. Raises PermissionDenied, or an error from `find` or `Aggregated.page`."""
+        _, aggregate, index = self.find(query.space, query.aggregate)
+        if not self._gates.admits(aggregate.admits, query.space, query.principal):
+            raise PermissionDenied("access denied by the aggregate's gate")
+        if not index:
+            public = bool(query.page) and self._needs_public_feed(query, aggregate)
+            return Question(query.space, query.aggregate, query.page, "", public)
+        personal = aggregate.page(index, query.page).personal
+        return Question(query.space, query.aggregate, query.page, query.principal if personal else "")
+
+    def _needs_public_feed(self, query: Operation, aggregate: Aggregated) -> bool:
+        """Whether the caller may not have the full feed, which reveals every key. Raises PermissionDenied if it has neither."""
+        try:
+            check_may_list(self._metadata, self._programs, self._gates, query.space, query.principal)
+        except PermissionDenied:
+            if not aggregate.has_public_index:
+                raise
+            return True
+        return False
+
+    def find(self, space: str, name: str) -> tuple[bytes, Aggregated, str]:
+        """Resolve `name` to the space's code hash, the aggregate, and the name of the index, if any.
+
+        Raises InvalidRequest, UnknownSpace or CodeMissing.
+        """
+        wanted, _, index = name.partition(".")
+        code_hash = self._metadata.space(space).code_hash
+        aggregates = self._programs.get(code_hash).aggregates
+        if wanted not in aggregates:
+            raise InvalidRequest(f"{space} has no aggregate {wanted[:64]!r}; available: {', '.join(aggregates) or 'none'}")
+        return code_hash, aggregates[wanted], index
+
+    def _begin(self, question: Question, askers: list[Asker], now_ms: float) -> None:
+        """Start a round by sending the query to the shards."""
+        space, name, page, who, public = question
+        admitted_by = self._admitted_by.pop(question)
+        try:
+            code_hash, aggregate, index = self.find(space, name)
+            if code_hash != admitted_by:  # the new gate may deny access, or the new index may be personal
+                raise Unavailable("the space's code changed while the query was waiting", retry_after_ms=20)
+            shards = [shard for shard in self._router.map.shards if shard.shard != SYSTEM_SHARD]
+            merged: Merged
+            if page and not index:
+                after = msgspec.json.decode(page, type=str)
+                merged = changes = MergedChanges(mark_of(self._cluster_id, space, name), after, shards)
+                parts = changes.asked
+            else:
+                merged = aggregate.page(index, page) if index else aggregate.total()
+                parts = [(shard, page) for shard in shards]
+        except ClusterError as error:
+            self._answer(askers, b"", failure_for_clients(error), now_ms)
+            return
+        self._running.add(question)
+        number = self._streams.open(self._keep)
+        asked = self._rounds[number] = _Round(question, merged, askers)
+        for shard, wanted in parts:
+            asked.missing += 1
+            part = Operation(asked.missing, Kind.QUERY, space, "", who)
+            part.aggregate = name + PUBLIC if public else name
+            part.page, part.code_hash, part.shard_end = wanted, code_hash, shard.end
+            self._streams.submit_to(number, shard.shard, part, now_ms)
+
+    def _keep(self, number: int, events: list[Reply | Delta], _: float) -> None:
+        """Queue responses from shards for the next `tick`."""
+        self._arrived += [(number, event) for event in events]
+
+    def _merge(self, number: int, reply: Reply | Delta, now_ms: float) -> int:
+        """Merge one shard's response and return its size. The last response or the first failure ends the round."""
+        asked = self._rounds[number]
+        assert isinstance(reply, Reply), "nothing is watched on this stream"
+        if reply.failure is not None and asked.question.public and reply.failure.reason == InvalidRequest.reason:
+            error = Unavailable("a feed without `listing` waits until all shard leaders are upgraded", retry_after_ms=1_000)
+            reply.failure = failure_for_clients(error)
+        if reply.failure is None:
+            part = _decode_part(reply.payload)
+            asked.complete &= part.upgraded
+            asked.left_out += part.left_out
+            asked.merged.absorb(bytes(part.merged))
+            asked.missing -= 1
+        if reply.failure is not None or not asked.missing:
+            del self._rounds[number]
+            self._running.remove(asked.question)
+            if asked.question in self._waiting:
+                self._next.append(asked.question)
+            self._streams.close(number)
+            self._answer(asked.askers, b"" if reply.failure else asked.answer(), reply.failure, now_ms)
+        return len(reply.payload)
+
+
+_decode_part = msgspec.json.Decoder(Part).decode

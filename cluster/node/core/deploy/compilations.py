@@ -1,0 +1,199 @@
+"""Tracks which nodes have compiled which code. A leader upgrades documents only to code that a quorum of its voters can run.
+
+A node compiles new code as soon as it learns of the deployment, and notifies its peers. If a leader missed that notification or
+has restarted since, it asks when it needs to know. No messages are sent unless there is a deployment.
+
+In a large cluster, a node notifies and asks only its neighbors: the peers with which it shares a Raft group.
+
+If the code must first be analyzed in the background (see analyses.py), these steps follow when the analysis completes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+
+from cluster.errors import ApplyHalted, CodeMissing, StorageDamaged
+from cluster.ids import NodeId, is_router
+from cluster.node.core.context import CoreContext
+from cluster.shard.messages.ready import CompiledItem, CompileRequest
+from cluster.shard.model.code.deployments import Space
+
+_NEVER = float("inf")
+
+ASK_AGAIN_MS = 1_000.0
+"""The retry interval for peers that have not confirmed a compilation."""
+
+
+class CompilationExchange:
+    """A background task that compiles newly deployed code and tracks which peers have compiled it."""
+
+    def __init__(self, context: CoreContext) -> None:
+        self._node = context.node
+        self._peers = context.peers
+        self._connected = context.connected
+        self._pacer = context.pacer
+        self._replicas = context.replicas
+        self._metadata = context.metadata
+        self._programs = context.programs
+        self._compilations = context.programs.compilations
+        self._schedule = context.schedule
+        self._turn = context.turn
+        self._known = context.metadata.codes
+        self._deployments = _deployments(context.metadata.current.spaces)
+        self._new: list[bytes] = []
+        self._unanalysed: set[bytes] = set()
+        """Code that is awaiting analysis, and that must be announced to peers once it is compiled."""
+        self._asked: dict[bytes, float] = {}
+        self._askers: dict[bytes, set[NodeId]] = {}
+        """The peers that asked about code before this node could compile it."""
+        self._neighbors: set[NodeId] = set()
+        """The connected neighbors in the latest heartbeat round."""
+
+    @property
+    def busy(self) -> bool:
+        """Whether there is code to compile."""
+        return bool(self._new)
+
+    @property
+    def deadline_ms(self) -> float:
+        """When peers must be asked again."""
+        if not self._compilations.wanted:
+            return _NEVER
+        return min(self._asked.get(code_hash, 0.0) for code_hash in self._compilations.wanted) + ASK_AGAIN_MS
+
+    def decided(self) -> None:
+        """Handle a change of the cluster metadata by scheduling any new code for compilation in the next turn."""
+        if is_router(self._node):
+            return  # no leader waits for a router, which compiles code only when a query needs it
+        codes, spaces = self._metadata.codes, self._metadata.current.spaces
+        deployments = _deployments(spaces)
+        if deployments != self._deployments:
+            # A rollback or a second space can deploy known code, which still needs compiling if the node has restarted.
+            given = {space.code_hash for space in spaces if self._deployments.get(space.name) != space.deployments}
+            new = (codes - self._known) | (given - self._compilations.own)
+            self._new = sorted(new.union(self._new))  # deferred: the bundle is written with this turn's batch
+            self._compilations.arriving |= new
+            self._known, self._deployments = codes, deployments
+            self._unanalysed &= codes
+            self._askers = {code: nodes for code, nodes in self._askers.items() if code in codes}
+        self.touch_watched()
+
+    def _compile(self, code_hash: bytes) -> bool:
+        """Compile code if necessary and notify the peers. Returns whether this node can run it."""
+        try:
+            engine = self._programs.get(code_hash).engine
+        except CodeMissing:
+            if code_hash not in self._programs.missing:
+                self._unanalysed.add(code_hash)
+            return False
+        except (ApplyHalted, StorageDamaged):
+            return False
+        if engine:
+            self._compilations.engines[code_hash] = engine
+        self._compilations.heard(self._node, code_hash, engine)
+        if code_hash not in self._compilations.own:
+            self._compilations.own.add(code_hash)
+            interested = self._pacer.neighbors() | self._askers.pop(code_hash, set())
+            for peer in sorted(self._connected & interested if self._pacer.enabled else self._connected):
+                self._turn.send_now(peer, self._report(code_hash))
+        return True
+
+    def notify_new_neighbors(self) -> None:
+        """Report all compiled code to new neighbors, so that moving a replica does not delay upgrades."""
+        before, self._neighbors = self._neighbors, self._pacer.neighbors() & self._connected
+        for peer in sorted(self._neighbors - before):
+            for code_hash in sorted(self._compilations.own):
+                self._turn.send_now(peer, self._report(code_hash))
+
+    def ask(self, node: NodeId, code_hash: bytes) -> None:
+        """Ask a peer to report when it has compiled some code."""
+        self._turn.send_now(node, CompileRequest(code_hash))
+
+    def _report(self, code_hash: bytes) -> CompiledItem:
+        return CompiledItem(code_hash, self._compilations.engines.get(code_hash, ""))
+
+    def _compile_new(self, code_hash: bytes) -> None:
+        """Compile newly deployed code, and schedule a retry if that fails."""
+        if not self._compile(code_hash) and code_hash not in self._unanalysed:
+            self._compilations.want(code_hash)
+        self.touch_watched()
+
+    def analysed(self, code_hash: bytes) -> None:
+        """Compile code whose analysis has completed. This happens immediately, because the loader caches few analyses."""
+        if code_hash in self._unanalysed:
+            self._unanalysed.discard(code_hash)
+            self._compile_new(code_hash)
+        elif code_hash in self._metadata.codes:
+            with suppress(CodeMissing, ApplyHalted, StorageDamaged):  # waiting callers get the error when they retry
+                self._programs.get(code_hash)
+        self.retry_apply()
+
+    def retry_apply(self) -> None:
+        """Resume the replicas that were waiting for code."""
+        for replica in self._replicas.values():
+            if replica.retry_apply():
+                self._schedule.ready[replica.id] = None
+
+    def tick(self, now_ms: float) -> None:
+        """Compile new code, and ask peers about code that local leaders are waiting for."""
+        if self._new:
+            self._compile_new(self._new.pop(0))  # one per turn, so that other work is not delayed
+        if not self._compilations.wanted:
+            return
+        for code_hash in list(self._compilations.wanted):
+            if now_ms - self._asked.get(code_hash, float("-inf")) < ASK_AGAIN_MS:
+                continue
+            revision = self._compilations.revision
+            own = self._compile(code_hash)
+            if self._compilations.revision != revision:
+                self.touch_watched()
+            peers = self._pacer.neighbors() if self._pacer.enabled else self._peers
+            unheard = [peer for peer in peers if not self._compilations.has(peer, code_hash)]
+            if own and not unheard:
+                self._settle(code_hash)
+                continue
+            self._asked[code_hash] = now_ms
+            for peer in sorted(self._connected.intersection(unheard)):
+                self.ask(peer, code_hash)
+
+    def _settle(self, code_hash: bytes) -> None:
+        self._compilations.wanted.pop(code_hash, None)
+        self._asked.pop(code_hash, None)
+
+    def on_request(self, node: NodeId, item: CompileRequest, now_ms: float) -> None:
+        """Respond to a peer that is waiting for this code. Code that no space uses is ignored."""
+        if item.code_hash not in self._metadata.codes:
+            return
+        if self._compile(item.code_hash):
+            self._turn.send_now(node, self._report(item.code_hash))
+        else:
+            self._askers.setdefault(item.code_hash, set()).add(node)
+
+    def on_compiled(self, node: NodeId, item: CompiledItem, now_ms: float) -> None:
+        """Record that a peer has compiled some code.
+
+        If the peer learned of the deployment last, it ignored this node's earlier notification. That notification is therefore
+        repeated, so that leaders on the peer can upgrade documents immediately.
+        """
+        if item.code_hash in self._metadata.codes and self._compilations.heard(node, item.code_hash, item.engine):
+            if item.code_hash in self._compilations.own:
+                self._turn.send_now(node, self._report(item.code_hash))
+            self.touch_watched()
+
+    def disconnected(self, node: NodeId) -> None:
+        """Discard what a peer has compiled, because it may have restarted."""
+        self._compilations.forget_node(node)
+
+    def touch_watched(self) -> None:
+        """Trigger the upgrade of watched documents. Other documents are upgraded on their next use."""
+        for shard in self._schedule.watched:
+            replica = self._replicas[shard]
+            if replica.leads and len(replica.fanout):
+                replica.cache.touch_watched(replica.fanout.documents)
+                self._schedule.ready[shard] = None
+
+
+def _deployments(spaces: Iterable[Space]) -> dict[str, int]:
+    """Return each space's deployment counter, which increases with every deployment and rollback."""
+    return {space.name: space.deployments for space in spaces}

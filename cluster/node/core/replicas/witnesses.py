@@ -1,0 +1,118 @@
+"""Asks running replicas whether they cover a label, and answers such queries. The shard map only suggests whom to ask.
+
+Invariant: a witness was running after the labelled data had left service, because its response repeats the label. Data that
+has left service, or is about to, never answers. Of all destroyed copies, the last to leave service therefore still has its
+witnesses.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+
+from cluster.ids import SYSTEM_SHARD, NodeId
+from cluster.node.core.context import CoreContext
+from cluster.node.core.replicas.labels import covers, has_entries, within
+from cluster.node.core.replicas.registry import HeldReplicas, is_faulty, is_unsettled
+from cluster.node.core.snapshot.retired_history import RetiredHistory
+from cluster.shard.files.state import Files
+from cluster.shard.map.map import Shard
+from cluster.shard.messages.copies import CopyQuery, CopyReply, Label
+from cluster.shard.recovery.sources import recovered_replica
+
+COPIES_PROTOCOL_VERSION = 4
+"""The first peer protocol version whose nodes can decode a `CopyQuery`."""
+
+Part = tuple[Shard, Label]
+"""A shard, and the part of a label that is in its range."""
+
+
+class Witnesses:
+    """The component that collects and gives testimony about copies.
+
+    is_ending: see `QuorumRecovery.is_ending`. Set once that component exists.
+    knows_copies: whether a connected peer supports COPIES_PROTOCOL_VERSION.
+    """
+
+    def __init__(self, context: CoreContext, files: Files, held: HeldReplicas, history: RetiredHistory) -> None:
+        self._context = context
+        self._files = files
+        self._held = held
+        self._history = history
+        self.is_ending: Callable[..., bool] = lambda shard, line: False
+        self.knows_copies: Callable[[NodeId], bool] = lambda node: True
+        self._replies: dict[Label, dict[NodeId, CopyReply]] = {}
+        """The labels that were queried in this round, with the responses so far."""
+        self._unlabelled: dict[CopyQuery, dict[NodeId, CopyReply]] = {}
+        """This round's responses from nodes of release 0.4."""
+
+    def parts(self, labels: Iterable[Label]) -> Iterator[Part]:
+        """Divide labels among the shards that own their hashes now."""
+        known = self._context.router.map
+        for label in labels:
+            if not label.end:
+                yield known.shard(SYSTEM_SHARD), label
+            for shard in known.overlapping(label.start, label.end):
+                yield from ((shard, each) for each in within([label], shard.start, shard.end))
+
+    def begin_round(self) -> None:
+        """Discard all responses, so that a node that is down confirms nothing."""
+        self._replies, self._unlabelled = {}, {}
+
+    def ask(self, labels: Iterable[Label]) -> None:
+        """Query the local replicas and the voters of the labels' hashes, unless they have been queried in this round."""
+        context = self._context
+        for shard, label in [each for each in self.parts(labels) if each[1] not in self._replies]:
+            self._replies[label] = {}
+            for place in shard.replicas:
+                if place.node != context.node and place.node in context.connected and self.knows_copies(place.node):
+                    context.turn.send_now(place.node, CopyQuery(shard.shard, place.replica, shard.end, label))
+            if (local := context.replicas.get(shard.shard)) is not None:
+                self.on_query(context.node, CopyQuery(shard.shard, local.replica, shard.end, label), 0.0)
+
+    def covering(self, shard: Shard, label: Label) -> set[NodeId]:
+        """Return the nodes that have confirmed in this round that they cover a part."""
+        replies, own = self._replies.get(label, {}), self._context.node
+        if own in replies and replies[own].covers:  # it may have left service since, because the copy is its duplicate
+            self.on_query(own, replies.pop(own).query, 0.0)
+        found = {node for node, reply in replies.items() if reply.covers}
+        # A voter of release 0.4 cannot compare labels. It counts only if all voters respond, and the shard has one timeline.
+        older = {node for node, reply in self._older_replies(shard).items() if reply.has_history}
+        is_unforked = not label.line and not any(recovered_replica(place.replica) for place in shard.replicas)
+        return found | older if is_unforked and len(found | older) >= len(shard.replicas) else found
+
+    def responding(self, shard: Shard, label: Label) -> set[NodeId]:
+        """Return the nodes that have responded in this round, and thus have a healthy replica of a part's shard."""
+        return {*self._replies.get(label, ()), *self._older_replies(shard)}
+
+    def _older_replies(self, shard: Shard) -> dict[NodeId, CopyReply]:
+        queries = [CopyQuery(shard.shard, place.replica, shard.end) for place in shard.replicas]
+        return {node: reply for query in queries for node, reply in self._unlabelled.get(query, {}).items()}
+
+    def on_query(self, node: NodeId, item: CopyQuery, now_ms: float) -> None:
+        """Respond if the local replica is healthy, stays in service, and has all the data that it can get."""
+        context, label = self._context, item.label
+        replica = context.replicas.get(item.shard)
+        if replica is None or not replica.raft.configuration.voters or is_unsettled(replica) or is_faulty(replica):
+            return
+        end = self._held.narrowing.get(item.shard, replica.cache.interval[1])
+        is_asked = (replica.replica, end) == (item.replica, item.end) if label is None else label.end <= end
+        # The operator may abandon a plan, and its timeline then elects a leader again.
+        is_ending = replica.raft.leader is None and self.is_ending(item.shard, replica.raft.configuration.lineage.line)
+        if not is_asked or is_ending:
+            return
+        has_copied = label is not None and has_entries(replica, label) and self._history.offer(replica, node, label)
+        is_covered = label is not None and covers(replica, label, self._files, has_copied_history=has_copied)
+        if replica.stored.expects_history and not is_covered:
+            return
+        reply = CopyReply(item, replica.stored.lacking is None, is_covered)
+        if node == context.node:
+            self.on_reply(node, reply, now_ms)
+        else:
+            context.turn.send_when_durable(node, reply)
+
+    def on_reply(self, node: NodeId, item: CopyReply, now_ms: float) -> None:
+        """Record a response."""
+        if item.query.label is None:
+            self._unlabelled.setdefault(item.query, {})[node] = item
+        elif item.query.label in self._replies:
+            self._replies[item.query.label][node] = item

@@ -1,0 +1,383 @@
+"""Sends snapshots and history. A chunk is sent when the receiver has requested it and the node's rate limit allows it.
+
+During a transfer, the sender's log retains the entries that the receiver will replay. After an interruption, it retains them
+for a while, as for a lagging follower, so that the transfer can resume (see `cluster.shard.compaction`). If those entries
+outgrow both the node's budget and the snapshot, they are truncated and the transfer starts over
+(`cluster.node.core.retention.log_budget`).
+
+Invariant: each transfer has at most one chunk in flight, and at most TRANSFERS_MAX run concurrently. Only the latest request
+from each replica is kept.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import msgspec
+from msgspec import Struct
+
+from cluster.errors import InvalidRequest, StorageDamaged
+from cluster.foundation.decoding import UNDECODABLE
+from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId
+from cluster.node.core.containment import WorkFor
+from cluster.node.core.snapshot.rate_limit import TokenBucket
+from cluster.raft import configuration
+from cluster.raft.messages import SnapshotMeta
+from cluster.shard.map.hashing import HASH_SPACE
+from cluster.shard.messages.ready import (
+    HistoryChunk,
+    HistoryPull,
+    ReadyBuilder,
+    SnapshotChunk,
+    SnapshotClose,
+    SnapshotOpening,
+    SnapshotPull,
+)
+from cluster.shard.model.purge_summary import Floor
+from cluster.shard.persistence.snapshot import Lacking
+from cluster.shard.replica import ShardReplica
+from cluster.shard.split import is_unconfirmed
+
+_NEVER = float("inf")
+
+CHUNK_BYTES = 512 * 1024
+"""The size of one chunk, small enough that reading and sending it does not delay a turn or other frames for long."""
+
+TRANSFERS_MAX = 2
+"""The maximum number of concurrent snapshot transfers per node, in each direction. Other replicas wait."""
+
+SILENT_PATIENCES = 10
+"""A transfer is abandoned if its receiver sends no request for this multiple of `patience_ms`.
+
+It exceeds the receiver's maximum interval between two requests (see `cluster.node.core.snapshot.receiver`).
+"""
+
+Place = tuple[ShardId, ReplicaId]
+
+
+class SnapshotEnd(Struct, frozen=True, array_like=True):
+    """The trailer of a snapshot, which is sent with its last chunk.
+
+    meta: the snapshot's log position.
+    now_ms: the shard's time at that position.
+    doubted: whether some of the snapshot's checkpoints may belong to diverged documents. If so, the receiver's copies of these
+    checkpoints do not count toward a majority when replicas are compared.
+    start, end: the shard's hash range when the last checkpoint was read. Documents outside it may be missing from the snapshot,
+    even if the receiver finds commands for them in the log.
+    floors: the sender's floors, by space (`cluster.shard.model.purge_summary`).
+    """
+
+    meta: SnapshotMeta
+    now_ms: int
+    doubted: bool
+    start: int
+    end: int
+    floors: dict[str, Floor] = {}
+
+
+def decode_end(body: bytes) -> SnapshotEnd | None:
+    """Decode and validate a snapshot trailer from a peer. Returns None if it is invalid."""
+    try:
+        end = msgspec.msgpack.decode(body, type=SnapshotEnd)
+    except UNDECODABLE:
+        return None
+    try:
+        configuration.check(end.meta.configuration)
+    except InvalidRequest:
+        return None
+    meta = end.meta
+    sound = 0 <= meta.configured <= meta.index and min(meta.index, meta.term) > 0 and end.now_ms >= 0
+    sound = sound and 0 <= end.start <= end.end <= HASH_SPACE
+    return end if sound else None
+
+
+@dataclass(slots=True)
+class _Outgoing:
+    """The state of one snapshot transfer that this node is sending to the replica `peer`.
+
+    number: the ID of the transfer between the two nodes.
+    point: the snapshot's log index.
+    heard_ms: when the receiver last requested a chunk.
+    pull: the receiver's latest request, until it is answered.
+    after: the key after which the requested chunk starts.
+    doubted: whether a document was suspected of divergence when the transfer began.
+    offered: whether the snapshot has been offered to the receiver. Before the offer, the sender writes checkpoints so that all
+    changes up to `point` are on disk.
+    sent_bytes: the size of the chunks sent so far.
+    """
+
+    replica: ShardReplica
+    peer: ReplicaId
+    number: int
+    point: LogIndex
+    heard_ms: float
+    doubted: bool
+    offered: bool = False
+    pull: SnapshotPull | None = None
+    after: bytes = b""
+    sent_bytes: int = 0
+
+
+class SnapshotSender:
+    """Sends snapshots and history from all replicas of one node, under a shared rate limit.
+
+    patience_ms: about one election timeout. A transfer is abandoned if the receiver requests nothing for SILENT_PATIENCES *
+    `patience_ms`.
+    responds: returns whether a given peer is reachable in both directions: the peer's heartbeats arrive, and it acknowledges
+    this node's heartbeats. A transfer starts only if the receiver is reachable.
+    """
+
+    def __init__(self, bucket: TokenBucket, patience_ms: float, chunk_bytes: int, responds: Callable[[NodeId], bool]) -> None:
+        self._bucket = bucket
+        self._responds = responds
+        self._chunk_bytes = chunk_bytes
+        self._patience_ms = patience_ms
+        self._silence_ms = patience_ms * SILENT_PATIENCES
+        self._outgoing: dict[Place, _Outgoing] = {}
+        self._waiting: dict[Place, tuple[ShardReplica, bool]] = {}
+        """Transfers that are waiting for a free slot, each with whether its receiver is corrupt."""
+        self._history: dict[Place, tuple[ShardReplica, HistoryPull]] = {}
+        self._number = 0
+        self._taken_ms = -_NEVER
+        self._failed: dict[ShardId, ShardReplica] = {}
+
+    def take_failed(self) -> list[ShardReplica]:
+        """Return the replicas with a transfer that has failed since the last call."""
+        if not self._failed:
+            return []
+        failed, self._failed = self._failed, {}
+        return list(failed.values())
+
+    def taken_ms(self, now_ms: float) -> float:
+        """Return when a receiver last made progress, or `now_ms` if one is waiting for this node's rate limit."""
+        return now_ms if any(transfer.pull is not None for transfer in self._outgoing.values()) else self._taken_ms
+
+    def deadline_ms(self, now_ms: float) -> float:
+        """Return when `tick` next has work."""
+        if not (self._outgoing or self._history):
+            return _NEVER
+        if not all(transfer.offered for transfer in self._outgoing.values()):
+            return now_ms
+        due = min([transfer.heard_ms + self._silence_ms for transfer in self._outgoing.values()], default=_NEVER)
+        if self._history or any(transfer.pull is not None for transfer in self._outgoing.values()):
+            due = min(due, self._bucket.ready_at_ms(now_ms))
+        return due
+
+    # -- transfers ---------------------------------------------------------------------------------------------------
+
+    def open(self, replica: ShardReplica, peer: ReplicaId, now_ms: float, turn: ReadyBuilder, *, damaged: bool = False) -> None:
+        """Start or queue a transfer of a locally led shard to `peer`.
+
+        A queued transfer may be lost, because Raft or the corrupt replica keeps asking for as long as it needs the snapshot.
+
+        damaged: whether the receiver is a corrupt replica. It has a log, and rejects a snapshot that is older than its applied
+        state.
+        """
+        place = (replica.id, peer)
+        node = replica.members.node_of(peer)
+        doubted = bool(replica.cache.doubted)
+        if node is None or not replica.serves or replica.cache.withholds:  # do not send state that may have diverged
+            return
+        if not self._responds(node):
+            return  # the transfer would checkpoint needlessly and occupy a slot that other receivers need
+        under_way = self._outgoing.get(place)
+        if under_way is not None:
+            if under_way.offered and under_way.pull is None and now_ms - under_way.heard_ms >= self._patience_ms:
+                _send_opening(under_way, node, turn)  # the receiver may have restarted
+            return
+        if len(self._outgoing) >= TRANSFERS_MAX:
+            self._waiting[place] = (replica, damaged)
+            return
+        self._waiting.pop(place, None)
+        self._number += 1
+        point = replica.settled
+        if replica.archive is not None and not damaged:  # the receiver may lead next, and must ship the unarchived entries
+            point = max(replica.raft.snapshot.index, replica.archive.floor(point))
+        if is_unconfirmed(replica):  # the receiver may lead next, and other voters need the split entry from its log
+            point = max(replica.raft.snapshot.index, min(point, replica.raft.progress.get(peer, LogIndex(0))))
+        self._outgoing[place] = _Outgoing(replica, peer, self._number, point, now_ms, doubted)
+        resumed = replica.retention.interrupted.get(peer, point)
+        replica.retention = replica.retention.keep(peer, max(replica.raft.snapshot.index, min(point, resumed)))
+
+    def _offer(self, transfer: _Outgoing, node: NodeId, now_ms: float, turn: ReadyBuilder) -> None:
+        """Checkpoint the next documents with unsaved changes up to the transfer's index. After the last ones, send the offer.
+
+        The checkpoints are on disk in the next turn, before the first request can arrive. Only `tick` may call this, because a
+        replica that stepped later in the turn would find them neither in the unsaved set nor on disk.
+        """
+        if transfer.replica.save_some(transfer.point, turn):
+            transfer.offered = True
+            transfer.heard_ms = now_ms
+            _send_opening(transfer, node, turn)
+
+    def on_request(self, replica: ShardReplica, peer: ReplicaId, now_ms: float, turn: ReadyBuilder) -> None:
+        """Handle a corrupt replica's request for a snapshot."""
+        if replica.serves:
+            replica.cache.withhold(peer)
+        self.open(replica, peer, now_ms, turn, damaged=True)
+
+    def on_pull(self, replica: ShardReplica, pull: SnapshotPull, now_ms: float, turn: ReadyBuilder) -> None:
+        """Handle the receiver's request for the next chunk."""
+        place = (replica.id, pull.sender)
+        transfer = self._outgoing.get(place)
+        if transfer is None or transfer.number != pull.transfer:
+            _close(replica, pull.sender, pull.transfer, turn)
+        elif not replica.raft.snapshot.index <= pull.point <= transfer.point:
+            self._end(place, now_ms, turn, failed=True, told=True)
+        else:
+            transfer.heard_ms = now_ms
+            transfer.pull = pull
+            if pull.after > transfer.after:
+                transfer.after = pull.after
+                self._taken_ms = now_ms
+            replica.retention = replica.retention.keep(pull.sender, pull.point)
+
+    def on_close(self, replica: ShardReplica, close: SnapshotClose, now_ms: float, turn: ReadyBuilder) -> None:
+        """End a transfer that the receiver has completed or cannot accept now."""
+        place = (replica.id, close.sender)
+        transfer = self._outgoing.get(place)
+        if transfer is not None and transfer.number == close.transfer:
+            if close.done:
+                self._taken_ms = now_ms
+            self._end(place, now_ms, turn, failed=not close.done)
+
+    def node_lost(self, node: NodeId, now_ms: float, turn: ReadyBuilder, work_for: WorkFor) -> None:
+        """End the transfers to a disconnected node. They resume when it reconnects."""
+        for place, transfer in list(self._outgoing.items()):
+            if place in self._outgoing and transfer.replica.members.node_of(transfer.peer) == node:
+                with work_for(transfer.replica):
+                    self._end(place, now_ms, turn, failed=True)
+        for place, (replica, pull) in list(self._history.items()):
+            if replica.members.node_of(pull.sender) == node:
+                del self._history[place]
+
+    def forget(self, shard: ShardId) -> None:
+        """End the transfers of a local replica that was stopped."""
+        self._failed.pop(shard, None)
+        for places in (self._outgoing, self._waiting, self._history):
+            for place in [place for place in places if place[0] == shard]:
+                del places[place]
+
+    def on_history_pull(self, replica: ShardReplica, pull: HistoryPull, turn: ReadyBuilder) -> None:
+        """Queue a replica's request for history. This node need not be the shard's leader."""
+        node = replica.members.node_of(pull.sender)
+        # still queued: snapshots take priority and can be slow
+        if node is not None and (replica.id, pull.sender) in self._history:
+            head = (replica.id, replica.replica, pull.sender, pull.after)
+            turn.send_bulk(node, HistoryChunk(*head, [], b"", False, False, pull.last, later=True))
+        self._history[(replica.id, pull.sender)] = (replica, pull)
+
+    def tick(self, now_ms: float, turn: ReadyBuilder, work_for: WorkFor) -> None:
+        """Send requested chunks as the rate limit allows, and end transfers whose receivers have timed out."""
+        if not (self._outgoing or self._history):
+            return
+        for place, transfer in list(self._outgoing.items()):
+            if place in self._outgoing:
+                with work_for(transfer.replica):
+                    self._advance(place, transfer, now_ms, turn)
+        for place, (replica, pull) in list(self._history.items()):
+            if self._bucket.ready_at_ms(now_ms) > now_ms:
+                break
+            if self._history.pop(place, None) is not None:  # None if its replica has just failed
+                with work_for(replica):
+                    self._send_history(replica, pull, now_ms, turn)
+
+    def _advance(self, place: Place, transfer: _Outgoing, now_ms: float, turn: ReadyBuilder) -> None:
+        node = transfer.replica.members.node_of(transfer.peer)
+        point = transfer.point if transfer.pull is None else transfer.pull.point
+        if not transfer.replica.serves or node is None or point < transfer.replica.raft.snapshot.index:
+            self._end(place, now_ms, turn, failed=True, told=True)
+        elif not transfer.offered:
+            self._offer(transfer, node, now_ms, turn)
+        elif transfer.pull is not None:
+            if self._bucket.ready_at_ms(now_ms) <= now_ms:
+                self._send_chunk(place, transfer, transfer.pull, now_ms, turn)
+        elif now_ms - transfer.heard_ms >= self._silence_ms:
+            self._end(place, now_ms, turn, failed=True)
+
+    # -- chunks ------------------------------------------------------------------------------------------------------
+
+    def _send_chunk(self, place: Place, transfer: _Outgoing, pull: SnapshotPull, now_ms: float, turn: ReadyBuilder) -> None:
+        replica = transfer.replica
+        try:
+            records = replica.stored.read(replica.cache.generation, pull.after, self._chunk_bytes)
+        except StorageDamaged as error:
+            self._end(place, now_ms, turn, failed=True, told=True)
+            replica.found_unreadable(error.message, turn)
+            return
+        doubted = transfer.doubted or bool(replica.cache.doubted)
+        end = b""
+        if not records:
+            raft = replica.raft
+            meta = raft.snapshot_at(pull.point)
+            floors = replica.cache.purged.floors
+            end = msgspec.msgpack.encode(SnapshotEnd(meta, replica.time_ms, doubted, *replica.cache.interval, floors))
+        transfer.pull = None
+        size = sum(len(name) + len(body) for name, body in records)
+        self._bucket.charge(size, now_ms)
+        transfer.sent_bytes += size
+        replica.log_size.allowance_bytes = max(replica.log_size.allowance_bytes, transfer.sent_bytes)
+        node = replica.members.node_of(transfer.peer)
+        if node is not None:
+            head = (replica.id, replica.replica, transfer.peer, replica.raft.term, transfer.number)
+            chunk = SnapshotChunk(*head, pull.after, replica.applied, records, end, replica.cache.interval[1], doubted)
+            turn.send_bulk(node, chunk)
+
+    def _send_history(self, replica: ShardReplica, pull: HistoryPull, now_ms: float, turn: ReadyBuilder) -> None:
+        node = replica.members.node_of(pull.sender)
+        if node is None:
+            return
+        head = (replica.id, replica.replica, pull.sender, pull.after)
+        wanted = Lacking(pull.first, pull.last, pull.after)
+        # A leader that had this history could remove this replica before it has handed the history to a split's child.
+        hands_over = replica.stored.clears and not replica.health.damaged
+        own = replica.stored.lacking
+        gap = (0, 0) if own is None else (own.first, own.last)
+        can_send = not (hands_over or replica.health.damaged) and replica.settled >= wanted.last
+        if not can_send or (_overlaps(own, wanted) and not pull.partial):
+            later = hands_over or now_ms < replica.stored.inherits_until_ms
+            offer = gap if can_send else None
+            turn.send_bulk(node, HistoryChunk(*head, [], b"", False, True, pull.last, later=later, gap=offer))
+            return
+        read = replica.stored.read_intact_history if pull.partial else replica.stored.read_history
+        try:
+            rows, through, read_bytes = read(wanted, self._chunk_bytes)
+        except StorageDamaged:
+            turn.send_bulk(node, HistoryChunk(*head, [], b"", False, True, pull.last, gap=None if pull.partial else gap))
+            return
+        self._bucket.charge(read_bytes, now_ms)
+        end, omitted = replica.cache.interval[1], gap if pull.partial else None
+        turn.send_bulk(node, HistoryChunk(*head, rows, through, not through, False, pull.last, end, gap=omitted))
+
+    def _end(self, place: Place, now_ms: float, turn: ReadyBuilder, *, failed: bool, told: bool = False) -> None:
+        transfer = self._outgoing.pop(place)
+        replica = transfer.replica
+        peer = transfer.peer
+        replica.retention = replica.retention.end(peer, interrupted=failed and replica.leads)
+        if told:
+            _close(replica, peer, transfer.number, turn)
+        if failed:
+            replica.snapshot_failed(peer, now_ms, turn)
+            self._failed[replica.id] = replica
+        while self._waiting and len(self._outgoing) < TRANSFERS_MAX:
+            following = next(iter(self._waiting))
+            waiting, damaged = self._waiting.pop(following)
+            self.open(waiting, following[1], now_ms, turn, damaged=damaged)
+
+
+def _send_opening(transfer: _Outgoing, node: NodeId, turn: ReadyBuilder) -> None:
+    replica = transfer.replica
+    head = (replica.id, replica.replica, transfer.peer, replica.raft.term, transfer.number)
+    turn.send_bulk(node, SnapshotOpening(*head, transfer.point, replica.raft.snapshot.index))
+
+
+def _close(replica: ShardReplica, peer: ReplicaId, number: int, turn: ReadyBuilder) -> None:
+    node = replica.members.node_of(peer)
+    if node is not None:
+        turn.send_bulk(node, SnapshotClose(replica.id, replica.replica, peer, number, False))
+
+
+def _overlaps(own: Lacking | None, wanted: Lacking) -> bool:
+    """Return whether a replica is itself missing some of the requested history."""
+    return own is not None and wanted.first < own.last and own.first < wanted.last

@@ -1,0 +1,10 @@
+"""Measures and logs the health of a node: latency, resource usage, clock skew and failures.
+
+call_times.py        records call latency
+slow_turns.py        logs what the node was doing during a slow turn
+resource_usage.py    measures disk and memory usage
+peer_packets.py      counts TCP retransmissions to each peer
+clock_skew.py        logs the skew of this machine's clock
+halt_log.py          logs each halt of a replica
+handler_failures.py  records, counts and logs failures of document code
+"""

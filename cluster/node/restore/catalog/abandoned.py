@@ -1,0 +1,80 @@
+"""Handles objects that were archived before an unsafe isolation invalidated them (docs/internals/halts.md).
+
+A leader that ran the command may have archived its entry, and a base with its effects, before the other replicas isolated it.
+Objects are immutable, so readers must compensate.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from msgspec.structs import astuple, replace
+
+from cluster.ids import LogIndex, ShardId
+from cluster.raft.messages import Run
+from cluster.shard.archive.bases import BaseEnd
+from cluster.shard.archive.hints import Abandoned
+from cluster.shard.archive.logs import LogPart
+from cluster.shard.archive.names import BaseName
+from cluster.shard.model.entries import (
+    EXTENDED_MARK,
+    SPLIT_MARK,
+    Entry,
+    Isolation,
+    decode_entry,
+    entry_time_ms,
+    isolations_in,
+    with_isolations,
+)
+
+_MARK = bytes((EXTENDED_MARK,))
+
+
+class AbandonedRun(NamedTuple):
+    """The range of a shard's log from an unsafely isolated command to the entry that isolated it.
+
+    An isolation is unsafe if some replica may already have run the command.
+
+    line, until: the timeline and index of the isolating entry.
+    time_ms: the time of that entry.
+    """
+
+    shard: ShardId
+    line: int
+    isolation: Isolation
+    until: LogIndex
+    time_ms: int
+
+    def taints(self, name: BaseName, end: BaseEnd) -> bool:
+        """Whether a base may contain effects of the command."""
+        return Abandoned(self.shard, self.line, self.isolation.index, self.until).taints(name, end)
+
+
+def abandoned_runs(part: LogPart, run: Run) -> Iterator[AbandonedRun]:
+    """Yield the ranges that unsafe isolations in `run` abandon. Raises StorageDamaged."""
+    for index, payload in enumerate(run.payloads, run.first_index):
+        if payload[:1] == _MARK:
+            for isolation in isolations_in(payload):
+                if isolation.epoch and isolation.index < index:
+                    line = part.lineage.until(LogIndex(index)).line
+                    yield AbandonedRun(part.shard, line, isolation, LogIndex(index), entry_time_ms(payload))
+
+
+def carrying(run: Run, isolations: Iterable[Isolation]) -> Run:
+    """Return `run` with each isolation attached to the entry of its command. Raises StorageDamaged."""
+    for isolation in isolations:
+        if run.first_index <= isolation.index <= run.last_index:
+            payloads, place = list(run.payloads), isolation.index - run.first_index
+            payloads[place] = with_isolations(payloads[place], isolation)
+            run = replace(run, payloads=payloads)
+    return run
+
+
+def is_same_entry(one: bytes, other: bytes) -> bool:
+    """Whether two archived entries are equal, ignoring attached isolations. Raises StorageDamaged."""
+    marks = {payload[0] if payload else SPLIT_MARK for payload in (one, other)}
+    if EXTENDED_MARK not in marks or SPLIT_MARK in marks:
+        return one == other
+    fields = len(Entry.__struct_fields__)
+    return astuple(decode_entry(one))[:fields] == astuple(decode_entry(other))[:fields]

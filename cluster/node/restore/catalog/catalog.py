@@ -1,0 +1,746 @@
+"""Builds the catalog of an archive: each shard's bases and log entries, and the objects that are unusable.
+
+An archive grows by thousands of objects a day, and the latest state needs nothing older than the newest bases. Log objects are
+therefore read backwards, a day at a time, until every shard has a restore source without a gap
+(`cluster.node.restore.catalog.source`). If clocks were wrong, the sequence numbers of a node's objects, or the contents of the
+last unread one, reveal that an older day contains newer entries.
+
+Invariant: everything in the catalog has been read and matches its digest. An object that is missing, corrupt or from another
+cluster is listed in `problems` and is not used. An object that retention deletes concurrently
+(`cluster.shard.archive.retention`) does not count as a problem.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import lru_cache, partial
+from itertools import groupby, pairwise, zip_longest
+from typing import Any, NamedTuple, TypeVar
+
+from cluster.errors import ArchiveDamaged
+from cluster.foundation.config import SHARDS_MAX
+from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
+from cluster.node.restore.catalog.abandoned import AbandonedRun, abandoned_runs, is_same_entry
+from cluster.node.restore.catalog.log_dates import misdated_nodes
+from cluster.node.restore.catalog.replayed import Heal, erasures_in, heals_in
+from cluster.node.restore.catalog.source import (
+    Base,
+    Division,
+    LogLineage,
+    LogLineages,
+    LogSegment,
+    RestoreSource,
+    entries_after,
+    forks_before_split,
+    has_happened,
+    lineage_at,
+    may_overwrite,
+    past_of,
+)
+from cluster.node.restore.catalog.stranded_timelines import continues, detached_prefix, first_to_adopt, is_stranded
+from cluster.raft.lineage import Lineage
+from cluster.raft.messages import Run
+from cluster.shard.archive.bases import BaseEnd, LastRow, Records, decode_code, decode_end, decode_files, decode_with_rows
+from cluster.shard.archive.files import decode_piece, parse_file_name
+from cluster.shard.archive.logs import LogPart, Piece, decode_log, part_of
+from cluster.shard.archive.names import BASES, CODE, DAY_MS, FILES, LOGS, BaseName, day_of, parse_base_name, parse_log_name
+from cluster.shard.archive.objects import ObjectGone, Objects, semantics_of
+from cluster.shard.archive.packs import Pack, decode_pack
+from cluster.shard.model.causes import causes_in, newest
+from cluster.shard.model.entries import SEMANTICS, SPLIT_MARK, Isolation, decode_split, entry_time_ms
+from cluster.shard.storage.bundles import bundle_hash
+
+Mapped = Callable[[Callable[[str], Any], Iterable[str]], Iterable[Any]]
+"""`map`, or an equivalent that prefetches in threads to hide the latency of the store."""
+LOGS_KEPT = 8
+"""The number of decoded log objects to cache. Each holds entries of many shards, which are requested sequentially."""
+Content = TypeVar("Content")
+_CODE_NAME = re.compile(r"code/[0-9a-f]{64}")
+
+
+class StoredPiece(NamedTuple):
+    """A summary of one archived piece of a large file.
+
+    size: the size of the whole file.
+    here: the size of this piece.
+    """
+
+    hash: str
+    number: int
+    size: int
+    here: int
+
+
+class Archive:
+    """A reader that fetches, validates and decodes the archived objects of one cluster.
+
+    cluster: the id of the cluster.
+    """
+
+    def __init__(self, objects: Objects, cluster: str, mapped: Mapped = map) -> None:
+        self.cluster = cluster
+        self.names = objects.names
+        self._objects = objects
+        self._mapped = mapped
+        self._log = lru_cache(LOGS_KEPT)(lambda name: self.read(name, self._decode_log))
+
+    def read(self, name: str, decode: Callable[[str, bytes], Content]) -> Content:
+        """Read and decode an object. Raises Unavailable, and ArchiveDamaged if it is unusable or needs a newer release."""
+        body = self._objects.read(name)
+        content = decode(name, body)
+        if semantics_of(body) > SEMANTICS:
+            raise ArchiveDamaged(
+                f"{name} was written by a newer release of Moot and can be read only with that release", object=name
+            )
+        return content
+
+    def each(
+        self, names: Iterable[str], decode: Callable[[str, bytes], Content]
+    ) -> Iterator[tuple[str, Content | ArchiveDamaged]]:
+        """Yield the name and content of each object, in order. A missing or corrupt object yields an error as its content."""
+
+        def content(name: str) -> tuple[str, Content | ArchiveDamaged]:
+            try:
+                return name, self.read(name, decode)
+            except ArchiveDamaged as error:
+                return name, error
+
+        return iter(self._mapped(content, names))
+
+    def logs(self, names: Iterable[str]) -> Iterator[tuple[str, list[Piece] | ArchiveDamaged]]:
+        """Read log objects, like `each`."""
+        return self.each(names, self._decode_log)
+
+    def entries(self, segment: LogSegment) -> list[Run]:
+        """Return the entries of a log segment. Raises ArchiveDamaged."""
+        return segment.cut(self._log(segment.name))
+
+    def records(self, base: Base) -> Iterator[tuple[str, Records | ArchiveDamaged]]:
+        """Read the checkpoint objects of a base, like `each`."""
+        for name, content in self.with_rows(base):
+            yield name, content if isinstance(content, ArchiveDamaged) else content[0]
+
+    def with_rows(self, base: Base) -> Iterator[tuple[str, tuple[Records, list[LastRow]] | ArchiveDamaged]]:
+        """Like `records`, but include the last history row of each document."""
+        numbers = {base.name.records(number): number for number in range(base.end.objects)}
+        return self.each(numbers, lambda name, body: decode_with_rows(body, self.cluster, base.name, numbers[name]))
+
+    def packs(self, names: Iterable[str]) -> Iterator[tuple[str, Pack | ArchiveDamaged]]:
+        """Read packs of cold documents, like `each`."""
+        return self.each(names, lambda name, body: decode_pack(name, body, self.cluster))
+
+    def files(self, names: Iterable[str]) -> Iterator[tuple[str, StoredPiece | ArchiveDamaged]]:
+        """Read and summarize pieces of large files, like `each`."""
+        return self.each(names, self._decode_file)
+
+    def file_sizes(self) -> dict[str, int]:
+        """List the pieces of all large files, each with its stored size. Raises Unavailable."""
+        return self._objects.sizes(FILES)
+
+    def named_files(self, base: Base) -> set[str]:
+        """Return the hashes of the large files that the documents of a base reference. Raises ArchiveDamaged."""
+        return self.read(base.name.end, lambda name, body: decode_files(body, self.cluster, base.name))
+
+    @property
+    def codes(self) -> set[bytes]:
+        """The hashes of all bundles in the archive."""
+        return {bytes.fromhex(name.removeprefix(CODE)) for name in self.names(CODE) if _CODE_NAME.fullmatch(name)}
+
+    def bundles(self, names: Iterable[str]) -> Iterator[tuple[str, bytes | ArchiveDamaged]]:
+        """Read bundles, like `each`, and verify each against the hash in its name."""
+        return self.each(names, self._decode_bundle)
+
+    def _decode_log(self, name: str, body: bytes) -> list[Piece]:
+        return decode_log(name, body, self.cluster)
+
+    def _decode_file(self, name: str, body: bytes) -> StoredPiece:
+        file = parse_file_name(name)
+        if file is None:
+            raise ArchiveDamaged(f"{name} is not a valid name for an archive object", object=name)
+        piece = decode_piece(name, body, self.cluster, file.hash, file.number)
+        return StoredPiece(file.hash, file.number, piece.size, sum(map(len, piece.parts)))
+
+    def _decode_bundle(self, name: str, body: bytes) -> bytes:
+        if not _CODE_NAME.fullmatch(name):
+            raise ArchiveDamaged(f"{name} is not a valid name for an archive object", object=name)
+        code_hash = bytes.fromhex(name.removeprefix(CODE))
+        bundle = decode_code(body, self.cluster, code_hash)
+        if bundle_hash(bundle) != code_hash:
+            raise ArchiveDamaged(f"{name} does not match the code hash in its name", object=name)
+        return bundle
+
+
+def sound(contents: Iterable[tuple[str, Content | ArchiveDamaged]]) -> Iterator[tuple[str, Content]]:
+    """Pass through the results of `Archive.each`, but raise ArchiveDamaged at the first error."""
+    for name, content in contents:
+        if isinstance(content, ArchiveDamaged):
+            raise content
+        yield name, content
+
+
+@dataclass
+class Catalog:
+    """An index of an archive's contents, together with the last entry to restore for each shard.
+
+    lines: the archived bases and entries, by shard and timeline.
+    divisions: the shard splits in all timelines, by child shard.
+    problems: a description of the fault of each unusable object, by object name.
+    since: the oldest day whose log objects were read.
+    whole: whether all log objects were read.
+    files, file_bytes: the number and total size of the complete large files. Set only when all objects were read.
+    at_ms: the target time of the restore in Unix milliseconds, or infinity for the latest state.
+    cuts: the last entry to restore in each timeline.
+    mapped: the shards that exist at the target time. Empty until a restore plan has determined them.
+    """
+
+    lines: LogLineages = field(default_factory=LogLineages)
+    divisions: dict[ShardId, list[Division]] = field(default_factory=dict)
+    problems: dict[str, str] = field(default_factory=dict)
+    since: str = ""
+    whole: bool = True
+    files: int = 0
+    file_bytes: int = 0
+    at_ms: float = math.inf
+    cuts: dict[tuple[ShardId, int], LogIndex] = field(default_factory=dict)
+    mapped: list[ShardId] = field(default_factory=list)
+    files_unarchived: int = 0
+    """The number of files that replayed commands upload and that are not in the archive. Set when a plan is checked."""
+    base_lines: set[tuple[ShardId, int]] = field(default_factory=set)
+    """The shard and timeline of each listed base, even an unfinished or unreadable one."""
+    disputed: set[str] = field(default_factory=set)
+    """The log objects that disagree with another on a shard's entries. Their entries of other shards are still used."""
+    after_gaps: set[str] = field(default_factory=set)
+    """The readable log objects that are in `problems` because their predecessors are missing."""
+    misdated: set[NodeId] = field(default_factory=set)
+    """The nodes whose log objects may be newer than their dates. Set only if reading the catalog found problems."""
+    vanished: set[str] = field(default_factory=set)
+    """The objects that were listed, but not found when they were read."""
+    heals: dict[tuple[ShardId, int], set[Heal]] = field(default_factory=dict)
+    """The archived heals, by shard and timeline."""
+    abandoned: dict[ShardId, list[AbandonedRun]] = field(default_factory=dict)
+    """By shard, the log ranges that unsafe isolations abandoned up to `at_ms`."""
+    before_gaps: dict[ShardId, int] = field(default_factory=dict)
+    """The shards that end early because of a gap (`cluster.node.restore.planning.gaps`), each with the time of its last
+    command.
+    """
+    disregarded: dict[ShardId, list[Division]] = field(default_factory=dict)
+    """The original splits of each child for which some were removed from `divisions`. `reinstate` puts them back."""
+    aside: list[Base] = field(default_factory=list)
+    """The intact bases that only the current plan excludes."""
+    before_splits: list[tuple[ShardId, RestoreSource]] = field(default_factory=list)
+    """Earlier sources of shards, from which the current plan restores only ranges that were split off in a gap."""
+
+    @property
+    def shards(self) -> Sequence[int]:
+        """All shards of the cluster.
+
+        Without a plan this is an estimate, based on the fact that shards are never removed and have consecutive ids, except for
+        a jump after a recovery. It can be wrong because a shard may be newer than the target time, or an earlier restore may
+        have undone a split.
+        """
+        if self.mapped:
+            return self.mapped
+        known = sorted({shard for shard, _ in self.lines} | self.divisions.keys())
+        steps = pairwise([-1, *known])
+        return [each for low, high in steps for each in range(low + 1 if high - low <= SHARDS_MAX else high, high + 1)]
+
+    @property
+    def highest_line(self) -> int:
+        """The highest timeline number of any shard, including timelines that began after the target time."""
+        return self.lines.highest
+
+    def pasts(self) -> tuple[dict[ShardId, RestoreSource], dict[ShardId, str]]:
+        """Return the restore source of each restorable shard, and the reason why each other shard has none."""
+        found, missing = {}, {}
+        for shard in map(ShardId, self.shards):
+            try:
+                found[shard] = past_of(self.lines, self.divisions, shard, self.cuts, self.at_ms)
+            except ArchiveDamaged as error:
+                missing[shard] = error.message
+        return found, missing
+
+    @property
+    def splits(self) -> dict[ShardId, Division]:
+        """The splits in the restored histories, by child. Excludes splits that a recovery lost or that follow the cuts."""
+        return {
+            child: each
+            for child, divisions in self.divisions.items()
+            for each in sorted(divisions, key=lambda each: each.line)
+            if has_happened(self.lines, self.divisions, each, self.cuts)
+        }
+
+    @property
+    def gaps(self) -> list[str]:
+        """Descriptions of the gaps in the archived logs. A newer base may make a gap harmless.
+
+        Gaps before a shard's oldest base are not reported, because retention may have deleted those entries.
+        """
+        found = []
+        bases = [base.name for line in self.lines.values() for base in line.bases]
+        oldest = {base.shard: (base.line, base.point) for base in sorted(bases, reverse=True)}
+        for (shard, number), line in sorted(self.lines.items()):
+            for before, after in pairwise(line.chains()):
+                if (number, after[0].first - 1) > oldest.get(shard, (0, 0)):
+                    found.append(f"shard {shard} is missing entries {before[-1].last + 1} to {after[0].first - 1}")
+        return found
+
+    @property
+    def newest_ms(self) -> int:
+        """The time of the newest restored command in Unix milliseconds, or 0 if there is none."""
+        return int(min(self.at_ms, max([line.newest_ms for line in self.lines.values()], default=0)))
+
+    @property
+    def begins_ms(self) -> int:
+        """The earliest time to which every shard can be restored from its bases, in Unix milliseconds; 0 without bases."""
+        bases: dict[ShardId, list[Base]] = {}
+        for _, line in sorted(self.lines.items()):
+            for base in sorted(line.bases):
+                bases.setdefault(base.name.shard, []).append(base)
+        return max([_reached_ms(each) for each in bases.values()], default=0)
+
+    def inherited_isolations(self, shard: ShardId, past: RestoreSource) -> list[Isolation]:
+        """Return the unsafe isolations of commands that a shard's restore source inherits from its ancestors.
+
+        An ancestor may have logged them after the split. Isolations that a recovery of the ancestor lost are excluded.
+        """
+        found = []
+        for segment in past.entries:
+            for each in self.abandoned.get(segment.shard, ()) if segment.shard != shard else ():
+                index, kept = each.isolation.index, lineage_at(self.lines, self.divisions, each.shard, self.cuts)
+                if segment.first <= index <= segment.last and kept is not None and kept.includes(each.line, each.until):
+                    logged_in = self.lines[segment.shard, segment.line].lineage.until(index).line
+                    if kept.includes(logged_in, index):
+                        found.append(each.isolation)
+        return found
+
+    def cuts_to_end(self, shard: ShardId, lineage: Lineage, end: LogIndex) -> dict[tuple[ShardId, int], LogIndex]:
+        """Return the cuts that end a shard at index `end` of `lineage`, unless it already ends earlier."""
+        cuts, first = {}, lineage.until(end).line
+        for number, line in self.lines.of(shard).items():
+            if number >= first:
+                abandoned = number not in (0, *lineage.numbers)
+                is_base = any(each.name.point == each.end.through == end for each in line.sources)  # this base needs no log
+                archived = end if is_base else max([each.last for each in line.segments], default=end)
+                cut = LogIndex(0) if abandoned else min(end, archived)
+                cuts[shard, number] = min(cut, self.cuts.get((shard, number), cut))
+        return cuts
+
+    def disregard_cut_splits(self, child: ShardId) -> None:
+        """Treat a child's splits that follow the cuts as if they were not archived. No restore source contains them."""
+        known = self.divisions[child]
+        kept = [
+            each
+            for each in known
+            if each.at <= self.cuts.get((each.shard, each.line), each.at)
+            and lineage_at(self.lines, self.divisions, each.shard, self.cuts) is not None
+        ]
+        self.disregarded = {child: known} | self.disregarded
+        self.divisions = {shard: splits for shard, splits in (self.divisions | {child: kept}).items() if splits}
+
+    def note_later_recovery(self, shard: ShardId, last: LogIndex) -> None:
+        """Record that a shard was recovered after the target time, from a log that ended at `last`.
+
+        The shard then ends in the previous timeline, if that is longer than the log, may differ from it, or has commands after
+        the target time. A child's previous timeline includes its parent's log up to the split.
+        """
+        lines = {(shard, number): line for number, line in sorted(self.lines.of(shard).items())}
+        later = {key: line for key, line in lines.items() if line.lineage.fork > last and not self._has_begun(line.lineage)}
+        before = [line for key, line in lines.items() if key not in later]
+        ended = [key for key, line in later.items() if self._lost_split(shard, line.lineage, last)]
+        if before and later:
+            differs = may_overwrite(later[min(later)], before[-1])
+            if differs or any(each.last > last or each.time_ms > self.at_ms for each in before[-1].segments):
+                ended = list(later)
+        for key in ended:
+            self.cuts[key] = min(self.cuts.get(key, last), LogIndex(later[key].lineage.fork - 1))
+
+    def _lost_split(self, shard: ShardId, lineage: Lineage, last: LogIndex) -> bool:
+        """Whether a timeline descends from a recovery at `last` that preceded the shard's split in the log."""
+        return last + 1 in lineage.forks and forks_before_split(self.divisions, shard, lineage.until(LogIndex(last + 1)))
+
+    def is_later_dead_end(self, shard: ShardId, lineage: Lineage) -> bool:
+        """Whether a timeline began after the target time, and a newer one does not descend from it."""
+        newer = [line.lineage for number, line in self.lines.of(shard).items() if number > lineage.line]
+        return (lineage.line + 1) * 1000 > self.at_ms and any(lineage.line not in (0, *each.numbers) for each in newer)
+
+    def _has_begun(self, lineage: Lineage) -> bool:
+        """Whether a timeline's number shows that it began before the target time.
+
+        The fork index cannot show this, because an abandoned timeline can have a later fork than its replacement.
+        """
+        return len(lineage.lines) == len(lineage.forks) and (lineage.line + 1) * 1000 <= self.at_ms
+
+    def exclude(self, base: Base) -> None:
+        """Prevent later plans from starting at this base (`cluster.node.restore.catalog.fallback`)."""
+        self.lines[base.name.shard, base.name.line].excluded.add(base.name)
+
+    def set_aside(self, bases: list[Base]) -> None:
+        """Exclude these bases until `reinstate`."""
+        self.aside = self.aside + bases
+        for base in bases:
+            self.exclude(base)
+
+    def reinstate(self) -> None:
+        """Put back the splits and bases that the current plan has disregarded or set aside."""
+        self.divisions, self.disregarded = self.divisions | self.disregarded, {}
+        for name, _ in self.aside:
+            self.lines[name.shard, name.line].excluded.discard(name)
+        self.aside = []
+
+    def note_wrong(self, name: str, error: ArchiveDamaged) -> None:
+        """Record an unusable object. One that vanished after it was listed may have expired, which `check_vanished` tests."""
+        self.after_gaps.discard(name)
+        if isinstance(error, ObjectGone):
+            self.vanished.add(name)
+        else:
+            self.problems[name] = error.message
+
+    def check_vanished(self, archive: Archive) -> None:
+        """Record the vanished objects that the store still lists as problems. Raises Unavailable."""
+        for folder in sorted({name.partition("/")[0] for name in self.vanished}):
+            for name in sorted(self.vanished.intersection(archive.names(f"{folder}/"))):
+                self.problems[name] = f"{name} is listed, but the store cannot find it"
+
+
+def _reached_ms(bases: list[Base]) -> int:
+    """Return a time by which the shard had reached the `through` of its first base, taken from a later base."""
+    through = (bases[0].name.line, bases[0].end.through)
+    return next((each.end.now_ms for each in bases if (each.name.line, each.name.point) >= through), bases[-1].end.now_ms)
+
+
+def read_catalog(archive: Archive, *, whole: bool = False, at_ms: float = math.inf) -> Catalog:
+    """Read enough of the archive to restore the state at `at_ms`, or the latest state. `whole` reads all log objects.
+
+    Raises Unavailable, and ArchiveDamaged if an object changes while it is being read.
+    """
+    catalog = Catalog(at_ms=at_ms)
+    _read_bases(archive, catalog)
+    names = [name for name in archive.names(LOGS) if _is_log(name, catalog)]
+    _note_missing(names, catalog)
+    enough = False
+    for day, named in reversed([(day, list(named)) for day, named in groupby(names, _day_of)]):
+        if enough and not whole and not _may_be_misdated(archive, catalog, names, day):
+            catalog.whole = False
+            break
+        enough = _is_enough(catalog)  # read one extra day, because nodes' clocks disagree around midnight
+        for name, pieces in archive.logs(named):
+            if isinstance(pieces, ArchiveDamaged):
+                catalog.note_wrong(name, pieces)
+            else:
+                _note_log(catalog, name, pieces)
+        catalog.since = day
+    catalog.check_vanished(archive)
+    _compare_doubles(archive, catalog)
+    if catalog.problems:
+        catalog.misdated = misdated_nodes(catalog.lines, catalog.problems)
+    _settle_reshipped(archive, catalog)
+    _extend_to_target(archive, catalog)
+    reset_cuts(archive, catalog)
+    return catalog
+
+
+def reset_cuts(archive: Archive, catalog: Catalog) -> None:
+    """Discard the decisions of any earlier plan, and end each timeline at the target time. Raises ArchiveDamaged."""
+    catalog.cuts, catalog.mapped, catalog.before_gaps = {}, [], {}
+    catalog.reinstate()
+    _cut(catalog, lambda later: _last_until(archive.entries(later), catalog.at_ms))
+
+
+def _is_log(name: str, catalog: Catalog) -> bool:
+    if parse_log_name(name) is None:
+        catalog.problems[name] = f"{name} is not a valid name for an archive object"
+        return False
+    return True
+
+
+def _note_missing(names: list[str], catalog: Catalog) -> None:
+    """Record the gaps in each node's sequence numbers. They reveal a missing log object even if no later entries exist.
+
+    This covers only objects since the day before the newest base, which retention never deletes. An older missing object shows
+    as a gap in the entries, because leaders have reported each shard's last index since then.
+    """
+    based_ms = max([base.end.now_ms for line in catalog.lines.values() for base in line.bases], default=0)
+    recent = day_of(based_ms - DAY_MS)
+    known = [(found, name) for name in names if (found := parse_log_name(name))]
+    listed = {(found.node, found.boot, found.number) for found, _ in known}  # a slow clock puts recent objects in older days
+    numbered = sorted([(found.node, found.boot, found.number, name) for found, name in known if found.day >= recent])
+    for (node_before, boot_before, before, _), (node, boot, number, name) in pairwise(numbered):
+        first, what = (before + 1, f"sequence number {before}") if boot == boot_before else (1, "a restart of its node")
+        if node == node_before and any((node, boot, each) not in listed for each in range(first, number)):
+            catalog.problems[name] = f"{name} follows {what}: the log objects in between are missing"
+    catalog.after_gaps = catalog.problems.keys() & names
+
+
+def _day_of(name: str) -> str:
+    return name.split("/")[1]
+
+
+def _may_be_misdated(archive: Archive, catalog: Catalog, names: list[str], day: str) -> bool:
+    """Whether objects that are dated `day` or earlier may be newer than those in the catalog.
+
+    After a recovery, no other voter corrects the survivor's clock. The timeline number, from the operator's clock, shows
+    whether that may have happened on the days that were read.
+    """
+    recovered_ms = 1000 * max([number for _, number in catalog.lines], default=0)
+    return day_of(recovered_ms) >= catalog.since or _hides_newer(names, day) or _has_later_writer(archive, catalog, names, day)
+
+
+def _hides_newer(names: list[str], day: str) -> bool:
+    """Whether clock errors made a node write an object dated `day` or earlier after one with a later date."""
+    written = sorted([(found.node, found.boot, found.number, found.day) for name in names if (found := parse_log_name(name))])
+    return any(one[0] == other[0] and other[-1] <= day < one[-1] for one, other in pairwise(written))
+
+
+def _has_later_writer(archive: Archive, catalog: Catalog, names: list[str], day: str) -> bool:
+    """Whether some node's objects that are dated `day` or earlier may be newer than any in the catalog.
+
+    A shard's only voter dates its objects by its own clock, so this compares log positions instead of dates. If the last of
+    those objects precedes the catalog in every shard's log, the node wrote it and all its predecessors earlier. That holds only
+    for shards that appear on the oldest day that was read: a younger shard's log may begin after another shard's has ended.
+    """
+    written = sorted([(found.node, found.boot, found.number, name) for name in names if (found := parse_log_name(name))])
+    last = {node: name for node, _, _, name in written if _day_of(name) <= day}
+    segments = (each for line in catalog.lines.values() for each in line.segments)
+    comparable = {each.shard for each in segments if _day_of(each.name) == catalog.since}
+    oldest = {
+        shard: (number, min(each.last for each in line.segments))
+        for (shard, number), line in sorted(catalog.lines.items(), reverse=True)
+        if line.segments and shard in comparable
+    }
+    return any(
+        isinstance(pieces, ArchiveDamaged) or any((part.line, part.last) > oldest.get(part.shard, (0, 0)) for part, _ in pieces)
+        for _, pieces in archive.logs(last.values())
+    )
+
+
+def _is_enough(catalog: Catalog) -> bool:
+    """Whether older days can be skipped.
+
+    That is so if every shard has a restore source up to the last index that its leader reported, and no older object can hold
+    an entry after the target time.
+    """
+    if catalog.at_ms < math.inf and catalog.since >= day_of(catalog.at_ms):
+        return False
+    if catalog.at_ms < math.inf and not all(line.segments for line in catalog.lines.values()):
+        return False  # the target time may fall in a timeline that ended days ago
+    if any(line.ends_before_fork for line in catalog.lines.values()):
+        return False  # the previous timeline may be longer, and may have ended days ago
+    if any(line.has_unconfirmed_erasure for line in catalog.lines.values()):
+        return False  # see `LogLineages.committed_in`
+    newest = {shard: line for (shard, _), line in sorted(catalog.lines.items())}
+    met = {shard for shard, line in newest.items() if line.segments}
+    _cut(catalog, lambda later: LogIndex(later.first - 1))  # the exact index does not matter here
+    return bool(met) and met.issuperset(catalog.shards) and not catalog.pasts()[1]
+
+
+def _cut(catalog: Catalog, last_in: Callable[[LogSegment], LogIndex]) -> None:
+    """Record where each timeline ends at the target time.
+
+    last_in: finds the last index to keep, given the first segment that extends beyond the target time.
+    """
+    if catalog.at_ms == math.inf:
+        return
+    for key, line in catalog.lines.items():
+        later = line.later_than(catalog.at_ms)
+        if later is not None:
+            catalog.cuts[key] = last_in(later)
+        elif line.segments and not _has_base_beyond_log(line, catalog.at_ms):
+            catalog.cuts[key] = line.logged
+
+
+def _has_base_beyond_log(line: LogLineage, at_ms: float) -> bool:
+    """Whether a base from before the target time has entries after the archived log. A cut would hide that base."""
+    logged = line.logged
+    return any(each.end.through > logged and each.end.now_ms <= at_ms for each in line.sources)
+
+
+# -- bases -------------------------------------------------------------------------------------------------------------------
+
+
+def _read_bases(archive: Archive, catalog: Catalog) -> None:
+    """Add the complete bases to the catalog. A base without an `end` object was never finished."""
+    stored: dict[BaseName, set[str]] = {}
+    for name in archive.names(BASES):
+        base = parse_base_name(name)
+        if base is None:
+            catalog.problems[name] = f"{name} is not a valid name for an archive object"
+        else:
+            stored.setdefault(base, set()).add(name)
+    catalog.base_lines = {(base.shard, base.line) for base in stored}
+    ends = {base.end: base for base, names in stored.items() if base.end in names}
+    for name, end in archive.each(ends, lambda name, body: _complete(body, archive.cluster, ends[name], stored[ends[name]])):
+        if isinstance(end, ArchiveDamaged):
+            catalog.note_wrong(name, end)
+        else:
+            line = catalog.lines.add(ends[name].shard, end.lineage)
+            line.bases.append(Base(ends[name], end))
+            line.newest_ms = max(line.newest_ms, end.now_ms)
+
+
+def _complete(body: bytes, cluster: str, base: BaseName, names: set[str]) -> BaseEnd:
+    """Decode the `end` object of a base. Raises ArchiveDamaged if any object of the base is missing."""
+    end = decode_end(body, cluster, base)
+    if end.lineage.line != base.line:
+        raise ArchiveDamaged(
+            f"{base.end} belongs to timeline {end.lineage.line}, which differs from the timeline in its name", object=base.end
+        )
+    for number in range(end.objects):
+        if base.records(number) not in names:
+            raise ArchiveDamaged(f"{base.records(number)} is missing", object=base.records(number))
+    return end
+
+
+# -- entries -----------------------------------------------------------------------------------------------------------------
+
+
+def _note_log(catalog: Catalog, name: str, pieces: list[Piece]) -> None:
+    for part, runs in pieces:
+        line = catalog.lines.add(part.shard, part.lineage)
+        line.inherited = line.inherited if part.inherited is None else part.inherited
+        time_ms = _time_ms(runs)
+        causes = newest([cause for run in runs for payload in run.payloads for cause in causes_in(payload)])
+        erasures = tuple([each for run in runs for each in erasures_in(run)])
+        line.segments.append(LogSegment(part.first, part.last, name, part.shard, part.line, time_ms, tuple(causes), erasures))
+        line.newest_ms = max(line.newest_ms, time_ms)
+        for run in runs:
+            first, last = line.terms.get(run.term, (run.first_index, run.last_index))
+            line.terms[run.term] = min(first, run.first_index), max(last, run.last_index)
+            _note_divisions(catalog, part, run)
+            _note_abandoned(catalog, part, run)
+            for heal in heals_in(run):
+                catalog.heals.setdefault((part.shard, part.line), set()).add(heal)
+
+
+def _note_abandoned(catalog: Catalog, part: LogPart, run: Run) -> None:
+    for abandoned in abandoned_runs(part, run):
+        if abandoned.time_ms <= catalog.at_ms:
+            catalog.abandoned.setdefault(part.shard, []).append(abandoned)
+            for line in catalog.lines.values():
+                line.bases = [base for base in line.bases if not abandoned.taints(*base)]
+
+
+def _time_ms(runs: list[Run]) -> int:
+    """Return the time of the last entry that has a timestamp, or 0 if none has."""
+    for run in reversed(runs):
+        for payload in reversed(run.payloads):
+            if payload and payload[0] != SPLIT_MARK:
+                return entry_time_ms(payload)
+    return 0
+
+
+def _last_until(runs: list[Run], at_ms: float) -> LogIndex:
+    """Return the index just before the first entry that is later than `at_ms`."""
+    for run in runs:
+        for place, payload in enumerate(run.payloads):
+            if payload and payload[0] != SPLIT_MARK and entry_time_ms(payload) > at_ms:
+                return LogIndex(run.first_index + place - 1)
+    raise AssertionError("the last one is later")
+
+
+def _note_divisions(catalog: Catalog, part: LogPart, run: Run) -> None:
+    if min(run.payloads)[:1] > bytes([SPLIT_MARK]):
+        return  # fast path: one comparison per entry, in C
+    for place, payload in enumerate(run.payloads):
+        if payload and payload[0] == SPLIT_MARK:
+            entry = decode_split(payload)
+            if entry.split.shard != part.shard:
+                continue  # inherited: this shard was restored from the log of the shard that split
+            at, interval = LogIndex(run.first_index + place), (entry.split.at, entry.end)
+            born = entry.configuration.lineage if entry.configuration.voters else None
+            found = Division(part.shard, part.lineage, at, interval, entry.split, born)
+            known = catalog.divisions.setdefault(entry.split.child, [])
+            if found not in known:
+                known.append(found)
+
+
+def _compare_doubles(archive: Archive, catalog: Catalog) -> None:
+    """Compare the entries that a new leader shipped again. If they differ, two clusters wrote here: discard both objects."""
+    for line in catalog.lines.values():
+        for one, other in line.doubles():
+            first, last = other.first, min(one.last, other.last)
+            with suppress(ObjectGone):
+                pairs = zip_longest(_each(archive, one, first, last), _each(archive, other, first, last), fillvalue=(0, b""))
+                if not all(left[0] == right[0] and is_same_entry(left[1], right[1]) for left, right in pairs):
+                    what = f"{one.name} and {other.name} disagree on entries {first} to {last} of shard {one.shard}"
+                    catalog.problems[one.name] = catalog.problems[other.name] = what
+                    catalog.disputed |= {one.name, other.name}
+                    line.segments = [each for each in line.segments if each not in (one, other)]
+
+
+def _settle_reshipped(archive: Archive, catalog: Catalog) -> None:
+    """Extend earlier timelines with the entries that do not reach their own timeline's fork, and empty stranded timelines."""
+    lines = catalog.lines
+    for shard, number in sorted(lines, key=lambda key: (key[1], key[0])):
+        line = lines[shard, number]
+        stranded = is_stranded(lines, shard, line)
+        copy = line if stranded else detached_prefix(lines, shard, line)
+        if copy is None:
+            continue
+        first = first_to_adopt(lines, catalog.divisions, shard, copy, partial(_is_of_ancestor, archive, lines, shard, copy))
+        earlier, adopted = copy.lineage.until(copy.logged), [] if first is None else entries_after(copy.segments, first - 1)
+        if stranded:
+            _forget_entries(catalog, shard, line)
+        _adopt(archive, catalog, earlier, adopted)
+
+
+def _extend_to_target(archive: Archive, catalog: Catalog) -> None:
+    """Extend the timeline of the target time with the entries that were first archived after a later recovery.
+
+    The first entry after the target time is included, because it shows that no earlier one is missing.
+    """
+    for (shard, _), line in sorted(catalog.lines.items()):
+        later = line.later_than(catalog.at_ms)
+        last = fork = line.lineage.fork
+        if later is not None and later.first < fork:
+            last = LogIndex(_last_until(archive.entries(later), catalog.at_ms) + 1)
+        if last >= fork:
+            if not catalog.is_later_dead_end(shard, line.lineage):
+                continue  # the restore can follow this timeline itself
+            last = LogIndex(fork - 1)
+        earlier = catalog.lines.get((shard, line.lineage.until(last).line))
+        if earlier is not None and earlier.later_than(catalog.at_ms) is None and continues(line, earlier, last):
+            entries = [each._replace(last=min(each.last, last)) for each in line.segments if each.first <= last]
+            _adopt(archive, catalog, earlier.lineage, entries_after(entries, earlier.logged))
+
+
+def _adopt(archive: Archive, catalog: Catalog, earlier: Lineage, segments: list[LogSegment]) -> None:
+    """Add segments of a later timeline to an earlier one."""
+    for each in sorted(segments):
+        with suppress(ObjectGone):
+            _note_log(catalog, each.name, [(part_of(each.shard, earlier, each.first, each.last), archive.entries(each))])
+            catalog.lines[each.shard, earlier.line].adopted.setdefault(each.line, each.first)
+
+
+def _is_of_ancestor(archive: Archive, lines: LogLineages, shard: ShardId, line: LogLineage) -> bool:
+    """Whether an older shard has an entry identical to the last entry of this timeline."""
+    index = line.logged
+
+    def entries(of: LogLineage) -> Iterator[tuple[int, bytes]]:
+        for segment in [each for each in of.segments if each.first <= index <= each.last][:1]:
+            with suppress(ObjectGone):
+                yield from _each(archive, segment, index, index)
+
+    others = [entry for (older, _), other in lines.items() if SYSTEM_SHARD < older < shard for entry in entries(other)]
+    return any(own[0] == term and is_same_entry(own[1], payload) for own in entries(line) for term, payload in others)
+
+
+def _forget_entries(catalog: Catalog, shard: ShardId, line: LogLineage) -> None:
+    """Undo `_note_log` for a timeline. Its isolations remain, because each is recorded under the timeline of its entry."""
+    key = shard, line.lineage.line
+    line.stranded, line.segments, line.terms = line.stranded + line.segments, [], {}
+    line.newest_ms = max([each.end.now_ms for each in line.bases], default=0)
+    if not line.bases:
+        catalog.lines.remove(*key)
+    catalog.heals.pop(key, None)
+    kept = {child: [each for each in known if (each.shard, each.line) != key] for child, known in catalog.divisions.items()}
+    catalog.divisions = {child: known for child, known in kept.items() if known}
+
+
+def _each(archive: Archive, segment: LogSegment, first: LogIndex, last: LogIndex) -> Iterator[tuple[int, bytes]]:
+    for run in archive.entries(segment._replace(first=first, last=last)):
+        for payload in run.payloads:
+            yield run.term, payload

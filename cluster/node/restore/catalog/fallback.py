@@ -1,0 +1,55 @@
+"""Excludes the bases that a plan cannot use, so that the next plan starts at an older base or at the first entry.
+
+A restore, `moot backup verify` and a recovery all run the same loop until nothing more is excluded: plan, read the plan's
+dependencies, exclude. An excluded base stays in the catalog, because its `end` object still shows the shard's hash range.
+
+Falling back never loses entries silently. A corrupt base is listed among the problems, so
+`cluster.node.restore.catalog.unreadable` compares it with the end of the next plan. A base whose only fault is missing packs is
+excluded only if an older source reaches the same entry.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from cluster.errors import ArchiveDamaged
+from cluster.node.restore.catalog.catalog import Archive, Catalog
+from cluster.node.restore.catalog.dependencies import Lacks, Load, find_lacks
+from cluster.node.restore.catalog.source import Base, RestoreSource, older_pasts
+
+
+def exclude_damaged(archive: Archive, catalog: Catalog, bases: Iterable[Base]) -> None:
+    """Read these bases and exclude the corrupt ones. Raises Unavailable."""
+    for base in bases:
+        for name, records in archive.records(base):
+            if isinstance(records, ArchiveDamaged):
+                catalog.note_wrong(name, records)
+                catalog.exclude(base)
+    catalog.check_vanished(archive)
+
+
+def fall_back(archive: Archive, catalog: Catalog, loads: Sequence[Load], lacks: Lacks) -> bool:
+    """Exclude each base that is corrupt, or that loses more documents to unreadable packs than an older source does.
+
+    Returns whether any base was excluded, in which case the caller must plan again. Raises ArchiveDamaged and Unavailable.
+    """
+    excluded = lacks.bases or [base for load in loads for base in _worse_bases(archive, catalog, load, lacks)]
+    for base in excluded:
+        catalog.exclude(base)
+    if excluded:
+        catalog.problems |= lacks.problems | catalog.problems
+    return bool(excluded)
+
+
+def _worse_bases(archive: Archive, catalog: Catalog, load: Load, lacks: Lacks) -> list[Base]:
+    """Return the bases of a load that are newer than the first source that loses fewer documents, if there is such a source."""
+    lost = {stub.document for stub in lacks.stubs if stub.shard == load.shard}
+    if not lost or not isinstance(load.source, RestoreSource) or load.source.base is None:
+        return []
+    newer = [load.source.base]
+    for past in older_pasts(catalog.lines, catalog.divisions, load.source):
+        other = find_lacks(archive, [load._replace(source=past)], shelves=lacks.shelves, files=())
+        if not other.bases and other.code.keys() <= lacks.code.keys() and {stub.document for stub in other.stubs} < lost:
+            return newer
+        newer += [] if past.base is None else [past.base]
+    return []

@@ -1,0 +1,354 @@
+"""Keeps documents out of a restore if they were erased after its target time.
+
+Erasures are collected from both the archived log and the erasure markers, because either can be missing.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from bisect import bisect_right
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
+from functools import cache, partial
+from itertools import chain
+from operator import itemgetter
+from types import MappingProxyType
+
+from msgspec.structs import replace
+
+from cluster.ids import DocumentId, LogIndex, ShardId
+from cluster.node.restore.catalog.catalog import Archive, sound
+from cluster.node.restore.catalog.overlaps import has_taken_over
+from cluster.node.restore.catalog.replayed import Erasure
+from cluster.node.restore.catalog.source import Divisions, LogLineages, LogSegment, RestoreSource
+from cluster.node.restore.planning.layout import Layout
+from cluster.raft.messages import Run
+from cluster.shard.apply.cold_storage import SHELVES
+from cluster.shard.apply.purges import is_purge
+from cluster.shard.archive.erased import ErasedName, decode_erased, hash_of, parse_erased_name
+from cluster.shard.archive.names import ERASED
+from cluster.shard.map.hashing import key_hash
+from cluster.shard.map.map import Shard
+from cluster.shard.map.recoveries import Recovery
+from cluster.shard.model.entries import SPLIT_MARK, TIME_PRINCIPAL, CommandKind, LogCommand, decode_entry, encode_entry
+
+_NONE: Mapping[bytes, int] = MappingProxyType({})
+_NOTHING = LogCommand(CommandKind.SEND, "", "", "", b"{}", TIME_PRINCIPAL, b"", 0, 0, b"")
+"""A no-op that replaces an omitted command. The other commands must keep their offsets, which seed their random numbers. No
+document has an empty name, so this command has no effect.
+"""
+
+
+class Erased:
+    """The set of documents that a restore omits because they were erased after the restore's target time.
+
+    lines: for each such document, the newest timeline in which it was erased. Documents are identified by a hash
+    (`cluster.shard.archive.erased`).
+    owners: the first key hash and the final timeline of each restored shard, in order. If a shard's final timeline is later
+    than the timeline of an erasure, the shard keeps the document. In that case, a recovery lost the erasure, and the document
+    continued to exist in the cluster.
+    histories: those of the documents that continued to exist in the original cluster, because only their history was erased.
+    local: by the first key hash of a shard, further documents that are omitted only if that shard owns them.
+    """
+
+    def __init__(
+        self,
+        cluster: str,
+        lines: Mapping[bytes, int] = _NONE,
+        owners: Sequence[tuple[int, int]] = (),
+        histories: Collection[DocumentId] = (),
+        local: Mapping[int, Set[bytes]] = MappingProxyType({}),
+    ) -> None:
+        self._cluster = cluster
+        self._lines = lines
+        self._owners = owners
+        self._local = local
+        self._hashes = set(lines).union(*local.values())
+        self.histories = sorted(each for each in histories if each in self)
+
+    def __contains__(self, document: DocumentId) -> bool:
+        if not self._hashes or (hashed := hash_of(self._cluster, document)) not in self._hashes:
+            return False
+        start, line = self._owners[bisect_right(self._owners, key_hash(*document), key=itemgetter(0)) - 1]
+        return self._lines.get(hashed, -1) >= line or hashed in self._local.get(start, ())
+
+    def __len__(self) -> int:
+        """An upper bound, because a marker does not show which shard owns its document now."""
+        return len(self._hashes)
+
+
+def without(run: Run, omitted: Callable[[DocumentId], bool]) -> Run:
+    """Return `run` without the commands of the omitted documents."""
+    return replace(run, payloads=[_without(payload, omitted) for payload in run.payloads])
+
+
+def _without(payload: bytes, omitted: Callable[[DocumentId], bool]) -> bytes:
+    if not payload or payload[0] == SPLIT_MARK:
+        return payload
+    entry = decode_entry(payload)
+    kept = [_NOTHING if omitted(DocumentId(each.space, each.key)) else each for each in entry.commands]
+    if _NOTHING not in kept:
+        return payload
+    if entry.commands[0].kind in SHELVES or is_purge(entry):  # such entries have no other commands and use no random numbers
+        kept = [each for each in kept if each is not _NOTHING]
+    return encode_entry(replace(entry, commands=kept))
+
+
+def erased_later(
+    archive: Archive,
+    lines: LogLineages,
+    layout: Layout,
+    recoveries: Sequence[Recovery] = (),
+    mapped: Sequence[Shard] = (),
+    divisions: Divisions = MappingProxyType({}),
+) -> Erased:
+    """Return the documents that were erased by commands that are not restored. Restored erasures simply run again in replay.
+
+    recoveries, mapped: the recoveries that the archived metadata records, and the shards of its map.
+
+    Raises ArchiveDamaged if a marker is unreadable and its entry is not in the log, because the document is then unknown.
+    """
+    restored = [(each, layout.pasts[each.shard]) for each in layout.shards]
+    pasts = _pasts_by_source(layout)
+    oldest = min([past.lineage.line for _, past in restored], default=0)
+    inherited = inherited_erasures(lines, restored)
+    included = {
+        (each.entry, each.offset, hash_of(archive.cluster, each.document))
+        for line, each in lines.reshipped_erasures()
+        if (past := _owner_of(restored, each.document)) is not None and _includes(lines, divisions, past, line, each)
+    }
+
+    def not_included(lost: Mapping[ErasedName, bytes]) -> dict[ErasedName, bytes]:
+        return {note: hashed for note, hashed in lost.items() if (note.entry, note.offset, hashed) not in included}
+
+    def is_kept(note: ErasedName) -> bool:
+        return note.line < oldest or note in inherited or _is_restored(note, pasts.get(note.shard))
+
+    later = not_included(lost_erasures(archive, lines, is_kept))
+    newest = {hashed: note.line for note, hashed in sorted(later.items(), key=lambda each: each[0].line)}
+    logged = _logged(lines)
+    hashes = {hash_of(archive.cluster, each.document): key_hash(*each.document) for each in logged.values()}
+    local: dict[int, set[bytes]] = {}
+    for shard, lost in chain(
+        _erased_elsewhere(archive, lines, layout),
+        _erased_by_heirs(archive, lines, layout, recoveries),
+        _erased_in_stale_ranges(archive, lines, layout, recoveries, mapped),
+    ):
+        own = {note: hashed for note, hashed in lost.items() if shard.start <= hashes.get(hashed, shard.start) < shard.end}
+        own = not_included(own)
+        local.setdefault(shard.start, set()).update(own.values())
+        later |= own
+    owners = [(shard.start, past.lineage.line) for shard, past in restored]
+    histories = _still_existing(archive.cluster, later, [*logged.values(), *[each for _, each in lines.reshipped_erasures()]])
+    return Erased(archive.cluster, newest, owners, histories, local)
+
+
+def _still_existing(cluster: str, lost: Mapping[ErasedName, bytes], logged: Iterable[Erasure]) -> set[DocumentId]:
+    """Return the documents of which these erasures removed only the history. One erasure can have a marker in each timeline."""
+    histories = {(each.entry, each.offset, hash_of(cluster, each.document)): each.document for each in logged if each.history}
+    places = {(note.entry, note.offset, hashed) for note, hashed in lost.items()}
+    whole = {hashed for _, _, hashed in places - histories.keys()}
+    return {histories[place] for place in places if place[2] not in whole}
+
+
+def _owner_of(restored: Sequence[tuple[Shard, RestoreSource]], document: DocumentId) -> RestoreSource | None:
+    """Return the source from which a document is restored, given shards in hash order."""
+    at = key_hash(*document)
+    shard, past = restored[bisect_right(restored, at, key=lambda each: each[0].start) - 1]
+    return past if shard.start <= at < shard.end else None
+
+
+def _includes(lines: LogLineages, divisions: Divisions, past: RestoreSource, line: int, erasure: Erasure) -> bool:
+    """Whether the source of a document includes its erasure, which was first logged in timeline `line`.
+
+    It does not matter which shard shipped the erasure. Children continue their parent's indexes, so a hash, a timeline and an
+    index identify one entry. A survivor may have had an uncommitted entry there, so the source's own log takes precedence.
+    """
+    index, at = erasure.entry, key_hash(*erasure.document)
+    if (replayed := past.segment_at(index)) is not None:
+        return erasure in replayed.erasures
+    if past.base is None or past.point < index or not past.base.covers((at, at + 1)):
+        return False
+    name, end = past.base
+    shards = _loggers(divisions, name.shard, index)
+    own = [part for shard in shards if (shard, line) in lines for part in lines[shard, line].segments]
+    agrees = all(erasure in part.erasures for part in own if part.first <= index <= part.last)
+    return agrees and end.lineage.until(index).line == line
+
+
+def _loggers(divisions: Divisions, shard: ShardId, index: LogIndex) -> set[ShardId]:
+    """Return a shard, and the ancestors from which it may have inherited an entry."""
+    parents = {each.shard for each in divisions.get(shard, ()) if index <= each.at}
+    return {shard}.union(*[_loggers(divisions, each, index) for each in parents])
+
+
+def _erased_elsewhere(archive: Archive, lines: LogLineages, layout: Layout) -> Iterator[tuple[Shard, dict[ErasedName, bytes]]]:
+    """Yield shards with the erasures that they may lack, even if another shard's source has them. Raises ArchiveDamaged."""
+    if not layout.salvaged:
+        from_ancestors = [each for each in layout.shards if layout.sources[each.shard].shard != each.shard]
+        yield from [(each, _erased_before_split(archive, lines, layout, each)) for each in from_ancestors]
+        return
+    oldest = min(layout.salvaged.values())
+    lost = lost_erasures(archive, lines, lambda note: (note.line, note.entry) <= oldest)
+    by_age = sorted(lost, key=lambda note: note.line, reverse=True)
+    originals = {(note.entry, note.offset, lost[note]): note for note in by_age}.values()
+    for each in layout.shards:  # any shard may have owned a salvaged range since
+        yield each, {note: lost[note] for note in originals if (note.line, note.entry) > layout.salvaged[each.shard]}
+
+
+def _erased_by_heirs(
+    archive: Archive, lines: LogLineages, layout: Layout, recoveries: Sequence[Recovery]
+) -> Iterator[tuple[Shard, dict[ErasedName, bytes]]]:
+    """Yield shards with the erasures of later timelines, which took over their ranges if a recovery abandoned those shards.
+
+    A marker alone does not show its document's range. To keep the plan's count exact in ordinary restores, it is used only if
+    its recovery is unrecorded, so that the map may list an abandoned shard. Raises ArchiveDamaged.
+    """
+    logged = _logged(lines)
+    recorded_ms = max([each.at_ms for each in recoveries], default=0)
+    forks = {row.last_index + 1 for each in recoveries for row in each.shards}
+
+    def is_kept(number: int, note: ErasedName) -> bool:
+        if (shipped := lines.get((note.shard, note.line))) is None:
+            return True  # no source is in that timeline
+        ran = shipped.lineage.until(note.entry)  # a survivor ships older erasures again
+        return ran.line <= number or (note not in logged and (ran.fork in forks or ran.line * 1000 <= recorded_ms))
+
+    numbers = {layout.pasts[each.shard].lineage.line for each in layout.shards}
+    for number in sorted(numbers)[:-1]:
+        lost = lost_erasures(archive, lines, partial(is_kept, number))
+        yield from [(each, lost) for each in layout.shards if layout.pasts[each.shard].lineage.line == number]
+
+
+def _erased_in_stale_ranges(
+    archive: Archive, lines: LogLineages, layout: Layout, recoveries: Sequence[Recovery], mapped: Sequence[Shard]
+) -> Iterator[tuple[Shard, dict[ErasedName, bytes]]]:
+    """Yield recovered shards with the erasures of earlier timelines that their stale ranges lack
+    (`cluster.node.restore.catalog.overlaps`).
+
+    The recovery has not lost such an erasure if a child outlived it. Raises ArchiveDamaged.
+    """
+    logged, starts = _logged(lines), {each.shard: each.start for each in mapped}
+    recorded_ms = max([each.at_ms for each in recoveries], default=0)
+
+    @cache
+    def is_stale(shard: ShardId, start: int, line: int) -> bool:
+        other = dataclasses.replace(layout.sources[shard], start=start, line=line)
+        return not has_taken_over(archive, layout.pasts[shard], other)
+
+    def is_kept(shard: Shard, note: ErasedName) -> bool:
+        source, lineage = layout.sources[shard.shard], layout.pasts[shard.shard].lineage
+        shipped = lines.get((note.shard, note.line))
+        line = note.line if shipped is None else shipped.lineage.until(note.entry).line
+        at = key_hash(*logged[note].document) if note in logged else starts.get(note.shard, 0)
+        if not source.start < at < shard.end or line >= lineage.until(note.entry).line:
+            return True
+        children = [start for start in starts.values() if source.start < start <= at]
+        if note.shard not in (*starts, source.shard) and shipped is not None and shipped.newest_ms > recorded_ms:
+            children.append(at)  # the map may predate this shard
+        return not (children and is_stale(shard.shard, max(children), line))
+
+    has_unmapped = any(shard not in starts and line.newest_ms > recorded_ms for (shard, _), line in lines.items())
+    ends = {each.start: each.end for each in mapped}
+    for each in layout.shards:
+        past, start = layout.pasts[each.shard], layout.sources[each.shard].start
+        if past.point < past.lineage.fork and (has_unmapped or ends.get(start, 0) < each.end):
+            yield each, lost_erasures(archive, lines, partial(is_kept, each))
+
+
+def _pasts_by_source(layout: Layout) -> dict[ShardId, RestoreSource]:
+    """Return, by archived shard, the source of the first range that it supplies. That range may get another ID."""
+    return {layout.sources[each.shard].shard: layout.pasts[each.shard] for each in reversed(layout.shards)}
+
+
+def _erased_before_split(archive: Archive, lines: LogLineages, layout: Layout, child: Shard) -> dict[ErasedName, bytes]:
+    """Return the erasures of a child's possible ancestors after the state from which the child is restored.
+
+    An ancestor's own source may include such an erasure, but no longer the document's range. Raises ArchiveDamaged.
+    """
+    source, past = layout.sources[child.shard], layout.pasts[child.shard]
+    ancestors = {each.shard for each in layout.shards if source.start <= each.start < child.start}
+    ancestors |= {layout.sources[each].shard for each in ancestors}
+    end = past.lineage.line, past.last
+    return lost_erasures(archive, lines, lambda note: (note.line, note.entry) <= end, ancestors)
+
+
+def inherited_erasures(lines: LogLineages, restored: Sequence[tuple[Shard, RestoreSource]]) -> dict[ErasedName, Erasure]:
+    """Return the logged erasures whose documents are restored from a later base of a shard that was split off afterward.
+
+    restored: shards in hash order.
+    """
+    found = {}
+    for note, erasure in _logged(lines).items():
+        past = _owner_of(restored, erasure.document)
+        if past is not None and past.base is not None:
+            name, end = past.base
+            if name.shard > note.shard and name.point >= note.entry and end.lineage.includes(note.line, note.entry):
+                found[note] = erasure
+    return found
+
+
+def last_history_erasure(entries: Iterable[LogSegment]) -> LogIndex | None:
+    """Return the last of these entries that erased only a document's history.
+
+    A restore that ends before that entry must omit the whole document, even though the document still exists.
+    """
+    found = [each.entry for part in entries for each in part.erasures if each.history and part.first <= each.entry <= part.last]
+    return max(found, default=None)
+
+
+def lost_erasures(
+    archive: Archive, lines: LogLineages, is_kept: Callable[[ErasedName], bool], shards: Set[ShardId] | None = None
+) -> dict[ErasedName, bytes]:
+    """Return the archived erasures that are not kept, each with the hash of its document. Raises ArchiveDamaged.
+
+    After a recovery, a shard ships entries again in its new timeline, possibly including its parent's. One erasure can
+    therefore have several names with the same index, offset and hash. It is kept if any of them is, including its original
+    name, which may have expired or never have been archived.
+
+    shards: if given, only the erasures of these shards are returned.
+    """
+    hashes = {note: hash_of(archive.cluster, erasure.document) for note, erasure in _logged(lines).items()}
+    named = {name: note for name in archive.names(ERASED) if (note := parse_erased_name(name)) and note not in hashes}
+    lost = {note for note in (*hashes, *named.values()) if not any(map(is_kept, {note, _original(lines, note)}))}
+    selected = {note for note in lost if shards is None or note.shard in shards}
+    places = {(note.entry, note.offset) for note in selected}
+    wanted = [name for name, note in named.items() if (note.entry, note.offset) in places]
+    read = sound(archive.each(wanted, lambda name, body: decode_erased(name, body, archive.cluster)))
+    hashes |= {named[name]: hashed for name, hashed in read}
+    kept = {(note.entry, note.offset, hashed) for note, hashed in hashes.items() if note not in lost}
+    return {
+        note: hashed for note, hashed in hashes.items() if note in selected and (note.entry, note.offset, hashed) not in kept
+    }
+
+
+def _original(lines: LogLineages, note: ErasedName) -> ErasedName:
+    """Return an erasure's name in the timeline that committed it. Unlike `_includes`, this needs only the marker."""
+    return note._replace(line=lines.committed_in(note.shard, note.line, note.entry))
+
+
+def erased_key_hashes(lines: LogLineages) -> dict[ErasedName, int]:
+    """Return the key hash of the document of each erasure in the archived log."""
+    return {note: key_hash(*erasure.document) for note, erasure in _logged(lines).items()}
+
+
+def _logged(lines: LogLineages) -> dict[ErasedName, Erasure]:
+    """Return the erasures in the archived log, keyed by the names of their markers."""
+    segments = [segment for line in lines.values() for segment in line.segments]
+    return {ErasedName(part.shard, part.line, each.entry, each.offset): each for part in segments for each in part.erasures}
+
+
+def _is_restored(erased: ErasedName, past: RestoreSource | None) -> bool:
+    """Whether the entry that erased a document is included in its shard's restore source, as an entry or in the base.
+
+    A base or entry of a later timeline counts, because it includes the shard's state at the recovery. An older entry that a
+    later timeline merely shipped again does not.
+    """
+    if past is None:
+        return False
+    (shard, line, entry, _), base = erased, None if past.base is None else past.base.name
+    if base is not None and base.shard == shard and (base.line, base.point) >= (line, entry):
+        return True
+    ends = [(each.line, each.last) for each in past.entries if each.shard == shard]
+    return any(
+        (shipped == line and last >= entry) or (past.lineage.until(last).line, last) >= (line, entry) for shipped, last in ends
+    )

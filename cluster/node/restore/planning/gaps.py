@@ -1,0 +1,176 @@
+"""Ends shards before log gaps that no later base covers (`moot backup restore --before-gaps`).
+
+The entries after a gap reach the archive before the next base does. If the cluster is lost in between, they hide a state that
+was restorable a moment earlier. `--at` cannot always select that state, because shards have their gaps at different times.
+
+One kind of gap needs no flag: the gap between a timeline and the first base of the next (`end_before_lone_bases`).
+"""
+
+from __future__ import annotations
+
+from collections import ChainMap
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from itertools import chain, pairwise
+
+from cluster.errors import ArchiveDamaged
+from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
+from cluster.node.restore.catalog.catalog import Catalog
+from cluster.node.restore.catalog.overlaps import Overlaps
+from cluster.node.restore.catalog.source import Base, Cuts, RestoreSource, SourceMissing, earlier_pasts, older_pasts, past_of
+from cluster.node.restore.planning.layout import choose_sources, starts_of
+from cluster.node.restore.planning.metadata import SystemDocument
+from cluster.node.restore.planning.sources import ArchivedRanges
+from cluster.shard.recovery.planner import plan_without_survivors
+
+
+def end_system_before_gap(catalog: Catalog) -> None:
+    """If the system shard has a gap, lower its cuts to its newest complete restore source."""
+    if SYSTEM_SHARD not in catalog.pasts()[0]:
+        pasts = _earlier(catalog, SYSTEM_SHARD)
+        if (past := max(pasts, key=lambda each: each.place, default=None)) is not None:
+            _end_with(catalog, SYSTEM_SHARD, past)
+
+
+def end_before_lone_bases(catalog: Catalog, system: SystemDocument) -> None:
+    """End shards in their previous timeline if the new one consists only of bases, and doing so gives every hash a source.
+
+    Such a base may follow a split that is otherwise absent from the archive. Ignoring the base returns the archive to its state
+    before the base arrived, including the children whose splits the new timeline abandoned.
+    """
+    cuts = dict(catalog.cuts)
+    ended: list[tuple[ShardId, int]] = []
+    lone = {key for key, line in catalog.lines.items() if line.lineage.fork and not line.segments}
+    with suppress(ArchiveDamaged):
+        while lone or ended:
+            ranges, _ = choose_sources(catalog, system, catalog.pasts()[0])
+            if all(each.archived is not None for each in ranges):
+                # The search passes over the shards between a range and the ancestor that covers it.
+                needed = {key[0] for key in reversed(ended) if not _try_undo_cut(catalog, system, key, cuts)}
+                newest = catalog.pasts()[0]
+                catalog.before_gaps |= {shard: past.time_ms for shard, past in newest.items() if shard in needed and past.last}
+                return
+            left = next((one.archived for one, other in pairwise(ranges) if other.archived is None), None)
+            if left is None or (left.shard, left.line) not in lone:
+                break
+            lone.remove((left.shard, left.line))
+            ended.append((left.shard, left.line))
+            catalog.cuts[left.shard, left.line] = LogIndex(0)
+    catalog.cuts = cuts
+
+
+def _try_undo_cut(catalog: Catalog, system: SystemDocument, timeline: tuple[ShardId, int], original: Cuts) -> bool:
+    """Give a timeline its original cut back, unless a hash would then have no source. Returns whether it did."""
+    lowered = catalog.cuts
+    catalog.cuts = dict(original) | {key: cut for key, cut in lowered.items() if key != timeline}
+    with suppress(ArchiveDamaged):
+        if all(each.archived is not None for each in choose_sources(catalog, system, catalog.pasts()[0])[0]):
+            return True
+    catalog.cuts = lowered
+    return False
+
+
+def refuse_gaps(catalog: Catalog, system: SystemDocument) -> None:
+    """Raise ArchiveDamaged if a gap follows a shard's base. An ancestor's older copy must not replace that base."""
+    newest, missing = catalog.pasts()
+    based = {
+        shard: past
+        for shard, past in based_before_gaps(catalog, missing).items()
+        if past.base and past.base.name.shard == shard
+    }
+    for shard in sorted(based.keys() & starts_of(catalog, system.metadata, based | newest).keys()):
+        raise SourceMissing.of(shard, missing[shard])
+
+
+def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument, *, latest: bool) -> None:
+    """Lower the cuts until every hash has the newest complete source that a recovery would choose. Raises ArchiveDamaged.
+
+    A shard without a gap also ends earlier if it is the only source for a child's documents. That undoes its later splits, so
+    the sources are chosen again. A child with a base is kept, as it was before its split was archived
+    (`cluster.node.restore.planning.orphans`). If an older base suffices to cover the child, the shard starts there and keeps
+    its entries.
+
+    latest: only the child ends earlier. The shard keeps its newest source in the timeline from which the child is restored.
+    """
+    cuts = None
+    children: dict[ShardId, tuple[ShardId, RestoreSource]] = {}
+    while cuts != catalog.cuts:
+        cuts, newest = dict(catalog.cuts), catalog.pasts()[0]
+        # If a split lies in a gap, only a base reveals the child. That base may precede a gap too.
+        gapped = [shard for shard in map(ShardId, catalog.shards) if shard not in newest and shard not in catalog.divisions]
+        based = based_before_gaps(catalog, gapped)
+        starts, ranges = starts_of(catalog, system.metadata, based | newest), ArchivedRanges(catalog, system.ranges)
+        pasts = {
+            history: past
+            for shard in map(ShardId, catalog.shards)
+            if shard in starts or shard not in catalog.divisions
+            for past in [*_earlier(catalog, shard), newest.get(shard)]
+            if past is not None and (history := ranges.history(shard, past)) is not None
+        }
+        overlaps = Overlaps(each for each in pasts if each.shard in starts)
+        orders = plan_without_survivors(starts, list(pasts))
+        own = {each.shard: pasts[each.archived] for each in orders if each.archived and each.archived.shard == each.shard}
+        ends = {(each.shard, each.line): pasts[each] for each in sorted(pasts, key=lambda each: pasts[each].last)}
+        children.clear()
+        for order in orders:
+            source = overlaps.nearest_source(order)
+            if source is None or pasts[source] is newest.get(source.shard):
+                continue
+            if bases := _narrow_bases(catalog, ranges, source.shard, own.get(source.shard), order.end):
+                catalog.set_aside(bases)
+                catalog.before_gaps.setdefault(order.shard, _time_before_forks(pasts[source]))
+            elif not latest or source.shard == order.shard:
+                _end_with(catalog, source.shard, pasts[source])
+            else:
+                children[order.shard] = source.shard, pasts[source]
+                end = ends[source.shard, source.line]
+                if source.shard not in newest or end.place != newest[source.shard].place:
+                    _end_with(catalog, source.shard, end)
+    catalog.before_splits = list(children.values())
+    catalog.before_gaps |= {child: past.time_ms for child, (_, past) in children.items()}
+
+
+def based_before_gaps(catalog: Catalog, shards: Iterable[ShardId]) -> dict[ShardId, RestoreSource]:
+    """Return, for these shards, the newest source at a lower cut that starts at a base."""
+    return {
+        shard: past
+        for shard in shards
+        for past in sorted(_earlier(catalog, shard), key=lambda each: each.place)
+        if past.base is not None
+    }
+
+
+def _narrow_bases(catalog: Catalog, ranges: ArchivedRanges, shard: ShardId, past: RestoreSource | None, end: int) -> list[Base]:
+    """Return the bases without which a source would cover the hashes up to `end`, and still reach the same entry.
+
+    A recovery that loads a parent without its child's range logs no split, so only the next base narrows the source.
+    """
+    bases: list[Base] = []
+    for each in () if past is None else chain([past], older_pasts(catalog.lines, catalog.divisions, past)):
+        if (history := ranges.history(shard, each)) is not None and history.end >= end:
+            return bases
+        bases += [] if each.base is None else [each.base]
+    return []
+
+
+def _time_before_forks(past: RestoreSource) -> int:
+    """Return a time up to which a source has the commands of all its hashes. A recovery may have narrowed it afterward."""
+    lineage = past.lineage.until(past.point)
+    return past._replace(entries=[each for each in past.entries if past.lineage.until(each.last) == lineage]).time_ms
+
+
+def _earlier(catalog: Catalog, shard: ShardId) -> Iterator[RestoreSource]:
+    """Yield the restore sources that a shard has at lower cuts."""
+    for past in earlier_pasts(catalog.lines, catalog.divisions, shard):
+        cuts = ChainMap(catalog.cuts_to_end(shard, past.lineage, past.last), catalog.cuts)
+        with suppress(ArchiveDamaged):
+            yield past_of(catalog.lines, catalog.divisions, shard, cuts, catalog.at_ms)
+
+
+def _end_with(catalog: Catalog, shard: ShardId, past: RestoreSource) -> None:
+    children = sorted(catalog.splits)
+    catalog.cuts |= catalog.cuts_to_end(shard, past.lineage, past.last)
+    for child in children:  # a parent sorts before its children
+        if any(line.sources for line in catalog.lines.of(child).values()):
+            catalog.disregard_cut_splits(child)
+    catalog.before_gaps[shard] = min(past.time_ms, catalog.before_gaps.get(shard, past.time_ms))

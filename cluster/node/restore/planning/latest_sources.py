@@ -1,0 +1,123 @@
+"""Gives each shard its newest source back after a fallback, for `moot backup restore --latest`.
+
+A shard falls back to an earlier state, or an earlier timeline, if only that state covers a range that it has split off since
+(`cluster.node.restore.planning.gaps`). Without a consistent cut, only that range needs the earlier state:
+
+    the fallback         |------------- shard 1, timeline 0 -------------|
+    the newest source    |-- shard 1, recovered --|
+    the result           |-- shard 1, recovered --|-- a child, as above --|
+
+A source also replaces the abandoned shards in its range, which remain in the layout until their parent's recovery is archived.
+
+Invariant: no hash gets an older source than it had.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Sequence
+from itertools import count, pairwise
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from cluster.ids import SYSTEM_SHARD, ShardId
+from cluster.node.restore.catalog.catalog import Catalog
+from cluster.node.restore.catalog.overlaps import supersedes
+from cluster.node.restore.catalog.source import RestoreSource
+from cluster.node.restore.planning.gaps import based_before_gaps
+from cluster.node.restore.planning.layout import Layout, map_of, starts_of
+from cluster.node.restore.planning.metadata import SystemDocument
+from cluster.node.restore.planning.sources import ArchivedRanges
+from cluster.node.restore.planning.stale import StaleCopies
+from cluster.shard.map.hashing import HASH_SPACE
+from cluster.shard.recovery.surveys import ArchivedHistory
+
+
+class Newest(NamedTuple):
+    """A shard's newest complete source.
+
+    end: the end of the hashes that the source covers, without those that may be stale
+        (`cluster.node.restore.catalog.overlaps`).
+    has_gap: whether later entries follow a gap.
+    """
+
+    history: ArchivedHistory
+    past: RestoreSource
+    end: int
+    has_gap: bool
+
+
+def newest_sources(catalog: Catalog, system: SystemDocument, *, before_gaps: bool) -> list[Newest]:
+    """Return the newest source of each shard in hash order. Call this before any fallback has lowered the cuts."""
+    pasts, missing = catalog.pasts()
+    pasts |= based_before_gaps(catalog, missing) if before_gaps else {}
+    starts = starts_of(catalog, system.metadata, pasts, rivals=True)
+    ranges, ends = ArchivedRanges(catalog, system.ranges), dict(pairwise([*sorted(set(starts.values())), HASH_SPACE]))
+    found = []
+    youngest = {start: pasts.get(shard) for shard, start in sorted(starts.items())}
+    for shard in sorted((starts.keys() & pasts.keys()) - {SYSTEM_SHARD}, key=starts.__getitem__):
+        past = pasts[shard]
+        if (history := ranges.history(shard, past)) is not None:
+            may_be_stale = past.point < past.lineage.fork
+            end = ends[starts[shard]] if may_be_stale else history.end
+            while end < history.end and youngest[end] is not None and supersedes(past, youngest[end]):
+                end = ends[end]
+            found.append(Newest(history, past, min(end, history.end), shard in missing))
+    return found
+
+
+def with_newest(
+    catalog: Catalog, system: SystemDocument, layout: Layout, newest: Sequence[Newest], stale: StaleCopies
+) -> Layout:
+    """Return a layout in which newer sources replace fallbacks and stale copies. Raises ArchiveDamaged.
+
+    The rest of a range becomes a shard of its own.
+    """
+    decided = system.metadata.shard_map
+    assert decided is not None, "the layout is derived from it"
+    mapped = {each.start: each.shard for each in decided.shards} | {each.history.start: each.history.shard for each in newest}
+    unused = map(ShardId, count(max([*catalog.shards, *mapped.values(), *layout.sources]) + 1))
+    shards, pasts, sources = layout.shards, dict(layout.pasts), dict(layout.sources)
+
+    def divide(place: int, at: int) -> None:
+        owner, child = shards[place], mapped[at] if at in mapped and mapped[at] not in sources else next(unused)
+        shards[place : place + 1] = replace(owner, end=at), replace(owner, shard=child, start=at)
+        pasts[child], sources[child] = pasts[owner.shard], sources[owner.shard]
+
+    for history, past, end, _ in newest:
+        place = bisect_right(shards, history.start, key=lambda each: each.start) - 1
+        while place < len(shards) and (owner := shards[place]).start < end:
+            # A descendant's own source is not a fallback.
+            is_fallback = sources[owner.shard].start <= history.start and pasts[owner.shard].place < past.place
+            if is_fallback or supersedes(past, pasts[owner.shard]):
+                if owner.start < history.start:
+                    divide(place, history.start)
+                else:
+                    if end < owner.end:
+                        divide(place, end)
+                    pasts[owner.shard], sources[owner.shard] = past, history
+            place += 1
+    for start, end in pairwise(sorted({*mapped, *[each.end for each in newest], *[each.end for each in shards]})):
+        place = bisect_right(shards, start, key=lambda each: each.start) - 1
+        owner = shards[place]
+        source = sources[owner.shard], pasts[owner.shard]
+        replacement = stale.replacement(*source, start, end)
+        if found := stale.extension(*(replacement or source), start, end) or replacement:
+            if end < owner.end:
+                divide(place, end)
+            if owner.start < start:
+                divide(place, start)
+                owner = shards[place + 1]
+            sources[owner.shard], pasts[owner.shard] = found
+    return Layout(map_of(decided, shards), pasts, sources)
+
+
+def update_gaps(catalog: Catalog, layout: Layout, newest: Sequence[Newest]) -> None:
+    """Correct `before_gaps` for the shards to which `with_newest` has given their sources back."""
+    by_shard = {each.history.shard: each for each in newest}
+    for shard, source in layout.sources.items():
+        if (given := by_shard.get(source.shard)) is not None and layout.pasts[shard] is given.past:
+            catalog.before_gaps.pop(shard, None)
+            if given.has_gap:
+                catalog.before_gaps[shard] = given.past.time_ms

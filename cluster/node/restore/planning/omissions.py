@@ -1,0 +1,272 @@
+"""Audits a finished restore plan against the archive, so that a wrong choice of sources cannot omit commands silently.
+
+The audit does not know how the plan was made. It looks up the restored shard of each command's document, and the restored
+shards of each base's hash range.
+
+Invariant: each command up to the target time in the log objects that were read, and each complete base up to that time, is
+reported as omitted, unless one of these is proven for its hashes:
+
+    restored     the source replays the same entry, or starts at a later base of the same history
+    abandoned    the source continues in a later timeline, which began before the target time and owned those hashes
+"""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator
+from functools import cache, partial
+from typing import NamedTuple
+
+from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
+from cluster.node.restore.catalog.abandoned import is_same_entry
+from cluster.node.restore.catalog.catalog import Archive, Catalog
+from cluster.node.restore.catalog.source import Base, LogSegment, RestoreSource, last_unlogged
+from cluster.node.restore.catalog.timeline_order import abandoned_until_ms
+from cluster.node.restore.planning.consistency import Ending, LeftOut, commands_of, newest_restored_ms, restored_ms_at
+from cluster.node.restore.planning.coverage import stale_ends
+from cluster.node.restore.planning.layout import Layout
+from cluster.node.restore.planning.ownership import ProvenRanges
+from cluster.node.restore.planning.recorded import short_of_records
+from cluster.raft.lineage import Lineage
+from cluster.shard.map.hashing import key_hash
+from cluster.shard.model.cluster_metadata import ClusterMetadata
+from cluster.shard.model.entries import decode_entry, entry_time_ms
+
+
+def audited(archive: Archive, catalog: Catalog, ending: Ending, metadata: ClusterMetadata) -> list[LeftOut]:
+    """Return the omissions that a plan reports, together with those that the audit finds. Raises ArchiveDamaged."""
+    audit, latest = [_Audit(archive, catalog, layout, metadata) for layout in (ending.layout, ending.latest)]
+    rows = [*ending.left_out, *_unreported_commands(audit, catalog, ending)]
+    if renamed := {each.shard for each in ending.latest.sources.values()} - ending.latest.sources.keys():
+        complete = renamed - latest.omitted().keys()
+        rows = [row._replace(in_latest=True) if row.shard in complete else row for row in rows]
+    for base in sorted([base for line in catalog.lines.values() for base in line.bases]):
+        if found := list(audit.only_in(base)):
+            in_latest = not any(latest.only_in(base))
+            for row in found:
+                _merge(rows, row._replace(in_latest=in_latest))
+    return rows
+
+
+def early_ends(archive: Archive, catalog: Catalog, ending: Ending, metadata: ClusterMetadata) -> dict[ShardId, int]:
+    """Return the shards that end before a gap, each with the time up to which it is complete. Raises ArchiveDamaged.
+
+    A shard ends early if the plan has cut it, if it is restored from an ancestor's state before its split, if part of its range
+    may be stale, if a recorded recovery or restore kept more of it, or if the target time falls between its archived log and a
+    later base, which does not show when its commands ran. If the consistent cut undoes such a shard, the shard that takes over
+    its range is included too.
+    """
+    latest, layout, ends = ending.latest, ending.layout, dict(catalog.before_gaps)  # so far, the times are upper bounds
+
+    def lower(shard: ShardId, end_ms: int) -> None:
+        ends[shard] = min(end_ms, ends.get(shard, end_ms))
+
+    inheritors = {shard for shard, source in latest.sources.items() if source.shard != shard}
+    for shard in sorted(inheritors | short_of_records(catalog, latest, metadata).keys() | (ends.keys() & latest.pasts.keys())):
+        lower(shard, newest_restored_ms(archive, latest.pasts[shard]))
+    assert metadata.shard_map is not None, "the layout is derived from it"
+    for shard, end_ms in stale_ends(archive, catalog, latest, metadata.shard_map):
+        lower(shard, end_ms)
+    audit = _Audit(archive, catalog, latest, metadata)
+    for base in [base for line in catalog.lines.values() for base in line.bases if base.end.now_ms > catalog.at_ms]:
+        for shard, end_ms in audit.short_of(base):
+            lower(shard, end_ms)
+    shards = layout.shards
+    for each in latest.shards:
+        if each.shard in ends:
+            owner = shards[bisect_right(shards, each.start, key=lambda shard: shard.start) - 1].shard
+            lower(owner, min(ends[each.shard], newest_restored_ms(archive, layout.pasts[owner])))
+    return ends
+
+
+def _merge(rows: list[LeftOut], based: LeftOut) -> None:
+    """Add the summary of a base to its shard's row, which may count the same entries."""
+    for place, row in enumerate(rows):
+        if (row.shard, row.in_latest) == (based.shard, based.in_latest):
+            since_ms = min(row.since_ms, based.since_ms) if row.commands or row.more_in_base else based.since_ms
+            rows[place] = based._replace(entries=max(row.entries, based.entries), commands=row.commands, since_ms=since_ms)
+            return
+    rows.append(based)
+
+
+def _unreported_commands(audit: _Audit, catalog: Catalog, ending: Ending) -> Iterator[LeftOut]:
+    """Summarize, by shard, the logged commands that a plan omits beyond those that it reports.
+
+    A report covers no command from before the time that it states.
+    """
+    for shard, entries in sorted(audit.omitted().items()):
+        omitted = sorted([each for each in entries if each[0] < catalog.before_gaps.get(shard, math.inf)])
+        reported = [row for row in ending.left_out if row.shard == shard and row.commands]
+        since_ms = min([row.since_ms for row in reported], default=math.inf)
+        earlier = sum([count for time_ms, count in omitted if time_ms < since_ms])
+        commands = max(earlier, sum([count for _, count in omitted]) - sum([row.commands for row in reported]))
+        if commands:
+            yield LeftOut(shard, min(len(omitted), commands), commands, omitted[0][0], in_latest=False)
+
+
+class _Range(NamedTuple):
+    """Hashes that are restored from one source.
+
+    shard: the restored shard.
+    source, source_start: the archived shard to which the source belongs, and its first hash.
+    """
+
+    shard: ShardId
+    start: int
+    end: int
+    source: ShardId
+    source_start: int
+    past: RestoreSource
+
+
+class _Audit:
+    """A comparison of the archived commands and bases with the sources of the restored shards."""
+
+    def __init__(self, archive: Archive, catalog: Catalog, layout: Layout, metadata: ClusterMetadata) -> None:
+        self._archive = archive
+        self._catalog = catalog
+        self._proven = ProvenRanges(catalog)
+        self._abandoned_until_ms = cache(partial(abandoned_until_ms, catalog.lines))
+        self._starts = [each.start for each in layout.shards]
+        self._ranges = [
+            _Range(each.shard, each.start, each.end, source.shard, source.start, layout.pasts[each.shard])
+            for each in layout.shards
+            for source in [layout.sources[each.shard]]
+        ]
+        self._system = _Range(SYSTEM_SHARD, 0, 0, SYSTEM_SHARD, 0, layout.pasts[SYSTEM_SHARD])
+        self._recovered_ms = max([each.at_ms for each in metadata.recoveries], default=0)
+        self._recorded_ms = {row.last_index + 1: each.at_ms for each in metadata.recoveries for row in each.shards}
+        """By fork, the time of the last recorded recovery."""
+
+    def only_in(self, base: Base) -> Iterator[LeftOut]:
+        """Yield a summary for each restored shard that lacks unlogged entries of a base. `omitted` covers logged ones."""
+        if base.end.now_ms > self._catalog.at_ms:
+            return
+        for each in self._ranges_of(base):
+            if (shared := self._lacks_after(base, each)) is not None:
+                since_ms = newest_restored_ms(self._archive, each.past) if shared == each.past.last else 0
+                yield LeftOut(base.name.shard, base.end.through - shared, 0, since_ms, more_in_base=True)
+
+    def short_of(self, base: Base) -> Iterator[tuple[ShardId, int]]:
+        """Yield the shards that lack unlogged entries of a later base, unless their log continues beyond the target time.
+
+        Each comes with the time of the last command that it shares with the base.
+        """
+        branches, catalog = _branches(base.end.lineage), self._catalog
+        for hashes in self._ranges_of(base):
+            # One recovery gives all its timelines the same number. Only the fork shows whether the base descends from this one.
+            lines = [line for line in catalog.lines.of(hashes.source).values() if _branches(line.lineage) <= branches]
+            later = [line.later_than(catalog.at_ms) for line in lines]
+            continues = any(each is not None and each.first <= hashes.past.last + 1 for each in later)
+            _, end = self._proven.widest(hashes.source, hashes.past.lineage.line, LogIndex(hashes.past.last + 1))
+            if (not continues or end < hashes.end) and (shared := self._lacks_after(base, hashes)) is not None:
+                yield hashes.shard, restored_ms_at(self._archive, hashes.past, shared)
+
+    def _lacks_after(self, base: Base, hashes: _Range) -> int | None:
+        """Return the last index that a source shares with a base, or None if it lacks no unlogged entry of that base."""
+        (name, end), past = base, hashes.past
+        shared = _last_shared(past, end.lineage)
+        if hashes.source_start < end.start:  # the logs part at a split, or at a recovery that loaded both shards from one log
+            shared = min(shared, name.point - 1, *[fork for fork in past.lineage.forks if fork > past.point])
+        if end.through <= shared or self._is_abandoned(name.shard, name.line, end.now_ms, hashes):
+            return None
+        unlogged = last_unlogged(self._catalog.lines, self._catalog.divisions, base)
+        while unlogged in end.lineage.forks:  # the entry of a recovery has no commands
+            unlogged -= 1
+        return shared if unlogged > shared else None
+
+    def _ranges_of(self, base: Base) -> list[_Range]:
+        return [self._system] if base.name.shard == SYSTEM_SHARD else list(self._within(base.end.start, base.end.end))
+
+    def _within(self, start: int, end: int) -> Iterator[_Range]:
+        """Divide a hash range by the sources from which it is restored."""
+        for place in range(bisect_right(self._starts, start) - 1, bisect_left(self._starts, end)):
+            each = self._ranges[place]
+            yield each._replace(start=max(start, each.start), end=min(end, each.end))
+
+    def omitted(self) -> dict[ShardId, list[tuple[int, int]]]:
+        """Return, by shard, the time of each entry that has omitted commands, and their number.
+
+        An entry that was shipped again after a recovery counts once, for the shard that has it in the oldest timeline.
+        """
+        copies: dict[tuple[int, LogIndex, tuple[int, ...]], list[tuple[int, ShardId, int]]] = {}
+        for segment in sorted(self._doubtful(), key=lambda each: each.name):  # many shards share each object
+            for index, payload in commands_of(self._archive, segment):
+                entry = decode_entry(payload)
+                if entry.now_ms <= self._catalog.at_ms:
+                    hashes = tuple([key_hash(each.space, each.key) for each in entry.commands if each.key])
+                    if count := sum([self._is_omitted(segment, index, payload, at) for at in hashes]):
+                        copies.setdefault((entry.now_ms, index, hashes), []).append((segment.line, segment.shard, count))
+        found: dict[ShardId, list[tuple[int, int]]] = {}
+        for (time_ms, *_), shipped in copies.items():
+            _, shard, count = min(shipped)
+            found.setdefault(shard, []).append((time_ms, count))
+        return found
+
+    def _doubtful(self) -> Iterator[LogSegment]:
+        """Yield the segments that must be read, because some range that they may affect is not proven to contain them."""
+        for line in self._catalog.lines.values():
+            for segment in [each for chain in line.chains() for each in chain if each.time_ms]:
+                if self._is_doubtful(segment):
+                    yield segment
+                if segment.time_ms > self._catalog.at_ms:
+                    break
+
+    def _is_doubtful(self, segment: LogSegment) -> bool:
+        if segment.shard == SYSTEM_SHARD:
+            return self._outlives(segment.line, segment.time_ms, self._system)
+        ranges = self._within(*self._proven.widest(segment.shard, segment.line, segment.first))
+        return not all(self._contains(each.past, segment, segment.last) for each in ranges)
+
+    def _outlives(self, line: int, time_ms: int, hashes: _Range) -> bool:
+        """Whether a timeline's state at `time_ms` is newer than the source of these hashes, despite its lower number."""
+        return time_ms > self._abandoned_until_ms(hashes.source, hashes.past.lineage, line)
+
+    def _contains(self, past: RestoreSource, segment: LogSegment, index: LogIndex) -> bool:
+        """Whether a source replays a segment's log at an index, or starts at a later base of the same history."""
+        if (replayed := past.segment_at(index)) is not None:
+            return (replayed.shard, replayed.line) == (segment.shard, segment.line)
+        return index <= past.point and past.lineage.until(index) == self._lineage_at(segment, index)
+
+    def _replays_copy(self, past: RestoreSource, index: LogIndex, payload: bytes) -> bool:
+        """Whether a source replays an equal entry. An index alone does not identify an entry across shards or timelines."""
+        replayed = past.segment_at(index)
+        copies = () if replayed is None else commands_of(self._archive, replayed._replace(first=index, last=index))
+        return any(is_same_entry(payload, copy) for _, copy in copies)
+
+    def _lineage_at(self, segment: LogSegment, index: LogIndex) -> Lineage:
+        return self._catalog.lines[segment.shard, segment.line].lineage.until(index)
+
+    def _is_omitted(self, segment: LogSegment, index: LogIndex, payload: bytes, at: int) -> bool:
+        """Whether an entry's command for the hash `at` may have run, and is neither restored nor abandoned."""
+        if segment.shard == SYSTEM_SHARD:
+            return self._outlives(segment.line, entry_time_ms(payload), self._system)
+        start, end = self._proven.widest(segment.shard, segment.line, index)
+        (hashes,) = self._within(at, at + 1)
+        return start <= at < end and not (
+            self._contains(hashes.past, segment, index)
+            or self._is_abandoned(segment.shard, self._lineage_at(segment, index).line, entry_time_ms(payload), hashes)
+            or self._replays_copy(hashes.past, index, payload)
+        )
+
+    def _is_abandoned(self, shard: ShardId, line: int, time_ms: int, hashes: _Range) -> bool:
+        """Whether a recovery before the target time replaced a shard's state at `time_ms` with the source of these hashes."""
+        if hashes.source != shard and time_ms > self._recovered_ms:
+            return False  # the shard may have outlived the recovery
+        lineage = hashes.past.lineage
+        return not self._outlives(line, time_ms, hashes) and any(
+            number > line
+            and ((number + 1) * 1000 <= self._catalog.at_ms or max(time_ms, number * 1000) <= self._recorded_ms.get(fork, -1))
+            and (shard == SYSTEM_SHARD or self._proven.has_owned(lineage.until(fork), hashes.start, hashes.end))
+            for fork, number in _branches(lineage)
+        )
+
+
+def _branches(lineage: Lineage) -> set[tuple[LogIndex, int]]:
+    return set(zip(lineage.forks, lineage.numbers, strict=True))
+
+
+def _last_shared(past: RestoreSource, lineage: Lineage) -> int:
+    """Return the last index of a restore source before it diverges from a lineage."""
+    return min([past.last, *[fork - 1 for fork, _ in _branches(past.lineage) ^ _branches(lineage)]])

@@ -1,0 +1,61 @@
+"""Compares the sources of a restore with the recoveries and restores that the archived metadata records.
+
+A record can be archived before the log that it describes. A restored cluster even ships that log again from its first entry
+(`cluster.node.restore.catalog.stranded_timelines`), so a part of it looks like a complete log. Only the record shows how far it
+went.
+
+Invariant: if a source ends before the last entry that a recorded recovery or restore kept of its hashes, it is reported,
+unless the target time or a later recovery has ended it there.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from cluster.ids import ShardId
+from cluster.node.restore.catalog.catalog import Catalog
+from cluster.node.restore.catalog.source import RestoreSource
+from cluster.node.restore.planning.layout import Layout
+from cluster.node.restore.planning.metadata import restored_from
+from cluster.shard.map.recoveries import Recovery
+from cluster.shard.model.cluster_metadata import ClusterMetadata
+
+
+def short_of_records(catalog: Catalog, layout: Layout, metadata: ClusterMetadata) -> dict[ShardId, str]:
+    """Return the shards that lack entries which a recovery or restore kept.
+
+    Each comes with the ID of the cluster from whose archive those entries were restored, or "" if only a recovery kept them.
+    """
+    assert metadata.shard_map is not None, "the layout is derived from it"
+    found = {}
+    for shard in layout.shards if metadata.recoveries else ():
+        past = layout.pasts[shard.shard]
+        if _reaches_target(catalog, layout.sources[shard.shard].shard, past):
+            continue
+        owners = {each.shard for each in metadata.shard_map.shards if each.start < shard.end and shard.start < each.end}
+        records = [each for owner in sorted({shard.shard, *owners}) for each in _beyond(metadata.recoveries, owner, past)]
+        if records:
+            found[shard.shard] = next(filter(None, map(restored_from, records)), "")
+    return found
+
+
+def _reaches_target(catalog: Catalog, shard: ShardId, past: RestoreSource) -> bool:
+    """Whether the entry after a source is archived, and is later than the target time."""
+    lines = [line for line in catalog.lines.of(shard).values() if line.lineage.until(past.last) == past.lineage]
+    later = [line.later_than(catalog.at_ms) for line in lines]
+    return any(each is not None and each.first <= past.last + 1 for each in later)
+
+
+def _beyond(recoveries: Sequence[Recovery], shard: ShardId, past: RestoreSource) -> Iterator[Recovery]:
+    """Yield a shard's records, newest first, until one has kept no more than the source, or precedes the source's timeline."""
+    for place, recovery in reversed(list(enumerate(recoveries))):
+        for row in [each for each in recovery.shards if each.shard == shard]:
+            if row.last_index <= past.last or _began_after(past, recoveries[: place + 1]):
+                return
+            yield recovery
+
+
+def _began_after(past: RestoreSource, recoveries: Sequence[Recovery]) -> bool:
+    """Whether a source's timeline began after all these recoveries. Its number alone may be ahead of the clock."""
+    is_recorded = any(row.last_index + 1 == past.lineage.fork for each in recoveries for row in each.shards)
+    return not is_recorded and past.lineage.line >= max(1, recoveries[-1].at_ms // 1000)

@@ -1,0 +1,104 @@
+"""The last resort of `--before-gaps`: restores each hash from its newest complete source, whichever shard that belongs to.
+
+The regular planner (`cluster.node.restore.planning.layout`) first decides which shards exist, and uses only their sources. A
+partly archived recovery can leave it without a source for some range, although an abandoned child or timeline has one. This
+planner ignores which shards exist. Its ranges may stem from different histories, so they form no consistent cut.
+
+Invariant: there is a layout if every hash is covered by some complete source up to the target time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from heapq import heappop, heappush
+from itertools import count, pairwise
+from typing import NamedTuple
+
+from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
+from cluster.node.restore.catalog.catalog import Archive, Catalog
+from cluster.node.restore.catalog.overlaps import Overlaps
+from cluster.node.restore.catalog.source import RestoreSource
+from cluster.node.restore.planning.consistency import restored_ms_at
+from cluster.node.restore.planning.layout import Layout, map_of
+from cluster.node.restore.planning.metadata import SystemDocument
+from cluster.node.restore.planning.ownership import ProvenRanges
+from cluster.node.restore.planning.sources import ArchivedRanges
+from cluster.shard.map.hashing import HASH_SPACE
+from cluster.shard.map.map import Shard
+from cluster.shard.recovery.surveys import ArchivedHistory
+
+
+class _Candidate(NamedTuple):
+    """A source for the hashes from `start` to `end`, which has their commands up to the index `last`."""
+
+    start: int
+    end: int
+    last: int
+    history: ArchivedHistory
+    past: RestoreSource
+
+    @property
+    def line(self) -> int:
+        return self.past.lineage.until(self.last).line
+
+    @property
+    def rank(self) -> tuple[int, ...]:
+        """Higher is newer. Within a timeline, a descendant has everything that its ancestors had of its range."""
+        return self.line, self.history.start, self.last, -self.history.line, self.past.point
+
+
+def salvage(archive: Archive, catalog: Catalog, system: SystemDocument) -> Layout | None:
+    """Return a layout, or None if some hash has no source. Ranges that may end early are added to `catalog.before_gaps`.
+
+    The cuts of the catalog must reflect only the target time. Raises ArchiveDamaged.
+    """
+    complete = dict(ArchivedRanges(catalog, system.ranges).complete(catalog.cuts))
+    chosen = _newest_by_start(list(_candidates(archive, ProvenRanges(catalog), complete)))
+    if chosen is None:
+        return None
+    decided, newest = system.metadata.shard_map, catalog.pasts()[0]
+    assert decided is not None, "replay_metadata has found one"
+    unused = map(ShardId, count(max([*catalog.shards, *system.ranges]) + 1))
+    highest_line = max([each.history.line for each in chosen.values()])
+    shards, pasts, sources, places = [], {SYSTEM_SHARD: newest[SYSTEM_SHARD]}, {}, {}
+    for start, end in pairwise([*chosen, HASH_SPACE]):
+        each = chosen[start]
+        shard = each.history.shard if each.history.start == start and each.history.shard not in pasts else next(unused)
+        shards.append(Shard(shard, start, end, 1, decided.shards[0].replicas))
+        pasts[shard], sources[shard], places[shard] = each.past, each.history, (each.line, each.last)
+        if shard not in newest or newest[shard].place != places[shard] or each.line < highest_line:
+            catalog.before_gaps[shard] = restored_ms_at(archive, each.past, each.last)
+    return Layout(map_of(decided, shards), pasts, sources, places)
+
+
+def _candidates(archive: Archive, proven: ProvenRanges, sources: dict[ArchivedHistory, RestoreSource]) -> Iterator[_Candidate]:
+    """Yield the range of each source.
+
+    A part that may be stale (`cluster.node.restore.catalog.overlaps`) counts only up to the fork.
+    """
+    overlaps = Overlaps({(each.start, each.line): each for each in sources}.values())
+    for history, past in sources.items():
+        end = history.end
+        if forks := [fork for fork in past.lineage.forks if fork >= past.point]:
+            _, widest = proven.widest(history.shard, history.line, LogIndex(past.last + 1))
+            end = min(widest, overlaps.without_stale_range(archive, history, past).end)
+            yield _Candidate(end, history.end, forks[0] - 1, history, past)
+        yield _Candidate(history.start, end, past.last, history, past)
+
+
+def _newest_by_start(candidates: list[_Candidate]) -> dict[int, _Candidate] | None:
+    """Divide the hash space among the newest candidates, in hash order. Returns None if they do not cover it."""
+    ranked = sorted(candidates, key=lambda each: each.rank, reverse=True)
+    waiting = sorted([(each.start, place) for place, each in enumerate(ranked)], reverse=True)
+    begun: list[int] = []
+    chosen: dict[int, _Candidate] = {}
+    for at in sorted({0, *[bound for each in ranked for bound in (each.start, each.end)]} - {HASH_SPACE}):
+        while waiting and waiting[-1][0] <= at:
+            heappush(begun, waiting.pop()[1])
+        while begun and ranked[begun[0]].end <= at:
+            heappop(begun)
+        if not begun:
+            return None
+        if ranked[begun[0]] is not next(reversed(chosen.values()), None):
+            chosen[at] = ranked[begun[0]]
+    return chosen

@@ -1,0 +1,382 @@
+"""The archive as a source for a quorum recovery: its histories of each shard, and the data to send to each node."""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from itertools import chain, pairwise
+
+from cluster.errors import ArchiveDamaged
+from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId, Term
+from cluster.node.restore.catalog.catalog import Archive, Catalog, read_catalog, sound
+from cluster.node.restore.catalog.dependencies import Lacks, Load
+from cluster.node.restore.catalog.fallback import fall_back
+from cluster.node.restore.catalog.overlaps import Overlaps, has_taken_over, successors_of
+from cluster.node.restore.catalog.provenance import Provenance
+from cluster.node.restore.catalog.source import Base, LogSegment, RestoreSource
+from cluster.node.restore.catalog.timeline_order import abandoned_until_ms
+from cluster.node.restore.catalog.unreadable import Unreadable, hiding_objects, later_bases
+from cluster.node.restore.planning.consistency import restored_ms_at
+from cluster.node.restore.planning.erased import erased_key_hashes, lost_erasures
+from cluster.node.restore.planning.sources import NEVER, ArchivedRanges
+from cluster.node.restore.planning.stale import StaleCopies, last_owned
+from cluster.raft.messages import Run
+from cluster.shard.archive.bases import Records
+from cluster.shard.archive.erased import ErasedName, parse_erased_name
+from cluster.shard.archive.names import ERASED
+from cluster.shard.map.hashing import HASH_SPACE, Interval, key_hash
+from cluster.shard.model.entries import SPLIT_MARK, CommandKind, Isolation, decode_entry
+from cluster.shard.recovery.plan import Origin, RecoveryPlan, ShardRecovery, StaleEnd
+from cluster.shard.recovery.surveys import UNKNOWN_TERM, ArchivedHistory, SurvivingReplica
+from cluster.shard.storage.keys import document_of
+
+PORTION_BYTES = 1024 * 1024
+"""The maximum size of the entries or checkpoints in one request to a node, unless a single one is larger."""
+_LOST_SINCE = "the archived commands since then will be lost"
+_CREATIONS = (CommandKind.CREATE, CommandKind.FORK, CommandKind.IMPORT)
+
+
+class ArchiveSource:
+    """The archived data from which one quorum recovery can rebuild shards.
+
+    The constructor reads the archive's catalog, and raises ArchiveDamaged if an object changes while it is being read.
+
+    starts: the first hash of each shard that the survivors know.
+    replicas: all copies on the survivors. They reveal a stale range even if the archive has nothing of their shards.
+    histories: the candidates to recover from. They are the newest entries of every timeline, and every usable base together
+    with the entries after it.
+    problems, highest_line: see `Catalog`.
+    """
+
+    def __init__(self, archive: Archive, starts: Mapping[ShardId, int], replicas: Iterable[SurvivingReplica] = ()) -> None:
+        self.archive = archive
+        # A survivor that was offline, or a shard that was idle, needs objects from older days.
+        self._catalog = catalog = read_catalog(archive, whole=True)
+        self.problems = catalog.problems
+        self.highest_line = catalog.highest_line
+        self.provenance = Provenance(archive, catalog)
+        self._known = frozenset(starts)
+        self._starts = frozenset(starts.values())
+        self._surviving = [
+            ArchivedHistory(
+                each.shard, starts[each.shard], each.end, each.line, NEVER, each.last_term, each.last_index, 0, complete=False
+            )
+            for each in replicas
+            if each.shard in starts
+        ]
+        ends = dict(pairwise([*sorted(set(starts.values())), HASH_SPACE]))
+        known = {shard: (start, ends[start]) for shard, start in starts.items()}
+        self._ranges = ArchivedRanges(catalog, _widened(archive, catalog, known))
+        self._find_histories()
+
+    def fall_back(self, loads: Sequence[Load], lacks: Lacks) -> bool:
+        """Withdraw the histories whose bases these loads cannot use. Returns whether the recovery needs a new plan."""
+        excluded = fall_back(self.archive, self._catalog, loads, lacks)
+        if excluded:
+            self._find_histories()
+        return excluded
+
+    def _find_histories(self) -> None:
+        archive, catalog, ranges = self.archive, self._catalog, self._ranges
+        newest, _ = catalog.pasts()
+        self.histories: list[ArchivedHistory] = []
+        for (shard, number), line in catalog.lines.items():
+            there = line.chain(None)
+            if shard in ranges.newest and there and not line.ends_before_fork:
+                term, time_ms = _last_term(archive, line.bases, there[-1]), max(each.time_ms for each in there)
+                owned, first, last = ranges.newest[shard], there[0].first, there[-1].last
+                history = ArchivedHistory(shard, *owned, number, first, term, last, time_ms, complete=False)
+                history = replace(history, splits=tuple(ranges.splits_in(there)), heals=ranges.heals_in(there))
+                terms = tuple([(each, *span) for each, span in sorted(line.terms.items())])
+                self.histories.append(replace(history, isolations=ranges.isolations_of(shard, number), terms=terms))
+        pasts = {
+            replace(history, last_term=_term_of(archive, past)): past
+            for shard in ranges.newest
+            for history, past in ranges.histories(shard, newest.get(shard), earlier=True)
+        }
+        overlaps = Overlaps(each for each in (*self.histories, *pasts, *self._surviving) if each.shard in self._known)
+        stale = StaleCopies(archive, catalog, ranges)
+        self._pasts = {
+            stale.narrowed(overlaps.without_stale_range(archive, history, past), past, self._starts): past
+            for history, past in pasts.items()
+        }
+        self._successors = successors_of(archive, self._pasts, self._surviving)
+        self.histories += [each for each in self._pasts if not self._is_replaced(each)]
+
+    def _is_replaced(self, history: ArchivedHistory) -> bool:
+        """Whether a recovery abandoned a history, and later timelines cover its range. An outdated map may still list it."""
+        if history not in self._successors:
+            return False
+        successor = self._successors[history]
+        reached = successor.end
+        for start, end in sorted((each.start, each.end) for each in self._pasts if each.line >= successor.line):
+            reached = max(reached, end) if start <= reached else reached
+        return reached >= history.end
+
+    def hidden_entries(self, plan: RecoveryPlan) -> Iterator[Unreadable]:
+        """Yield, for each shard of a plan, an unreadable object that may prevent it from keeping later entries."""
+        known = self._known.union(each.shard for each in self.histories)
+        ends = {each.shard: (each.line, each.last_index) for each in sorted(self.histories, key=lambda each: each.recency)}
+        for order in plan.shards if self.problems else ():
+            past = self._pasts[order.archived] if order.origin is Origin.ARCHIVE and order.archived else None
+            hiding = [*hiding_objects(self._catalog, order.shard, order.kept, known, past), *self._bases_of_ancestors(order)]
+            has = order.extent.line, order.extent.index
+            if order.origin is not Origin.PARENT and has < ends.get(order.shard, has):
+                later = f"has entries of shard {order.shard} up to {ends[order.shard][1]}"
+            elif hiding:
+                later = f"may have later entries of shard {order.shard}"
+            else:
+                continue
+            name = min(hiding or self.problems)
+            last = order.extent.index if order.halted_at else order.kept[1]
+            yield Unreadable(name, f"the archive {later}, and only those up to {last} can be used: {self.problems[name]}")
+
+    def _bases_of_ancestors(self, order: ShardRecovery) -> Iterator[str]:
+        """Yield the unreadable bases that may have a newer copy of a range whose source ends before its split."""
+        first = max([order.log_start, *[each.at for each in order.all_splits if each.at <= order.start]])
+        if first < order.start:
+            ancestors = {shard for shard, (start, _) in self._ranges.newest.items() if first <= start < order.start}
+            yield from later_bases(self._catalog, ancestors - {SYSTEM_SHARD}, self._with_stale_end(order).kept)
+
+    def name_unplaced(self, plan: RecoveryPlan) -> RecoveryPlan:
+        """Return the plan with a warning about each archived shard that has entries but no known hash range.
+
+        The parent of such a shard is unknown, so the warning is added to every planned shard that is not in a later timeline.
+        A shard that the plan revives after a recovery abandoned it gets a warning too, as does a range that may be stale.
+        Each of these warnings requires `--give-up`. The plan also records where each stale copy ends.
+        """
+        placed = self._known.union(each.shard for each in self.histories)
+        shards = [self._name_newer_lines(self._name_unknown_children(each)) for each in plan.shards]
+        for (shard, number), line in sorted(self._catalog.lines.items()):
+            last = max([each.last for each in line.segments if each.first <= each.last], default=0)
+            if last and shard not in placed:
+                caution = (
+                    f"the archive has entries of shard {shard} up to {last}, which may belong to this range and will be lost"
+                )
+                shards = [
+                    each.abandoning(shard, caution) if each.end and self._proven_line(each) <= number else each
+                    for each in shards
+                ]
+        return replace(plan, shards=tuple(map(self._with_stale_end, self._name_heirs(self._name_takeovers(shards)))))
+
+    def _name_takeovers(self, orders: Iterable[ShardRecovery]) -> Iterable[ShardRecovery]:
+        """Warn of each shard that continues although an earlier recovery gave its range to another.
+
+        If that shard has a quorum, the warning goes to the other shard, which is recovered without the range.
+        """
+        planned = {each.shard: each for each in orders}
+        lines = dict(sorted((each.shard, each.line) for each in self._surviving if each.last_index))
+        by_age = sorted(self._successors.items(), key=lambda each: each[1].recency)
+        for shard, later in {history.shard: successor for history, successor in by_age}.items():
+            order, heir = planned.get(shard), planned.get(later.shard)
+            if order is not None and order.kept[0] < later.line:
+                caution = f"an earlier recovery gave this range to shard {later.shard}: {_LOST_SINCE}"
+                planned[shard] = order.abandoning(later.shard, caution)
+            elif order is None and heir is not None and lines.get(shard, math.inf) < later.line == heir.kept[0]:
+                caution = f"an earlier recovery gave it the range that shard {shard} keeps: in that range, {_LOST_SINCE}"
+                planned[heir.shard] = heir.abandoning(later.shard, caution)
+        return planned.values()
+
+    def _name_heirs(self, orders: Iterable[ShardRecovery]) -> Iterable[ShardRecovery]:
+        """Warn of each archived shard that no survivor knows, and whose range stays with an older shard outside the plan.
+
+        The planner checks only the planned ranges. The warning goes to the nearest of them to the left, the likely parent.
+        """
+        planned = {each.shard: each for each in orders}
+        ranged = sorted([each for each in planned.values() if each.end], key=lambda each: each.start, reverse=True)
+        by_age = sorted(self._surviving, key=lambda each: (each.line, -each.end))
+        keepers = {each.shard: each for each in by_age if each.last_index and each.shard not in planned}
+        unknown = [each for each in self.histories if each.shard not in self._known and each.shard not in planned]
+        for heir in {each.shard: each for each in sorted(unknown, key=lambda each: each.recency)}.values():
+            parent = next((each.shard for each in ranged if each.start <= heir.start), None)
+            for keeper in keepers.values():
+                if parent is not None and keeper.line < heir.line and keeper.start < heir.end and heir.start < keeper.end:
+                    has = f"the archive has later entries of shard {heir.shard} in the range that shard {keeper.shard} keeps"
+                    planned[parent] = planned[parent].abandoning(heir.shard, f"{has}: they are lost")
+        return planned.values()
+
+    def _with_stale_end(self, order: ShardRecovery) -> ShardRecovery:
+        """Record where an ancestor's copy of a range ends, if nothing shows that it has owned the range since a recovery."""
+        source = order.archived
+        if order.origin is not Origin.ARCHIVE or source is None or source.start == order.start:
+            return order
+        past = self._pasts[source]
+        last = last_owned(self.archive, source, past, order.start, self._ranges.splits_in(past.entries))
+        if last == past.last:
+            return order
+        return replace(order, stale_end=StaleEnd(past.lineage.until(last).line, last, restored_ms_at(self.archive, past, last)))
+
+    def _name_unknown_children(self, order: ShardRecovery) -> ShardRecovery:
+        """Warn of the shards that no survivor knows, and of whose ranges the source may have only a stale copy."""
+        source = order.archived
+        if order.origin is not Origin.ARCHIVE or source is None:
+            return order
+        unknown = [each for each in self.histories if each.shard not in self._known]
+        inside = [each for each in Overlaps(unknown).within(source) if each.start < order.end and order.start < each.end]
+        for child in {each.shard: each for each in sorted(inside, key=lambda each: each.recency)}.values():
+            if not has_taken_over(self.archive, self._pasts[source], child):
+                has = f"the archive has entries of shard {child.shard} in this range, up to {child.last_index}"
+                order = order.abandoning(child.shard, f"{has}: they are lost")
+        return order
+
+    def _name_newer_lines(self, order: ShardRecovery) -> ShardRecovery:
+        """Warn of the timelines that are newer than the source, despite their lower numbers
+        (`cluster.node.restore.catalog.timeline_order`).
+        """
+        source = order.archived
+        if order.origin is not Origin.ARCHIVE or source is None:
+            return order
+        until_ms = partial(abandoned_until_ms, self._catalog.lines, source.shard, self._pasts[source].lineage)
+        inside = [each for each in self.histories if each.shard == order.shard or order.start < each.start < order.end]
+        for shard in sorted({each.shard for each in inside if each.time_ms > until_ms(each.line)}):
+            has = f"shard {shard} has newer commands in a timeline with a lower number, as after a recovery with a wrong clock"
+            order = order.abandoning(shard, f"{has}: they are lost, unless a survivor has them and you omit --archive")
+        return order
+
+    def _proven_line(self, order: ShardRecovery) -> int:
+        """Return the newest timeline in which a source certainly owned its whole range
+        (`cluster.node.restore.catalog.overlaps`).
+        """
+        if order.origin is not Origin.ARCHIVE or order.archived is None:
+            return order.kept[0]
+        past = self._pasts[order.archived]
+        return past.lineage.until(past.point).line
+
+    def lost_erasures(self, plan: RecoveryPlan) -> list[ErasedName]:
+        """Return the archived erasures that a plan does not keep, whose data therefore reappears. Raises Unavailable."""
+        orders = {each.shard: self._with_stale_end(each) for each in plan.shards if each.shard != SYSTEM_SHARD}
+        oldest = min(map(self._proven_line, orders.values()), default=math.inf)
+        hashes = erased_key_hashes(self._catalog.lines)
+        from_ancestors = [each for each in orders.values() if each.origin is not Origin.NOTHING and each.log_start < each.start]
+
+        def is_kept(note: ErasedName) -> bool:
+            at = hashes.get(note, HASH_SPACE)
+            if any(each.start <= at < each.end and each.kept < (note.line, note.entry) for each in from_ancestors):
+                return False  # the shard that logged the erasure may keep it, but no longer has the document
+            order = orders.get(note.shard)
+            if order is None:  # the shard has a quorum, or this or an earlier recovery lost its split
+                return note.shard in self._known or note.line < oldest
+            if order.stale_end is not None:
+                return (note.line, note.entry) <= order.kept
+            return order.origin is Origin.NOTHING or (note.line, order.start, note.entry) <= order.recency
+
+        try:
+            return list(lost_erasures(self.archive, self._catalog.lines, is_kept))
+        except ArchiveDamaged:  # a corrupt marker must not block a recovery, and its name suffices for a warning
+            return [note for note in map(parse_erased_name, self.archive.names(ERASED)) if note and not is_kept(note)]
+
+    def inherited_isolations(self, shard: ShardId, past: RestoreSource) -> list[Isolation]:
+        """See `Catalog.inherited_isolations`."""
+        return self._catalog.inherited_isolations(shard, past)
+
+    def missing(self, order: ShardRecovery) -> RestoreSource | list[LogSegment]:
+        """Return the data to send to a shard's source node: segments that extend a survivor's log, or a whole restore source.
+
+        Raises Unavailable, and ArchiveDamaged if the segments do not connect to the survivor's log.
+        """
+        assert order.archived is not None, "the plan uses the archive"
+        if order.origin is not Origin.SURVIVOR:
+            return self._pasts[order.archived]
+        there = self._catalog.lines[order.shard, order.archived.line].chain(None)
+        first = _common(self.archive, there, order)
+        if there[0].first <= first:
+            return [each._replace(first=max(each.first, first)) for each in there if each.last >= first]
+        sure = f"the known commit index of {order.source} is only {order.commit_index}"
+        begins = f"the archive has the entries of shard {order.shard} only from index {there[0].first}"
+        raise ArchiveDamaged(f"{begins}, and {sure}", object=there[0].name)
+
+
+def _widened(archive: Archive, catalog: Catalog, known: Mapping[ShardId, Interval]) -> dict[ShardId, Interval]:
+    """Return the widest range that each shard is known to have owned.
+
+    If the archive lacks a split before a shard's first base, only the documents that its log created reveal the wider range.
+    """
+    widened, ends = dict(known), sorted({end for _, end in known.values()})
+    for shard, (start, end) in known.items():
+        lines = catalog.lines.of(shard).values()
+        if shard != SYSTEM_SHARD and end < HASH_SPACE:
+            based = min([base.name.point for line in lines for base in line.bases], default=NEVER)
+            entries = [each for line in lines for part in line.chains()[:1] if part[0].first == 1 for each in part]
+            highest = max(_created_hashes(archive, [each for each in entries if each.first <= based]), default=start)
+            widened[shard] = start, max(end, ends[bisect_right(ends, highest)])
+    return widened
+
+
+def _created_hashes(archive: Archive, entries: Iterable[LogSegment]) -> Iterator[int]:
+    for run in chain.from_iterable(map(archive.entries, entries)):
+        for payload in run.payloads:
+            commands = decode_entry(payload).commands if payload and payload[0] != SPLIT_MARK else ()
+            yield from [key_hash(each.space, each.key) for each in commands if each.kind in _CREATIONS]
+
+
+def _term_of(archive: Archive, past: RestoreSource) -> Term:
+    """Return the term of a restore source's last entry, or of its base."""
+    if past.entries:
+        return _last_term(archive, (), past.entries[-1])
+    return UNKNOWN_TERM if past.base is None else past.base.end.term
+
+
+def _last_term(archive: Archive, bases: Iterable[Base], end: LogSegment) -> Term:
+    """Return the term of the last entry.
+
+    An idle shard's last entry is in an older or deleted object, so its term comes from a base. If no base records it, the entry
+    counts as newer than all others.
+    """
+    runs = archive.entries(end) if end.first <= end.last else []
+    terms = [runs[-1].term] if runs else [base.end.term for base in bases if base.name.point == end.last]
+    return max(terms, default=UNKNOWN_TERM)
+
+
+def _common(archive: Archive, there: list[LogSegment], survivor: ShardRecovery) -> LogIndex:
+    """Return the first index to send to a survivor.
+
+    If the archive has the survivor's last entry, that entry is sent again: within one history
+    (`cluster.node.restore.catalog.provenance`), it proves that the logs match up to there. Otherwise they are known to match
+    only up to the survivor's commit index, which is low after a restart.
+    """
+    last = survivor.last_index
+    for segment in there:
+        if segment.first <= last <= segment.last:
+            (run,) = archive.entries(segment._replace(first=last, last=last))
+            if run.term == survivor.last_term:
+                return last
+    return LogIndex(survivor.commit_index + 1)
+
+
+def record_portions(archive: Archive, past: RestoreSource, order: ShardRecovery) -> Iterator[Records]:
+    """Yield the shard's checkpoints from the base, in request-sized batches. Raises ArchiveDamaged and Unavailable."""
+    portion: Records = []
+    size = 0
+    for _, records in sound(archive.records(past.base)) if past.base is not None else ():
+        for stored, body in records:
+            if order.shard == SYSTEM_SHARD or order.start <= key_hash(*document_of(stored)) < order.end:
+                if portion and size + len(body) > PORTION_BYTES:
+                    yield portion
+                    portion, size = [], 0
+                portion.append((stored, body))
+                size += len(stored) + len(body)
+    if portion:
+        yield portion
+
+
+def portions(archive: Archive, segments: Iterable[LogSegment], forks: Iterable[LogIndex] = ()) -> Iterator[Run]:
+    """Yield the entries in request-sized runs of one term each. A new run starts at each index in `forks`.
+
+    Raises ArchiveDamaged and Unavailable.
+    """
+    first, term, size, breaks = LogIndex(0), Term(0), 0, set(forks)
+    payloads: list[bytes] = []
+    for run in chain.from_iterable(archive.entries(each) for each in segments):
+        for index, payload in enumerate(run.payloads, run.first_index):
+            if payloads and (run.term != term or index in breaks or size + len(payload) > PORTION_BYTES):
+                yield Run(first, term, payloads)
+                payloads = []
+            if not payloads:
+                first, term, size = LogIndex(index), run.term, 0
+            payloads.append(payload)
+            size += len(payload)
+    if payloads:
+        yield Run(first, term, payloads)

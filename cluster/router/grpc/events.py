@@ -1,0 +1,101 @@
+"""Converts replies and deltas to the protobuf messages of sessions and watches. `frames.py` is the JSON counterpart."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.foundation.session.operations import Delta, Reply
+from cluster.router.grpc_errors import fill_error
+from cluster.v1 import documents_pb2 as wire
+
+RUN_MIN: Final = 4
+"""The shortest run of replies for which run encoding saves space."""
+
+
+def encode_events(response: wire.SessionResponse, events: list[Reply | Delta], *, runs: bool) -> None:
+    """Append events to a response. `runs` is whether the client supports run-encoded replies."""
+    place = 0
+    while place < len(events):
+        event = events[place]
+        replies = _run_of(events, place) if runs and isinstance(event, Reply) else []
+        if len(replies) < RUN_MIN:
+            encode_event(response, event)
+            place += 1
+            continue
+        run = response.events.add().replies
+        run.first_id = replies[0].id
+        run.first_position.epoch = replies[0].epoch
+        run.first_position.index = replies[0].index
+        run.payloads.extend([reply.payload for reply in replies])
+        place += len(replies)
+
+
+def _run_of(events: list[Reply | Delta], start: int) -> list[Reply]:
+    """The successful replies from `start` on whose IDs and positions are consecutive."""
+    found: list[Reply] = []
+    for place in range(start, len(events)):
+        event = events[place]
+        if not isinstance(event, Reply) or event.failure is not None:
+            break
+        if found and (event.id != found[-1].id + 1 or event.index != found[-1].index + 1 or event.epoch != found[-1].epoch):
+            break
+        found.append(event)
+    return found
+
+
+def encode_event(response: wire.SessionResponse, event: Reply | Delta) -> None:
+    """Append a reply or delta to a session frame."""
+    if isinstance(event, Reply):
+        reply = response.events.add().reply
+        reply.id = event.id
+        failure = event.failure
+        if failure is None:
+            position = reply.position
+            position.epoch = event.epoch
+            position.index = event.index
+            if event.payload:
+                reply.payload = event.payload
+        else:
+            if event.epoch or event.index:
+                reply.position.epoch = event.epoch
+                reply.position.index = event.index
+            fill_error(reply.error, failure)
+        return
+    delta = response.events.add().delta
+    delta.watch = event.watch
+    if event.code:
+        delta.code = event.code
+    _fill_change(delta, event)
+    if event.arguments:
+        delta.arguments = event.arguments
+        if not event.reset:
+            delta.base_arguments = event.from_arguments
+    if event.failure is not None:
+        fill_error(delta.error, event.failure)
+
+
+def watch_response(event: Delta) -> wire.WatchResponse:
+    """Convert a delta for the Watch RPC. A delta with a failure must be sent as a status instead."""
+    assert event.failure is None
+    response = wire.WatchResponse()
+    _fill_change(response, event)
+    return response
+
+
+def _fill_change(message: wire.Delta | wire.WatchResponse, event: Delta) -> None:
+    position = message.position
+    position.epoch = event.epoch
+    position.index = event.index
+    for one in event.emitted or ():
+        emitted = message.events.add()
+        emitted.name = one.name
+        emitted.payload = one.payload
+        emitted.position.epoch = one.epoch
+        emitted.position.index = one.index
+    if event.reset:
+        message.view = event.body
+        return
+    base = message.base
+    base.epoch = event.from_epoch
+    base.index = event.from_index
+    message.patch = event.body

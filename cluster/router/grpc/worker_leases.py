@@ -1,0 +1,283 @@
+"""Leases to a worker the asks that the documents of one space address to its principal.
+
+Each shard's leader knows the asks of its own documents, so the gateway keeps a long poll open at every shard (a `part` of the
+backend). When a shard has asks, the gateway leases as many as the worker has capacity for, from one shard at a time. Asks are
+therefore never queued in the gateway.
+
+Invariant: the worker never holds more than `take` unfinished asks, and all are released when the stream ends. The worker sends
+its answers through other calls.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections import OrderedDict
+from typing import Any, Final
+
+import msgspec
+
+from cluster.documents.runtime import UNDO_PREFIX
+from cluster.errors import InvalidRequest, PermissionDenied, TooLarge, Unavailable
+from cluster.foundation.http2.server.call import Call
+from cluster.foundation.session.operations import Delta, Kind, Operation, Reply
+from cluster.ids import check_key, check_space
+from cluster.router.auth.identity import Caller
+from cluster.router.auth.stream_token import StreamToken
+from cluster.router.backend import Backend, Stream
+from cluster.v1 import documents_pb2 as wire
+
+TAKE_MAX: Final = 1_000
+LEASE_MS_DEFAULT: Final = 60_000
+LEASE_MS_MIN: Final = 1_000
+LEASE_MS_MAX: Final = 3_600_000
+RETRY_S: Final = 0.05
+"""The delay before polling a shard again after a failure. The shard may have no leader."""
+UNDO_AGAIN_MS: Final = 60_000
+"""How long an undo ask is postponed if the client does not support undo asks and would mistake it for new work."""
+FINISHED_MAX: Final = 10_000
+"""How many asks one frame may report as finished."""
+FRAME_BYTES: Final = 1024 * 1024
+"""The target size of a frame of asks. gRPC clients accept 4 MiB by default."""
+
+Ask = tuple[str, str]
+"""(document key, ask id)."""
+
+
+class _Work(msgspec.Struct):
+    """One ask that a shard's leader has leased to a worker (see `cluster.shard.proposals.asks`)."""
+
+    key: str
+    ask: str
+    handler: str
+    request: msgspec.Raw
+    due_ms: int
+    attempt: int
+    age_ms: int = 0
+    traceparent: str = ""
+
+
+class _HandedOut(msgspec.Struct):
+    """A shard leader's reply to a lease request: the leased asks, and whether more are available."""
+
+    work: list[_Work] = []
+    more: bool = False
+
+
+_decode = msgspec.json.Decoder(_HandedOut).decode
+
+
+class Worker:
+    """The gateway's side of one worker's gRPC stream. It leases asks from all shards and forwards them to the worker."""
+
+    def __init__(self, backend: Backend, caller: Caller, call: Call, proof: StreamToken | None = None) -> None:
+        self._proof = proof
+        self._backend = backend
+        self._caller = caller
+        self._call = call
+        self.peer: str = call.peer()
+        self._stream: Stream | None = None
+        self._space = ""
+        self._take = 1
+        self._undoes = False
+        self._lease_ms = LEASE_MS_DEFAULT
+        self._held: dict[Ask, int] = {}
+        """The worker's unfinished asks, each with its shard."""
+        self._released: dict[int, list[Ask]] = {}
+        """The finished or returned asks whose leases must be released, by shard."""
+        self._postponed: dict[int, list[tuple[str, str, int]]] = {}
+        """The asks to postpone, each with a delay in milliseconds, by shard."""
+        self._next_id = 1
+        self._waiting: dict[int, int] = {}
+        """The open long polls: for each operation ID, its shard."""
+        self._available: OrderedDict[int, None] = OrderedDict()
+        """The shards that have reported available asks, in order."""
+        self._taking: tuple[int, int] | None = None
+        """The ID and shard of the lease request in flight."""
+        self._outgoing: list[wire.LeasedAsk] = []
+        self._arrived = asyncio.Event()
+        self._is_probed = False
+        self._done = False
+        self._closing = False
+        """Whether the worker has disconnected, and only the asks of the lease request in flight remain to be released."""
+
+    async def run(self) -> None:
+        """Serve the stream until the worker ends it. Raises ClusterError to end it with that error's status."""
+        first = await self._call.read()
+        if first is None or not first.HasField("open"):
+            raise InvalidRequest("the first frame of a worker must carry `open`")
+        self._open(first.open)
+        await self._call.write(wire.WorkResponse(postpones=True, answers_probes=True))
+        self._stream = self._backend.open(self._deliver, self._caller.principal)
+        tasks = [asyncio.ensure_future(self._read()), asyncio.ensure_future(self._write())]
+        try:
+            self._request_work()
+            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            self._done = True
+            for task in tasks:
+                task.cancel()
+            self._close()
+        for task in tasks:
+            if task.done() and not task.cancelled() and (error := task.exception()) is not None:
+                raise error
+
+    def leave(self) -> None:
+        """End the stream, so that the worker uses another gateway."""
+        self._done = True
+        self._arrived.set()
+
+    def _open(self, request: wire.WorkOpen) -> None:
+        check_space(request.space)
+        self._caller.check(request.space)
+        if self._caller.guests is not None:
+            raise PermissionDenied("a guest cannot be a worker", by="guests")
+        self._space = request.space
+        self._take = request.take or 1
+        self._undoes = request.undoes
+        self._lease_ms = request.lease_ms or LEASE_MS_DEFAULT
+        if self._take > TAKE_MAX:
+            raise TooLarge(f"a worker may hold at most {TAKE_MAX} asks at a time", limit="take_max")
+        if not LEASE_MS_MIN <= self._lease_ms <= LEASE_MS_MAX:
+            raise InvalidRequest(f"the lease duration must be between {LEASE_MS_MIN} and {LEASE_MS_MAX} ms")
+
+    async def _read(self) -> None:
+        while (frame := await self._call.read()) is not None:
+            if frame.HasField("open") or len(frame.finished) > FINISHED_MAX:
+                raise InvalidRequest(f"`open` is allowed only once, and a frame may finish at most {FINISHED_MAX} asks")
+            if frame.token and self._proof is not None:
+                self._proof.renew(frame.token)
+            if frame.probe:
+                self._is_probed = True
+                self._arrived.set()
+            for finished in frame.finished:
+                check_key(finished.document.key)
+                ask = (finished.document.key, finished.ask)
+                if finished.after_ms > LEASE_MS_MAX:
+                    raise InvalidRequest(f"an ask can be postponed by at most {LEASE_MS_MAX} ms")
+                part = self._held.pop(ask, None)
+                if part is not None and finished.after_ms:
+                    self._postponed.setdefault(part, []).append((*ask, finished.after_ms))
+                elif part is not None:
+                    self._released.setdefault(part, []).append(ask)
+            self._request_work()
+
+    async def _write(self) -> None:
+        while not self._done:
+            await self._arrived.wait()
+            self._arrived.clear()
+            while self._outgoing or self._is_probed:
+                self._is_probed = False
+                await self._call.write(wire.WorkResponse(asks=self._take_asks()))
+        raise Unavailable("this gateway is shutting down")
+
+    def _take_asks(self) -> list[wire.LeasedAsk]:
+        """Dequeue the asks for the next frame: as many as fit, and at least one."""
+        size = end = 0
+        for ask in self._outgoing:
+            size += ask.ByteSize()
+            if end and size > FRAME_BYTES:
+                break
+            end += 1
+        asks, self._outgoing = self._outgoing[:end], self._outgoing[end:]
+        return asks
+
+    # -- shards ------------------------------------------------------------------------------------------------------
+
+    def _request_work(self) -> None:
+        """Lease asks from one shard that has some, long-poll all others, and release finished asks."""
+        if self._done:
+            return
+        self._postpone()
+        room = self._take - len(self._held)
+        if room > 0 and self._taking is None and self._available:
+            part, _ = self._available.popitem(last=False)
+            self._taking = (self._order(part, take=room, lease_ms=self._lease_ms), part)
+        busy = {*self._available, *self._waiting.values(), *(self._taking or ())[1:]}
+        for part in self._backend.parts:
+            if part not in busy:
+                self._waiting[self._order(part, wait=True)] = part
+        for part in list(self._released):
+            self._order(part)
+
+    def _postpone(self) -> None:
+        postponed, self._postponed = self._postponed, {}
+        for part, asks in postponed.items():
+            self._submit(part, {"postpone": asks})  # sent separately, because leaders before 0.3 reject it
+
+    def _order(self, part: int, **order: Any) -> int:
+        """Submit a WORK operation that also releases the shard's finished asks, and return its ID."""
+        released = self._released.pop(part, None)
+        if released:
+            order["release"] = released
+        return self._submit(part, order)
+
+    def _submit(self, part: int, order: dict[str, Any]) -> int:
+        number = self._next_id
+        self._next_id += 1
+        payload = json.dumps(order).encode()
+        assert self._stream is not None
+        operation = Operation(number, Kind.WORK.value, self._space, "", self._caller.principal, payload=payload)
+        self._stream.submit_to(part, operation)
+        return number
+
+    def _deliver(self, batch: list[Reply | Delta]) -> None:
+        """Handle the replies that one turn of the backend produced for this stream. Never blocks."""
+        for reply in batch:
+            if isinstance(reply, Reply):
+                self._answered(reply)
+        if self._closing:
+            self._close()
+        else:
+            self._request_work()
+
+    def _answered(self, reply: Reply) -> None:
+        waited = self._waiting.pop(reply.id, None)
+        taken = self._taking[1] if self._taking is not None and self._taking[0] == reply.id else None
+        part = waited if waited is not None else taken
+        if taken is not None:
+            self._taking = None
+        if part is None:
+            return
+        if reply.failure is not None:
+            self._waiting[-part - 1] = part  # a placeholder that prevents polling the shard during the delay
+            asyncio.get_running_loop().call_later(RETRY_S, self._ask_again, part)
+            return
+        handed = _decode(reply.payload)
+        if handed.more:
+            self._available[part] = None
+        for work in handed.work:
+            if work.ask.startswith(UNDO_PREFIX) and not self._undoes:
+                self._postponed.setdefault(part, []).append((work.key, work.ask, UNDO_AGAIN_MS))
+                continue
+            self._held[(work.key, work.ask)] = part
+            leased = wire.LeasedAsk(
+                ask=work.ask,
+                request=bytes(work.request),
+                handler=work.handler,
+                deadline_ms=work.due_ms,
+                attempt=work.attempt,
+                age_ms=work.age_ms,
+                traceparent=work.traceparent,
+            )
+            leased.document.space, leased.document.key = self._space, work.key
+            self._outgoing.append(leased)
+        if handed.work:
+            self._arrived.set()
+
+    def _ask_again(self, part: int) -> None:
+        self._waiting.pop(-part - 1, None)
+        self._request_work()
+
+    def _close(self) -> None:
+        """Release all unfinished asks for other workers. Called again after a lease request in flight has completed."""
+        for ask, part in self._held.items():
+            self._released.setdefault(part, []).append(ask)
+        self._held = {}
+        self._postpone()
+        self._closing = self._taking is not None
+        for part in list(self._released):
+            self._order(part)
+        if not self._closing:
+            assert self._stream is not None
+            self._stream.close()

@@ -1,0 +1,195 @@
+"""Streaming uploads and downloads of large files over HTTP. No component holds a whole file in memory.
+
+    POST, PUT /SPACE/KEY/-upload    uploads a file, and returns the reference to use in a message
+    GET /SPACE/KEY/-blob/HASH       downloads a file, or a range of it, if the caller's view references it
+
+The document's leader approves an upload before its first byte is read. Without a Content-Length, it does so after the first
+chunk, and checks the limits again as the file grows. Buffered chunks count toward the `Unfinished` budget.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import secrets
+from collections.abc import AsyncGenerator, Mapping
+from typing import Any, Final, Protocol
+
+import msgspec
+
+from cluster.documents.declaration.routes import UPLOAD
+from cluster.documents.state.values.blob import BLOB_BYTES_MAX, UPLOAD_DIGITS
+from cluster.documents.state.values.media_types import normalized
+from cluster.errors import InvalidRequest
+from cluster.foundation.http2.server.request_budget import Client, Unfinished
+from cluster.foundation.http2.server.response_budget import HELD
+from cluster.foundation.session.operations import Consistency, Failure, Kind, Operation, Reply
+from cluster.foundation.session.trace_context import Fields
+from cluster.ids import DocumentId
+from cluster.router.grpc_errors import FailedCall
+from cluster.router.http.guard import Send, crowded
+from cluster.router.http.responses.errors import CONTENT_ENCODING, CONTENT_LENGTH, Answer, Headers
+from cluster.router.http.upload_body import PART_TIMEOUT_S, UploadBody
+from cluster.shard.model.entries import FILES
+from cluster.shard.storage.files import PART_BYTES
+
+Outcome = Reply | Failure
+
+
+class Calls(Protocol):
+    """The interface for running single operations, implemented by `unary.UnaryCalls` and by the development server."""
+
+    def traced(self, metadata: Fields) -> str:
+        """The caller's `traceparent` to pass to `run`. Empty if there is none or tracing is off."""
+        ...
+
+    async def run(self, operation: Operation, remaining_ms: float | None, *, parent: str = "") -> Outcome:
+        """Run an operation, and return its reply or failure."""
+        ...
+
+
+PATH: Final = f"/{UPLOAD}"
+HERE_MS: Final = 200.0
+"""How long to wait for a chunk on the local replica, which may still be fetching it, before asking the leader."""
+SENT_BYTES: Final = 64 * 1024
+
+
+class HttpFiles:
+    """The HTTP handlers that upload and download large files in chunks.
+
+    calls: runs single operations.
+    unfinished: the budget for incomplete requests, which has a separate quota for unauthenticated and anonymous callers.
+    """
+
+    def __init__(self, calls: Calls, unfinished: Unfinished) -> None:
+        self._calls = calls
+        self._unfinished = unfinished
+
+    async def take(
+        self, document: DocumentId, principal: str, headers: Mapping[str, str], body: UploadBody, stranger: Client | None
+    ) -> Answer:
+        """Receive an uploaded file. Raises ClusterError or FailedCall."""
+        size = body.declared_size()
+        try:
+            media_type = normalized(headers.get("content-type", "").lower())
+        except ValueError as error:
+            raise InvalidRequest(f"Content-Type: {error}") from None
+        if media_type.startswith("multipart/form-data"):  # the form's framing would be stored with the file
+            raise InvalidRequest("the body must be the file itself, not a form: use curl -T FILE instead of curl -F")
+        if headers.get(CONTENT_ENCODING, "").lower() not in ("", "identity"):  # downloads would not declare the encoding
+            raise InvalidRequest("the body must be the file itself, without a Content-Encoding", header=CONTENT_ENCODING)
+        if not self._unfinished.enter(stranger):
+            raise crowded()
+        try:
+            return _named(await self._upload(document, principal, size, body, stranger) | {"media_type": media_type})
+        finally:
+            self._unfinished.leave(stranger)
+
+    async def _upload(
+        self, document: DocumentId, principal: str, size: int | None, body: UploadBody, stranger: Client | None
+    ) -> dict[str, Any]:
+        """Return a small file's data, or send a large file to the leader and return its reference."""
+        upload, offset, chunk = secrets.token_hex(UPLOAD_DIGITS // 2), 0, b""
+
+        async def read() -> bytes:
+            return await self._read(body, PART_BYTES if size is None else min(PART_BYTES, size - offset), stranger)
+
+        async def bring(at: int, data: bytes = b"") -> Reply:
+            operation = Operation(0, Kind.UPLOAD.value, *document, principal, upload, data)
+            operation.size, operation.offset = size or body.received, at
+            return await self._run(operation)
+
+        if size is None or size <= BLOB_BYTES_MAX:
+            chunk = await read()
+            if body.received <= BLOB_BYTES_MAX:
+                return {"data": base64.b64encode(chunk).decode()}
+        await bring(-1)
+        try:
+            while offset < (size or body.received):
+                chunk = chunk or await read()
+                await bring(offset, chunk)
+                offset, chunk = offset + len(chunk), b""
+        except FailedCall as error:
+            if size is None and error.failure.reason == InvalidRequest.reason:
+                raise _length_required() from None
+            raise
+        told: dict[str, Any] = msgspec.json.decode((await bring(offset)).payload)
+        if told["size"] != offset:
+            raise _length_required()
+        return told
+
+    async def _read(self, body: UploadBody, reserved: int, stranger: Client | None) -> bytes:
+        """Read the next chunk, with `reserved` bytes of the budget."""
+        if not self._unfinished.hold(stranger, reserved):
+            raise crowded()
+        try:
+            return await body.read()
+        finally:
+            self._unfinished.release(stranger, reserved)
+
+    async def send(
+        self, document: DocumentId, hash: str, answer: tuple[int, Headers], extent: range, send: Send, stranger: Client | None
+    ) -> None:
+        """Send a range of a file, with the status and headers in `answer`.
+
+        Raises ClusterError or FailedCall, but only before the response has started.
+        """
+        if not self._unfinished.enter(stranger):
+            raise crowded()
+        parts = self._parts(document, hash, extent)
+        begun = False
+        try:
+            first = await anext(parts, b"")
+            begun = True
+            await send({"type": "http.response.start", "status": answer[0], "headers": answer[1]})
+            await _send_on(first, send)
+            del first
+            async for part in parts:
+                await _send_on(part, send)
+            await send({"type": "http.response.body", "body": b""})
+        except FailedCall:
+            if not begun:
+                raise
+            # The status is already sent. The response stays incomplete, and the client can request the remaining range.
+        except TimeoutError:
+            return  # the client stopped reading; the server closes the connection of an incomplete response
+        finally:
+            await parts.aclose()
+            self._unfinished.leave(stranger)
+
+    async def _parts(self, document: DocumentId, hash: str, extent: range) -> AsyncGenerator[bytes]:
+        """Yield the chunks of a range from the local replica, falling back to the leader."""
+        for number in range(extent.start // PART_BYTES, -(-extent.stop // PART_BYTES)):
+            operation = Operation(
+                0, Kind.READ.value, *document, FILES, f"{hash}/{number + 1}", consistency=Consistency.ANY.value
+            )
+            found = await self._calls.run(operation, HERE_MS)
+            if isinstance(found, Failure):
+                operation.consistency = Consistency.LINEARIZABLE.value
+                found = await self._run(operation)
+            start = number * PART_BYTES
+            yield found.payload[max(0, extent.start - start) : extent.stop - start]
+
+    async def _run(self, operation: Operation) -> Reply:
+        outcome = await self._calls.run(operation, None)
+        if isinstance(outcome, Failure):
+            raise FailedCall(outcome)
+        return outcome
+
+
+async def _send_on(data: bytes, send: Send) -> None:
+    for start in range(0, len(data), SENT_BYTES):
+        async with asyncio.timeout(PART_TIMEOUT_S):
+            piece = data[start : start + SENT_BYTES]
+            await send({"type": "http.response.body", "body": piece, "more_body": True, HELD: len(data)})
+
+
+def _length_required() -> InvalidRequest:
+    """The error for a leader of release 0.3, which takes the first size as final, and rejects or ignores later bytes."""
+    return InvalidRequest("a large upload needs a Content-Length until all nodes run release 0.4", header=CONTENT_LENGTH)
+
+
+def _named(value: dict[str, Any]) -> Answer:
+    body = msgspec.json.encode(value)
+    headers = [(b"content-type", b"application/json"), (b"cache-control", b"no-store"), (b"content-length", b"%d" % len(body))]
+    return 200, headers, body

@@ -1,0 +1,44 @@
+"""Converts a signed request for /SPACE/KEY/-webhook/NAME to an operation.
+
+The URL alone selects the secret, so verification does not depend on the document's code. See
+`cluster.documents.http.webhooks` for the document's side.
+
+Invariant: no other code of a node creates an operation with the principal of a webhook.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from cluster.documents.http.requests import Request
+from cluster.documents.http.webhooks import TYPE_HEADER, delivery_payload, webhook_sender
+from cluster.documents.runtime import HTTP_CHANNEL, WEBHOOK_PATH
+from cluster.foundation.session.operations import Kind, Operation
+from cluster.ids import DocumentId
+from cluster.router.auth.identity import key_of_call
+from cluster.router.auth.webhook_secrets import WebhookSecrets
+from cluster.router.auth.webhook_signatures import unverified
+
+
+def webhook_in(method: str, path: str | None) -> str:
+    """Return the name of the webhook that a request addresses, or "". path: the part after the document's key."""
+    return path.removeprefix(WEBHOOK_PATH) if method == "POST" and path and path.startswith(WEBHOOK_PATH) else ""
+
+
+def verified_operation(
+    secrets: WebhookSecrets, document: DocumentId, name: str, headers: Mapping[str, str], body: bytes, now_s: float
+) -> Operation:
+    """Verify a delivery. Raises Unauthenticated, Unavailable, InvalidPayload or TooLarge.
+
+    The query and the headers that other handlers see are dropped, because no scheme signs them.
+    """
+    endpoint = secrets.find(document.space, name)
+    if endpoint is None:
+        raise unverified("unknown", "this node has no secret for it")
+    id, event = endpoint.scheme.verify(endpoint.keys, headers, body, now_s)
+    if endpoint.documents and document.key not in endpoint.documents:
+        raise unverified("document", "its secret is restricted to other documents")
+    media_type = headers.get("content-type", "").partition(";")[0].strip().lower()
+    request = Request("POST", WEBHOOK_PATH + name, {}, {TYPE_HEADER: event} if event else {}, body, media_type)
+    sender, payload = webhook_sender(document.space, name), delivery_payload(request, id)
+    return Operation(0, Kind.SEND.value, *document, sender, HTTP_CHANNEL, payload, key_of_call(sender, b""))

@@ -1,0 +1,50 @@
+"""The state that gRPC, WebSockets and HTTP share on one client port."""
+
+from __future__ import annotations
+
+import random
+import time
+from collections.abc import Callable
+
+from cluster.foundation.http2.server.request_budget import Unfinished
+from cluster.router.auth.identity import InsecureHeader
+from cluster.router.auth.token_identity import TokenIdentity
+from cluster.router.auth.webhook_secrets import WebhookSecrets
+from cluster.router.backend import Backend
+from cluster.router.calls import Identity
+from cluster.router.limits import Limits
+from cluster.router.sessions.fairness import FairBackend
+from cluster.router.sessions.redaction import discreet
+from cluster.router.sessions.resumption import ResumableSessions
+from cluster.router.sessions.session import Clock, Dependencies
+from cluster.router.sessions.unary import UnaryCalls
+
+
+class Entrance:
+    """The backend, authentication and limits that all protocols on one client port share. `Gateway` describes the arguments."""
+
+    def __init__(
+        self,
+        backend: Backend,
+        identity: Identity,
+        limits: Limits | None = None,
+        clock_ms: Clock | None = None,
+        dependencies: Callable[[], Dependencies] = Dependencies,
+        randomness: random.Random | None = None,
+        webhooks: WebhookSecrets | None = None,
+    ) -> None:
+        self.identity = identity
+        self.limits = limits or Limits()
+        self.clock_ms = clock_ms or _unix_time_ms
+        self.dependencies = dependencies
+        self.webhooks = webhooks
+        guests = identity.guests if isinstance(identity, TokenIdentity | InsecureHeader) else None
+        self.backend = FairBackend(discreet(backend, identity), self.limits, guests=guests)
+        """The backend as clients see it: wrapped by `fairness`, and in a secure cluster also by `redaction`."""
+        self.unary = UnaryCalls(self.backend, self.limits, randomness or random.Random())
+        self.unfinished = Unfinished()
+        self.resumable = ResumableSessions(self.limits.grace_ms)
+
+
+def _unix_time_ms() -> int:
+    return time.time_ns() // 1_000_000

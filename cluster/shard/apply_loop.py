@@ -1,0 +1,186 @@
+"""The apply loop, which reads committed entries and dispatches each to the applier, or to the code for splits or isolations.
+
+A fault stops apply before the failing entry. If the entry was partly applied, the replica reloads its checkpoints and replays
+the log, so a partly applied entry is never stored or read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING
+
+from cluster.errors import ApplyHalted, CodeMissing, StorageDamaged
+from cluster.foundation.empty import NO_ENTRIES
+from cluster.ids import SYSTEM_KEY, LogIndex, Term
+from cluster.shard.apply.purges import is_purge
+from cluster.shard.faults import parking
+from cluster.shard.faults.halted import discard_if_overruled
+from cluster.shard.health import HealthEvent
+from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.entries import EXTENDED_MARK, SPLIT_MARK, Abort, Isolation, decode_entry, isolations_in
+from cluster.shard.model.parked import Parked
+from cluster.shard.read_ahead import read_sizes
+from cluster.shard.split import apply_split
+
+if TYPE_CHECKING:
+    from cluster.shard.replica import ShardReplica
+
+APPLY_READ_BYTES = 256 * 1024
+"""The maximum number of log bytes that apply reads at a time."""
+
+
+def apply_committed(replica: ShardReplica, now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool]) -> None:
+    """Apply committed entries until none remain or `expired()` is true. Parked documents catch up first."""
+    if replica.cache.parked:
+        _catch_up(replica, now_ms, turn, expired)
+    sizes = read_sizes(APPLY_READ_BYTES)
+    while replica.apply_waits:
+        if not _apply_some(replica, now_ms, turn, expired, next(sizes)) or expired():
+            break
+
+
+def _catch_up(replica: ShardReplica, now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool]) -> None:
+    """Apply the entries that parked documents have missed, until `expired()` is true."""
+    for parked in replica.catching_up:
+        try:
+            parking.catch_up(replica, parked, replica.applier, now_ms, turn, expired)
+        except (ApplyHalted, CodeMissing, StorageDamaged) as error:
+            _stop_at(replica, parked.next_index, error, now_ms, turn)
+            return
+        if expired():
+            return
+
+
+def give_up(replica: ShardReplica, parked: Parked, now_ms: float, turn: ReadyBuilder) -> None:
+    """Halt at a command that another replica has applied but this replica cannot finish."""
+    _stop_at(replica, parked.command.entry, parking.giving_up(parked), now_ms, turn)
+
+
+def _stop_at(
+    replica: ShardReplica, index: LogIndex, error: ApplyHalted | CodeMissing | StorageDamaged, now_ms: float, turn: ReadyBuilder
+) -> None:
+    """Rewind the whole replica to an entry that a parked document cannot apply, although the other documents are past it."""
+    replica.applied = LogIndex(index - 1)
+    replica.cache.discard()
+    replica.applier.within_entry = True
+    _stop_apply(replica, error, now_ms, turn)
+
+
+def _apply_some(replica: ShardReplica, now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool], bytes_max: int) -> bool:
+    """Read one batch of entries and apply it. Return False if apply must stop for this turn."""
+    first = LogIndex(replica.applied + 1)
+    last = replica.raft.commit_index if replica.health.may_apply else replica.replay_to
+    applied_before = replica.raft.applied_index
+    try:
+        runs = replica.raft.entries(first, last, bytes_max)
+    except StorageDamaged as error:
+        replica.silence(error, turn)
+        return False
+    for run in runs:
+        for place, payload in enumerate(run.payloads):
+            index = LogIndex(run.first_index + place)
+            if not payload:
+                replica.cache.pass_recoveries(replica.raft.configuration_at(index).lineage)
+            elif not _apply_entry(replica, index, run.term, payload, now_ms, turn):
+                return False
+            replica.applied = index
+            turn.logged_bytes += replica.log_size.add(index, len(payload))
+            if index >= applied_before:
+                replica.raft.applied_to(index)
+            if replica.archive is not None and index > applied_before:
+                replica.archive.grew(index, len(payload))
+            if replica.interval_changed:
+                return False  # the node core must record the split before any later entry is acknowledged
+            if expired() and index > replica.cache.written_through:  # skipping entries is cheaper than rereading them
+                return False
+    return True
+
+
+def _apply_entry(replica: ShardReplica, index: LogIndex, term: Term, payload: bytes, now_ms: float, turn: ReadyBuilder) -> bool:
+    """Apply one entry. Return False if it cannot be applied now; `replica.health` has the reason."""
+    proposed = replica.request_tracker.proposed_at(index, term)
+    try:
+        if payload[0] == SPLIT_MARK:
+            if replica.cache.parked:
+                replica.health = replica.health.after(HealthEvent.DOCUMENT_PARKED, parking.SPLIT_WAITS)
+                return False
+            return apply_split(replica, index, term, payload, turn)
+        if replica.cache.parked and payload[0] == EXTENDED_MARK and is_purge(decode_entry(payload)):
+            replica.health = replica.health.after(HealthEvent.DOCUMENT_PARKED, parking.PURGE_WAITS)
+            return False
+        isolated: Mapping[int, Isolation] = NO_ENTRIES
+        undecided: Mapping[int, Abort] = NO_ENTRIES
+        if replica.isolations.logged or replica.isolations.promises or payload[0] == EXTENDED_MARK:
+            isolated = _look_ahead(replica, index, term, payload, turn)
+            if replica.health.damaged:
+                return False
+            undecided = replica.isolations.undecided_aborts(index, term, replica.raft.commit_index)
+        replica.applier.patience = parking.patience_of(replica)
+        origins = proposed.origins if proposed else None
+        changed = replica.applier.apply(index, payload, origins, turn, now_ms, isolated, undecided)
+    except (ApplyHalted, CodeMissing, StorageDamaged) as error:
+        _stop_apply(replica, error, now_ms, turn)
+        return False
+    turn.complete = len(turn.batch.operations)  # clients receive responses, so the history must include the entry
+    for interrupted in replica.applier.interrupted:
+        parking.park(replica, interrupted, turn)
+    if proposed is not None:
+        replica.request_tracker.applied(proposed, turn)
+    for live in changed:
+        replica.fanout.changed(live)
+        replica.request_tracker.changed(live, turn)
+        if replica.on_metadata is not None and live.id.key == SYSTEM_KEY:
+            replica.on_metadata(live, turn)
+            turn.complete = len(turn.batch.operations)  # the callback may have added writes for other shards
+    return True
+
+
+def _look_ahead(
+    replica: ShardReplica, index: LogIndex, term: Term, payload: bytes, turn: ReadyBuilder
+) -> Mapping[int, Isolation]:
+    """Return the isolated commands of an entry, by offset.
+
+    If the entry isolates an earlier command, check that this replica has not run it. Raises ApplyHalted or StorageDamaged.
+    """
+    for isolation in isolations_in(payload):
+        # After a recovery or restore, all replicas descend from the same state.
+        if isolation.index < index and replica.raft.configuration.lineage.fork < index:
+            discard_if_overruled(replica, isolation, turn)
+        replica.isolations.newest = isolation
+        if isolation.epoch:
+            replica.isolations.unsafe_at = index
+    return replica.isolations.of_entry(index, term, payload, replica.raft.commit_index)
+
+
+def _stop_apply(
+    replica: ShardReplica, error: ApplyHalted | CodeMissing | StorageDamaged, now_ms: float, turn: ReadyBuilder
+) -> None:
+    """Record why the next entry cannot be applied, and rewind if it was partly applied."""
+    if isinstance(error, CodeMissing):
+        replica.health = replica.health.after(HealthEvent.CODE_MISSING, error.message)
+        replica.raft.apply_stalled()
+    elif isinstance(error, StorageDamaged):
+        replica.found_unreadable(error.message, turn)
+    else:
+        suspect = error.details.get("suspect")
+        replica.replay_to = replica.applied
+        replica.isolation_ready = False
+        replica.health = replica.health.after(
+            HealthEvent.APPLY_FAILED, error.message, None if suspect is None else int(suspect)
+        )
+        replica.request_tracker.answer_all(turn)
+    if replica.applier.within_entry:
+        _rewind(replica, now_ms, turn)
+
+
+def _rewind(replica: ShardReplica, now_ms: float, turn: ReadyBuilder) -> None:
+    """Replay the log from the checkpoints, as after a restart, because the cache was discarded in the middle of an entry."""
+    replica.request_tracker.clock.raise_to(replica.applier.now_ms, now_ms)
+    replica.request_tracker.stop_leading()
+    replica.request_tracker.answer_all(turn)
+    replica.applied = replica.log.snapshot.index
+    replica.cache.lineage = replica.raft.configuration_at(replica.applied).lineage
+    replica.split_staging = replica.cache.on_change = None
+    replica.applier.now_ms = 0
+    replica.applier.within_entry = False
+    replica.digest.restart(replica.applied)

@@ -1,0 +1,54 @@
+"""The format of erasure markers, which keep an erased document out of restores to any point in time.
+
+A marker outlives every base that contained the document. It therefore stores only a hash of the document's name, keyed
+with the cluster id, which a reader can match only if it already knows the name.
+"""
+
+from __future__ import annotations
+
+import re
+from hashlib import blake2b
+from typing import NamedTuple
+
+from cluster.ids import DocumentId, LogIndex, ShardId
+from cluster.shard.archive.names import ERASED
+from cluster.shard.archive.objects import seal, unseal
+
+HASH_BYTES = 16
+_NAME = re.compile(r"erased/(\d{5,})-(\d{4,})-(\d{12,})-(\d{3,})")
+
+
+class ErasedName(NamedTuple):
+    """The name of an erasure marker, the archived object that records that a document was erased.
+
+    It identifies the erasing command by shard, timeline (`line`), log entry and offset within that entry.
+    """
+
+    shard: ShardId
+    line: int
+    entry: LogIndex
+    offset: int
+
+    def __str__(self) -> str:
+        return f"{ERASED}{self.shard:05d}-{self.line:04d}-{self.entry:012d}-{self.offset:03d}"
+
+
+def parse_erased_name(name: str) -> ErasedName | None:
+    """Parse the name of an erasure marker, or return None if it is not valid."""
+    found = _NAME.fullmatch(name)
+    return None if found is None else ErasedName(ShardId(int(found[1])), int(found[2]), LogIndex(int(found[3])), int(found[4]))
+
+
+def hash_of(cluster: str, document: DocumentId) -> bytes:
+    """Return the keyed hash that identifies a document in the archive."""
+    return blake2b(str(document).encode(), key=cluster.encode(), digest_size=HASH_BYTES).digest()
+
+
+def encode_erased(cluster: str, document: DocumentId) -> bytes:
+    """Encode an erasure marker. Every node produces the same bytes."""
+    return seal(cluster, 0, hash_of(cluster, document), [])
+
+
+def decode_erased(name: str, body: bytes, cluster: str) -> bytes:
+    """Return the document hash in a marker. Raises ArchiveDamaged."""
+    return unseal(name, body, cluster, bytes)[0]

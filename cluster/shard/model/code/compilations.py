@@ -1,0 +1,82 @@
+"""Tracks which nodes have compiled which code, as far as this node knows.
+
+A leader upgrades documents only when a quorum of the shard's voters can run the new code. Otherwise the entry would commit and
+stall apply on the nodes without the code, and the shard would stop if its leader failed.
+
+WebAssembly code counts only on nodes that use the same engine as this one, because another engine may end a command at a
+different step.
+
+Invariant: a node is listed only if it has reported the code since its connection last broke. This affects when an upgrade is
+proposed, never what the upgrade does.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from cluster.foundation.empty import NO_ENTRIES
+from cluster.ids import NodeId
+
+
+class Compilations:
+    """One node's view of which nodes have compiled which bundles.
+
+    own: the bundles that this node has compiled.
+    engines: the engine that runs each of those bundles on this node. Bundles that run as Python are not listed.
+    wanted: the bundles that a leader on this node is waiting for.
+    arriving: the bundles that were deployed while this process ran, and of which it has discarded no report. Nodes report
+    these unasked, so one that is not listed is still compiling. Of any other bundle, it may just not have been asked.
+    revision: incremented by every change that may allow a document to be upgraded.
+    """
+
+    __slots__ = ("_heard", "arriving", "engines", "own", "revision", "wanted")
+
+    def __init__(self) -> None:
+        self._heard: dict[bytes, dict[NodeId, str]] = {}
+        """The engine that each node uses, by code hash and node."""
+        self.own: set[bytes] = set()
+        self.engines: dict[bytes, str] = {}
+        self.wanted: dict[bytes, None] = {}
+        self.arriving: set[bytes] = set()
+        self.revision = 1
+
+    def heard(self, node: NodeId, code_hash: bytes, engine: str = "") -> bool:
+        """Record that a node has compiled this code. Return whether that was unknown before."""
+        nodes = self._heard.setdefault(code_hash, {})
+        if nodes.get(node) == engine:
+            return False
+        nodes[node] = engine
+        self.revision += 1
+        return True
+
+    def forget_node(self, node: NodeId) -> None:
+        """Forget a node whose connection broke, because it may return with a different disk."""
+        for code_hash, nodes in self._heard.items():
+            if nodes.pop(node, None) is not None:
+                self.arriving.discard(code_hash)
+
+    def voters_changed(self) -> bool:
+        """Handle a change of a shard's voters. Return whether documents are waiting for code, which the new voters may already
+        have.
+        """
+        if self.wanted:
+            self.revision += 1
+        return bool(self.wanted)
+
+    def keep(self, codes: Iterable[bytes]) -> None:
+        """Forget all code except `codes`."""
+        kept = set(codes)
+        self._heard = {code: nodes for code, nodes in self._heard.items() if code in kept}
+        self.wanted = {code: None for code in self.wanted if code in kept}
+        self.own &= kept
+        self.arriving &= kept
+        self.engines = {code: engine for code, engine in self.engines.items() if code in kept}
+        self.revision += 1
+
+    def has(self, node: NodeId, code_hash: bytes) -> bool:
+        """Whether a node has reported that it has compiled this code, with the same engine as this node."""
+        return self._heard.get(code_hash, NO_ENTRIES).get(node) == self.engines.get(code_hash, "")
+
+    def want(self, code_hash: bytes) -> None:
+        """Record that a leader on this node needs to know which nodes have this code."""
+        self.wanted[code_hash] = None

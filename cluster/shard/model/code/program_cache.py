@@ -1,0 +1,111 @@
+"""A node's compiled programs, by the content hash of their bundle."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable
+from typing import Protocol
+
+from cluster.documents.deploy.bundle import decode
+from cluster.documents.http.static_files import is_static
+from cluster.documents.runaways import unguarded
+from cluster.documents.runtime import Loader, Program
+from cluster.errors import ApplyHalted, CodeMissing, InvalidBundle, StorageDamaged
+from cluster.foundation.sized_cache import SizedCache
+from cluster.shard.model.code.compilations import Compilations
+from cluster.shard.storage.bundles import note_named
+from cluster.shard.storage.engine import Batch
+
+PROGRAMS_MAX = 256
+"""The number of compiled programs to keep in memory. The least recently used is evicted, and recompiled on demand."""
+BUNDLES_BYTES_MAX = 128 * 1024 * 1024
+"""The limit on the total size of their bundles, whose static files and modules they keep in memory."""
+LISTINGS_MAX = 4_096
+LISTINGS_BYTES_MAX = 16 * 1024 * 1024
+"""The limits on the cached lists of the static files of bundles."""
+
+
+class Bundles(Protocol):
+    """A store of code bundles, addressed by content hash."""
+
+    def get(self, code_hash: bytes) -> bytes | None: ...
+
+
+class ProgramCache:
+    """An LRU cache that compiles bundles on demand, and records which bundles the node must fetch from its peers.
+
+    builtin: programs that have no bundle and are never evicted.
+    named: the hashes of the code that is referenced by checkpoints and history received from peers, as last persisted.
+    """
+
+    def __init__(self, bundles: Bundles, loader: Loader, builtin: dict[bytes, Program], named: Iterable[bytes] = ()) -> None:
+        self._bundles = bundles
+        self._loader = loader
+        self._builtin = builtin
+        self._programs: SizedCache[bytes, Program] = SizedCache(BUNDLES_BYTES_MAX, PROGRAMS_MAX)
+        self._listings: SizedCache[bytes, frozenset[str]] = SizedCache(LISTINGS_BYTES_MAX, LISTINGS_MAX)
+        self.compilations = Compilations()
+        """Which nodes have compiled which code."""
+        self.missing: set[bytes] = set()
+        """Bundles that were requested but are not on this node. The node core fetches them."""
+        self.named = set(named)
+        """Code that checkpoints and history received from peers refer to. It may be older than every deployment timeline."""
+        self.seeks_code = False
+        """Whether this node is missing code that a peer may have, even a peer that is down."""
+
+    def note_search(self, *, pending: bool) -> None:
+        """Record whether the search for missing bundles still has a peer to ask."""
+        self.seeks_code = pending
+
+    def name_code(self, code_hash: bytes, batch: Batch) -> None:
+        """Record that a stored checkpoint or history refers to this code, so that the node fetches it even after a restart."""
+        if code_hash not in self.named and code_hash not in self._builtin:
+            self.named.add(code_hash)
+            note_named(batch, code_hash)
+
+    def get(self, code_hash: bytes) -> Program:
+        """Return the compiled program for a code hash.
+
+        Raises CodeMissing if the loader cannot compile it yet, or if the bundle is missing or corrupt, in which case it is
+        marked for fetching. Raises ApplyHalted if this release cannot run the code.
+        """
+        program = self._builtin.get(code_hash)
+        if program is not None:
+            return program
+        program = self._programs.get(code_hash)
+        if program is not None:
+            return program
+        bundle = self._bundle(code_hash)
+        if bundle is None:
+            self.missing.add(code_hash)
+            raise CodeMissing(f"the bundle {code_hash.hex()[:12]} is not on this node yet", retry_after_ms=50)
+        try:
+            with unguarded():
+                program = self._loader.load(bundle)
+        except InvalidBundle as error:
+            # An earlier release accepted the deployment, so the client is not at fault.
+            raise ApplyHalted(f"this release cannot run the bundle {code_hash.hex()[:12]}: {error.message}") from error
+        self._programs.add(code_hash, program, len(bundle))
+        self.missing.discard(code_hash)
+        return program
+
+    def static_paths(self, code_hash: bytes) -> frozenset[str]:
+        """Return the URL paths of a bundle's static files without compiling it. There are none if it is not on this node."""
+        paths = self._listings.get(code_hash)
+        if paths is None:
+            bundle = self._bundle(code_hash)
+            if bundle is None:
+                return frozenset()
+            paths = frozenset(path[path.index("/") :] for path, _ in decode(bundle).files if is_static(path))
+            self._listings.put(code_hash, paths, sum(map(sys.getsizeof, (paths, *paths))))
+        return paths
+
+    def _bundle(self, code_hash: bytes) -> bytes | None:
+        try:
+            return self._bundles.get(code_hash)
+        except StorageDamaged:  # bundles are not part of a replica, so a snapshot would not repair it
+            return None
+
+    def drop_unused(self) -> None:
+        """Evict excess programs. Call this only between turns, because an entry's programs must stay until it is applied."""
+        self._programs.trim()

@@ -1,0 +1,11 @@
+"""The client side of the administrative procedures that take several calls to a cluster.
+
+recovery.py           the procedure behind `moot shards recover`
+recovery_messages.py  converts between the types of a recovery and admin.proto
+recovery_safety.py    has the survivors save safety copies first
+isolation.py          isolates a command that has halted a shard: `moot shards isolate`
+restore_code.py       the procedure behind `moot space restore-code`
+history.py            exports a document's history and code for replay
+links.py              diagnoses a document's links and explains missing values
+support.py            collects the support bundle for a bug report
+"""

@@ -1,0 +1,333 @@
+"""The HTTP server of `moot dashboard`, which serves the UI's files, a JSON API and a stream of Server-Sent Events.
+
+    GET  /api/live                                    events: `status`, in the format of `moot status --json`, and `samples`
+    GET  /api/shards?find=n1                          shards filtered by ID, node or condition; all if `find` is empty
+    GET  /api/spaces?errors=1                         the spaces; with errors=1, also their recent errors from all nodes
+    GET  /api/documents?space=chat&prefix=lob         the first documents whose keys have the prefix
+    GET  /api/search?space=chat&prefix=&text=tea      those of them that contain the text
+    GET  /api/document?name=chat/lobby&after=0        a document, and its commands after the given step
+    GET  /api/past?name=chat/lobby&step=3&as=         a principal's view at a step; the full state if `as` is empty
+    GET  /api/why?name=chat/lobby&path=/topic         the commands that changed a value
+    POST /api/line {action, fields}                   the command line for an action; see actions.py
+    POST /api/do {action, fields}                     runs the action and returns the command's output
+
+Errors are JSON: {"error": {reason, message, next, details}}.
+
+Invariants
+- Only /api/do changes the cluster, and it is disabled if the server has no actions.
+- For a secure cluster, every call requires the key at the end of the dashboard's URL, because the server has the credentials of
+  the user who started it and other local users can connect to it. The key is in the fragment, which browsers never send.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hmac
+import socket
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from importlib import resources
+from typing import Any, Final
+
+import msgspec
+from starlette.applications import Starlette
+from starlette.exceptions import HTTPException
+from starlette.requests import Request
+from starlette.responses import JSONResponse, Response, StreamingResponse
+from starlette.routing import Route
+
+from cluster.errors import ClusterError, InvalidRequest, OutcomeUnknown, PermissionDenied, Unauthenticated
+from cluster.foundation.decoding import UNDECODABLE
+from cluster.ids import DocumentId, Principal, check_space
+from cluster.router.http.guard import Guard, Site
+from cluster.router.http.responses.errors import STATUSES
+from cluster.router.http_server import HOST, settings_of
+from cluster.tools.dashboard.actions import Actions
+from cluster.tools.dashboard.past import Pasts
+from cluster.tools.dashboard.readings import Readings, parts_of
+from cluster.tools.dashboard.search import search
+from cluster.tools.dashboard.shards import SHOWN_MAX, shards_page
+from cluster.tools.rpc.calls import REFUSALS, Place, ask_all, ask_documents, ask_one
+from cluster.tools.rpc.gateways import gateways
+from cluster.tools.rpc.next_steps import next_step
+from cluster.tools.rpc.rows import Row, row_of
+from cluster.tools.status.load import added_up
+from cluster.tools.status.status import Processes
+from cluster.tools.web_pages import PAGE_RULES, PageServer, broken, event, one, refused
+
+MODULES: Final = ("dashboard", "cluster", "busy", "charts", "scale", "documents", "spaces", "parts", "actions")
+FILES: Final = {
+    "/": ("index.html", "text/html"),
+    **{f"/{name}.css": (f"{name}.css", "text/css") for name in ("look", "dashboard")},
+    **{f"/{name}.js": (f"{name}.js", "text/javascript") for name in MODULES},
+}
+STOP_TIMEOUT_S: Final = 1
+DOCUMENTS_SHOWN_MAX: Final = 100
+SPACES_WITH_ERRORS_MAX: Final = 50
+ERRORS_SHOWN_MAX: Final = 20
+STATUS_LEFT_OUT: Final = (
+    "placement",
+    "replicas_lagging",
+    "shards_changing",
+    "peer_problems",
+    "halted",
+    "recent_work",
+    "voter_sets",
+    "replicas_replaying",
+)
+"""Status fields that are omitted, because the UI shows them in another form or they can be large."""
+_STATUSES: Final = {error.reason: status for error, status in STATUSES.items()}
+
+Call = Callable[[Request], Awaitable[Response]]
+
+
+class DashboardServer:
+    """The HTTP server of the operator dashboard.
+
+    places: returns the cluster's gateways; called every polling round.
+    local: the node processes, if the cluster runs on this machine.
+    key: the secret that clients must present; empty if every local user has full access to the cluster anyway.
+    actions: the changes that the UI may make; None for a read-only dashboard.
+    """
+
+    def __init__(
+        self,
+        places: Callable[[], Sequence[Place]],
+        local: Processes | None = None,
+        key: str = "",
+        actions: Actions | None = None,
+    ) -> None:
+        self._actions = actions
+        self._places = places
+        self._key = key
+        self._changed = asyncio.Event()
+        self._streams = 0
+        self._readings = Readings(places, local, self._notify, lambda: self._streams > 0)
+        self._pasts = Pasts(places, self._readings.speaker)
+        calls: dict[str, Call] = {
+            "live": self._live,
+            "shards": self._shards,
+            "spaces": self._spaces,
+            "documents": self._documents,
+            "search": self._search,
+            "document": self._document,
+            "past": self._past,
+            "why": self._why,
+        }
+        routes = [Route(path, _file, methods=["GET"]) for path in FILES]
+        routes += [Route(f"/api/{name}", self._checked(call), methods=["GET"]) for name, call in calls.items()]
+        orders: dict[str, Call] = {"line": self._line, "do": self._do}
+        routes += [Route(f"/api/{name}", self._checked(call), methods=["POST"]) for name, call in orders.items()]
+        handlers: dict[Any, Any] = {ClusterError: _failed, HTTPException: refused, Exception: broken}
+        self._app = Starlette(routes=routes, exception_handlers=handlers)
+
+    async def serve(self, listening: socket.socket) -> None:
+        """Serve on the loopback socket `listening` until the process is signalled to stop."""
+        host, port = listening.getsockname()[:2]
+        assert host == HOST, "only this machine may connect"
+        config = settings_of(Guard(self._app, Site(port), PAGE_RULES))
+        config.timeout_graceful_shutdown = STOP_TIMEOUT_S
+        server = self._server = PageServer(config)
+        following = [asyncio.create_task(each) for each in (self._readings.follow_status(), self._readings.follow_counters())]
+        for task in following:
+            task.add_done_callback(lambda _: setattr(server, "should_exit", True))  # never serve stale state
+        try:
+            await server.serve(sockets=[listening])
+        finally:
+            ended = [task for task in following if task.done()]
+            for task in following:
+                task.cancel()
+        for task in ended:
+            task.result()
+
+    def _notify(self) -> None:
+        """Wake all event streams to check for new data."""
+        self._changed.set()
+        self._changed = asyncio.Event()
+
+    def _checked(self, call: Call) -> Call:
+        async def answer(request: Request) -> Response:
+            if self._key:
+                shown = request.headers.get("authorization", "").removeprefix("Bearer ")
+                if not hmac.compare_digest(shown.encode(), self._key.encode()):
+                    raise Unauthenticated("the access key is missing or wrong: open the full printed URL", cause="page_key")
+            return await call(request)
+
+        return answer
+
+    # -- the cluster -------------------------------------------------------------------------------------------------
+
+    async def _live(self, request: Request) -> Response:
+        return StreamingResponse(self._server.until_told(self._events()), media_type="text/event-stream")
+
+    async def _events(self) -> AsyncGenerator[bytes]:
+        readings, shown, sampled = self._readings, Row(), 0
+        self._streams += 1
+        try:
+            while True:
+                changed = self._changed
+                if readings.status and readings.status is not shown:
+                    shown = readings.status
+                    yield event("status", self._status(shown))
+                if readings.sampled > sampled:
+                    new, sampled = readings.sampled - sampled, readings.sampled
+                    yield event("samples", list(readings.samples)[-new:])
+                await changed.wait()
+        finally:
+            self._streams -= 1
+
+    def _status(self, status: Row) -> Row:
+        """Prepare a status for the UI. `changes` is whether actions are enabled, and `named` whether the user may pick a
+        principal.
+        """
+        status = {**status, "changes": self._actions is not None, "named": not self._key}
+        if not status["reachable"]:
+            found: list[Row] = [
+                {"severity": "error", "about": "cluster", "text": f"{address}: {error}", "next": []}
+                for address, error in status["errors"].items()
+            ]
+            for last in found[-1:]:
+                last["next"] = parts_of(status["next"])
+            return {**status, "findings": found}
+        kept = {name: value for name, value in status.items() if name not in STATUS_LEFT_OUT}
+        kept["busy"] = added_up(status["recent_work"])
+        return {**kept, "findings": [{**each, "next": parts_of(each["next"])} for each in status["findings"]]}
+
+    async def _shards(self, request: Request) -> Response:
+        status = self._readings.status
+        if not status.get("reachable"):
+            raise InvalidRequest("no node has reported the cluster's status yet")
+        listed = await ask_one(await self._readings.speaker(), "ListShards")
+        return JSONResponse(shards_page(listed, status, one(request, "find").strip(), SHOWN_MAX))
+
+    async def _spaces(self, request: Request) -> Response:
+        ways = await gateways(self._places())
+        listed = (await ask_one(next(iter(ways.values())), "ListSpaces")).spaces
+        asked = listed[:SPACES_WITH_ERRORS_MAX] if _number(request, "errors") else []
+        failed = await asyncio.gather(*(_errors(ways, space.name) for space in asked))
+        errors = dict(zip([space.name for space in listed], failed, strict=False))
+        rows = [
+            {
+                "space": space.name,
+                "version": space.version,
+                "code_hash": space.code_hash.hex(),
+                "deployed_by": space.deployed_by,
+                "deployed_at_ms": space.deployed_at_ms,
+                "deployments": space.deployments,
+                "errors": errors.get(space.name),
+            }
+            for space in listed
+        ]
+        return JSONResponse({"spaces": rows})
+
+    # -- documents ---------------------------------------------------------------------------------------------------
+
+    async def _documents(self, request: Request) -> Response:
+        names, more = await self._listed(request)
+        return JSONResponse({"documents": names, "more": more})
+
+    async def _search(self, request: Request) -> Response:
+        text = one(request, "text")
+        if not text:
+            raise InvalidRequest("the search text must not be empty")
+        names, more = await self._listed(request)
+        found = await search(await gateways(self._places()), list(map(DocumentId.parse, names)), text, self._pasts.running)
+        return JSONResponse({**found, "more": more or found["read"] < len(names)})
+
+    async def _listed(self, request: Request) -> tuple[list[str], bool]:
+        """Return the first documents whose keys have the requested prefix, and whether there are more."""
+        space, prefix = one(request, "space"), one(request, "prefix")
+        check_space(space)
+        found: list[str] = []
+        token, place = "", await self._readings.speaker()
+        while len(found) <= DOCUMENTS_SHOWN_MAX:
+            page = await ask_documents(
+                place, "List", space=space, key_prefix=prefix, page_size=DOCUMENTS_SHOWN_MAX + 1, page_token=token
+            )
+            found += [f"{each.document.space}/{each.document.key}" for each in page.documents]
+            token = page.next_page_token
+            if not token:
+                break
+        return sorted(found[:DOCUMENTS_SHOWN_MAX]), len(found) > DOCUMENTS_SHOWN_MAX
+
+    async def _document(self, request: Request) -> Response:
+        return JSONResponse(await self._pasts.document(_target(request), _number(request, "after")))
+
+    async def _past(self, request: Request) -> Response:
+        who = one(request, "as")
+        principal = Principal.parse(who) if who else None
+        found = await self._pasts.at(_target(request), _number(request, "step"), principal)
+        return Response(found, media_type="application/json")
+
+    async def _why(self, request: Request) -> Response:
+        path = one(request, "path")
+        return JSONResponse({"path": path, "causes": await self._pasts.why(_target(request), path)})
+
+    # -- changes -----------------------------------------------------------------------------------------------------
+
+    async def _line(self, request: Request) -> Response:
+        actions, order = await self._ordered(request)
+        return JSONResponse({"line": actions.line(order.action, order.fields)})
+
+    async def _do(self, request: Request) -> Response:
+        actions, order = await self._ordered(request)
+        told = await actions.run(order.action, order.fields)
+        if isinstance(told, dict) and "error" in told:
+            failed = told["error"]
+            what = f"{failed['message']}; {failed['state']}" if failed["state"] else failed["message"]
+            body = {"reason": failed["reason"], "message": what, "next": parts_of(failed["next"]), "details": failed["details"]}
+            return JSONResponse({"error": body}, status_code=409)
+        return JSONResponse({"told": told})
+
+    async def _ordered(self, request: Request) -> tuple[Actions, _Order]:
+        if self._actions is None:
+            raise PermissionDenied("this dashboard was started with --read-only")
+        try:
+            return self._actions, msgspec.json.decode(await request.body(), type=_Order)
+        except UNDECODABLE as error:
+            raise InvalidRequest(f"cannot parse the action: {error}") from None
+
+
+class _Order(msgspec.Struct, forbid_unknown_fields=True):
+    """The request body of /api/line and /api/do: an action and its input fields (see actions.py)."""
+
+    action: str
+    fields: dict[str, str]
+
+
+async def _errors(ways: dict[str, Place], space: str) -> list[Row] | None:
+    """Return a space's recent errors from all nodes, newest first; None if the caller is not authorized to see them."""
+    answers = await ask_all(ways, "ListSpaceErrors", space=space, limit=ERRORS_SHOWN_MAX)
+    if any(isinstance(answer, REFUSALS) for answer in answers.values()):
+        return None
+    found = {
+        each.error_id: row_of(each)
+        for answer in answers.values()
+        if not isinstance(answer, ClusterError)
+        for each in answer.errors
+    }
+    return sorted(found.values(), key=lambda row: -row["time_ms"])[:ERRORS_SHOWN_MAX]
+
+
+def _target(request: Request) -> DocumentId:
+    return DocumentId.parse(one(request, "name"))
+
+
+def _number(request: Request, name: str) -> int:
+    text = one(request, name)
+    if not text.isascii() or not text.isdigit() or len(text) > 9:
+        raise InvalidRequest(f"{name} must be a number, not {text!r}")
+    return int(text)
+
+
+async def _file(request: Request) -> Response:
+    name, kind = FILES[request.url.path]
+    content = resources.files("cluster.tools.dashboard").joinpath("static", name).read_bytes()
+    return Response(content, media_type=kind)
+
+
+async def _failed(request: Request, error: Exception) -> Response:
+    assert isinstance(error, ClusterError)
+    only_asked = request.method == "GET" and isinstance(error, OutcomeUnknown)  # a read has no outcome to check
+    step = "" if only_asked or isinstance(error, PermissionDenied) else next_step(error)
+    body = {"reason": error.reason, "message": error.message, "next": parts_of(step), "details": error.details}
+    return JSONResponse({"error": body}, status_code=_STATUSES.get(error.reason, 503 if error.retryable else 409))

@@ -1,0 +1,93 @@
+"""The gateway backend that connects the browser pages of `moot dev` to the in-memory node.
+
+Errors from the author's code include their traceback in the `frames` detail. A real cluster reserves tracebacks for operators.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import msgspec
+
+from cluster.errors import InvalidRequest
+from cluster.foundation.session.failures import error_of
+from cluster.foundation.session.operations import Delta, Operation, Reply
+from cluster.router.backend import Deliver, Follow
+from cluster.simulate.node import SimulatedNode
+from cluster.tools.devserver.development_node import DevelopmentNode
+
+
+class DevelopmentBackend:
+    """A gateway backend that runs operations on the in-memory development node.
+
+    changed: called after each operation, to refresh the UI of `moot dev`.
+    """
+
+    ready = True
+    parts: Sequence[int] = ()
+
+    def __init__(self, node: DevelopmentNode, changed: Callable[[], None]) -> None:
+        self.node = node
+        self.changed = changed
+
+    def open(self, deliver: Deliver, principal: str = "") -> DevelopmentStream:
+        """See `cluster.router.backend.Backend`."""
+        return DevelopmentStream(self, self.node.simulated, deliver)
+
+    async def admin(self, method: str, request: dict[str, Any], principal: str, node: str = "") -> dict[str, Any]:
+        """See `cluster.router.backend.Backend`."""
+        raise InvalidRequest("the development server does not support admin calls")
+
+
+class DevelopmentStream:
+    """A client stream to the development node, which implements `cluster.router.backend.Stream`.
+
+    It is bound to the node instance on which it was opened, and becomes inactive when the UI's `Start over` action replaces
+    that instance.
+    """
+
+    follow: Follow | None = None
+
+    def __init__(self, backend: DevelopmentBackend, simulated: SimulatedNode, deliver: Deliver) -> None:
+        self._backend = backend
+        self._simulated = simulated
+        self._deliver = deliver
+        self._number = simulated.open_stream(self._explained)
+
+    def submit(self, operations: list[Operation]) -> None:
+        """Run operations and refresh the UI."""
+        self._run(operations, [])
+
+    def submit_to(self, part: int, operation: Operation) -> None:
+        """Never called, because this backend has no `parts` to scatter a query to."""
+        raise AssertionError(f"there is no part {part}")
+
+    def grant(self, watch: int, credit_bytes: int) -> None:
+        """Grant flow-control credit to a watch."""
+        self._run([], [(watch, credit_bytes)])
+
+    def connection(self, principal: str, watch: int) -> str:
+        """Return the connection name under which the document knows a watch."""
+        return self._simulated.core.streams.connection(self._number, principal, watch)
+
+    def close(self) -> None:
+        """Close the stream and all its watches."""
+        self._simulated.close_stream(self._number)
+        self._run([], [])
+
+    def _explained(self, events: list[Reply | Delta]) -> None:
+        for event in events:
+            if event.failure is not None and (frames := self._simulated.frames_of(error_of(event.failure))):
+                event.failure = msgspec.structs.replace(event.failure, details={**event.failure.details, "frames": frames})
+        self._deliver(events)
+
+    def _run(self, operations: list[Operation], grants: list[tuple[int, int]]) -> None:
+        if self._backend.node.simulated is self._simulated:
+            self._backend.node.tick()
+            for operation in operations:
+                operation.space = self._backend.node.space(operation.space)
+            if operations or grants:
+                self._simulated.submit(self._number, operations, grants)
+            self._backend.node.settle()
+            self._backend.changed()

@@ -1,0 +1,10 @@
+"""Creates and compiles authors' projects, for `moot new`, `moot deploy`, `moot wasm build` and `moot bench wasm`.
+
+scaffold.py           the files of a new project
+templates/            the templates of those files
+installed_from.py     the requirement with which a new project installs this Moot
+page_build.py         runs the script that builds a project's pages
+compilers.py          the commands that compile source code to WebAssembly
+javascript_module.py  merges the output of the JavaScript compiler into one module
+npm_package.py        writes the browser client as an npm package
+"""

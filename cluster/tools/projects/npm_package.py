@@ -1,0 +1,93 @@
+"""Writes the npm package `moot-client`, for pages that are built with a bundler and for documents in TypeScript:
+
+    python -m cluster.tools.projects.npm_package FOLDER
+
+The package contains the source modules of `/-/moot.js`, a Vite plugin, and the library for writing and testing documents
+(cluster/documents/typescript). It has the version of this release and no dependencies.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import sys
+from importlib import resources
+from pathlib import Path
+from typing import Final
+
+import cluster
+
+NAME: Final = "moot-client"
+README: Final = """# moot-client
+
+Moot's browser client. It subscribes to documents in real time, sends messages, and fails over when a node dies.
+
+```javascript
+import { connect } from "moot-client";
+
+const lobby = connect({ url: "http://127.0.0.1:7400", principal: "ann@acme" }).document("chat/lobby");
+lobby.subscribe((view) => console.log(view));
+```
+
+It works with clusters of this release and later ones. `moot-client/vite` is a plugin that runs `moot dev` with Vite. See
+docs/authoring/browser.md in Moot's manual. `moot-client/document` and `moot-client/test` are for documents in TypeScript:
+docs/authoring/typescript.md.
+"""
+PLUGIN: Final = ("vite.js", "vite.d.ts")
+HOOKS: Final = ("react.js", "react.d.ts")
+DOCUMENT: Final = "document"
+"""The package's subdirectory for the document library."""
+
+
+def write_package(folder: Path) -> None:
+    """Write the package into a directory, and create the directory if necessary. Existing files are overwritten."""
+    folder.mkdir(parents=True, exist_ok=True)
+    (folder / DOCUMENT).mkdir(exist_ok=True)
+    for name, content in package_files().items():
+        (folder / name).write_bytes(content)
+
+
+def package_files() -> dict[str, bytes]:
+    """The contents of the package, by file name."""
+    static = resources.files("cluster.router") / "static"
+    modules = [*(static / "moot").iterdir(), *(static / name for name in (*PLUGIN, *HOOKS))]
+    files = {file.name: file.read_bytes() for file in modules if file.is_file()}
+    library = (
+        file for file in resources.files("cluster.documents.typescript").iterdir() if file.name.endswith((".js", ".d.ts"))
+    )
+    files |= {f"{DOCUMENT}/{file.name}": file.read_bytes() for file in library}
+    entry = {"types": f"./{DOCUMENT}/client.d.ts", "default": "./moot.js"}
+    described = {
+        "name": NAME,
+        "version": semantic(cluster.__version__),
+        "description": "Live documents of a Moot cluster in web pages",
+        "license": "Apache-2.0",
+        "type": "module",
+        "exports": {
+            ".": entry,
+            "./vite": _entry("vite"),
+            "./react": _entry("react"),
+            "./document": _entry(f"{DOCUMENT}/document"),
+            "./test": _entry(f"{DOCUMENT}/test"),
+        },
+        "types": entry["types"],
+        "files": sorted(files),
+        "sideEffects": False,
+        "peerDependenciesMeta": {"react": {"optional": True}},
+    }
+    return {**files, "package.json": json.dumps(described, indent=2).encode() + b"\n", "README.md": README.encode()}
+
+
+def _entry(module: str) -> dict[str, str]:
+    return {"types": f"./{module}.d.ts", "default": f"./{module}.js"}
+
+
+def semantic(version: str) -> str:
+    """Convert a Python version to npm's format: 0.2.0rc1 becomes 0.2.0-rc.1."""
+    return re.sub(r"\.?(a|b|rc|dev)([0-9]+)\Z", r"-\1.\2", version)
+
+
+if __name__ == "__main__":
+    if len(sys.argv) != 2 or sys.argv[1].startswith("-"):
+        sys.exit("usage: python -m cluster.tools.projects.npm_package FOLDER")
+    write_package(Path(sys.argv[1]))

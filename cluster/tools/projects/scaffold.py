@@ -1,0 +1,181 @@
+"""The files of a new project, for each template and language."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from importlib import resources
+from typing import Final, NamedTuple
+
+from cluster.documents.deploy.editions import NEWEST
+from cluster.tools.projects import npm_package
+from cluster.tools.projects.compilers import INSTALL_JAVASCRIPT, INSTALL_PYTHON
+from cluster.tools.projects.installed_from import requirement
+
+TEMPLATES: Final = "cluster.tools.projects.templates"
+TEXT: Final = ".txt"
+"""The suffix of Python templates, which keeps them from being modules of this package."""
+REQUIREMENT: Final = b"REQUIREMENT"
+"""The placeholder for Moot in a template's dependencies."""
+
+UNBUILT: Final = b"<!doctype html>\n<p>This page is not built yet: npm run build</p>\n"
+
+
+class Template(StrEnum):
+    """The document types that a new project can start from."""
+
+    COUNTER = "counter"
+    CHAT = "chat"
+    GAME = "game"
+    WEB = "web"
+    PARTY = "party"
+
+    @property
+    def languages(self) -> tuple[Language, ...]:
+        """The languages in which the template is available. The first is the default."""
+        if self is Template.COUNTER:
+            return tuple(Language)
+        return (Language.TYPESCRIPT if self is Template.PARTY else Language.PYTHON,)
+
+    @property
+    def document(self) -> str:
+        """The template file of the document's code."""
+        return {Template.WEB: "web/document.txt", Template.PARTY: "party/document.ts"}.get(self, f"{self}.txt")
+
+
+class Language(StrEnum):
+    """The languages in which a new project's handlers can be written.
+
+    All except PYTHON and TYPESCRIPT use a WebAssembly guest library.
+    """
+
+    PYTHON = "python"
+    TYPESCRIPT = "typescript"
+    C = "c"
+    ASSEMBLYSCRIPT = "assemblyscript"
+    RUST = "rust"
+    JAVASCRIPT = "javascript"
+    PYTHON_WASM = "python-wasm"
+
+
+class Guest(NamedTuple):
+    """The project files and setup for a language that compiles to WebAssembly.
+
+    library: the guest library in cluster/documents/wasm/engine, which is copied next to the source.
+    install: the command that installs the compiler. It is set for languages whose module embeds an interpreter: such a module
+    is too large to ship, so the user must build it first. For other languages it is empty, and the project starts with a
+    prebuilt counter module.
+    """
+
+    suffix: str
+    library: str
+    install: str = ""
+
+    @property
+    def first_steps(self) -> list[str]:
+        """The commands to run before the tests can pass."""
+        return [self.install, "moot wasm build"] if self.install else []
+
+
+GUESTS: Final = {
+    Language.C: Guest(".c", "moot.h"),
+    Language.ASSEMBLYSCRIPT: Guest(".ts", "moot.ts"),
+    Language.RUST: Guest(".rs", "moot.rs"),
+    Language.JAVASCRIPT: Guest(".js", "moot.js", INSTALL_JAVASCRIPT),
+    Language.PYTHON_WASM: Guest(".py", "moot.py", INSTALL_PYTHON),
+}
+
+
+def project_files(name: str, template: Template) -> dict[str, bytes]:
+    """Return the files of a Python project, by relative path. The first one is the document type."""
+    if template is Template.WEB:
+        return _page_files(name)
+    return {
+        f"{name}.py": _written(name, template.document),
+        f"tests/test_{name}.py": _written(name, f"{template}_test.txt"),
+        "pyproject.toml": _written(name, "pyproject.txt").replace(REQUIREMENT, requirement().encode()),
+        "README.md": _written(name, "readme.txt"),
+    }
+
+
+def _page_files(name: str) -> dict[str, bytes]:
+    """Return the files of a project with a Vite page. The document is a package so that it can contain `static/`."""
+    project = _written(name, "pyproject.txt").replace(REQUIREMENT, requirement().encode())
+    return {
+        f"{name}/__init__.py": _written(name, Template.WEB.document),
+        f"{name}/static/index.html": UNBUILT,
+        f"tests/test_{name}.py": _written(name, "web/test.txt"),
+        "tests/page.test.js": _written(name, "web/page.test.js"),
+        **{f"web/{file}": _written(name, f"web/{file}") for file in ("index.html", "main.ts")},
+        **{file: _written(name, f"web/{file}") for file in ("package.json", "tsconfig.json", "vite.config.js")},
+        **_client_files(),
+        "pyproject.toml": project.replace(f'"{name}.py"'.encode(), f'"{name}"'.encode()),
+        "README.md": _written(name, "web/readme.txt"),
+    }
+
+
+def typescript_files(name: str) -> dict[str, bytes]:
+    """Return the files of a TypeScript counter project, including a page and this release's client library."""
+    plain = ("package.json", "tsconfig.json", "static/index.html", "static/page.ts", "static/tsconfig.json")
+    return {
+        f"{name}.ts": _written(name, "typescript/document.ts"),
+        f"{name}.test.ts": _written(name, "typescript/test.ts"),
+        **{file: _written(name, f"typescript/{file}") for file in plain},
+        **_client_files(),
+        "README.md": _written(name, "typescript/readme.txt"),
+    }
+
+
+def party_files(name: str) -> dict[str, bytes]:
+    """Return the files of a party game: a TypeScript document, and React pages that Vite serves and builds."""
+    pages = ("index.html", "main.tsx", "Home.tsx", "Room.tsx", "client.ts", "style.css", "tsconfig.json")
+    plain = ("package.json", "vite.config.js", "vitest.config.js", *(f"web/{file}" for file in pages))
+    return {
+        f"{name}.ts": _written(name, Template.PARTY.document),
+        f"{name}.test.ts": _written(name, "party/test.ts"),
+        **{file: _written(name, f"party/{file}") for file in plain},
+        "tsconfig.json": _written(name, "typescript/tsconfig.json"),
+        **_client_files(),
+        "AGENTS.md": _written(name, "party/agents.txt"),
+        "README.md": _written(name, "party/readme.txt"),
+    }
+
+
+def _client_files() -> dict[str, bytes]:
+    return {f"{npm_package.NAME}/{file}": content for file, content in npm_package.package_files().items()}
+
+
+def guest_files(name: str, lang: Language) -> dict[str, bytes]:
+    """Return the files of a counter project in a compiled language. Most include a prebuilt module and need no compiler.
+
+    The test is the same as for the Python counter.
+    """
+    guest = GUESTS[lang]
+    source = f"{name}{guest.suffix}"
+    test = _written(name, "counter_test.txt").replace(f"from {name} import".encode(), b"from document import")
+    readme = _written(name, "wasm/readme.txt").replace(b"SOURCE", source.encode())
+    built = resources.files(TEMPLATES).joinpath(f"wasm/counter{guest.suffix}.wasm")
+    return {
+        "document.json": _written(name, "wasm/document.json"),
+        source: _written(name, f"wasm/counter{guest.suffix}{TEXT if guest.suffix == '.py' else ''}"),
+        **({} if guest.install else {f"{name}.wasm": built.read_bytes()}),
+        guest.library: resources.files("cluster.documents.wasm.engine").joinpath(guest.library).read_bytes(),
+        f"tests/test_{name}.py": test,
+        "pyproject.toml": _written(name, "wasm/pyproject.txt").replace(REQUIREMENT, requirement("wasm").encode()),
+        "README.md": readme.replace(b"FIRST\n", "".join(f"{step}\n" for step in guest.first_steps).encode()),
+    }
+
+
+def _written(name: str, file: str) -> bytes:
+    """Return a template file with the project name and the edition substituted."""
+    text = template_text(file).replace('"EDITION"', f'"{NEWEST}"')
+    return text.replace("template", name).replace("Template", class_of(name)).encode()
+
+
+def template_text(file: str) -> str:
+    """Return a template file with its placeholders intact."""
+    return resources.files(TEMPLATES).joinpath(file).read_text()
+
+
+def class_of(name: str) -> str:
+    """Return the name of the document class for a project name."""
+    return "".join(part.capitalize() for part in name.split("_") if part)

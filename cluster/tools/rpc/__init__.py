@@ -1,0 +1,8 @@
+"""The client through which the tools call the nodes of a cluster.
+
+calls.py       makes one RPC to one node
+gateways.py    discovers a route to every node from seed addresses
+leader.py      a client for calls that only a shard's leader can serve
+rows.py        converts admin responses to JSON
+next_steps.py  the suggested next step for each error
+"""

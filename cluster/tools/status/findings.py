@@ -1,0 +1,283 @@
+"""The findings of `moot status` and the dashboard, most urgent first, as a pure function of the cluster's model."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+from cluster.foundation.humanize import counted, duration, moment, numbers, size
+from cluster.ids import SYSTEM_SHARD
+from cluster.tools.status import copies, divergences, lost_code, remedies
+from cluster.tools.status.archive_findings import archive_findings
+from cluster.tools.status.bottlenecks import failing_code, hoarding_clients, lost_packets, slow_disks, slow_workers
+from cluster.tools.status.finding import Finding, finding
+from cluster.tools.status.halts import frozen_warnings
+from cluster.tools.status.model import ClusterModel
+from cluster.tools.status.outages import clock_offset, out_of_files, outages
+from cluster.tools.status.releases import mixture, python_mixture
+from cluster.tools.status.retired_copies import retired_findings
+from cluster.tools.status.runaway_documents import backoffs, message_loops
+from cluster.tools.status.slowness import long_work, slow_answers, waiting_answers
+
+CLOCK_OFF_MS_MAX: Final = 500
+"""A leader with a larger clock offset keeps its timestamps near the median of its voters. At 2 s, it transfers leadership."""
+DOCUMENTS_AHEAD_MS_MAX: Final = 2_000
+"""Normal clock skew puts document time ahead by less than this."""
+SLEWED: Final = 0.9
+"""The rate of `cluster.shard.slewed_clock`."""
+MEMORY_FREE_LOW: Final = 256 << 20
+"""With fewer bytes of free memory, the next snapshot or compaction may trigger the kernel's OOM killer."""
+DAY_MS: Final = 86_400_000
+EXPIRES_SOON_MS: Final = 14 * DAY_MS
+MOVES_SHOWN_MAX: Final = 5
+SLOW: Final = "slow"
+"""The topic of the high-latency finding.
+
+It does not block a rolling restart, because users cause it and it may last for days.
+"""
+HINDRANCES: Final = {
+    "slow_disk": slow_disks,
+    "network": lost_packets,
+    "code": failing_code,
+    "backoff": backoffs,
+    "message_loop": message_loops,
+    "workers": slow_workers,
+    "clients": hoarding_clients,
+}
+
+
+def findings(model: ClusterModel, now_ms: int) -> list[Finding]:
+    """Return all findings, with each root cause before its consequences. `now_ms` is Unix time."""
+    data = model.data
+    found = [
+        *outages(model),
+        *_vitals(model),
+        *_redundancy(model),
+        *_stored_data(model),
+        *_secrets(data),
+        *_time(data),
+        *archive_findings(data["archive"]),
+        *_expiries(data["expiries"], now_ms),
+        *[finding("warning", "divergence", *each) for each in divergences.warnings(data.get("divergences", ()), now_ms)],
+        *_exposures(data.get("exposures", [])),
+        *_slowness(data),
+        *_held_alarms(data),
+        *_maintenance(data, now_ms),
+        *_releases(data),
+        *_placement(model),
+    ]
+    order = ("error", "warning", "note")
+    return sorted(found, key=lambda each: order.index(each["severity"]))
+
+
+# -- shards ----------------------------------------------------------------------------------------------------------
+
+
+def _redundancy(model: ClusterModel) -> Iterator[Finding]:
+    """Report shards whose voters are too few, or depend on one host."""
+    data, count = model.data, model.voters_min
+    is_intact = not (model.without_quorum or data["shards_under_replicated"])
+    if is_intact and model.lacks_copies and count is not None and count < (wanted := data["copies_wanted"]):
+        text = f"there {'is' if count == 1 else 'are'} only {counted(count, 'copy', 'copies')} of some shards, not {wanted}"
+        yield finding("warning", "copies", text, remedies.for_missing_copies(model))
+    misplaced = {row["name"]: row["shards_misplaced"] for row in data["failure_domains"] if row["shards_misplaced"]}
+    for host, shards in misplaced.items() if model.can_change_members else ():
+        # An error would block a rolling upgrade, in which older nodes lack the default label and may not repair this.
+        is_upgrading = len({node["version"] for node in data["nodes"]} - {None}) > 1
+        text = f"{numbers(shards)} would not survive the loss of host {host}, although there are enough hosts"
+        remedy = "wait for the replicas to move (moot shards why), or move them yourself: moot shards move"
+        yield finding("warning" if is_upgrading else "error", "hosts", text, remedy)
+    for host, shared in model.shared_copies.items():
+        if host not in misplaced and model.can_change_members:
+            text = f"{numbers(sorted(shared))}: all copies are on host {host}, so they are no protection against losing it"
+            yield finding("note", "one_host", text, "to survive that, run nodes on three machines: moot node invite")
+
+
+def _stored_data(model: ClusterModel) -> Iterator[Finding]:
+    data = model.data
+    for severity, text, remedy in retired_findings(data.get("retired_copies", ())):
+        yield finding(severity, "reserves", text, remedy)
+    if kept := data.get("safety_copies"):
+        text = f"safety copies from before a recovery remain on {counted(len(kept), 'node')}"
+        remedy = "to free their disk space or remove erased data sooner, delete before-recovery/ in each data directory"
+        yield finding("note", "safety_copies", f"{text} until {moment(max(kept.values()))} UTC", remedy)
+    for warning in copies.warnings(model):
+        yield finding("warning", *warning)
+    for row in data.get("code_lost", ()):
+        # Earlier code may be unused, and an error would block rolling restarts for as long as its source is not found.
+        yield finding("error" if row["current"] else "warning", "lost_code", lost_code.describe(row), lost_code.REMEDY)
+    for told in frozen_warnings(data.get("frozen", ())):
+        yield finding("warning", "frozen", *told)
+
+
+def _held_alarms(data: dict[str, Any]) -> Iterator[Finding]:
+    if data["alarms_held"]:
+        text = "alarms and asks have been held since the restore"
+        yield finding("warning", "alarms", text, "verify the restored data, then: moot backup release")
+
+
+# -- security --------------------------------------------------------------------------------------------------------
+
+
+def _secrets(data: dict[str, Any]) -> Iterator[Finding]:
+    """Report secret rotations that have not reached all nodes."""
+    secrets = data["secrets"]
+    if secrets is None:
+        return
+    old = "the stolen ones are still valid" if secrets["stolen_in_use"] else "the old ones are still valid"
+    severity, maker = "error" if secrets["stolen_in_use"] else "warning", secrets["made_by"]
+    if secrets["missing"]:
+        text = f"no reachable node has the new secrets that {maker} generated, so {old}"
+        yield finding(severity, "secrets", text, f"start {maker}; if it is lost or slow to return: moot secrets rotate")
+    elif secrets["nodes_lacking"]:
+        text = f"{', '.join(secrets['nodes_lacking'])}: the new secrets have not arrived yet, and {old}"
+        yield finding("note", "secrets", text, "nodes normally receive them within seconds; otherwise, check their logs")
+    away = [row["node_id"] for row in data["nodes"] if row["state"] != "alive"]
+    if away and secrets["theft"]:
+        text = f"{', '.join(away)}: if secrets were stolen while it was down, it still trusts the stolen ones"
+        yield finding(
+            "note", "secrets", text, "before starting it, copy a running node's secrets to its `secrets_file`: docs/security.md"
+        )
+
+
+def _exposures(exposures: list[dict[str, Any]]) -> Iterator[Finding]:
+    """Report spaces whose edition has a privacy bug that their code may trigger."""
+    for space in dict.fromkeys(row["space"] for row in exposures):
+        first, *more = [row["what"] for row in exposures if row["space"] == space]
+        text = f"space {space} has privacy bugs from an older release: {first}" + (f" (and {len(more)} more)" if more else "")
+        remedy = f"see what a newer edition changes: moot space check {space}; then pin that edition and deploy again"
+        yield finding("warning", "privacy", text, remedy)
+
+
+def _expiries(expiries: list[dict[str, Any]], now_ms: int) -> Iterator[Finding]:
+    """Report expiring certificates, and client credentials that predate a secret rotation."""
+    for what in dict.fromkeys(row["what"] for row in expiries):
+        rows = [row for row in expiries if row["what"] == what]
+        left_ms = min(row["at_ms"] for row in rows) - now_ms
+        if left_ms > EXPIRES_SOON_MS:
+            continue
+        left = counted(max(0, left_ms) // DAY_MS, "day")
+        when = f"expires in {left}" if left_ms > 0 else "has expired"
+        if what == "former_secrets":
+            text = f"client credentials from before the secret rotation expire in {left}"
+            yield finding("note", "expiry", text, "issue new credentials: moot token create --context")
+        elif what == "client_certificate":
+            nodes = ", ".join(row["node_id"] for row in rows if row["at_ms"] - now_ms <= EXPIRES_SOON_MS)
+            text = f"{nodes}: the client_certificate {when}" + ("" if left_ms > 0 else ", so clients reject the connection")
+            next_step = "renew the file; nodes reload it within a minute"
+            yield finding("warning" if left_ms > 0 else "error", "expiry", text, next_step)
+        else:
+            text = f"the CA certificate for {what.removeprefix('issuer:')} {when}; it is required to fetch new signing keys"
+            yield finding("warning", "expiry", text, "provide the new certificate: moot authority add --ca")
+
+
+# -- nodes -----------------------------------------------------------------------------------------------------------
+
+
+def _vitals(model: ClusterModel) -> Iterator[Finding]:
+    """Report the responsive nodes that are short of a resource, or whose clock is wrong."""
+    for name, row in model.nodes.items():
+        if name in model.down or name in model.silent:
+            continue
+        free, least = row["disk_free_bytes"], row["disk_free_bytes_min"]
+        if name not in model.full and free is not None and least is not None and free < 2 * least:
+            text = f"{name}: {size(free)} of disk left; below {size(least)} it rejects commands"
+            yield finding("warning", "disk", text, "free up disk space")
+        if row["files_short"]:
+            yield out_of_files(name)
+        left = row["memory_free_bytes"]
+        if left is not None and left < MEMORY_FREE_LOW:
+            text = f"{name}: {size(left)} of memory left on its machine; the node uses {size(row['memory_bytes'])}"
+            yield finding("warning", "memory", text, "stop other processes on that machine, or lower cache_bytes_max")
+        if abs(row["clock_ahead_ms"] or 0) > CLOCK_OFF_MS_MAX:
+            yield finding("warning", "clock", clock_offset(row), "set it (chrony, timedatectl); at 2 s it gives up leadership")
+
+
+def _time(data: dict[str, Any]) -> Iterator[Finding]:
+    """Report document time that is still ahead after fast clocks were corrected."""
+    ahead_ms = data["documents_ahead_ms"]
+    if ahead_ms > DOCUMENTS_AHEAD_MS_MAX:
+        text = (
+            f"document time is {duration(ahead_ms)} ahead because the clocks were ahead earlier; "
+            f"it is being slewed and will be correct in {duration(data['documents_right_in_ms'])}"
+        )
+        sooner = "to correct it sooner: moot shards time --speed 50"
+        yield finding("warning", "time", text, f"synchronize the clocks of all nodes (chrony, timedatectl); {sooner}")
+
+
+def _maintenance(data: dict[str, Any], now_ms: int) -> Iterator[Finding]:
+    worked_on = data["maintenance"]
+    if worked_on is not None:
+        host, left_ms = worked_on.get("host"), max(0, worked_on["until_ms"] - now_ms)
+        name = f"host {host}" if host else worked_on["node_id"]
+        argument = f"--host {host}" if host else name
+        text = f"{name} is under maintenance for {duration(left_ms)} more: it leads no shards and its replicas stay in place"
+        yield finding("note", "maintenance", text, f"moot node maintenance {argument} --end")
+
+
+def _releases(data: dict[str, Any]) -> Iterator[Finding]:
+    """Report the progress of a rolling upgrade of Moot or Python."""
+    if text := mixture(row["version"] for row in data["nodes"]):
+        yield finding("note", "releases", text, "moot nodes")
+    if text := python_mixture(row["python_version"] for row in data["nodes"]):
+        yield finding("note", "pythons", text, "moot nodes")
+
+
+def _slowness(data: dict[str, Any]) -> Iterator[Finding]:
+    """Report high latency and its causes, unless the replay of a leader explains it."""
+    is_replaying = any(row["leads"] for row in data.get("replicas_replaying", ()))
+    if not is_replaying and (slow := slow_answers(data["recent_work"])) is not None:
+        yield finding("error", SLOW, *slow)
+    for told in long_work(data["recent_work"]):
+        yield finding("warning", "long", *told)
+    for about, find in HINDRANCES.items():
+        for told in find(data["recent_work"]):
+            yield finding("warning", about, *told)
+    if (waiting := waiting_answers(data["recent_work"])) is not None:
+        yield finding("note", "waiting", *waiting)
+
+
+# -- placement -------------------------------------------------------------------------------------------------------
+
+
+def _placement(model: ClusterModel) -> Iterator[Finding]:
+    """Report the moves of replicas, except for those that only wait for the end of an outage."""
+    placement = model.data["placement"]
+    if placement is None:
+        if SYSTEM_SHARD not in model.unavailable:
+            text = "replica placement is unknown: no leader of shard 0 responds"
+            yield finding("warning", "placement", text, "wait a few seconds, then check which nodes of shard 0 are down")
+        return
+    if placement["standstill"] and placement["automatic"] and not model.without_quorum:
+        yield finding("warning", "placement", f"automatic placement is paused: {placement['standstill']}")
+    explained = model.unavailable | model.shards_on(model.full)
+    shards = [each for each in placement["shards"] if each["state"] == "moving" or each["shard"] not in explained]
+    of = {name: [each for each in shards if each["state"] == name] for name in ("blocked", "moving")}
+    for each in of["blocked"][:MOVES_SHOWN_MAX]:
+        text = f"shard {each['shard']} is blocked: {each['why']}"
+        yield finding("warning", "placement", text, "start a node, undo a drain or decommission, or add one: moot node invite")
+    for each in of["moving"][:MOVES_SHOWN_MAX]:
+        yield finding("note", "move", _move(each))
+    rest = [each for each in shards if each["state"] not in of] + [
+        each for listed in of.values() for each in listed[MOVES_SHOWN_MAX:]
+    ]
+    if rest:
+        yield finding("note", "placement", _rest(rest), "moot shards why")
+    if placement["remaining_ms"] is not None:
+        yield finding("note", "move", f"about {duration(placement['remaining_ms'])} remaining at the current rate")
+
+
+def _move(each: dict[str, Any]) -> str:
+    facts = [f"for {duration(each['moving_ms'])}"] if each["moving_ms"] is not None else []
+    facts += [f"{counted(each['lag_entries'], 'entry', 'entries')} behind"] if each["lag_entries"] else []
+    return f"shard {each['shard']} is moving: {each['why']}" + (f" ({', '.join(facts)})" if facts else "")
+
+
+def _rest(rows: list[dict[str, Any]]) -> str:
+    counts: dict[str, int] = {}
+    for row in rows:
+        counts[row["state"]] = counts.get(row["state"], 0) + 1
+    states = ", ".join(f"{count} {name}" for name, count in counts.items())
+    told = f" {rows[0]['state']}" if len(counts) == 1 else f": {states}"
+    first = f": {rows[0]['why']}" if len({row["why"] for row in rows}) == 1 else ""
+    return f"{numbers([row['shard'] for row in rows])}{told}{first}"

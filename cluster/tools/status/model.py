@@ -1,0 +1,204 @@
+"""The model of a cluster from which `moot status` derives its verdict, its failure table, its findings and their remedies.
+
+The model is a pure function of the facts that `cluster.tools.status.status` collects. Every question about availability or
+redundancy has one answer here, so the parts of the output cannot contradict each other.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable, Iterator, Set
+from functools import cached_property
+from typing import Final
+
+from cluster.foundation.humanize import natural_order
+from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+from cluster.shard.placement.tolerance import Tolerance, Voters
+from cluster.tools.rpc.rows import Row
+from cluster.tools.status.blocked_shards import blocked_remedies
+
+_LOOPBACK: Final = ("127.", "localhost:", "[::1]:")
+_RUNNING_KINDS: Final = frozenset({"parked", "split"})
+"""The kinds of halt in which the replica still serves its other documents."""
+
+
+class ClusterModel:
+    """The nodes, hosts, shards and copies of a cluster, and what is already wrong with them.
+
+    data: the facts, in the format of `moot status --json`.
+    nodes: the row of each node.
+    down: the nodes that their peers do not consider alive.
+    silent: the nodes that their peers still consider alive, but that did not respond. They may just have been killed.
+    full: the live nodes that are out of disk space.
+    voters: the voters of each shard. Empty if no node has reported them.
+    without_quorum: the shards that have no majority of live voters.
+    missing: the nodes that a recovery must account for.
+    without_space: the other shards whose leader has no disk space, or that have no majority of voters with space.
+    blocked: the shards that have a quorum but no replica that could lead, each with its remedy.
+    leaderless: the remaining shards without a leader.
+    unavailable: the shards that cannot be relied on to accept commands: all of the above, those whose leader is replaying its
+    log, and those whose live voters have all halted.
+    tolerance: the effect of further failures. It counts only replicas that work.
+    archive_options: the options with which a command reads the cluster's archive; empty if there is none that it could use.
+    """
+
+    def __init__(self, data: Row) -> None:
+        self.data = data
+        self.nodes: dict[NodeId, Row] = {row["node_id"]: row for row in data["nodes"]}
+        self.alive = frozenset(node for node, row in self.nodes.items() if row["state"] == "alive")
+        self.down = frozenset(self.nodes) - self.alive
+        self.silent = frozenset(node for node in self.alive if self.nodes[node]["gateway_address"] in data["unreachable"])
+        self.full = frozenset(node for node in self.alive - self.silent if _is_full(self.nodes[node]))
+        self.archive_options = _archive_options(data["archive"])
+
+        self.voters = dict(_voters(data.get("voter_sets", ()))) if self.nodes else {}
+        self.without_quorum = {*data["shards_without_quorum"], *Tolerance(self.voters.items(), self.alive).stopped}
+        stopped_voters = {node for shard in self.without_quorum for half in self.voters.get(shard, ()) for node in half}
+        self.missing = self.down.union(data["voters_missing"], stopped_voters - self.alive)
+        starved = Tolerance(self.voters.items(), self.alive - self.full).stopped
+        self.without_space = {*starved, *data.get("shards_led_without_space", ())} - self.without_quorum
+        self.blocked = dict(blocked_remedies(data, self.archive_options))
+        self.leaderless = set(data["shards_leaderless"]) - self.without_quorum - self.blocked.keys()
+        replaying = [row["shard"] for row in data.get("replicas_replaying", ()) if row["leads"]]
+        halted = [row for row in data["halted"] if row.get("kind") not in _RUNNING_KINDS]
+        faulty = _by_shard((row["shard"], row["node_id"]) for row in (*halted, *data["replicas_lagging"]))
+        # An only voter remains the leader even if it has halted.
+        stuck = [shard for shard in faulty.keys() & self.voters.keys() if self.voters[shard][0] & self.alive <= faulty[shard]]
+        self.unavailable = self.without_quorum.union(self.without_space, self.blocked, self.leaderless, replaying, stuck)
+
+        impaired = self.silent | self.full | {row["peer"] for row in data["peer_problems"]}
+        self.tolerance = Tolerance(self.voters.items(), self.alive, lambda shard: impaired.union(faulty.get(shard, ())))
+
+        rows = data.get("replicas_incomplete", ())
+        incomplete = _by_shard((shard, row["node_id"]) for row in rows for shard in row["shards"])
+        self._copies: dict[frozenset[NodeId], list[ShardId]] = {}
+        for shard, halves in self.voters.items():
+            for half in halves:
+                nodes = (half & self.alive).difference(impaired, faulty.get(shard, ()), incomplete.get(shard, ()))
+                self._copies.setdefault(nodes, []).append(shard)
+
+    # -- redundancy --------------------------------------------------------------------------------------------------
+
+    @property
+    def copies(self) -> int | None:
+        """The fewest complete, working copies of any shard. None if the nodes run release 0.2, which has no such count."""
+        reported: int | None = self.data["copies"]
+        return None if reported is None else min(map(len, self._copies), default=reported)
+
+    @property
+    def lacks_copies(self) -> bool:
+        """Whether any shard is known to have fewer complete copies than the replication factor."""
+        return self.copies is not None and self.copies < self.data["copies_wanted"]
+
+    @property
+    def voters_min(self) -> int | None:
+        """The fewest voters of any shard, whether or not they work."""
+        return min((len(half) for halves in self.voters.values() for half in halves), default=self.copies)
+
+    @property
+    def failures_tolerated(self) -> int:
+        """The number of arbitrary nodes that can fail while every shard keeps its quorum and a complete copy."""
+        if not self.voters:
+            return max(0, int(self.data["failures_tolerated"]) - len(self.silent))
+        return max(0, min(self.tolerance.failures, min(map(len, self._copies)) - 1))
+
+    def last_copies_on(self, nodes: Set[NodeId]) -> set[ShardId]:
+        """Return the shards that have complete copies only on these nodes."""
+        return {shard for holders, shards in self._copies.items() if holders and holders <= nodes for shard in shards}
+
+    def shards_on(self, nodes: Set[NodeId]) -> set[ShardId]:
+        """Return the shards that have a voter on one of these nodes."""
+        return {shard for shard, halves in self.voters.items() if any(half & nodes for half in halves)}
+
+    # -- hosts -------------------------------------------------------------------------------------------------------
+
+    def hosts(self, nodes: Iterable[NodeId]) -> list[tuple[str, list[NodeId]]]:
+        """Group nodes by their host label. A node without one is a group of its own, with an empty label."""
+        groups: dict[tuple[str, str], list[NodeId]] = {}
+        for node in sorted(nodes, key=natural_order):
+            host = self.nodes[node]["labels"].get("host", "")
+            groups.setdefault((host, "" if host else node), []).append(node)
+        return [(host, there) for (host, _), there in groups.items()]
+
+    @property
+    def vital_hosts(self) -> list[str]:
+        """The hosts with several nodes whose loss would stop a shard or take its last complete copy."""
+        shared = [(host, set(there)) for host, there in self.hosts(self.nodes) if len(there) > 1]
+        return [host for host, there in shared if self.tolerance.without(there) or self.last_copies_on(there)]
+
+    @property
+    def is_local(self) -> bool:
+        """Whether all nodes share a machine without having a host label, because they listen on loopback."""
+        rows = self.nodes.values()
+        return bool(rows) and all(
+            not row["labels"].get("host") and row["gateway_address"].startswith(_LOOPBACK) for row in rows
+        )
+
+    @property
+    def shared_copies(self) -> dict[str, set[ShardId]]:
+        """By host label, the shards that have several voters, all of them on that host."""
+        found: dict[str, set[ShardId]] = {}
+        for shard, halves in self.voters.items():
+            nodes = frozenset[NodeId]().union(*halves)
+            hosts = {self.nodes[node]["labels"].get("host") if node in self.nodes else None for node in nodes}
+            if len(nodes) > 1 and len(hosts) == 1 and (host := hosts.pop()):
+                found.setdefault(host, set()).add(shard)
+        return found
+
+    # -- the preconditions of remedies -------------------------------------------------------------------------------
+
+    @property
+    def able(self) -> frozenset[NodeId]:
+        """The nodes that can receive replicas."""
+        usable = self.alive - self.silent - self.full
+        return frozenset(node for node in usable if self.nodes[node]["standing"] in ("active", "unspecified"))
+
+    @cached_property
+    def can_change_members(self) -> bool:
+        """Whether nodes can be added and removed, which requires a leader and a responsive majority in every shard."""
+        is_led = not (self.without_quorum or self.blocked or self.leaderless or self.data["recovery_unfinished"])
+        return is_led and not Tolerance(self.voters.items(), self.alive - self.silent - self.full).stopped
+
+    def lacks_nodes_without(self, leaving: Set[NodeId]) -> bool:
+        """Return whether too few other nodes could take over the replicas of `leaving`. See `cluster.shard.placement.drain`."""
+        able, factor = self.able, self.data["copies_wanted"] or 0
+        sets = {half for halves in self.voters.values() for half in halves if half & leaving}
+        return any(len((half | able) - leaving) < min(factor, len(half)) for half in sets)
+
+    def system_halts(self, kind: str) -> set[NodeId]:
+        """Return the nodes on which the system shard has halted in this way."""
+        return {row["node_id"] for row in self.data["halted"] if (row["shard"], row.get("kind")) == (SYSTEM_SHARD, kind)}
+
+
+def _is_full(row: Row) -> bool:
+    """Return whether a node is out of disk space. Before release 0.5, only its gossip shows this."""
+    if row.get("disk_full") is not None:
+        return bool(row["disk_full"])
+    free, least = row["disk_free_bytes"], row["disk_free_bytes_min"]
+    return free is not None and least is not None and free < least
+
+
+def _voters(rows: Iterable[Row]) -> Iterator[tuple[ShardId, Voters]]:
+    for row in rows:
+        halves = tuple(frozenset(half) for half in (row["voters"], row["outgoing"]) if half)
+        if halves:
+            yield from ((shard, halves) for shard in row["shards"])
+
+
+def _by_shard(replicas: Iterable[tuple[ShardId, NodeId]]) -> dict[ShardId, set[NodeId]]:
+    found: dict[ShardId, set[NodeId]] = {}
+    for shard, node in replicas:
+        found.setdefault(shard, set()).add(node)
+    return found
+
+
+def _archive_options(archive: Row | None) -> str:
+    """Return the options for the archive. A node that has stopped archiving may have found that it is not this cluster's."""
+    rows = [row for row in archive["nodes"] if not row["ended"]] if archive else []
+    if not rows:
+        return ""
+    row = max(rows, key=lambda each: bool(each["location"]))
+    words = ["--archive", row["location"] or "STORE"]
+    words += ["--key-file", row["key_file"]] if row["key_file"] else []
+    words += ["--machine-credentials"] if row["machine_credentials"] else []
+    return shlex.join(words)

@@ -1,0 +1,174 @@
+"""The errors that cost shards their availability or redundancy: each root cause, followed by its consequences."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence, Set
+from typing import Final
+
+from cluster.foundation.humanize import counted, duration, natural_order, numbers, size
+from cluster.ids import NodeId
+from cluster.tools.rpc.rows import Row
+from cluster.tools.status import remedies
+from cluster.tools.status.finding import Finding, finding
+from cluster.tools.status.halts import text_of
+from cluster.tools.status.model import ClusterModel
+
+GOSSIP_OFF_MS_MAX: Final = 60_000
+"""A secure cluster drops the gossip of a node with a larger clock offset. See `cluster.foundation.security.sealing`."""
+
+
+def outages(model: ClusterModel) -> Iterator[Finding]:
+    """Yield the errors about nodes, disks, replicas and shards, causes first."""
+    halted = {row["shard"] for row in model.data["halted"]}
+    yield from _caused(_nodes_down(model), [*_quorum(model), *_leaderless(model, model.leaderless - halted)])
+    yield from _full_disks(model)
+    yield from _caused(_halts(model), [*_blocked(model), *_leaderless(model, model.leaderless & halted)])
+    yield from _replays(model)
+    yield from _caused(_peer_problems(model), _lagging(model))
+
+
+def _caused(causes: Iterable[Finding], consequences: Iterable[Finding]) -> list[Finding]:
+    found = list(causes)
+    return found + [each | {"consequence": bool(found)} for each in consequences]
+
+
+def _error(about: str, text: str, next_step: str = "") -> Finding:
+    return finding("error", about, text, next_step)
+
+
+# -- nodes -----------------------------------------------------------------------------------------------------------
+
+
+def _nodes_down(model: ClusterModel) -> Iterator[Finding]:
+    """Report the nodes that are down or silent. A host whose nodes are all down for no known reason is one finding."""
+    absent = model.down | model.silent
+    for host, nodes in model.hosts(model.nodes):
+        explained = {node: _explained(model, node) for node in nodes if node in absent}
+        if len(explained) == len(nodes) > 1 and not any(explained.values()):
+            text = f"host {host} ({', '.join(nodes)}) {'is down' if model.silent.isdisjoint(nodes) else 'does not answer'}"
+            yield _error("node", text, remedies.for_down_nodes(model, nodes, host))
+            continue
+        for node, found in explained.items():
+            yield found or _error("node", _absence(model.nodes[node]), remedies.for_down_nodes(model, [node], ""))
+    for address in sorted(set(model.data["unreachable"]) - {row["gateway_address"] for row in model.nodes.values()}):
+        yield _error("node", f"{address} does not answer", "check the address against moot nodes")
+
+
+def _absence(row: Row) -> str:
+    what = {"alive": "does not answer", "left": "was stopped"}.get(row["state"], f"is {row['state']}")
+    return f"{row['node_id']} {what}"
+
+
+def _explained(model: ClusterModel, node: NodeId) -> Finding | None:
+    """Return the finding for an absent node if the reason for its absence is known."""
+    row, data = model.nodes[node], model.data
+    runs = row.get("process") in (None, "running")
+    # The clock offset of a node is known only while it is connected.
+    if runs and data["secrets"] is not None and abs(row["clock_ahead_ms"] or 0) > GOSSIP_OFF_MS_MAX:
+        taken_for = "stopped" if row["state"] == "left" else row["state"]
+        text = f"{clock_offset(row)}, so they drop its gossip and consider it {taken_for}"
+        return _error("clock", text, "set it (chrony, timedatectl); the node does not need a restart")
+    if row["state"] == "alive" and row["files_short"]:
+        return out_of_files(node)
+    maintenance = data["maintenance"] or {}
+    if row["labels"].get("host") == maintenance["host"] if maintenance.get("host") else node == maintenance.get("node_id"):
+        return _error("node", f"{_absence(row)}, under maintenance", "start it again")
+    if not runs:
+        return _error("node", f"{_absence(row)}: its process is {row['process']}", f"moot restart {node}")
+    if any(node in work["peers_hanging"] for work in data["recent_work"]):
+        text = f"{_absence(row)}: its process hangs; its machine acknowledges packets, but the node sends no replies"
+        return _error("node", text, "check whether the process is suspended or swapping; otherwise restart it")
+    return None
+
+
+def clock_offset(row: Row) -> str:
+    """Describe the offset of a node's clock."""
+    ahead_ms = row["clock_ahead_ms"]
+    return f"{row['node_id']}: its clock is {duration(abs(ahead_ms))} {'ahead of' if ahead_ms > 0 else 'behind'} the others"
+
+
+def out_of_files(node: NodeId) -> Finding:
+    """Return the finding for a node that is short of file descriptors."""
+    text = f"{node} rejects new connections: it is running out of file descriptors"
+    return _error("files", text, "raise its limit: LimitNOFILE of systemd, ulimit -Hn")
+
+
+def _full_disks(model: ClusterModel) -> Iterator[Finding]:
+    """Report one finding for each host. The lag of its replicas and the moves that wait for it are not reported."""
+    for _, nodes in model.hosts(model.full):
+        free, least = (model.nodes[nodes[0]][key] for key in ("disk_free_bytes", "disk_free_bytes_min"))
+        text = f"{', '.join(nodes)}: the disk is full"
+        if free is not None and least is not None and free < least:
+            text += f" ({size(free)} left; commands are rejected below {size(least)})"
+        if starved := model.without_space & model.shards_on(set(nodes)):
+            text += f", which stops the writes to {numbers(sorted(starved))}"
+        yield _error("disk", text, remedies.for_full_disk(model, nodes))
+
+
+# -- shards ----------------------------------------------------------------------------------------------------------
+
+
+def _quorum(model: ClusterModel) -> Iterator[Finding]:
+    if model.without_quorum:
+        text = f"{numbers(sorted(model.without_quorum))}: no majority of the voters is alive, so no commands are accepted"
+        yield _error("quorum", text, "" if model.data["recovery_unfinished"] else remedies.for_lost_quorum(model))
+    if lost := ",".join(model.data["recovery_unfinished"]):
+        yield _error("quorum", f"the recovery without {lost} is not finished", remedies.for_unfinished_recovery(model))
+    if short := sorted(set(model.data["shards_under_replicated"]) - model.without_quorum):
+        yield _error("replicas", f"{numbers(short)}: a replica is on a node that is not alive")
+
+
+def _leaderless(model: ClusterModel, shards: Set[int]) -> Iterator[Finding]:
+    if shards:
+        yield _error("leader", f"{numbers(sorted(shards))}: no leader", remedies.for_leaderless(model, shards))
+
+
+def _blocked(model: ClusterModel) -> Iterator[Finding]:
+    for shard in model.blocked:
+        text = f"shard {shard} is blocked: no up-to-date voter is healthy"
+        yield _error("leader", text, remedies.for_blocked_shard(model, shard))
+
+
+# -- replicas --------------------------------------------------------------------------------------------------------
+
+
+def _halts(model: ClusterModel) -> Iterator[Finding]:
+    lagging = {(row["shard"], row["node_id"]) for row in model.data["replicas_lagging"]}
+    for row in model.data["halted"]:
+        if (row["shard"], row["node_id"]) not in lagging:  # the leader's lag report is more informative
+            yield _error("halted", text_of(row), remedies.for_halt(model, row))
+
+
+def _replays(model: ClusterModel) -> Iterator[Finding]:
+    # A full disk suspends a replay, so waiting would not help.
+    if rows := [row for row in model.data.get("replicas_replaying", ()) if row["node_id"] not in model.full]:
+        waiting = sorted({row["shard"] for row in rows if row["leads"]})
+        text = replay_progress(rows) + (f"; requests to {numbers(waiting)} wait until then" if waiting else "")
+        yield _error("replay", text, "wait, because a restart only delays it: moot status --wait-healthy")
+
+
+def replay_progress(rows: Sequence[Row]) -> str:
+    """Describe rows of `replicas_replaying`."""
+    nodes = sorted({row["node_id"] for row in rows}, key=natural_order)
+    left = counted(sum(row["commit_index"] - row["applied_index"] for row in rows), "entry", "entries")
+    shards = numbers(sorted({row["shard"] for row in rows}))
+    return f"{', '.join(nodes)} {'is' if len(nodes) == 1 else 'are'} replaying the log of {shards}: {left} left"
+
+
+def _peer_problems(model: ClusterModel) -> Iterator[Finding]:
+    for row in model.data["peer_problems"]:
+        text = f"{row['node_id']} and {row['peer']} cannot communicate: {row['why']}"
+        yield _error("peers", text, "compare their releases (moot nodes) and their secrets (moot secrets status)")
+
+
+def _lagging(model: ClusterModel) -> Iterator[Finding]:
+    lagging = [row for row in model.data["replicas_lagging"] if row["node_id"] not in model.full]
+    for node in dict.fromkeys(row["node_id"] for row in lagging):
+        rows = [row for row in lagging if row["node_id"] == node]
+        leaders = ", ".join(sorted({row["leader"] for row in rows}))
+        text = (
+            f"{node} lags on {numbers(sorted({row['shard'] for row in rows}))} and has accepted no entries from {leaders} for "
+            f"{duration(max(row['for_ms'] for row in rows))}"
+        )
+        remedy = f"check the logs of {node} and {leaders}, and that their releases are compatible: moot nodes"
+        yield _error("lagging", text, remedy)

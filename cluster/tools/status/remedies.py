@@ -1,0 +1,103 @@
+"""The remedies for outages. Each lists only the actions whose preconditions hold in the model, least data loss first."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence, Set
+
+from cluster.foundation.humanize import numbers
+from cluster.ids import SYSTEM_SHARD, NodeId
+from cluster.tools.rpc.rows import Row
+from cluster.tools.status.halts import recovery_command, remedy_of
+from cluster.tools.status.model import ClusterModel
+
+_RESTORE = "the only copy of shard 0 is corrupt, which rules out a recovery: moot backup restore --help"
+
+
+def for_down_nodes(model: ClusterModel, nodes: Sequence[NodeId], host: str) -> str:
+    """Return the remedy for one node that is down, or for all nodes of `host`."""
+    if set(nodes) <= set(model.data["recovery_unfinished"]):
+        return ""  # they may be fenced already
+    start = f"start it, or investigate: moot nodes --why {nodes[0]}"
+    if not model.can_change_members:
+        return start
+    first = "add a machine (moot node invite), then: " if model.lacks_nodes_without(set(nodes)) else ""
+    return f"{start}; if it is permanently lost: {first}moot node decommission {f'--host {host}' if host else nodes[0]}"
+
+
+def for_full_disk(model: ClusterModel, nodes: Sequence[NodeId]) -> str:
+    """Return the remedy for the nodes of one machine that are out of disk space."""
+    free = "free up disk space or enlarge the disk; no restart is needed"
+    leading = [node for node in nodes if model.nodes[node]["shards_led"]]
+    if leading and model.can_change_members:
+        return f"{free}; meanwhile, move its leaders away: moot node drain {leading[0]}"
+    return free
+
+
+def for_lost_quorum(model: ClusterModel) -> str:
+    """Return the remedy for shards that have no majority of live voters."""
+    recovery = _recovery_without(model, model.missing) if model.missing else "moot shards list"
+    return _unless_final(model, f"start the nodes that are down to avoid data loss; if they are permanently lost: {recovery}")
+
+
+def for_unfinished_recovery(model: ClusterModel) -> str:
+    """Return the remedy for an interrupted recovery."""
+    lost = set(model.data["recovery_unfinished"])
+    first = "" if model.missing <= lost else "start the other nodes that are down; if they are lost too, "
+    return _unless_final(model, f"{first}continue it: {_recovery_without(model, model.missing | lost)}")
+
+
+def for_blocked_shard(model: ClusterModel, shard: int) -> str:
+    """Return the remedy for a shard in `model.blocked`."""
+    return _unless_final(model, model.blocked[shard])
+
+
+def for_leaderless(model: ClusterModel, shards: Set[int]) -> str:
+    """Return the remedy for leaderless shards that have a quorum according to the shard map.
+
+    The map misses any move that the lost leader had not yet reported, and lists voters that have lost their logs. Only a
+    recovery's survey of all replicas is conclusive, and the recovery is rejected if a quorum remains.
+    """
+    if lost_logs := {row["shard"] for row in model.data["halted"] if row.get("kind") == "lost"} & shards:
+        if model.down:
+            steps = f"start the nodes that are down; if they are permanently lost: {_recovery_without(model, model.down)}"
+        else:
+            steps = f"copy the data directories, then: {recovery_command(f'--shard {min(lost_logs)}', model.archive_options)}"
+        rest = f"if none succeeds, lost logs have left {numbers(sorted(lost_logs))} without a quorum: {steps}"
+    elif model.down:
+        rest = (
+            "if none succeeds, start the nodes that are down, to which voters may have moved; "
+            f"if they are permanently lost: {_recovery_without(model, model.down)}"
+        )
+    elif shards <= {row["shard"] for row in model.data["halted"]}:
+        return _unless_final(model, "")  # the halts have their own remedies
+    else:
+        rest = "then: moot nodes"
+    return _unless_final(model, f"an election takes seconds; {rest}")
+
+
+def for_halt(model: ClusterModel, row: Row) -> str:
+    """Return the remedy for a row of `halted`, or an empty string if its shard is blocked, which rules out that remedy."""
+    if row["shard"] in model.blocked:
+        return ""
+    remedy = remedy_of(row, model.archive_options)
+    return _unless_final(model, remedy) if row.get("kind") == "only_voter" else remedy
+
+
+def for_missing_copies(model: ClusterModel) -> str:
+    """Return the remedy for shards that have fewer voters than the replication factor."""
+    if len(model.able | model.full) >= model.data["copies_wanted"]:
+        return "there are enough nodes; to see when they get their replicas: moot shards why"
+    return "add nodes, and Moot replicates to them automatically: moot node invite"
+
+
+def _recovery_without(model: ClusterModel, lost: Iterable[NodeId]) -> str:
+    """Return the recovery command, after whatever would make it fail."""
+    first = f"free up disk space on {', '.join(sorted(model.full))}, then " if model.full else ""
+    if model.system_halts("system"):
+        first += "end the halt of shard 0, then "
+    return first + recovery_command(f"--lost {','.join(sorted(lost))}", model.archive_options)
+
+
+def _unless_final(model: ClusterModel, remedy: str) -> str:
+    """Return `remedy`, unless no recovery can finish because the system shard could not record it."""
+    return _RESTORE if model.system_halts("only_copy") and SYSTEM_SHARD not in model.blocked else remedy

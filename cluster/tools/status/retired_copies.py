@@ -1,0 +1,51 @@
+"""Lists the retired copies that the nodes report, and describes them for `moot status`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any
+
+from cluster.foundation.humanize import moment, natural_order, numbers
+from cluster.tools.rpc.rows import Row, row_of
+from cluster.v1 import admin_pb2
+
+
+def retired_rows(statuses: Iterable[Any]) -> list[Row]:
+    """Return the retired copies in these GetStatus responses, by node and shard.
+
+    Release 0.4 reports only their shards, so the other values are then None.
+    """
+    unknown = dict.fromkeys(row_of(admin_pb2.RetiredCopy()))
+    rows: list[Row] = []
+    for node, status in {each.node_id: each for each in statuses}.items():
+        undescribed = set(status.shards_reserved) - {each.shard_id for each in status.retired_copies}
+        copies = [*map(row_of, status.retired_copies), *(unknown | {"shard": shard} for shard in undescribed)]
+        rows += [{"node_id": node, **each} for each in copies]
+    return sorted(rows, key=lambda row: (natural_order(row["node_id"]), row["shard"]))
+
+
+def retired_findings(rows: Sequence[Row]) -> Iterator[tuple[str, str, str]]:
+    """Yield the severity, text and next step for each node's uncovered copies, and for its other copies."""
+    for node in dict.fromkeys(row["node_id"] for row in rows):
+        own = [row for row in rows if row["node_id"] == node]
+        if uncovered := [row for row in own if row["uncovered"]]:
+            text = f"{_keeps(node, uncovered)} with data that no replica has{_expiry(uncovered)}"
+            yield "warning", text, f"keep it longer, or give it up now: moot shards retired keep|give-up {_named(uncovered[0])}"
+        if waiting := [row for row in own if not row["uncovered"]]:
+            text = f"{_keeps(node, waiting)} until enough replicas have the data{_expiry(waiting)}"
+            yield "note", text, f"keep the disk of {node} meanwhile: moot shards retired list"
+
+
+def _named(row: Row) -> str:
+    return f"{row['shard']} --node {row['node_id']}"
+
+
+def _keeps(node: str, rows: Sequence[Row]) -> str:
+    copies = "a retired copy" if len(rows) == 1 else "retired copies"
+    return f"{node} keeps {copies} of {numbers(sorted({row['shard'] for row in rows}))}"
+
+
+def _expiry(rows: Sequence[Row]) -> str:
+    dates = [row["expires_ms"] for row in rows if row["expires_ms"]]
+    which = "it" if len(rows) == 1 else "the first"
+    return f"; {which} expires on {moment(min(dates))} UTC at the earliest" if dates else ""

@@ -1,0 +1,261 @@
+"""The data behind `moot status`: queries every node and merges the responses into one report."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import Any, Final, Protocol
+
+from cluster.client import HandshakeFailed
+from cluster.errors import ClusterError, OutcomeUnknown
+from cluster.foundation.humanize import natural_order
+from cluster.tools.rpc.calls import REFUSALS, Place, ask_one, start_advice
+from cluster.tools.rpc.next_steps import next_step
+from cluster.tools.rpc.rows import row_of, rows_of, value_of
+from cluster.tools.status.archive_findings import is_archive_complete
+from cluster.tools.status.copies import incomplete_copies
+from cluster.tools.status.divergences import STATUS_KEYS, merged_reports
+from cluster.tools.status.findings import SLEWED
+from cluster.tools.status.lost_code import find_lost
+from cluster.tools.status.releases import release_heard, release_of
+from cluster.tools.status.retired_copies import retired_rows
+from cluster.tools.status.slowness import slowness_row
+from cluster.tools.status.verdict import diagnose
+from cluster.v1 import admin_pb2
+
+QUICK_S: Final = 2.0
+PATIENT_S: Final = 10.0
+"""The timeout for a node that its peers consider alive. It may just be busy, and its response then shows the cause."""
+
+
+class Processes(Protocol):
+    """An interface to the node processes that run on this machine."""
+
+    def process_row(self, node_id: str) -> dict[str, Any]:
+        """Return the state of a node's process under `process`, and its `pid`. Unavailable values are None."""
+        ...
+
+
+async def overview_data(
+    addresses: Sequence[Place], local: Processes | None = None, copies_wanted: int | None = None
+) -> dict[str, Any]:
+    """Return the output of `moot status --json`. It queries every node, and lists the given addresses that do not respond.
+
+    copies_wanted: the number of replicas that is sufficient, or None for the cluster's replication factor.
+    """
+    reports: list[Any] = []
+    statuses: dict[Place, Any] = {}
+
+    async def collect_reports(address: Place, timeout_s: float) -> None:
+        """Collect a node's divergence reports. Failures are ignored, because all replicas of a shard have the same reports."""
+        reports.extend((await ask_one(address, "ListDivergences", timeout_s=timeout_s)).divergences)
+
+    async def one(address: Place, timeout_s: float = QUICK_S) -> Any:
+        try:
+            calls = [ask_one(address, method, timeout_s=timeout_s) for method in ("GetStatus", "ListHalted")]
+            answers: list[Any]
+            *answers, _ = await asyncio.gather(*calls, collect_reports(address, timeout_s), return_exceptions=True)
+            for failed in [each for each in answers if isinstance(each, BaseException)]:
+                raise failed  # always the first, so that a rejection names the same call every time
+            status, halted = answers
+        except ClusterError as error:
+            return error
+        status.version = await release_of(address, status.version)
+        statuses[address] = status
+        return status, halted
+
+    async def other(node: Any) -> Any:
+        """Query a node that is not among the given addresses.
+
+        Forwarding is tried first, as it may not be directly reachable.
+        """
+        for address in (speaker.passed_on(node.node_id), speaker.way.at(node.gateway_address)):
+            answer = await one(address, PATIENT_S)
+            if isinstance(answer, ClusterError) or answer[0].node_id == node.node_id:
+                break
+        return answer
+
+    told = dict(zip(addresses, await asyncio.gather(*map(one, addresses)), strict=True))
+    late = [address for address, answer in told.items() if isinstance(answer, OutcomeUnknown)]
+    if len(late) == len(told):  # all of them may be busy, and their responses would show why
+        told = dict(zip(late, await asyncio.gather(*[one(address, PATIENT_S) for address in late]), strict=True))
+    answers = {address: answer for address, answer in told.items() if not isinstance(answer, ClusterError)}
+    silent = {str(address): answer.message for address, answer in told.items() if isinstance(answer, ClusterError)}
+    if not answers:
+        refusal = next((error for error in told.values() if isinstance(error, REFUSALS)), None)
+        verdict = {"state": "unreachable", "next": start_advice(addresses)}
+        if refusal is not None:
+            verdict = {"state": "refused", "reason": refusal.reason, "next": next_step(refusal)}
+        return {**verdict, "reachable": False, "healthy": False, "settled": False, "errors": silent}
+    # Trust the node that sees the most of the cluster. A node that was just partitioned knows the least.
+    speaker = max(answers, key=lambda each: (answers[each][0].nodes_alive, -len(answers[each][0].shards_leaderless)))
+    status = answers[speaker][0]
+    try:
+        listing = await ask_one(speaker, "ListNodes", timeout_s=PATIENT_S)
+    except ClusterError:
+        listing = admin_pb2.ListNodesResponse()
+    listed = listing.nodes
+    heard_of = {speaker.way.at(node.gateway_address) for node in listed if node.state == admin_pb2.NODE_STATE_ALIVE}
+    if busy := [address for address in late if str(address) in silent and address in heard_of]:
+        for address, answer in zip(busy, await asyncio.gather(*[one(each, PATIENT_S) for each in busy]), strict=True):
+            if not isinstance(answer, ClusterError):
+                answers[address] = answer
+                del silent[str(address)]
+    # Some problems are known only to the affected node, whose gateway may be unreachable from here if it was not given.
+    asked = {answer.node_id for answer, _ in answers.values()}
+    alive = [node for node in listed if node.state == admin_pb2.NODE_STATE_ALIVE and node.node_id not in asked]
+    # A node whose certificate is rejected here can report through its peers whether the certificate has expired.
+    tried = {address for address, answer in told.items() if not isinstance(answer, HandshakeFailed)}
+    others = [node for node in alive if speaker.way.at(node.gateway_address) not in tried]
+    placement, exposures, *more = await asyncio.gather(_placement(speaker), _exposures(speaker), *map(other, others))
+    heard = [*answers.values(), *[answer for answer in more if not isinstance(answer, ClusterError)]]
+    by_node = {answer[0].node_id: answer for answer in heard}
+    rows = [_node_row(node, by_node.get(node.node_id), local) for node in listed]
+    rows.sort(key=lambda row: natural_order(row["node_id"]))
+    # A killed node is considered alive by its peers for a while.
+    running = {row["node_id"] for row in rows if row["state"] == "alive" and row["gateway_address"] not in silent}
+    data = {
+        "reachable": True,
+        "cluster_id": status.cluster_id,
+        "asked": status.node_id,
+        "version": status.version,
+        "nodes_alive": status.nodes_alive,
+        "nodes_total": status.nodes_total,
+        "unreachable": list(silent),
+        "voter_sets": rows_of(status.voter_sets) or await _voter_sets(speaker),
+        **incomplete_copies([answer for answer, _ in heard], running),
+        "failures_tolerated": status.failures_tolerated,
+        "copies": status.copies if status.copies_wanted else None,  # release 0.2 reports neither
+        "copies_wanted": copies_wanted or status.copies_wanted or None,
+        "failure_domains": rows_of(status.failure_domains),
+        "shards_total": status.shards_total,
+        "shards_leaderless": list(status.shards_leaderless),
+        "shards_without_quorum": list(status.shards_without_quorum),
+        "voters_missing": list(status.voters_missing),
+        "recovery_unfinished": sorted({node for answer, _ in heard for node in answer.recovery_unfinished}),
+        "safety_copies": {each.node_id: each.safety_copies_until_ms for each, _ in heard if each.safety_copies_until_ms},
+        "reserves": {answer.node_id: list(answer.shards_reserved) for answer, _ in heard if answer.shards_reserved},
+        "retired_copies": retired_rows(answer for answer, _ in heard),
+        "shards_under_replicated": list(status.shards_under_replicated),
+        "shards_led_without_space": sorted({shard for answer, _ in heard for shard in answer.shards_led_without_space}),
+        "shards_changing": sorted({shard for answer, _ in heard for shard in answer.shards_changing}),
+        "shard_map_version": status.shard_map_version,
+        "halted": _halted_rows([(answer.node_id, each) for answer, halted in heard for each in halted.halted]),
+        "replica_logs": [{"node_id": answer.node_id, **row_of(each)} for answer, halted in heard for each in halted.logs],
+        "frozen": sorted({f"{each.space}/{each.key}" for _, halted in heard for each in halted.frozen}),
+        "divergences": [{key: row[key] for key in STATUS_KEYS} for row in merged_reports(reports)],
+        "code_lost": await find_lost(statuses),
+        "exposures": exposures,
+        "replicas_lagging": [
+            row_of(each) | {"leader": answer.node_id} for answer, _ in heard for each in answer.replicas_lagging
+        ],
+        "replicas_replaying": [
+            {"node_id": answer.node_id, **row_of(each)} for answer, _ in by_node.values() for each in answer.replicas_replaying
+        ],
+        "peer_problems": [
+            {"node_id": answer.node_id, "peer": each.node_id, "why": each.why}
+            for answer, _ in heard
+            for each in answer.peer_problems
+        ],
+        **documents_time([answer for answer, _ in heard]),
+        "archive": _archive_row([answer for answer, _ in heard]),
+        "secrets": _secrets_row([answer for answer, _ in heard]),
+        "expiries": [{"node_id": answer.node_id, **row_of(each)} for answer, _ in heard for each in answer.expiries],
+        "alarms_held": status.alarms_held,
+        "maintenance": value_of(status, "maintenance"),
+        "placement": placement,
+        "recent_work": [row for row in map(slowness_row, [answer for answer, _ in heard]) if row is not None],
+        "nodes": rows,
+        "routers": [row_of(each) for each in listing.routers],
+    }
+    return diagnose(data, speaker.way.wall_ms(), whole=bool(status.healthy) and status.nodes_alive == status.nodes_total)
+
+
+def documents_time(answers: Sequence[Any]) -> dict[str, int]:
+    """Return how far document time is ahead of the clocks, and how long the correction will take."""
+    # Release 0.2 does not report the remaining time.
+    lasts_ms = [each.documents_right_in_ms or each.documents_ahead_ms / (1 - SLEWED) for each in answers]
+    ahead_ms = max(each.documents_ahead_ms for each in answers)
+    return {"documents_ahead_ms": ahead_ms, "documents_right_in_ms": round(max(lasts_ms))}
+
+
+def _node_row(node: Any, answer: Any, local: Processes | None) -> dict[str, Any]:
+    release = answer[0].version if answer is not None else release_heard(node.version)
+    row = {
+        **row_of(node),
+        **(value_of(node, "vitals") or dict.fromkeys(row_of(node.vitals))),
+        "version": release or None,
+        "python_version": (answer[0].python_version or None) if answer is not None else None,
+        "documents_in_memory": answer[0].documents_in_memory if answer is not None else None,
+        "disk_full": value_of(answer[0], "disk_full") if answer is not None else None,
+        "uptime_ms": answer[0].uptime_ms if answer is not None else None,
+    }
+    if local is not None:
+        row |= local.process_row(node.node_id)
+    return row
+
+
+def _archive_row(answers: Sequence[Any]) -> dict[str, Any] | None:
+    """Return the archive's overall progress and each node's report on it, or None if no node has an archive."""
+    nodes = [{"node_id": answer.node_id, **row_of(answer.archive)} for answer in answers if answer.HasField("archive")]
+    if not nodes:
+        return None
+    without = [answer.node_id for answer in answers if not answer.HasField("archive")]
+    lag_ms = max(row["lag_ms"] for row in nodes)
+    return {"lag_ms": lag_ms, "complete": is_archive_complete(nodes, without), "nodes": nodes, "nodes_without": without}
+
+
+def _secrets_row(answers: Sequence[Any]) -> dict[str, Any] | None:
+    """Return which responding nodes have the latest secrets, or None in a plain cluster."""
+    told = [(answer.node_id, answer.secrets) for answer in answers if answer.HasField("secrets")]
+    if not told:
+        return None
+    newest = max((each for _, each in told), key=lambda each: each.wanted)
+    lacking = [(node, each) for node, each in told if each.number < newest.wanted]
+    return {
+        "number": newest.wanted,
+        "made_by": newest.made_by or None,
+        "theft": newest.theft,
+        "nodes_lacking": sorted(node for node, _ in lacking),
+        "missing": len(lacking) == len(told),
+        "stolen_in_use": any(each.stolen for _, each in lacking),
+    }
+
+
+def _halted_rows(told: Sequence[tuple[str, Any]]) -> list[dict[str, Any]]:
+    """Return the rows for halted replicas. `told` pairs each report with the node that sent it.
+
+    A node's report about itself takes precedence, because a shard's leader knows only that a replica does not respond.
+    """
+    own = {(each.shard_id, each.node_id) for teller, each in told if teller == each.node_id}
+    return [row_of(each) for teller, each in told if teller == each.node_id or (each.shard_id, each.node_id) not in own]
+
+
+async def _voter_sets(speaker: Place) -> list[dict[str, Any]]:
+    """Return the voters of the shards for a node before release 0.5, or nothing if the caller may not list the shards."""
+    try:
+        listed = await ask_one(speaker, "ListShards", timeout_s=PATIENT_S)
+    except ClusterError:
+        return []
+    alike: dict[frozenset[str], list[int]] = {}
+    for shard in listed.shards:
+        voters = frozenset(each.node_id for each in shard.replicas if each.role != admin_pb2.REPLICA_ROLE_LEARNER)
+        alike.setdefault(voters, []).append(shard.shard_id)
+    return [{"voters": sorted(voters), "outgoing": [], "shards": shards} for voters, shards in alike.items()]
+
+
+async def _exposures(speaker: Place) -> list[dict[str, Any]]:
+    """Return the data that code deployed by older releases may expose. Nodes on those releases report nothing."""
+    try:
+        listed = await ask_one(speaker, "ListSpaces", with_exposures=True, timeout_s=PATIENT_S)
+    except ClusterError:
+        return []
+    return [row_of(each) for each in listed.exposures]
+
+
+async def _placement(speaker: Place) -> dict[str, Any] | None:
+    """Return the current replica moves and their reasons, or None if the leader of shard 0 does not respond."""
+    try:
+        return row_of(await ask_one(speaker, "ExplainPlacement", timeout_s=PATIENT_S))
+    except ClusterError:
+        return None

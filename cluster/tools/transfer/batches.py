@@ -1,0 +1,94 @@
+"""Sends documents to a cluster in batches, and retries each one until it has a final result."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from typing import Any, Final
+
+from cluster.errors import Applied, BalanceExhausted, Unavailable
+from cluster.tools.transfer.calls import Admin, Backoff, Report, insist
+
+BATCH_DOCUMENTS: Final = 256
+BATCH_BYTES: Final = 512 * 1024
+"""The size limit of a batch. A larger document is sent alone."""
+IN_FLIGHT_MAX: Final = 3
+"""Enough batches to keep the client, the leaders and the followers busy at the same time."""
+
+Imported = dict[str, Any]
+"""The fields of an `ImportedDocument`."""
+
+
+class Batches:
+    """The buffer of an import. Leaving its context waits for all results. A dry run sends nothing."""
+
+    def __init__(self, admin: Admin, space: str, report: Report, *, dry_run: bool) -> None:
+        self._admin = admin
+        self._space = space
+        self._report = report
+        self._dry_run = dry_run
+        self._waiting: list[tuple[int, Imported]] = []
+        self._bytes = 0
+        self._sending: deque[asyncio.Task[None]] = deque()
+
+    async def __aenter__(self) -> Batches:
+        return self
+
+    async def __aexit__(self, error: type[BaseException] | None, *details: object) -> None:
+        try:
+            if error is None:
+                await self._dispatch()
+                while self._sending:
+                    await self._sending.popleft()
+        finally:
+            for task in self._sending:
+                task.cancel()
+            await asyncio.gather(*self._sending, return_exceptions=True)
+
+    async def add(self, line: int, document: Imported) -> None:
+        """Buffer the document from this line of the input."""
+        size = len(document.get("state") or document["arguments"])
+        if len(self._waiting) >= BATCH_DOCUMENTS or self._bytes + size > BATCH_BYTES:
+            await self._dispatch()
+        self._waiting.append((line, document))
+        self._bytes += size
+
+    async def _dispatch(self) -> None:
+        """Start sending the buffered documents, once there is room for another batch."""
+        while self._sending and (len(self._sending) >= IN_FLIGHT_MAX or self._bytes > BATCH_BYTES):
+            await self._sending.popleft()
+        self._sending.append(asyncio.create_task(self._import(self._waiting)))
+        self._waiting, self._bytes = [], 0
+        await asyncio.sleep(0)  # reading the input never yields
+
+    async def _import(self, waiting: list[tuple[int, Imported]]) -> None:
+        if self._dry_run:
+            self._report.transferred += len(waiting)
+        else:
+            for (line, document), result in zip(waiting, await self.send([each for _, each in waiting]), strict=True):
+                self.record(line, document, result)
+        self._report.show_progress()
+
+    async def send(self, documents: list[Imported]) -> list[Any]:
+        """Return the final `ImportResult` of each document. Raises ClusterError."""
+        results: dict[int, Any] = {}
+        pending, backoff = list(range(len(documents))), Backoff()
+        while pending:
+            answer = await insist(
+                self._admin, "ImportDocuments", space=self._space, documents=[documents[at] for at in pending]
+            )
+            results.update(zip(pending, answer.results, strict=True))
+            if pending := [at for at in pending if results[at].retryable]:
+                await backoff.wait(Unavailable(results[pending[0]].message, applied=Applied.UNKNOWN))
+        return list(results.values())
+
+    def record(self, line: int, document: Imported, result: Any) -> None:
+        """Add a result to the report. Raises BalanceExhausted, which all further documents would receive too."""
+        if result.reason == BalanceExhausted.reason:
+            raise BalanceExhausted(result.message)
+        if result.reason:
+            self._report.refuse(line, document["key"], result.message)
+        elif result.existed:
+            self._report.existing += 1
+        else:
+            self._report.transferred += 1

@@ -1,0 +1,196 @@
+"""Reads the rows of a JSON file in bounded memory: JSON Lines, indented objects, an array, or an object of records by key."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from decimal import Decimal, InvalidOperation
+from typing import Any, Final, TextIO
+
+from cluster.foundation.command_errors import WrongUsage
+from cluster.foundation.text_files import json_of
+from cluster.tools.transfer.rows import BAD_BYTES, KEY, NESTED, Row, folded
+from cluster.tools.transfer.text_input import LINE_CHARACTERS_MAX, UNDECODED, bad_input, lines_of
+
+_COMMENTS: Final = ("//", "#")
+_SPACE: Final = re.compile(r"[ \t\r\n]*")
+_LINE_END: Final = re.compile(r"\r\n?|\n")
+
+
+def json_layout(text: TextIO, key: str) -> Callable[[TextIO], Iterator[Row]] | None:
+    """Return the function that reads a file's rows, or None if the file is not JSON. Raises WrongUsage."""
+    lines = (line.strip() for line in lines_of(text) if not line.isspace())
+    first = next(lines, "")
+    if not first:
+        raise bad_input("the file is empty")
+    if first.startswith("```"):
+        raise bad_input("the file starts with a Markdown code fence", "remove its first and last lines")
+    if first.startswith(_COMMENTS) and next((line for line in lines if not line.startswith(_COMMENTS)), "").startswith("{"):
+        raise bad_input("the file starts with a comment, which JSON Lines does not allow", "remove it")
+    if re.match(r"\[\s*(\{|\]?$)", first):
+        return _array
+    if not first.startswith("{"):
+        return None
+    return _records if _has_records(text, key) else _sequence if first == "{" else _lines
+
+
+def json_value(text: str) -> Any:
+    """Parse JSON, keeping the digits of numbers. Raises ValueError, also for a repeated member, which would lose a value."""
+    try:
+        return json_of(text, object_pairs_hook=_members, parse_float=_exact)
+    except json.JSONDecodeError as error:
+        raise ValueError(f"invalid JSON at character {error.pos + 1}: {error.msg}") from None
+    except RecursionError:
+        raise ValueError("the JSON is nested too deeply") from None
+
+
+def _exact(number: str) -> Decimal:
+    try:
+        return Decimal(number)
+    except InvalidOperation:
+        raise ValueError(f"the exponent of {number[:40]} is out of range") from None
+
+
+def _members(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    members: dict[str, Any] = {}
+    for name, value in pairs:
+        if name in members:
+            raise ValueError(f"the member {name!r} appears twice")
+        members[name] = value
+    return members
+
+
+def _row(line: int, source: str, key: str | None = None) -> Row:
+    try:
+        if UNDECODED.search(source):
+            raise ValueError(BAD_BYTES)
+        if not isinstance(value := json_value(source), dict):
+            raise ValueError("expected a JSON object")
+    except ValueError as error:
+        return Row(line, [], str(error))
+    return Row(line, list(value.items()) if key is None else [(KEY, key), (NESTED, value)])
+
+
+def _lines(text: TextIO) -> Iterator[Row]:
+    return (_row(number, line) for number, line in enumerate(lines_of(text), 1) if not line.isspace())
+
+
+def _sequence(text: TextIO) -> Iterator[Row]:
+    scanner = _Scanner(text)
+    while scanner.peek():
+        yield _row(scanner.line, scanner.value())
+
+
+def _array(text: TextIO) -> Iterator[Row]:
+    scanner = _Scanner(text)
+    return (_row(line, scanner.value()) for line in scanner.items("[", "]"))
+
+
+def _records(text: TextIO) -> Iterator[Row]:
+    scanner = _Scanner(text)
+    for line in scanner.items("{", "}"):
+        key = scanner.name()
+        yield _row(line, scanner.value(), key)
+
+
+def _has_records(text: TextIO, key: str) -> bool:
+    """Whether a file is a single object that cannot be a row: it has no key column, and all its members are objects."""
+    scanner = _Scanner(text)
+    with suppress(WrongUsage):
+        for _ in scanner.items("{", "}"):
+            if folded(scanner.name()) in (folded(key), NESTED) or scanner.peek() != "{":
+                return False
+            scanner.value()
+        return True
+    return False
+
+
+class _Scanner:
+    """Splits a JSON file into values, and buffers little more than one of them. Its methods raise WrongUsage.
+
+    Invariant: the buffer ends with a whole line, so it never ends within a token.
+    """
+
+    def __init__(self, text: TextIO) -> None:
+        self._lines = lines_of(text)
+        self._decoder = json.JSONDecoder()
+        self._buffer = ""
+        self._place = 0
+        self.line = 1
+
+    def peek(self) -> str:
+        """Skip white space, and return the next character, or "" at the end."""
+        while True:
+            self._advance(self._after_space(self._place))
+            if self._place < len(self._buffer) or not self._fill():
+                return self._buffer[self._place : self._place + 1]
+
+    def items(self, opening: str, closing: str) -> Iterator[int]:
+        """Yield the line of each item of the array or object that fills the file. The caller consumes the item."""
+        self._expect(opening)
+        is_first = True
+        while self.peek() != closing:
+            if not is_first:
+                self._expect(",")
+                self.peek()
+            is_first = False
+            yield self.line
+        self._expect(closing)
+        if self.peek():
+            raise self._invalid(self._place, "expected the end of the file")
+
+    def name(self) -> str:
+        """Consume the name of a member and its colon."""
+        if self.peek() != '"':
+            raise self._invalid(self._place, "expected the name of a member")
+        name: str = json.loads(self.value())
+        self._expect(":")
+        return name
+
+    def value(self) -> str:
+        """Consume a value, and return its source."""
+        self.peek()
+        while True:
+            try:
+                _, end = self._decoder.raw_decode(self._buffer, self._place)
+            except json.JSONDecodeError as error:
+                if self._after_space(error.pos) == len(self._buffer) and self._fill():
+                    continue
+                raise self._invalid(error.pos, error.msg) from None
+            except (ValueError, RecursionError):
+                raise self._invalid(self._place, "the value is nested too deeply, or has too long a number") from None
+            return self._advance(end)
+
+    def _expect(self, character: str) -> None:
+        if self.peek() != character:
+            raise self._invalid(self._place, f"expected {character!r}")
+        self._place += 1
+
+    def _after_space(self, place: int) -> int:
+        space = _SPACE.match(self._buffer, place)
+        assert space is not None
+        return space.end()
+
+    def _advance(self, place: int) -> str:
+        passed, self._place = self._buffer[self._place : place], place
+        self.line += len(_LINE_END.findall(passed))
+        return passed
+
+    def _fill(self) -> bool:
+        """Double the unread part of the buffer, so that a long value is parsed few times. Returns False at the end."""
+        rest = self._buffer[self._place :]
+        if len(rest) > LINE_CHARACTERS_MAX:
+            raise bad_input(f"the value on line {self.line} is longer than {LINE_CHARACTERS_MAX:,} characters")
+        lines, size = [], 0
+        while size <= len(rest) and (line := next(self._lines, "")):
+            lines.append(line)
+            size += len(line)
+        if lines:
+            self._buffer, self._place = rest + "".join(lines), 0
+        return bool(lines)
+
+    def _invalid(self, place: int, cause: str) -> WrongUsage:
+        self._advance(place)
+        return bad_input(f"line {self.line}: invalid JSON: {cause}")

@@ -1,0 +1,56 @@
+"""Reads numbers as spreadsheets display them: with thousands separators, currency symbols and accounting signs."""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from decimal import Decimal
+from typing import Final
+
+from cluster.tools.transfer.conventions import Convention
+
+PLAIN_NUMBER: Final = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d{1,3})?", re.ASCII)
+"""A number as programs write it."""
+
+_GROUPED: Final = {
+    ".": re.compile(r"[+-]?[1-9]\d{0,2}([,'\s])\d{3}(?:\1\d{3})*(?:\.\d*)?"),
+    ",": re.compile(r"[+-]?[1-9]\d{0,2}([.'\s])\d{3}(?:\1\d{3})*(?:,\d*)?"),
+}
+"""Numbers with thousands separators, by decimal separator."""
+_NEGATIVE: Final = re.compile(r"\A(?:\((.+)\)|(.+)-)\Z")
+"""Negative numbers as accounting software writes them."""
+_TO_ASCII: Final = {code + 0xFEE0: code for code in b"0123456789+-.,"} | str.maketrans("\u2212\u2019", "-'")
+"""Replaces the full-width forms of East Asian keyboards, and the typographic minus and apostrophe."""
+
+
+def currency_of(text: str) -> str:
+    """Return the currency symbols in a cell."""
+    return "".join(each for each in text if unicodedata.category(each) == "Sc")
+
+
+def may_be_rounded(text: str) -> bool:
+    """Whether an integer may have lost digits, as in a spreadsheet's 1.23E+11. R's 1e+05 is exact up to 15 digits."""
+    return "e" in text.lower() and not re.fullmatch(r"-?\d(\.\d{1,3})?e\+(0\d|1[0-4])", text)
+
+
+def number(text: str, separator: Convention, sample: str, customary: str) -> Decimal:
+    """Read a number with all its digits. See `Convention.choose` for the other arguments. Raises ValueError."""
+    plain = text.translate(_TO_ASCII)
+    if len(symbol := currency_of(plain)) == 1:
+        before, after = map(str.strip, plain.split(symbol))
+        if not (re.search(r"\d", before) and re.search(r"\d", after)):
+            plain = "0" if before + after == "-" else before + after  # accounting formats show zero as a dash
+    plain = _NEGATIVE.sub(r"-\1\2", plain)
+    readings = {}
+    for each in separator.given or _GROUPED:
+        if grouped := _GROUPED[each].fullmatch(plain):
+            digits = plain.replace(grouped[1], "")
+        elif separator.given or each == "." or "." not in plain:
+            digits = plain
+        else:
+            continue
+        if PLAIN_NUMBER.fullmatch(digits := digits.replace(each, ".")):
+            readings[each] = Decimal(digits)
+    if not readings:
+        raise ValueError(f"expected a number, got {text[:40]!r}")
+    return separator.choose(readings, sample, customary if customary in plain and not symbol else "")

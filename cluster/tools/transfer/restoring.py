@@ -1,0 +1,260 @@
+"""Writes whole states into documents. Every command that copies a document or puts one back uses `Restorer`.
+
+Invariant: a dry run makes the same calls as a real run, and differs only in that the shard's leader does not log the command.
+
+Until an upgrade from release 0.4 is finished, a state is written with that release's calls and within their limits.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field
+from typing import Any, Final, Literal, NamedTuple
+
+import msgspec
+
+from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.execution.instance import DocumentInstance
+from cluster.documents.execution.program import DocumentProgram
+from cluster.documents.execution.repairs import RepairOrder, WholeState, check_order
+from cluster.documents.execution.upgrades import carry_over
+from cluster.documents.runtime import REPAIR_CHANNEL, Invocation
+from cluster.documents.seeds import SEED_BYTES
+from cluster.documents.state.blob_store import files_of
+from cluster.documents.state.patches.patch import Patch
+from cluster.documents.state.values.blob import UPLOAD_DIGITS
+from cluster.errors import (
+    Applied,
+    DocumentDeleted,
+    DocumentFrozen,
+    FileGone,
+    PermissionDenied,
+    PositionMoved,
+    RejectedError,
+    UnknownDocument,
+    UploadLost,
+)
+from cluster.foundation.session.identity import IDENTITY_BYTES
+from cluster.ids import DocumentId, Position, Principal
+from cluster.shard.apply.forks import disarmed
+from cluster.shard.storage.files import PART_BYTES, part_count
+from cluster.tools.transfer.calls import Admin, Backoff, insist
+
+AT_ONCE: Final = 8
+"""The number of documents written concurrently. It is low to leave capacity for the cluster's clients."""
+_PREVIEWER: Final = Principal("preview", "moot")
+
+Outcome = Literal["restored", "created", "unchanged", "skipped", "failed"]
+
+
+class Snapshot(NamedTuple):
+    """The state that a document had at one position.
+
+    origin: the cluster that has the state's code and files, unless that is the cluster that is written to.
+    seen_by: the principal to whose view the state is limited, if any.
+    """
+
+    source: DocumentId
+    position: Position
+    code_hash: bytes
+    state: bytes
+    origin: Admin | None = None
+    seen_by: str = ""
+
+
+class Result(NamedTuple):
+    """What happened to one document, or would happen in a real run.
+
+    position: the position of the command. If none was logged, the document's current position, if it has one.
+    patch: the fields that were replaced, with their new values.
+    cause: why the document was skipped or has failed.
+    """
+
+    outcome: Outcome
+    position: Position | None = None
+    patch: Patch = []  # noqa: RUF012 - never modified
+    cause: str = ""
+
+
+async def current_snapshot(admin: Admin, document: DocumentId) -> Snapshot:
+    """Read the current state of a document. Raises UnknownDocument, or DocumentFrozen if it has no definite state."""
+    found = (await insist(admin, "ExportDocuments", space=document.space, key=document.key)).documents
+    if not found:
+        raise UnknownDocument(f"{document} does not exist")
+    if found[0].problem:
+        raise DocumentFrozen(f"cannot read {document}: {found[0].problem}")
+    return Snapshot(document, _position(found[0]), found[0].code_hash, found[0].state)
+
+
+@dataclass(slots=True)
+class Restorer:
+    """Writes snapshots into the documents of one cluster. Its methods raise ClusterError.
+
+    reason: recorded in the history of each existing document that changes.
+    thaw: whether to unfreeze the documents too.
+    """
+
+    admin: Admin
+    reason: str = ""
+    thaw: bool = False
+    dry_run: bool = False
+    entropy: Callable[[int], bytes] = os.urandom
+    _programs: dict[bytes, DocumentProgram] = field(default_factory=dict)
+
+    async def create(self, target: DocumentId, snapshot: Snapshot) -> Result:
+        """Create a document with the state of a snapshot. Raises DocumentExists."""
+        fork = {"source": str(snapshot.source), "position": asdict(snapshot.position), "seen_by": snapshot.seen_by}
+        try:
+            return Result("created", await self._write(target, snapshot, dry_run=self.dry_run, create=True, **fork))
+        except RejectedError as error:
+            if self.dry_run or not _requires_upgrade(error):
+                raise
+        state = {"code_hash": snapshot.code_hash, "state": snapshot.state}
+        return Result("created", _position(await self.admin("ForkDocument", document=target._asdict(), **state, **fork)))
+
+    async def replace(self, target: DocumentId, snapshot: Snapshot, expected: Position | None = None) -> Result:
+        """Give an existing document the fields of a snapshot. Raises UnknownDocument or DocumentDeleted."""
+        backoff = Backoff()
+        while True:
+            current = await current_snapshot(self.admin, target)
+            if expected not in (None, current.position):
+                raise PositionMoved(f"{target} is at {current.position}, not at {expected}", current=current.position)
+            try:
+                return await self._replace(current, snapshot, expected)
+            except PositionMoved as error:  # without `expected`, the document has been upgraded
+                if error.applied is not Applied.NO:
+                    raise
+                await backoff.wait(error)
+
+    async def put_back(self, target: DocumentId, snapshot: Snapshot) -> Result:
+        """Give a document the fields of a snapshot, and create it if it does not exist."""
+        try:
+            return await self.replace(target, snapshot)
+        except (UnknownDocument, DocumentDeleted):
+            return await self.create(target, snapshot)
+
+    async def put_back_all(
+        self,
+        documents: Sequence[DocumentId],
+        snapshot_of: Callable[[DocumentId], Awaitable[Snapshot | Result]],
+        report: Callable[[DocumentId, Result], None],
+    ) -> None:
+        """Put back many documents, and report each one. Only an error that is not specific to one document ends the run.
+
+        snapshot_of: returns the state to put back, or the result if there is nothing to write.
+        """
+        remaining = iter(documents)
+
+        async def work() -> None:
+            for document in remaining:
+                try:
+                    found = await snapshot_of(document)
+                    result = found if isinstance(found, Result) else await self.put_back(document, found)
+                except PermissionDenied:
+                    raise
+                except RejectedError as error:
+                    result = Result("failed", cause=error.message)
+                report(document, result)
+
+        workers = [asyncio.create_task(work()) for _ in range(AT_ONCE)]
+        try:
+            await asyncio.gather(*workers)
+        finally:
+            for worker in workers:
+                worker.cancel()
+            await asyncio.gather(*workers, return_exceptions=True)
+
+    async def _replace(self, current: Snapshot, snapshot: Snapshot, expected: Position | None) -> Result:
+        target, kept = current.source, list[str]()
+        program = await self._program(current)
+        if snapshot.code_hash != current.code_hash:
+            # Documents are upgraded on use, so this one may still run code that was rolled back. A dry run counts as a use.
+            try:
+                await self._write(target, current, dry_run=True, reason=self.reason)
+            except RejectedError as error:
+                if not (isinstance(error, FileGone) or _requires_upgrade(error)):
+                    raise
+            state, kept = carry_over(program, target, disarmed(snapshot.state), await self._program(snapshot))
+            snapshot = snapshot._replace(code_hash=current.code_hash, state=state)
+        patch = _preview(program, current, snapshot, kept)
+        if not patch and not self.thaw:
+            return Result("unchanged", current.position)
+        order = {"reason": self.reason, "thaw": self.thaw, "expected": expected and asdict(expected)}
+        try:
+            position = await self._write(target, snapshot, dry_run=self.dry_run, kept_fields=kept, **order)
+        except RejectedError as error:
+            if not (_requires_upgrade(error) and _is_valid_patch(program, current, patch)):
+                raise
+            request = {"document": target._asdict(), "patch": json.dumps(patch).encode(), **order}
+            position = None if self.dry_run else _position(await self.admin("RepairDocument", **request))
+        return Result("restored", position or current.position, patch)
+
+    async def _program(self, snapshot: Snapshot) -> DocumentProgram:
+        if snapshot.code_hash not in self._programs:
+            answer = await insist(snapshot.origin or self.admin, "GetBundle", code_hash=snapshot.code_hash)
+            self._programs[snapshot.code_hash] = BundleLoader().load(answer.bundle)
+        return self._programs[snapshot.code_hash]
+
+    async def _write(self, target: DocumentId, snapshot: Snapshot, *, dry_run: bool, **order: Any) -> Position | None:
+        """Send a state with its files. Returns the position of the command, or None after a dry run."""
+        if snapshot.origin is not None:
+            for hash, size in files_of(snapshot.state).items():
+                with suppress(FileGone):  # this cluster or its archive may still have it
+                    await self._copy_file(snapshot.origin, snapshot.source, target, hash, size)
+        order |= {"code_hash": snapshot.code_hash, "state": snapshot.state, "idempotency_key": self.entropy(IDENTITY_BYTES)}
+        answer = await insist(self.admin, "RestoreDocument", document=target._asdict(), dry_run=dry_run, **order)
+        return None if dry_run else _position(answer)
+
+    async def _copy_file(self, origin: Admin, source: DocumentId, target: DocumentId, hash: str, size: int) -> None:
+        """Upload a file of another cluster. The upload starts over if its shard's leader changes."""
+        backoff = Backoff()
+        while True:
+            upload = {"document": target._asdict(), "upload": self.entropy(UPLOAD_DIGITS // 2).hex(), "size": size}
+            try:
+                for number in range(part_count(size)):
+                    chunk = await insist(origin, "ExportFile", document=source._asdict(), hash=hash, chunk=number)
+                    await insist(self.admin, "ImportFile", offset=number * PART_BYTES, data=chunk.data, **upload)
+                return
+            except UploadLost as error:
+                await backoff.wait(error)
+
+
+def _position(response: Any) -> Position:
+    return Position(response.position.epoch, response.position.index)
+
+
+def _requires_upgrade(error: RejectedError) -> bool:
+    return error.details.get("requires") == "upgrade"
+
+
+def _is_valid_patch(program: DocumentProgram, current: Snapshot, patch: Patch) -> bool:
+    """Whether an ordinary repair accepts a patch. It accepts neither files nor more than one message can hold."""
+    try:
+        order = check_order(msgspec.json.encode(RepairOrder(patch, "preview", thaw=True)), program.settings)
+        _repair(program.load(current.source, current.state), current, order)
+    except RejectedError:
+        return False
+    return True
+
+
+def _repair(instance: DocumentInstance, current: Snapshot, order: bytes) -> None:
+    instance.repair(Invocation(REPAIR_CHANNEL, order, _PREVIEWER, 0, bytes(SEED_BYTES), current.position.index + 1))
+
+
+def _preview(program: DocumentProgram, current: Snapshot, snapshot: Snapshot, kept: list[str]) -> Patch:
+    """Apply a restore to a local copy as a replica would, and return the changed fields. Raises InvalidPatch."""
+    if snapshot.state == current.state:
+        return []
+    instance = program.load(current.source, current.state)
+    before = instance.state()
+    order = RepairOrder([], "", state=WholeState(current.code_hash.hex(), snapshot.state, tuple(kept)))
+    _repair(instance, current, msgspec.json.encode(order))
+    return [
+        {"op": "replace", "path": f"/{name}", "value": value}
+        for name, value in instance.state().items()
+        if not name.startswith("-") and json.dumps(value) != json.dumps(before.get(name))  # the order of members matters
+    ]

@@ -1,0 +1,272 @@
+"""Creates one document per row of a user's own data.
+
+If the class has a constructor, a row holds its arguments. Otherwise, or on request, a row holds the document's fields. The
+space's code is loaded locally to get the declared types, and the cluster validates each document again.
+"""
+
+from __future__ import annotations
+
+import re
+import sqlite3
+import time
+from collections.abc import Callable, Collection, Iterator
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from datetime import tzinfo
+from functools import partial
+from typing import Any, Final, TextIO
+
+import msgspec
+
+from cluster.documents.declaration.channels import Parameter
+from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.execution.program import DocumentProgram
+from cluster.documents.runtime import CONSTRUCT_CHANNEL, Invocation
+from cluster.documents.seeds import SEED_BYTES
+from cluster.documents.state.json_coercion import read, readable
+from cluster.errors import InvalidPayload, RejectedError
+from cluster.ids import DocumentId, Principal, check_key
+from cluster.shard.apply.answers import failure_of_outcome
+from cluster.shard.apply.imports import check_size
+from cluster.shard.model.entries import CommandKind
+from cluster.tools.transfer.batches import Batches, Imported
+from cluster.tools.transfer.calls import Admin, Report, insist
+from cluster.tools.transfer.conventions import Conventions
+from cluster.tools.transfer.csv_rows import CsvHeader, check_not_escaped, csv_header, csv_rows, has_row_numbers
+from cluster.tools.transfer.deployments import plan_of, timeline_of
+from cluster.tools.transfer.json_rows import json_layout
+from cluster.tools.transfer.literals import unwrapped
+from cluster.tools.transfer.rows import KEY, NESTED, Cell, Columns, Row
+from cluster.tools.transfer.text_input import bad_input
+from cluster.tools.transfer.values import INVALID, Omitted, Values
+
+_ROUNDED: Final = re.compile(r"\d[.,]\d+E\+\d+")
+_TOTALS: Final = ("total", "totals", "subtotal", "grand total", "sum")
+
+
+@dataclass(frozen=True, slots=True)
+class RowOptions:
+    """The user's choices for an import of rows.
+
+    key: the column that holds the document's key.
+    ignored: the columns to skip.
+    fields: whether to set fields directly even if the class has a constructor.
+    decimal, date_order, zone, unix_time, null: the file's conventions. The import decides those that are not given.
+    """
+
+    key: str = KEY
+    ignored: tuple[str, ...] = ()
+    fields: bool = False
+    decimal: str = ""
+    date_order: str = ""
+    zone: tzinfo | None = None
+    unix_time: str = ""
+    null: str | None = None
+    dry_run: bool = False
+
+
+async def import_rows(admin: Admin, space: str, text: TextIO, options: RowOptions, report: Report) -> None:
+    """Import CSV or JSON into a deployed space. Raises CommandFailed or ClusterError."""
+    sender = Principal.parse((await insist(admin, "ImportDocuments", space=space)).principal)
+    versions = []  # newest first; there are several during a staged rollout
+    for each in reversed(timeline_of(await insist(admin, "GetSpace", space=space))):
+        if not each.withdrawn:
+            bundle = (await insist(admin, "GetBundle", code_hash=bytes.fromhex(each.code))).bundle
+            versions.append((plan_of(each), _Class(BundleLoader().load(bundle), options, sender)))
+            if plan_of(each).everybody:
+                break
+
+    def class_of(key: str) -> _Class:
+        return next((each for plan, each in versions if plan.includes(space, key)), versions[-1][1])
+
+    source = _Source(text, options, [each for _, each in versions], report.on_note)
+    source.settle_conventions(class_of)
+    batches = Batches(admin, space, report, dry_run=options.dry_run)
+    with closing(_SeenKeys()) as seen:
+        async with batches:
+            for row in source.rows():
+                key = ""
+                try:
+                    key = source.key_of(row)
+                    seen.add(key, row.line)
+                    if source.header is not None and key.lower() in _TOTALS:
+                        report.on_note(
+                            f"line {row.line}: {key!r} is treated as a key; remove the row if it is a spreadsheet's total"
+                        )
+                    target = class_of(key)
+                    document = target.document(DocumentId(space, key), source.values_of(row, target))
+                except RejectedError as error:
+                    report.refuse(row.line, key, error.message)
+                else:
+                    await batches.add(row.line, document)
+
+
+class _Source:
+    """An input file, read for some versions of a class. Raises WrongUsage if its layout or header does not fit them."""
+
+    def __init__(self, text: TextIO, options: RowOptions, classes: list[_Class], note: Callable[[str], None]) -> None:
+        self._key = options.key
+        self._note = note
+        self.header: CsvHeader | None = None
+        self.rows: Callable[[], Iterator[Row]]
+        declared = {name for each in classes for name in each.targets}
+        ignored = options.ignored
+        present: Collection[str]
+        if layout := json_layout(text, options.key):
+            self.rows = partial(layout, text)
+            present = _occurring(self.rows(), {*declared, options.key, *ignored})
+        else:
+            self.header = header = csv_header(text, options.key, declared)
+            self.rows = partial(csv_rows, text, header)
+            present = header.columns
+            if header.line > 1:
+                note(f"the header is on line {header.line}; the lines above it are skipped")
+            if options.null is None:
+                check_not_escaped(text, header)
+            if "" not in (options.key, *ignored) and has_row_numbers(text, header):
+                note("the first column has no name and holds row numbers, so it is skipped")
+                ignored += ("",)
+        self._columns = {
+            each: Columns({name: target.required for name, target in each.targets.items()}, options.key, ignored, present)
+            for each in classes
+        }
+        if self.header is not None:
+            self._check_header(self.header)
+        self._conventions = Conventions(
+            decimal=options.decimal,
+            date_order=options.date_order,
+            zone=options.zone,
+            unix_time=options.unix_time,
+            null=options.null,
+        )
+        self._values = Values(self._conventions, self.header.delimiter if self.header else "")
+
+    def _check_header(self, header: CsvHeader) -> None:
+        if self._key and header.columns.count(self._key) > 1:
+            raise bad_input(f"line {header.line}: the key column {self._key!r} appears twice")
+        try:
+            for each in self._columns:
+                self._match(Row(header.line, [(name, place) for place, name in enumerate(header.columns) if name]), each)
+        except InvalidPayload as error:
+            raise bad_input(f"line {header.line}: {error.message}") from None
+
+    def settle_conventions(self, class_of: Callable[[str], _Class]) -> None:
+        """Make the first pass, which ignores invalid rows and values. Raises WrongUsage if the file is ambiguous."""
+        for row in self.rows():
+            with suppress(RejectedError):
+                target = class_of(self.key_of(row))
+                for name, value in self._match(row, target).items():
+                    with suppress(*INVALID):
+                        self._values.convert(row.line, target.targets[name], value)
+        self._conventions.settle(self._note, is_header_quoted=self.header is not None and self.header.is_quoted)
+
+    def key_of(self, row: Row) -> str:
+        """Return a row's key. Raises RejectedError, also for a malformed row."""
+        if row.problem:
+            raise InvalidPayload(row.problem)
+        value = next(iter(self._columns.values())).key_of(row.values)
+        if isinstance(value, Cell):
+            value = value.text.strip()
+            if _ROUNDED.fullmatch(value):
+                raise InvalidPayload(f"a spreadsheet has rounded the key to {value}; format the column as text")
+        elif isinstance(value, dict):
+            with suppress(ValueError):
+                value = unwrapped(value)
+        if type(value) not in (str, int):
+            raise InvalidPayload(f"expected the key as a string or an integer in {self._key!r}; use --key for another member")
+        check_key(key := str(value))
+        return key
+
+    def values_of(self, row: Row, target: _Class) -> dict[str, Any]:
+        """Return a row's values in the form that `target.document` takes. Raises InvalidPayload."""
+        values = {}
+        for name, given in self._match(row, target).items():
+            parameter = target.targets[name]
+            try:
+                if (value := self._values.convert(row.line, parameter, given)) is not Omitted.DEFAULT:
+                    values[name] = target.read(parameter.type, value)
+            except INVALID as error:
+                raise InvalidPayload(f"{name}: {error}") from None
+        return values
+
+    def _match(self, row: Row, target: _Class) -> dict[str, Any]:
+        try:
+            return self._columns[target].match(row.values)
+        except KeyError as error:
+            raise InvalidPayload(target.explain_unknown(*error.args)) from None
+
+
+def _occurring(rows: Iterator[Row], names: set[str]) -> set[str]:
+    """Return those of the names that are a member of any row of a JSON file."""
+    found: set[str] = set()
+    for row in rows:
+        members = dict(row.values)
+        found |= names & members.keys()
+        if isinstance(nested := members.get(NESTED), dict):
+            found |= names & nested.keys()
+    return found
+
+
+class _SeenKeys:
+    """The keys of all rows so far. They are kept in a temporary database on disk, so that memory use is constant."""
+
+    def __init__(self) -> None:
+        self._database = sqlite3.connect("")
+        self._database.execute("CREATE TABLE seen (key TEXT PRIMARY KEY, line INTEGER) WITHOUT ROWID")
+
+    def add(self, key: str, line: int) -> None:
+        """Record a key. Raises InvalidPayload if an earlier row has it."""
+        if not self._database.execute("INSERT OR IGNORE INTO seen VALUES (?, ?)", (key, line)).rowcount:
+            (first,) = self._database.execute("SELECT line FROM seen WHERE key = ?", (key,)).fetchone()
+            raise InvalidPayload(f"line {first} has the same key")
+
+    def close(self) -> None:
+        self._database.close()
+
+
+class _Class:
+    """One version of the document class.
+
+    targets: the parameters of its constructor, or its fields.
+    read: validates the JSON form of a target's value.
+    """
+
+    def __init__(self, program: DocumentProgram, options: RowOptions, sender: Principal) -> None:
+        declaration = program.declaration
+        self._program = program
+        self._options = options
+        self._sender = sender
+        self._constructor = None if options.fields else declaration.construct
+        if self._constructor is not None:
+            targets = self._constructor.parameters
+        else:
+            specs = [spec for name, spec in declaration.fields.items() if not name.startswith("-")]
+            targets = tuple(Parameter(spec.name, spec.type, not spec.has_default) for spec in specs)
+        self.targets = {each.name: each for each in targets}
+        self.read = read if self._constructor is None else readable
+
+    def explain_unknown(self, column: str) -> str:
+        """Return the refusal for a column that matches no target."""
+        if not column:
+            return "it has a value in a column without a name; name the column, or use --key '' or --ignore ''"
+        what, more = ("constructor parameter", ", or set fields with --fields") if self._constructor else ("field", "")
+        return f"{column!r} is not a {what} ({', '.join(self.targets) or 'none'}); rename it, or skip it with --ignore{more}"
+
+    def document(self, id: DocumentId, values: dict[str, Any]) -> Imported:
+        """Return the document with these values. Raises RejectedError."""
+        return self._from_fields(id, values) if self._constructor is None else self._from_arguments(id, values)
+
+    def _from_fields(self, id: DocumentId, values: dict[str, Any]) -> Imported:
+        instance = self._program.new(id)
+        instance.take(values.items())
+        check_size(state := instance.dump())
+        return {"key": id.key, "code_hash": self._program.code_hash, "state": state}
+
+    def _from_arguments(self, id: DocumentId, values: dict[str, Any]) -> Imported:
+        arguments = self._program.check_sent(CONSTRUCT_CHANNEL, msgspec.json.encode(values))
+        if self._options.dry_run:
+            invocation = Invocation(CONSTRUCT_CHANNEL, arguments, self._sender, int(time.time() * 1000), bytes(SEED_BYTES), 1)
+            outcome = self._program.new(id).run(invocation)
+            if (failure := failure_of_outcome(CommandKind.CREATE, outcome.code, outcome.answer)) is not None:
+                raise InvalidPayload(outcome.error.strip().rpartition("\n")[2] or failure.message)
+        return {"key": id.key, "arguments": arguments}

@@ -1,0 +1,193 @@
+"""Converts the values of an input file to the JSON form of their declared types.
+
+Invariant: only the declared type and the file's conventions decide, so `007` stays `007` in a string. A value that matches
+no known notation is passed on unchanged, for its type to accept or refuse.
+"""
+
+from __future__ import annotations
+
+import base64
+import enum
+from contextlib import suppress
+from datetime import datetime
+from decimal import Decimal
+from typing import Any, Final
+
+from cluster.documents.declaration.channels import Parameter
+from cluster.documents.state.json_coercion import item_type, read
+from cluster.documents.state.types import MembersType, StateType, located
+from cluster.documents.state.values.blob import BlobType
+from cluster.documents.state.values.dicts import DictType
+from cluster.documents.state.values.scalars import (
+    JSON_INT_MAX,
+    BoolType,
+    BytesType,
+    DatetimeType,
+    DateType,
+    DecimalType,
+    FloatType,
+    IntType,
+    StrType,
+    TimedeltaType,
+)
+from cluster.documents.state.values.tally import TallyType
+from cluster.documents.state.values.text import TextType
+from cluster.errors import InvalidName
+from cluster.tools.transfer.conventions import NULL_MARKERS, Conventions
+from cluster.tools.transfer.literals import Element, postgresql_array, structure, unwrapped
+from cluster.tools.transfer.number_formats import PLAIN_NUMBER, currency_of, may_be_rounded, number
+from cluster.tools.transfer.rows import Cell, declared_name
+from cluster.tools.transfer.time_formats import day, duration, instant
+
+INVALID: Final = (TypeError, ValueError, InvalidName, ArithmeticError, RecursionError)
+"""The errors that a conversion raises for a value that does not fit its type."""
+
+_BOOLEANS: Final = dict.fromkeys(("true", "t", "yes", "y", "1"), True) | dict.fromkeys(("false", "f", "no", "n", "0"), False)
+_TEXTS: Final = (StrType, TextType)
+_INTEGERS: Final = (IntType, TallyType)
+_NUMBERS: Final = (*_INTEGERS, FloatType, DecimalType)
+
+
+class Omitted(enum.Enum):
+    """The result for a cell that selects the default."""
+
+    DEFAULT = enum.auto()
+
+
+class Values:
+    """Converts the values of one file, and thereby collects the evidence for its conventions.
+
+    delimiter: the delimiter of a CSV file, or empty.
+    """
+
+    def __init__(self, conventions: Conventions, delimiter: str) -> None:
+        self._conventions = conventions
+        self._delimiter = delimiter
+        self._currencies: dict[str, str] = {}
+        self._place = ""
+
+    def convert(self, line: int, target: Parameter, value: Any) -> Any:
+        """Convert a `Cell` or decoded JSON. Returns `Omitted.DEFAULT` for a cell without a value. Raises INVALID."""
+        self._place = f"line {line}: {target.name}"
+        return self._cell(target, value) if isinstance(value, Cell) else self._json(target.type, value)
+
+    def _sample(self, value: object) -> str:
+        return f"{self._place}: {str(value)[:40]!r}"
+
+    def _cell(self, target: Parameter, cell: Cell) -> Any:
+        kind, text, nulls = target.type.without_none, cell.text.strip(), self._conventions.nulls
+        is_optional, is_text = kind is not target.type, isinstance(kind, _TEXTS)
+        could_be_text = is_text or (text in NULL_MARKERS and _accepts(kind, text))
+        nulls.observe(text, self._sample(text), is_quoted=cell.is_quoted, could_be_text=could_be_text, is_optional=is_optional)
+        is_null = nulls.is_marker(cell.text if is_text else text, is_quoted=cell.is_quoted, could_be_text=could_be_text)
+        if is_null and is_optional:
+            return None
+        if is_text and not (is_null and text):
+            if cell.text or not is_optional or nulls.is_empty_string(is_quoted=cell.is_quoted):
+                return cell.text
+        elif text and not is_null:
+            return self._number(target.name, kind, text) if isinstance(kind, _NUMBERS) else self._text(kind, text)
+        if not target.required:
+            return Omitted.DEFAULT
+        if not is_optional:
+            raise ValueError(f"the cell is {text or 'empty'}")
+        return None
+
+    def _number(self, column: str, kind: StateType, text: str) -> Any:
+        is_integer = isinstance(kind, _INTEGERS)
+        # Programs write commas between cells and a decimal point, but they write no integer as 1.000.
+        customary = "." if self._delimiter == "," and not is_integer else ""
+        value = number(text, self._conventions.decimal, self._sample(text), customary)
+        if (symbol := currency_of(text)) and symbol != (first := self._currencies.setdefault(column, symbol)):
+            raise ValueError(f"{text!r} is in another currency than the amounts above it, which are in {first}")
+        if not is_integer:
+            return self._json(kind, value)
+        if value != int(value) or may_be_rounded(text):
+            raise ValueError(f"expected an integer with all its digits, got {text[:40]!r}")
+        return self._json(kind, int(value))
+
+    def _text(self, kind: StateType, text: str) -> Any:
+        """Convert text that stands for a value of any type."""
+        if isinstance(kind, BoolType):
+            if text.lower() not in _BOOLEANS:
+                raise ValueError(f"expected true or false, got {text[:40]!r}")
+            return _BOOLEANS[text.lower()]
+        if isinstance(kind, _NUMBERS) and PLAIN_NUMBER.fullmatch(text):
+            return self._json(kind, int(text) if text.lstrip("+-").isdecimal() else Decimal(text))
+        if isinstance(kind, DatetimeType | DateType):
+            return self._json(kind, text)
+        if text.startswith("{") and item_type(kind, 0) is not None:
+            return self._json(kind, postgresql_array(text))
+        try:
+            read(kind, value := self._json(kind, text))
+        except INVALID as error:
+            try:
+                parsed = structure(text)
+            except ValueError:
+                raise error from None
+            return self._json(kind, parsed)
+        return value
+
+    def _json(self, declared: StateType | None, value: Any) -> Any:
+        """Convert decoded JSON, in which numbers with a fraction are Decimals. `declared` is None for an unknown member."""
+        kind = None if declared is None else declared.without_none
+        if isinstance(value, Element):
+            return self._text(kind, str(value)) if kind is not None else str(value)
+        if isinstance(value, dict) and not isinstance(kind, MembersType | DictType | BlobType | None):
+            value = unwrapped(value)
+        match kind, value:
+            case _, bool() | None:
+                return value
+            case _, dict():
+                return self._members(kind, value)
+            case _, list():
+                return [self._inside(f"[{place}]", item_type(kind, place), each) for place, each in enumerate(value)]
+            case DatetimeType(), str() | int() | Decimal() | datetime():
+                moment = instant(value, self._conventions, self._sample(value))
+                return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+            case DateType(), str() | int() | Decimal() | datetime():
+                return day(value, self._conventions, self._sample(value)).isoformat()
+            case TimedeltaType(), str() if (span := duration(value)) is not None:
+                return f"{'-' if span.days < 0 else ''}P{abs(span).days}DT{abs(span).seconds}.{abs(span).microseconds:06}S"
+            case BytesType(), str() if value.startswith("\\x"):
+                return self._json(kind, bytes.fromhex(value[2:]))
+            case BytesType(), bytes():
+                return base64.b64encode(value).decode()
+            case _, bytes() | datetime():
+                raise TypeError(f"the value is {type(value).__name__}, which does not fit the declared type")
+            case BoolType(), 0 | 1:
+                return bool(value)
+            case DecimalType(), int() | Decimal():
+                return str(value)
+            case IntType() | TallyType(), int() if abs(value) > JSON_INT_MAX:
+                return str(value)
+            case IntType() | TallyType(), Decimal() if value != value.to_integral_value():
+                raise ValueError(f"expected an integer, got {str(value)[:40]}")
+            case _, Decimal():
+                return float(value)
+        return value
+
+    def _members(self, kind: StateType | None, value: dict[str, Any]) -> dict[str, Any]:
+        if not isinstance(kind, MembersType):
+            inner = kind.value if isinstance(kind, DictType) else None
+            return {name: self._inside(f"[{name!r}]", inner, each) for name, each in value.items()}
+        members = {}
+        for given, each in value.items():
+            name = declared_name(given, kind.fields) or given
+            if name in members:
+                raise ValueError(f"{kind.name}.{name} is given twice")
+            members[name] = self._inside(f"{kind.name}.{name}", kind.fields.get(name), each)
+        return members
+
+    def _inside(self, where: str, kind: StateType | None, value: Any) -> Any:
+        try:
+            return self._json(kind, value)
+        except (TypeError, ValueError) as error:
+            raise located(error, where) from None
+
+
+def _accepts(kind: StateType, text: str) -> bool:
+    with suppress(*INVALID):
+        read(kind, text)
+        return True
+    return False

@@ -1,0 +1,7 @@
+"""The generators of the manual's reference pages. `make pages` runs them.
+
+settings.py   prints docs/settings.md
+client.py     prints docs/authoring/python-client.md
+commands.py   prints docs/cli.md
+authoring.py  prints docs/authoring/reference.md
+"""

@@ -1,0 +1,34 @@
+"""Tests that `moot doc erase` reports how long erased data remains on the disks and in the archive."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from cluster.shard.archive.names import DAY_MS
+from tests.cli.scripted import ScriptedNode, typed
+
+
+@pytest.mark.parametrize(
+    ("archive", "said"),
+    [
+        ({}, "leave the disks by 1970-01-03\n"),
+        (
+            {"archive_clear_ms": 9 * DAY_MS},
+            "leave the disks by 1970-01-03, and the archive by 1970-01-10, or later if the document was offloaded there\n",
+        ),
+        ({"archive_clear_ms": DAY_MS, "archive_keeps_versions": True}, "the bucket keeps deleted objects as old versions"),
+        ({"archive_keeps": True}, "the archive keeps everything (archive_days = 0)"),
+        ({"key_clear_ms": DAY_MS}, "its key remains in `moot doc log` until 1970-01-02 00:00 UTC"),
+    ],
+)
+async def test_it_says_when_the_last_traces_are_gone(
+    node: ScriptedNode, tmp_path: Path, archive: dict[str, Any], said: str
+) -> None:
+    node.answers["EraseDocument"] = [{"position": {"epoch": 1, "index": 8}, "disks_clear_ms": 2 * DAY_MS, **archive}]
+    done = await typed(node, tmp_path, "doc", "erase", "chat/ann", "--reason", "#12")
+    assert said in done.out, done.err
+    (told,) = node.asked("EraseDocument")
+    assert (told["document"], told["reason"], told["history"]) == ({"space": "chat", "key": "ann"}, "#12", False)

@@ -1,0 +1,173 @@
+"""Tests for `moot deploy` on a secure cluster, and for the party template from `moot new` to a game."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from functools import partial
+from http.client import HTTPConnection
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+
+from cluster.tools.local.local_cluster import LocalCluster
+from cluster.tools.local.routers import wait_for_router
+from tests.cli.project.test_new import npm_in
+from tests.cli.terminal import Finished, called, until
+from tests.documents.typescript.project import needs_node
+from tests.seeds import stride
+from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
+from tests.tools.devserver.test_development_node import save
+from tests.tools.devserver.vite_site import write_site
+
+pytestmark = pytest.mark.slow
+
+Deploy = Callable[..., Finished]
+SITE = """
+from moot import Document, anyone
+
+class Site(Document, page="static/index.html"):
+    gate = anyone
+"""
+
+
+@pytest.fixture(scope="module")
+def local(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
+    local = LocalCluster.create(tmp_path_factory.mktemp("deploy") / "cluster", 1, shards=1, http=True, secure=True, tied=True)
+    run = partial(called, MOOT_CLUSTER=str(local.folder))
+    try:
+        local.scale_routers(1)
+        for server in local.servers:
+            local.start(server)
+        until(lambda: run("status", cwd=local.folder), lambda done: done.code == 0)
+        asyncio.run(wait_for_router(local, local.routers[0], 60))
+        yield local
+    finally:
+        local.kill_all()
+
+
+@pytest.fixture
+def deploy(local: LocalCluster) -> Deploy:
+    return partial(called, "deploy", "--json", MOOT_CLUSTER=str(local.folder))
+
+
+def test_status_lists_the_router(local: LocalCluster) -> None:
+    assert local.routers[0].address in called("status", cwd=local.folder, MOOT_CLUSTER=str(local.folder)).out
+
+
+def test_every_deployment_reports_the_url_at_the_router(local: LocalCluster, deploy: Deploy, tmp_path: Path) -> None:
+    (tmp_path / "pyproject.toml").write_text('[tool.moot]\ndocument = "home"\n')
+    (tmp_path / "home/static").mkdir(parents=True)
+    (tmp_path / "home/__init__.py").write_text(SITE)
+    (tmp_path / "home/static/index.html").write_text("<p>Hello</p>")
+    port = local.routers[0].http_port
+    for options in (("--host", "Site.localhost"), ()):
+        assert deploy(*options, cwd=tmp_path).json["urls"] == [f"http://site.localhost:{port}/"]
+    wait_for_page(f"http://site.localhost:{port}/")
+
+
+def wait_for_page(url: str) -> None:
+    """Deployments do not wait for routers."""
+    address = urlsplit(url)
+
+    def status() -> int:
+        with closing(HTTPConnection("127.0.0.1", address.port, timeout=30)) as connection:
+            connection.request("GET", "/", headers={"Host": address.netloc})
+            return connection.getresponse().status
+
+    until(status, lambda found: found == 200)
+
+
+@needs_node
+@pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; this test is about a page in a browser")
+async def test_a_vite_application_keeps_working_in_an_open_tab_across_a_deployment(deploy: Deploy, tmp_path: Path) -> None:
+    project = tmp_path / "project"
+
+    def release(number: int) -> str:
+        write_site(project, number)
+        done = deploy("--host", "vite.localhost", cwd=project)
+        assert done.code == 0, done.out + done.err
+        (warning,) = done.json["warnings"]
+        assert "static/.env is not deployed" in warning
+        wait_for_page(done.json["urls"][0])
+        return done.json["urls"][0]
+
+    write_site(project, 1)
+    npm_in(project)("install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline")
+    url = await asyncio.to_thread(release, 1)
+    async with browsing(url, tmp_path, ready="window.showResults !== undefined") as tab:
+        assert await tab.run("Promise.all([fromWorker, widthOfA])") == [1, 30]
+        await asyncio.to_thread(release, 2)
+        assert await tab.run("showResults()") == [1, "1"]
+        reloaded = await tab.another(await tab.run("location.href"))
+        await reloaded.until("window.showResults !== undefined")
+        assert await reloaded.run("Promise.all([fromWorker, showResults()])") == [2, [2, "2"]]
+        assert tab.complaints + reloaded.complaints == []
+
+
+def test_no_space_changes_unless_the_cluster_accepts_all(deploy: Deploy, tmp_path: Path) -> None:
+    def changed() -> list[str]:
+        return [name for name, row in deploy(cwd=tmp_path).json["spaces"].items() if row["changed"]]
+
+    hall, desks = tmp_path / "hall.py", tmp_path / "desks.py"
+    (tmp_path / "pyproject.toml").write_text('[tool.moot]\ndocument = "hall.py"\nspaces = ["desks.py"]\n')
+    save(hall, "Hall")
+    save(desks, "Desk", "Chair")
+    assert sorted(changed()) == ["chair", "desk", "hall"]
+    desks.write_text(desks.read_text().replace("+= 1", "+= 2"))
+    hall.write_text(hall.read_text().replace("def add", "def renamed"))
+    assert deploy(cwd=tmp_path).code == 4
+    save(hall, "Hall")
+    assert sorted(changed()) == ["chair", "desk"]
+
+
+@needs_node
+def test_a_failed_build_deploys_nothing(deploy: Deploy, tmp_path: Path) -> None:
+    (tmp_path / "package.json").write_text(json.dumps({"scripts": {"build": "exit 1"}}))
+    failed = deploy(cwd=tmp_path)
+    assert failed.code == 2
+    assert "npm run build failed" in failed.out + failed.err
+
+
+@needs_node
+@pytest.mark.extended
+def test_the_party_template_passes_its_tests(deploy: Deploy, tmp_path: Path) -> None:
+    """With `ALL_SEEDS` and in `make fuzz`, it is also deployed and played, which is slow and races the countdown."""
+    assert called("new", "my_game", "--template", "party", cwd=tmp_path).code == 0
+    npm = npm_in(tmp_path / "my_game")
+    npm("install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline")
+    assert "4 passed" in npm("test")
+    if stride(2) == 1:
+        done = deploy("my_game", "--host", "game.localhost", cwd=tmp_path)
+        assert done.code == 0, done.out + done.err
+        wait_for_page(done.json["urls"][0])
+        asyncio.run(play(done.json["urls"][0], tmp_path))
+
+
+async def click(tab: Tab, label: str) -> None:
+    button = f"[...document.querySelectorAll('button:enabled')].find((each) => each.textContent.includes('{label}'))"
+    await tab.until(f"({button}.click(), true)")
+
+
+async def play(url: str, folder: Path) -> None:
+    """Two guests join a room, and see the same result of a round."""
+    async with browsing(url, folder / "ann", ready="true") as ann:
+        await click(ann, "New room")
+        code = await ann.until("document.querySelector('code').textContent")
+        async with browsing(url + code, folder / "ben", ready="true") as ben:
+            for tab, name in ((ann, "Ann"), (ben, "Ben")):
+                await tab.until(f"document.querySelector('[name=name]').value = '{name}'")
+                await click(tab, "Join")
+            await ann.until("document.querySelectorAll('li').length === 2")
+            await asyncio.gather(click(ben, "+"), start_and_grab(ann))
+            for tab in (ann, ben):
+                await tab.until("document.querySelector('.snacks small').textContent === 'Ann, Ben'")
+            assert ann.complaints + ben.complaints == []
+
+
+async def start_and_grab(tab: Tab) -> None:
+    await click(tab, "Start")
+    await click(tab, "+")

@@ -1,0 +1,316 @@
+"""Tests that `moot new` creates a project that passes its tests, can be deployed, and is served by `moot dev`."""
+
+from __future__ import annotations
+
+import errno
+import json
+import shutil
+import signal
+import subprocess
+import sys
+import tomllib
+import urllib.request
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+from typer.testing import CliRunner
+
+from cluster.cli.app import app
+from cluster.documents.deploy.bundle import from_path
+from cluster.documents.deploy.loader import BundleLoader
+from cluster.errors import InvalidBundle
+from cluster.simulate.importing import load
+from cluster.tools.projects.scaffold import GUESTS, Language, Template, guest_files, project_files
+from tests.cli.terminal import called, environment, finished, moot
+from tests.project.test_docs import ROOT, blocks
+from tests.seeds import share
+from tests.tools.devserver.browser import CHROMIUM, browsing
+from tests.tools.devserver.serving import serving
+
+pytestmark = pytest.mark.slow
+
+WRITTEN = {".py", ".md", ".toml", ".json", ".html", *(guest.suffix for guest in GUESTS.values())}
+"""Files in which the name of the project may stand."""
+
+
+def made(folder: Path, name: str, template: Template, lang: Language = Language.PYTHON) -> Path:
+    done = called("new", name, "--template", template, "--lang", lang, cwd=folder)
+    assert done.code == 0, done.err
+    return folder / name
+
+
+@pytest.mark.parametrize(
+    ("template", "lang"),
+    [
+        *((template, Language.PYTHON) for template in Template if Language.PYTHON in template.languages),
+        *share([(Template.COUNTER, lang) for lang, guest in GUESTS.items() if not guest.install], 1),
+    ],
+)
+def test_a_new_directory_passes_its_own_tests_and_can_be_deployed(tmp_path: Path, template: Template, lang: Language) -> None:
+    """tests/tools/stubs checks its types. Those that must be built first are tested in test_wasm.py."""
+    if lang in GUESTS:
+        pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
+    project = made(tmp_path, "my_thing", template, lang)
+    assert " passed" in finished(project, "-m", "pytest", "-p", "cluster.pytest_plugin")
+    program = BundleLoader().load(from_path(project).encode())
+    assert program.schema()["document"] == "MyThing"
+    written = "".join(path.read_text() for path in project.rglob("*") if path.suffix in WRITTEN)
+    assert "emplate" not in written
+
+
+@pytest.mark.parametrize("template", [each for each in Template if each not in (Template.WEB, Template.PARTY)])
+def test_a_document_can_be_created_without_parameters_as_the_readme_says(tmp_path: Path, template: Template) -> None:
+    project = made(tmp_path, "my_thing", template)
+    assert "moot doc create my_thing/first --as alice@local\n" in (project / "README.md").read_text()
+    assert load(project).simulate().state
+
+
+def npm_in(project: Path) -> Callable[..., str]:
+    """Runs npm in a project that finds this Moot. Returns what it prints."""
+    program = project.with_name("moot")
+    program.write_text(f'#!/bin/sh\nexec "{sys.executable}" -m cluster "$@"\n')
+    program.chmod(0o755)
+    variables = environment(MOOT=str(program), CHROME=CHROMIUM or "")
+
+    def npm(*arguments: str) -> str:
+        done = subprocess.run(["npm", *arguments], cwd=project, env=variables, capture_output=True, text=True, timeout=300)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    return npm
+
+
+@pytest.mark.skipif(shutil.which("npm") is None, reason="npm is not installed; this test builds a page")
+@pytest.mark.extended
+def test_a_new_page_is_built_and_passes_its_test_in_a_browser(tmp_path: Path) -> None:
+    project = made(tmp_path, "my_thing", Template.WEB)
+    npm = npm_in(project)
+    npm("install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline")
+    (project / "web" / "style.css").write_text("li { color: teal }")
+    (project / "web" / "looks.ts").write_text('import "./style.css";\nexport { default } from "./logo.svg";\n')
+    npm("run", "build")
+    assert "export interface MyThingView" in (project / "web" / "document.ts").read_text()
+    assert b"static/index.js" in dict(from_path(project).files)["my_thing/static/index.html"]
+    assert f"pass {1 if CHROMIUM else 0}\n" in npm("test")
+
+    without = subprocess.run(
+        ["npx", "vite"], cwd=project, env=environment(MOOT="none"), capture_output=True, text=True, timeout=300
+    )
+    assert "cannot find the moot executable" in without.stderr
+
+
+@pytest.mark.skipif(shutil.which("npm") is None, reason="npm is not installed; this test is about TypeScript")
+@pytest.mark.extended
+async def test_a_new_document_in_typescript_passes_its_tests_and_has_a_live_page(tmp_path: Path) -> None:
+    pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
+    project = made(tmp_path, "my_thing", Template.COUNTER, Language.TYPESCRIPT)
+    npm = npm_in(project)
+    npm("install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline")
+    assert "2 passed" in npm("test")
+    shutil.copytree(project, tmp_path / "auction", symlinks=True)
+    assert load(project).__name__ == "MyThing"
+    if CHROMIUM is not None:
+        await click_in_two_windows(project, tmp_path)
+
+    auction = tmp_path / "auction"
+    for file in ("my_thing.ts", "my_thing.test.ts"):
+        (auction / file).unlink()
+    (auction / "people").mkdir()
+    for sample in blocks(ROOT / "docs" / "authoring" / "typescript.md", "ts"):
+        (auction / sample.partition("\n")[0].removeprefix("// ")).write_text(sample)
+    package = auction / "package.json"
+    package.write_text(package.read_text().replace("my_thing.ts", "auction.ts"))
+    assert "1 passed" in npm_in(auction)("test"), "the samples of the manual"
+    if CHROMIUM is not None:
+        (tmp_path / "bidder").mkdir()
+        await open_an_auction_and_bid(auction, tmp_path / "bidder")
+
+
+async def click_in_two_windows(project: Path, folder: Path) -> None:
+    """As the manual says: open the address of the page, log in, and click."""
+    shown, asked = "document.querySelector('output').textContent", "!document.querySelector('#login').hidden"
+    async with serving(project) as server:
+        address = f"http://127.0.0.1:{server.port}/dev/main/"
+        async with browsing(address, folder, ready=asked) as ann:
+            ben = await ann.another(address)
+            for page, name in ((ann, "ann"), (ben, "ben")):
+                await page.until(asked)
+                await page.run(f"window.prompt = () => '{name}'")
+                await page.run("document.querySelector('#login').click()")
+                await page.until(f"{shown} === '0' && document.querySelector('small').textContent === 'connected'")
+            await ann.run("document.querySelector('#add').click()")
+            await ben.until(f"{shown} === '1'")
+            assert ann.complaints + ben.complaints == []
+
+
+async def open_an_auction_and_bid(project: Path, folder: Path) -> None:
+    """The script of the manual works in the page of a new project."""
+    shown = "document.querySelector('output').textContent"
+    async with serving(project) as server:
+        address = f"http://127.0.0.1:{server.port}/dev/vase/?as=ann@acme"
+        async with browsing(address, folder, ready=f"{shown} === 'no auction yet'") as ann:
+            for cents in (0, 100):
+                await ann.run("document.querySelector('#add').click()")
+                await ann.until(f"{shown} === 'A vase: {cents}'")
+
+
+def test_what_is_there_already_is_not_changed(tmp_path: Path) -> None:
+    (tmp_path / "duel").mkdir()
+    (tmp_path / "duel" / "notes.txt").write_text("")
+    (tmp_path / "match").write_text("")
+    for name in ("duel", "match"):
+        refused = called("new", name, cwd=tmp_path)
+        assert refused.code == 2
+        assert "already exists" in refused.err
+    assert {path.name for path in tmp_path.rglob("*")} == {"duel", "notes.txt", "match"}
+
+
+def test_a_full_disk_leaves_nothing_in_the_way_of_the_next_try(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def written(path: Path, content: bytes) -> None:
+        path.touch()
+        if path.name == "pyproject.toml":
+            raise OSError(errno.ENOSPC, "No space left on device")
+
+    (tmp_path / "duel" / ".git").mkdir(parents=True)
+    monkeypatch.setattr(Path, "write_bytes", written)
+    assert "cannot create duel: No space left" in called("new", "duel", cwd=tmp_path).err
+    assert [each.name for each in (tmp_path / "duel").iterdir()] == [".git"]
+
+
+def test_only_the_counter_is_there_in_other_languages(tmp_path: Path) -> None:
+    refused = called("new", "duel", "--template", "game", "--lang", "c", cwd=tmp_path)
+    assert refused.code == 2
+    assert "game is not available in c" in refused.err
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize("hidden", [(), (".git", ".gitignore")])
+def test_an_empty_directory_is_used(tmp_path: Path, hidden: tuple[str, ...]) -> None:
+    (tmp_path / "duel").mkdir()
+    for name in hidden:
+        (tmp_path / "duel" / name).write_text("kept")
+    project = made(tmp_path, "duel", Template.COUNTER)
+    assert {path.name for path in project.iterdir()} == {
+        "duel.py",
+        "tests",
+        "pyproject.toml",
+        "README.md",
+        ".gitignore",
+        *hidden,
+    }
+    assert ((project / ".gitignore").read_text() == "kept") == (".gitignore" in hidden)
+
+
+@pytest.mark.parametrize(
+    "name", ["Duel", "../duel", "1st", "class", "true", "json", "cluster", "system", "", "a/b", "düll", "x" * 64, "a\n"]
+)
+def test_names_that_cannot_be_a_module_and_a_space_are_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert CliRunner().invoke(app, ["new", name]).exit_code == 2
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize(
+    ("name", "template"), [("message", "chat"), ("hand", "game"), ("player", "party"), ("too_much", "counter")]
+)
+def test_names_of_other_classes_in_the_template_are_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, template: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert CliRunner().invoke(app, ["new", name, "--template", template]).exit_code == 2
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize(("name", "document"), [("template", "Template"), ("mytemplate", "Mytemplate")])
+def test_the_word_template_may_be_in_the_name(tmp_path: Path, name: str, document: str) -> None:
+    program = BundleLoader().load(from_path(made(tmp_path, name, Template.COUNTER)).encode())
+    assert program.schema()["document"] == document
+
+
+def test_a_project_names_its_document_and_nothing_outside_of_itself(tmp_path: Path) -> None:
+    (tmp_path / "secret.py").write_text("")
+    project = made(tmp_path, "duel", Template.COUNTER)
+    assert from_path(project) == from_path(project / "duel.py")
+    for wrong in ('"../secret.py"', '"/etc/passwd"', '"none.py"', "1", '""', '"tests"'):
+        (project / "pyproject.toml").write_text(f"[tool.moot]\ndocument = {wrong}\n")
+        with pytest.raises(InvalidBundle, match="document must be a Python file"):
+            from_path(project)
+    (project / "pyproject.toml").write_text("[tool.moot\n")
+    with pytest.raises(InvalidBundle, match="cannot be read"):
+        from_path(project)
+
+
+@pytest.mark.extended
+def test_the_page_is_served_until_the_command_is_told_to_stop(tmp_path: Path) -> None:
+    project = made(tmp_path, "duel", Template.GAME)
+    process = subprocess.Popen(
+        [sys.executable, "-m", "cluster", "dev", ".", "--port", "0", "--json"],
+        cwd=project,
+        env=environment(),
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+    )
+    try:
+        assert process.stdout is not None
+        url = json.loads(process.stdout.readline())["url"]
+        assert json.loads(process.stdout.readline()) == {"saves": 1, "findings": ""}
+        with urllib.request.urlopen(url, timeout=20) as answer:
+            assert b"moot dev" in answer.read()
+        port = url.split(":")[2].split("/")[0]
+        assert moot("dev", ".", "--port", port, cwd=project).code == 2
+    finally:
+        process.send_signal(signal.SIGINT)
+        _, errors = process.communicate(timeout=30)
+    assert process.returncode == 0, errors
+    assert "Traceback" not in errors
+
+
+def test_dev_check_refuses_code_that_a_deployment_refuses(tmp_path: Path) -> None:
+    (tmp_path / "bad.py").write_text("import time\n")
+    refused = called("dev", "bad.py", "--check", cwd=tmp_path)
+    assert refused.code == 4
+    assert "bad.py:1: ambient-time" in refused.err
+    assert called("dev", "none.py", "--check", cwd=tmp_path).code == 2
+
+
+WHEEL = "file:///srv/wheels/moot-0.3.0-py3-none-any.whl"
+REPOSITORY = "https://git.example/moot.git"
+
+
+@pytest.mark.parametrize(
+    ("origin", "expected"),
+    [
+        ({"url": WHEEL, "archive_info": {"hash": "sha256=00"}}, f"moot @ {WHEEL}"),
+        ({"url": "file:///home/ann/moot", "dir_info": {"editable": True}}, "moot @ file:///home/ann/moot"),
+        (
+            {"url": REPOSITORY, "vcs_info": {"vcs": "git", "requested_revision": "main", "commit_id": "24deafd"}},
+            f"moot @ git+{REPOSITORY}@24deafd",
+        ),
+        (
+            {"url": REPOSITORY, "vcs_info": {"vcs": "git", "commit_id": "24deafd"}, "subdirectory": "moot"},
+            f"moot @ git+{REPOSITORY}@24deafd#subdirectory=moot",
+        ),
+        (None, "moot"),
+    ],
+    ids=["wheel", "checkout", "git", "folder-of-git", "index"],
+)
+def test_a_project_needs_the_moot_that_made_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, origin: dict[str, Any] | None, expected: str
+) -> None:
+    """As installers note it (PEP 610)."""
+    installed = tmp_path / "moot-0.3.0.dist-info"
+    installed.mkdir()
+    (installed / "METADATA").write_text("Metadata-Version: 2.4\nName: moot\nVersion: 0.3.0\n")
+    if origin is not None:
+        (installed / "direct_url.json").write_text(json.dumps(origin))
+    monkeypatch.syspath_prepend(tmp_path)
+    assert tomllib.loads(project_files("duel", Template.GAME)["pyproject.toml"].decode())["project"]["dependencies"] == [
+        expected
+    ]
+    in_c = tomllib.loads(guest_files("duel", Language.C)["pyproject.toml"].decode())
+    assert in_c["project"]["dependencies"] == [expected.replace("moot", "moot[wasm]", 1)]

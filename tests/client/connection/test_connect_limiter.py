@@ -1,0 +1,72 @@
+"""Tests that thousands of clients in one process open their streams a few at a time."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from cluster.client import connect
+from cluster.client.connection import connect_limiter as openings
+from cluster.client.connection.connect_limiter import OPENING_MAX, Openings
+from tests.client.cluster_of_gateways import gateways
+from tests.router.serving import eventually
+
+ALICE = "alice@acme"
+FOREVER_S = 1e6
+
+
+async def test_a_few_streams_open_at_a_time_and_each_lets_the_next_one_begin(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each of thousands took longer than its time limit, and all of them began again."""
+    monkeypatch.setattr(openings, "HELD_S", FOREVER_S)
+    turns = [asyncio.ensure_future(Openings.of_this_loop().turn()) for _ in range(OPENING_MAX + 2)]
+    begun = [await turn for turn in turns[:OPENING_MAX]]
+    assert [turn.done() for turn in turns[OPENING_MAX:]] == [False, False]
+    begun[0].over()
+    begun[0].over()
+    begun.append(await turns[OPENING_MAX])
+    assert not turns[-1].done(), "one that is over twice lets only one begin"
+    begun[1].over()
+    await turns[-1]
+
+
+async def test_gateways_that_hang_keep_nobody_waiting_for_long(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(openings, "HELD_S", 0.001)
+    own = Openings.of_this_loop()
+    for _ in range(5 * OPENING_MAX):
+        await own.turn()
+    async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE) as client:
+        await client.create("text", "a")
+
+
+async def test_the_time_limit_of_a_client_begins_with_its_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Of thousands that connected at once, the last ones failed although nothing was wrong."""
+    monkeypatch.setattr(openings, "HELD_S", FOREVER_S)
+    loop, own, passed_s = asyncio.get_running_loop(), Openings.of_this_loop(), 0.0
+    clock = loop.time
+    monkeypatch.setattr(loop, "time", lambda: clock() + passed_s)
+    async with gateways() as cluster:
+        before = [await own.turn() for _ in range(OPENING_MAX)]
+        opening = connect(cluster.addresses[0], principal=ALICE)
+        waiting = asyncio.ensure_future(opening.__aenter__())
+        await eventually(lambda: len(own._free._waiters or ()) == 1)
+        passed_s = 3600.0
+        await asyncio.sleep(0.001)  # whatever was due within the hour has happened
+        assert not waiting.done()
+        before[0].over()
+        await (await waiting).create("text", "a")
+        await opening.__aexit__(None, None, None)
+
+
+async def test_event_loops_that_have_ended_are_forgotten() -> None:
+    def others() -> int:
+        return len(openings._of_loops)
+
+    async def use() -> None:
+        own = Openings.of_this_loop()
+        assert own is Openings.of_this_loop()
+        assert others() == before + 1
+
+    before = others()
+    await asyncio.to_thread(lambda: asyncio.run(use()))
+    await eventually(lambda: others() == before)

@@ -1,0 +1,66 @@
+"""Tests that the visitors of `moot-client/test` send the same requests as pages, and report failures that pages do not."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+from cluster.tools.projects.npm_package import NAME, write_package
+from tests.documents.typescript.project import needs_node
+
+DOCUMENT = """from datetime import timedelta
+from moot import Command, Document, anyone, field, on, read
+class Note(Document):
+    gate = anyone
+    text: str = field.public("x")
+    @on.message
+    def write(self, ctx: Command, text: str) -> None:
+        self.text = text
+        ctx.after(timedelta(seconds=1), self.ring)
+    @on.alarm
+    def ring(self, ctx: Command) -> None:
+        raise ValueError("no bell")
+    @read.view
+    def first(self) -> str:
+        return self.text[0]
+"""
+SCRIPT = """import assert from "node:assert/strict";
+import { assertHidden, simulate } from "moot-client/test";
+
+setTimeout(() => process.exit(1), 90_000); // the kit does not keep Node.js running
+const note = await simulate(), ann = note.visitor("ann@acme"), screen = await ann.watch();
+await assert.rejects(ann.send("write", { text: NaN }), TypeError);
+await ann.send("write", { text: "" });
+await assert.rejects(ann.view(), /do not receive them: first.*IndexError/s);
+assert.throws(() => screen.view, /do not receive them: first.*IndexError/s);
+await ann.send("write", { text: "😀".slice(0, 1) });
+assert.deepEqual(screen.view, { text: "\\ufffd", first: "\\ufffd" });
+await note.advance(1000);
+await note.now();
+
+const writes = (viewer) => async (text) => {
+  const note = await simulate();
+  await note.visitor(viewer).watch();
+  await note.visitor("ann@acme").send("write", { text });
+};
+const options = { secrets: ["one", "two"], viewer: "bob@acme" };
+await assert.rejects(assertHidden(writes("bob@acme"), options), /field: +.text.*handler: +write by ann@acme/s);
+await assert.rejects(assertHidden(writes("cat@acme"), options), /bob@acme received nothing/);
+await assert.rejects(assertHidden(() => writes("bob@acme")("one"), options), /same states/);
+process.exit(0);
+"""
+
+
+@needs_node
+def test_what_fails_is_told_once_and_half_a_character_is_sent(tmp_path: Path) -> None:
+    write_package(tmp_path / "node_modules" / NAME)
+    (tmp_path / "note.py").write_text(DOCUMENT)
+    (tmp_path / "pyproject.toml").write_text('[tool.moot]\ndocument = "note.py"\n')
+    (tmp_path / "visit.mjs").write_text(SCRIPT)
+    environment = os.environ | {"MOOT": str(Path(sys.executable).with_name("moot"))}
+    done = subprocess.run(["node", "visit.mjs"], cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=100)
+    assert done.returncode == 0, done.stderr
+    assert done.stderr.count("IndexError") == 1
+    assert done.stderr.count("ValueError: no bell") == 2, "each write has set an alarm"

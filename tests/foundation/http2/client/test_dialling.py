@@ -1,0 +1,191 @@
+"""Tests for how the client connects: host names with several addresses, Unix sockets, and proxies."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+import uvloop
+
+from cluster.foundation.http2.client import dialling
+from cluster.foundation.http2.client.dialling import Dialer, Proxy, reason_of, split_address
+
+HOST = "127.0.0.1"
+
+Serve = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
+
+
+class Heard(asyncio.Protocol):
+    """Collects what arrives."""
+
+    def __init__(self) -> None:
+        self.data = b""
+        self.ended = asyncio.get_running_loop().create_future()
+
+    def data_received(self, data: bytes) -> None:
+        self.data += data
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self.ended.set_result(None)
+
+
+async def heard(dial: Dialer) -> bytes:
+    """All that a server says."""
+    protocol = Heard()
+    await asyncio.wait_for(dial(lambda: protocol), 10)
+    await asyncio.wait_for(protocol.ended, 10)
+    return protocol.data
+
+
+def saying(text: bytes) -> Serve:
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(text)
+        writer.close()
+
+    return serve
+
+
+@asynccontextmanager
+async def server(serve: Serve) -> AsyncIterator[int]:
+    async with await asyncio.start_server(serve, HOST, 0) as listening:
+        yield listening.sockets[0].getsockname()[1]
+
+
+@pytest.mark.parametrize(
+    ("address", "parts"),
+    [
+        ("db.example:7400", ("db.example", 7400)),
+        ("10.0.0.1:7400", ("10.0.0.1", 7400)),
+        ("[::1]:7400", ("::1", 7400)),
+        ("[::1]", ("::1", 443)),
+        ("::1", ("::1", 443)),
+        ("db.example", ("db.example", 443)),
+    ],
+)
+def test_an_address_has_a_host_and_perhaps_a_port(address: str, parts: tuple[str, int]) -> None:
+    assert split_address(address) == parts
+
+
+@pytest.mark.parametrize("address", ["db.example:https", "db.example:", ":", "[::1]:x"])
+def test_what_is_no_address_is_refused(address: str) -> None:
+    with pytest.raises(ValueError, match="not of the form host:port"):
+        split_address(address)
+
+
+@pytest.mark.parametrize("first", ["refuses", "is silent"])
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
+def test_the_next_address_of_a_name_is_tried_when_one_does_not_answer(
+    monkeypatch: pytest.MonkeyPatch, first: str, run: Callable[[Any], Any]
+) -> None:
+    connect = dialling._connected
+
+    async def resolved(host: str, port: int) -> list[tuple[int, Any]]:
+        assert host == "db.example"
+        return [(socket.AF_INET, ("192.0.2.1", port)), (socket.AF_INET, (HOST, port)), (socket.AF_INET, ("192.0.2.2", port))]
+
+    async def connected(family: int, address: Any) -> socket.socket:
+        if address[0] == HOST:
+            return await connect(family, address)
+        if first == "refuses":
+            raise ConnectionRefusedError(111, "")
+        return await asyncio.get_running_loop().create_future()  # type: ignore[no-any-return]
+
+    monkeypatch.setattr(dialling, "_resolved", resolved)
+    monkeypatch.setattr(dialling, "_connected", connected)
+    monkeypatch.setattr(dialling, "NEXT_ADDRESS_S", 0.01)
+
+    async def dial() -> bytes:
+        async with server(saying(b"here")) as port:
+            return await heard(Dialer(f"db.example:{port}"))
+
+    assert run(dial()) == b"here"
+
+
+async def test_when_all_addresses_fail_the_first_error_counts(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def resolved(host: str, port: int) -> list[tuple[int, Any]]:
+        return [(socket.AF_INET, (HOST, number)) for number in (1, 2)]
+
+    async def connected(family: int, address: Any) -> socket.socket:
+        raise OSError(110 + address[1], "")
+
+    monkeypatch.setattr(dialling, "_resolved", resolved)
+    monkeypatch.setattr(dialling, "_connected", connected)
+    with pytest.raises(OSError) as raised:  # noqa: PT011
+        await Dialer("db.example:7400")(Heard)
+    assert reason_of(raised.value) == "Connection refused"
+
+
+@pytest.mark.parametrize("spelt", ["unix:{}", "unix://{}"])
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
+def test_a_socket_of_this_machine_may_be_the_address(tmp_path: Path, spelt: str, run: Callable[[Any], Any]) -> None:
+    path = tmp_path / "s"
+
+    async def dial() -> bytes:
+        async with await asyncio.start_unix_server(saying(b"here"), path):
+            return await heard(Dialer(spelt.format(path)))
+
+    assert run(dial()) == b"here"
+
+
+@pytest.mark.parametrize("user", ["", "ann:secret"])
+async def test_a_proxy_opens_a_tunnel(user: str) -> None:
+    asked = b""
+
+    async def tunnel(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        nonlocal asked
+        asked = await reader.readuntil(b"\r\n\r\n")
+        writer.write(b"HTTP/1.1 200 Connection established\r\nX: y\r\n\r\nthrough it")
+        writer.close()
+
+    async with server(tunnel) as port:
+        assert await heard(Dialer("[2001:db8::1]:7400", proxy=Proxy(HOST, port, user))) == b"through it"
+    lines = asked.decode().splitlines()
+    assert lines[:2] == ["CONNECT [2001:db8::1]:7400 HTTP/1.1", "Host: [2001:db8::1]:7400"]
+    assert lines[2:-1] == (["Proxy-Authorization: Basic YW5uOnNlY3JldA=="] if user else [])
+
+
+@pytest.mark.parametrize(
+    ("said", "told"),
+    [
+        (b"HTTP/1.1 407 Proxy Authentication Required\r\n\r\n", "407 Proxy Authentication Required"),
+        (b"SSH-2.0\r\n", "not valid HTTP"),
+        (b"x" * 100_000, "not valid HTTP"),
+        (b"\r\n\r\n", "not valid HTTP"),
+    ],
+)
+async def test_a_proxy_that_opens_none_is_named_in_the_error(said: bytes, told: str) -> None:
+    async def refuse(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"\r\n\r\n")
+        await saying(said)(reader, writer)
+
+    async with server(refuse) as port:
+        with pytest.raises(OSError, match=told) as raised:
+            await asyncio.wait_for(Dialer("db.example:7400", proxy=Proxy(HOST, port))(Heard), 10)
+        assert f"{HOST}:{port}" in str(raised.value)
+
+
+async def test_a_name_that_cannot_be_one_is_refused() -> None:
+    with pytest.raises(OSError, match=r"'db\.\.example' is not a valid host name"):
+        await Dialer("db..example:7400")(Heard)
+    async with server(saying(b"")) as port:
+        with pytest.raises(OSError, match=r"'\.example' is not a valid host name"):
+            await Dialer(f"{HOST}:{port}", ssl.create_default_context(), ".example")(Heard)
+
+
+@pytest.mark.slow
+async def test_a_server_without_http2_is_refused_by_alpn(certificate: tuple[Path, bytes]) -> None:
+    offered = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    offered.load_cert_chain(certificate[0])
+    offered.set_alpn_protocols(["http/1.1"])
+    trusted = ssl.create_default_context(cadata=certificate[1].decode())
+    trusted.set_alpn_protocols(["h2"])
+    async with await asyncio.start_server(saying(b""), HOST, 0, ssl=offered) as listening:
+        port = listening.sockets[0].getsockname()[1]
+        with pytest.raises(OSError, match="does not offer HTTP/2"):
+            await Dialer(f"{HOST}:{port}", trusted, "localhost")(Heard)

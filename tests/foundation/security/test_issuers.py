@@ -1,0 +1,233 @@
+"""Tests that an external issuer's tokens authenticate users of one authority for as long as the cluster metadata trusts it."""
+
+from __future__ import annotations
+
+import base64
+import json
+import sys
+from typing import Any
+
+import jwt
+import pytest
+from cryptography.hazmat.primitives.asymmetric import rsa
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+
+from cluster.errors import InvalidRequest, Unauthenticated, Unavailable
+from cluster.foundation.access import Authority, Issuer
+from cluster.foundation.security import issuers
+from cluster.foundation.security.issuers import IssuedTokens
+from cluster.foundation.security.key_sets import read_key_set
+from cluster.foundation.security.tokens import LEEWAY_S, TokenSigner, TokenVerifier
+from cluster.ids import Principal
+from tests.foundation.security.providers import HOUR_S, PROVIDERS, Provider, jwk, keycloak, rsa_key, supabase
+
+NOW_S = 1_800_000_000
+HERE = "10.0.0.7"
+BASE = "https://login.example"
+KEYCLOAK = keycloak(BASE)
+CLUSTER_KEY = Ed25519PrivateKey.generate()
+
+
+class Keys:
+    """Notes who is asked for newer keys. coming: what that promises."""
+
+    def __init__(self, *, coming: bool = False) -> None:
+        self.coming = coming
+        self.asked: list[float] = []
+
+    def refresh(self, authority: Authority, after_s: float) -> bool:
+        self.asked.append(after_s)
+        return self.coming
+
+
+def registered(provider: Provider, name: str = "acme", **changed: Any) -> Authority:
+    keys = read_key_set(json.dumps(provider.key_set))
+    return Authority(
+        name, "n1@node", 0, Issuer(**{"url": provider.issuer, "audience": provider.audience, "keys": keys, **changed})
+    )
+
+
+def verifier(*authorities: Authority, keys: Keys | None = None) -> TokenVerifier:
+    made = TokenVerifier([CLUSTER_KEY.public_key()], "c1", IssuedTokens(keys or Keys()))
+    made.know(authorities or (registered(KEYCLOAK),))
+    return made
+
+
+def refusal(token: str, checking: TokenVerifier | None = None, now_s: float = NOW_S) -> Unauthenticated:
+    with pytest.raises(Unauthenticated) as raised:
+        (checking or verifier()).verify(token, HERE, now_s)
+    return raised.value
+
+
+@pytest.mark.parametrize("made", PROVIDERS, ids=lambda made: made.__name__)
+def test_a_token_names_its_user_by_the_id_at_the_provider(made: Any) -> None:
+    provider = made(BASE)
+    checking, token = verifier(registered(provider)), provider.token(NOW_S)
+    for now_s in (NOW_S - LEEWAY_S, NOW_S, NOW_S + HOUR_S + LEEWAY_S - 0.1):
+        assert checking.verify(token, HERE, now_s).principal == Principal(provider.agent, "acme")
+    assert refusal(token, checking, NOW_S + HOUR_S + LEEWAY_S).details["cause"] == "expired"
+
+
+def shared_secret(kid: str) -> str:
+    """Signed with the public key as if it were a secret, by hand: libraries refuse to."""
+    public = rsa_key().public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
+    claims = {"iat": NOW_S, "exp": NOW_S + HOUR_S, **KEYCLOAK.claims}
+    return jwt.PyJWS().encode(json.dumps(claims).encode(), base64.b64encode(public), "HS256", {"kid": kid})
+
+
+def unsigned() -> str:
+    header, _, rest = KEYCLOAK.token(NOW_S).partition(".")
+    told = json.loads(base64.urlsafe_b64decode(header + "==")) | {"alg": "none"}
+    return f"{base64.urlsafe_b64encode(json.dumps(told).encode()).decode().rstrip('=')}.{rest.partition('.')[0]}."
+
+
+def not_utf_8() -> str:
+    claims = {"iat": NOW_S, "exp": NOW_S + HOUR_S, **KEYCLOAK.claims, "sub": "!"}
+    return jwt.PyJWS().encode(json.dumps(claims).encode().replace(b'"!"', b'"\xff"'), rsa_key(), "RS256", {"kid": "k1"})
+
+
+ATTACKS = {
+    "another issuer": (KEYCLOAK.token(NOW_S, iss="https://evil.example"), "issuer"),
+    "another realm": (KEYCLOAK.token(NOW_S, iss=f"{BASE}/realms/other"), "issuer"),
+    "another audience": (KEYCLOAK.token(NOW_S, aud="account"), "audience"),
+    "no audience": (KEYCLOAK.token(NOW_S, aud=None), "audience"),
+    "another key under this id": (KEYCLOAK.token(NOW_S, key=rsa_key("next")), "signature"),
+    "the key for encryption": (KEYCLOAK.token(NOW_S, key=rsa_key("next"), header={"kid": "k0"}), "key"),
+    "an unknown key": (KEYCLOAK.token(NOW_S, header={"kid": "k9"}), "key"),
+    "no key id": (jwt.encode({"iat": NOW_S, "exp": NOW_S + 60, **KEYCLOAK.claims}, rsa_key(), "RS256"), "key"),
+    "none": (unsigned(), "signature"),
+    "HS256 with the public key": (shared_secret("k1"), "shared_secret"),
+    "another algorithm of the same key": (
+        jwt.encode({"iat": NOW_S, "exp": NOW_S + 60, **KEYCLOAK.claims}, rsa_key(), "RS512", {"kid": "k1"}),
+        "signature",
+    ),
+    "cut off": (KEYCLOAK.token(NOW_S)[:-2], "signature"),
+    "for logging out": (KEYCLOAK.token(NOW_S, header={"typ": "logout+jwt"}), "malformed"),
+    "expired": (KEYCLOAK.token(NOW_S - 2 * HOUR_S), "expired"),
+    "not yet valid": (KEYCLOAK.token(NOW_S, nbf=NOW_S + 600), "not_yet_valid"),
+    "from the future": (KEYCLOAK.token(NOW_S + 600), "not_yet_valid"),
+    "no end": (KEYCLOAK.token(NOW_S, exp=None), "malformed"),
+    "no user": (KEYCLOAK.token(NOW_S, sub=None), "malformed"),
+    "not UTF-8": (not_utf_8(), "malformed"),
+    "a user that is no name": (KEYCLOAK.token(NOW_S, sub="ann\n"), "malformed"),
+    "opaque": ("Ib1Yq8hGx2Jm0K3T", "opaque"),
+    "encrypted": ("e30..aaaa.bbbb.cccc", "opaque"),
+}
+
+
+@pytest.mark.parametrize(("token", "cause"), ATTACKS.values(), ids=ATTACKS)
+def test_what_proves_nothing_is_refused_by_its_cause(token: str, cause: str) -> None:
+    checking = verifier()
+    for _ in range(2):
+        refused = refusal(token, checking)
+        assert refused.details["cause"] == cause
+        assert token not in str(refused)
+
+
+def test_errors_say_what_to_change_at_the_provider() -> None:
+    for token, told in (
+        ("Ib1Yq8hGx2Jm0K3T", "API identifier as `audience`"),
+        (shared_secret("k1"), "migrate to JWT signing keys"),
+        (KEYCLOAK.token(NOW_S, aud=None), "audience mapper"),
+        (KEYCLOAK.token(NOW_S, aud=None, azp="https://app.example"), "Clerk: add the claim `aud`"),
+        (KEYCLOAK.token(NOW_S, aud=None, client_id="chat", token_use="access"), "Cognito: send the ID token"),
+        (KEYCLOAK.token(NOW_S, aud="account"), "audience is 'account', but this cluster requires 'chat'"),
+    ):
+        assert told in refusal(token).message
+
+
+def test_an_unknown_key_is_asked_for_and_an_old_token_is_not_worth_it() -> None:
+    keys = Keys(coming=True)
+    checking = verifier(keys=keys)
+    with pytest.raises(Unavailable):
+        checking.verify(KEYCLOAK.token(NOW_S, header={"kid": "k9"}), HERE, NOW_S)
+    assert keys.asked == [issuers.ASKED_AGAIN_S]
+    assert refusal(KEYCLOAK.token(NOW_S - 2 * HOUR_S, header={"kid": "k9"}), checking).details["cause"] == "expired"
+    assert len(keys.asked) == 1
+    checking.verify(KEYCLOAK.token(NOW_S), HERE, NOW_S)
+    assert keys.asked[1:] == [issuers.CONFIRMED_S]
+
+
+def test_a_withdrawn_key_counts_no_more_for_tokens_that_were_checked_before() -> None:
+    """Nor for the streams that were opened with them."""
+    checking, token = verifier(), KEYCLOAK.token(NOW_S)
+    valid = checking.verify(token, HERE, NOW_S)
+    assert checking.counts(valid, NOW_S)
+    other = registered(KEYCLOAK, keys=read_key_set(json.dumps({"keys": [jwk(rsa_key("next"), "k2", "RS256")]})))
+    checking.know((other,))
+    assert refusal(token, checking).details["cause"] == "key"
+    assert not checking.counts(valid, NOW_S)
+
+
+@pytest.mark.slow
+def test_a_token_is_refused_however_deep_its_claims_are_nested() -> None:
+    """At one depth a claim could be decoded, but not be made a text."""
+    checking = verifier()
+    for depth in range(1, sys.getrecursionlimit()):
+        claims = f'{{"iss":"{KEYCLOAK.issuer}","sub":"ann","iat":1,"exp":2,"azp":{"[" * depth}{"]" * depth}}}'
+        refusal(jwt.PyJWS().encode(claims.encode(), "", "none"), checking)
+
+
+def test_issuer_and_audience_name_the_authority() -> None:
+    checking = verifier(
+        registered(KEYCLOAK), registered(KEYCLOAK, "guests", audience="lobby"), registered(supabase(BASE), "fans")
+    )
+    for token, authority in (
+        (KEYCLOAK.token(NOW_S), "acme"),
+        (KEYCLOAK.token(NOW_S, aud=["account", "lobby"]), "guests"),
+        (supabase(BASE).token(NOW_S), "fans"),
+    ):
+        assert checking.verify(token, HERE, NOW_S).principal.authority == authority
+    own = TokenSigner(CLUSTER_KEY, "c1").create("alice@staff", 60, NOW_S)
+    assert checking.verify(own, HERE, NOW_S).principal == Principal("alice", "staff")
+
+
+def test_no_token_counts_for_more_than_a_year() -> None:
+    token = KEYCLOAK.token(NOW_S, exp=NOW_S + 10 * issuers.VALID_S_MAX)
+    assert verifier().verify(token, HERE, NOW_S).expires_s == NOW_S + issuers.VALID_S_MAX
+
+
+def test_so_many_tokens_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(issuers, "REMEMBERED_MAX", 2)
+    issued = IssuedTokens(Keys())
+    checking = TokenVerifier([], "c1", issued)
+    checking.know((registered(KEYCLOAK),))
+    tokens = [KEYCLOAK.token(NOW_S, sub=f"user{number}") for number in range(3)]
+    for token in tokens:
+        checking.verify(token, HERE, NOW_S)
+    assert [issued.remembered(token, NOW_S) is not None for token in tokens] == [False, True, True]
+
+
+@pytest.mark.parametrize(
+    ("keys", "told"),
+    [
+        ("<html>", "invalid JWK Set"),
+        ("[" * 100_000, "invalid JWK Set"),
+        (b'{"keys":[{"kid":"\xff"}]}', "invalid JWK Set"),
+        ({"keys": []}, "HS256"),
+        ({"keys": [{"kty": "oct", "k": "c2VjcmV0", "kid": "1", "alg": "HS256"}]}, "HS256"),
+        ({"keys": [jwk(rsa_key(), "1", "RSA-OAEP", use="enc")]}, "no key that can verify"),
+        ({"keys": [jwk(rsa_key(), "1", "RS256", d="AQAB")]}, "private keys"),
+    ],
+)
+def test_a_key_set_without_a_usable_key_says_why(keys: Any, told: str) -> None:
+    with pytest.raises(InvalidRequest, match=told):
+        read_key_set(keys if isinstance(keys, str | bytes) else json.dumps(keys))
+
+
+def test_short_and_strange_keys_are_left_out_and_a_missing_algorithm_follows_from_the_kind() -> None:
+    short = jwk(rsa.generate_private_key(65_537, 1_024), "1", "RS256")
+    long = jwk(rsa_key(), "2", "RS256")
+    strange = [long | {"kid": "3", "alg": algorithm} for algorithm in ("none", "RSA-OAEP", ["RS256"])]
+    del long["alg"]
+    assert [(key.id, key.algorithm) for key in read_key_set(json.dumps({"keys": [short, long, *strange]}))] == [("2", "RS256")]
+
+
+def test_an_issuer_is_asked_now_and_then_also_if_all_tokens_were_checked_before() -> None:
+    """One that was signed with a stolen key may be the only one in use, for a year."""
+    keys = Keys()
+    checking, token = verifier(keys=keys), KEYCLOAK.token(NOW_S)
+    checking.verify(token, HERE, NOW_S)
+    checking.verify(token, HERE, NOW_S + 1)
+    assert keys.asked == [issuers.CONFIRMED_S] * 2

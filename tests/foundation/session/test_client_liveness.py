@@ -1,0 +1,295 @@
+"""Tests for how a client tells a slow reply from a dead connection: when it pings its gateway and when it disconnects."""
+
+from __future__ import annotations
+
+import heapq
+from collections import deque
+from itertools import count
+
+import hypothesis.strategies as st
+from hypothesis import given
+
+from cluster.foundation.session.client import ClientSession
+from cluster.foundation.session.client_events import (
+    Answered,
+    Connected,
+    Effects,
+    Event,
+    Intent,
+    Received,
+    Settings,
+    StreamLimits,
+    Submitted,
+    TimeReached,
+)
+from cluster.foundation.session.client_liveness import HELD_UP_MS
+from cluster.foundation.session.identity import new_identity
+from cluster.foundation.session.operations import Kind, Operation, Reply
+from tests.foundation.session.client_bench import Bench, answers, connected, numbers, ok, sent
+
+PATIENT = Settings(operation_timeout_ms=100_000, reply_timeout_ms=400, lost_reply_ms=30_000)
+
+
+def questions(effects: Effects) -> list[Operation]:
+    return [operation for operation in sent(effects) if operation.kind == Kind.UNWATCH]
+
+
+def doubt(bench: Bench, times: int = 1) -> None:
+    """Let the gateway say nothing until the client looks for another one. times: how much longer than the first time."""
+    assert questions(bench.after(80 * times - 1)) == []
+    asked = bench.after(1)
+    assert (len(questions(asked)), asked.doubt) == (1, False)
+    assert not bench.after(80 * times - 1).doubt
+    doubted = bench.after(1)
+    assert (questions(doubted), doubted.doubt, doubted.disconnect) == ([], True, False)
+
+
+def test_a_gateway_that_says_nothing_is_asked_then_doubted_and_then_left() -> None:
+    bench = connected(PATIENT)
+    bench.send(b"1")
+    doubt(bench)
+    assert bench.client.wake_at_ms == bench.now_ms + 3 * 400 - 160
+    assert not bench.after(3 * 400 - 161).disconnect
+    assert bench.after(1).disconnect
+    assert numbers(bench.connect()) == [(1, b"1")]
+
+
+def test_any_word_ends_the_doubt_also_one_for_others_on_the_connection() -> None:
+    for word in (Received([Reply(99)]), TimeReached(heard_ms=1_170.0)):
+        bench = connected(PATIENT)
+        bench.send(b"1")
+        doubt(bench)
+        bench.now_ms = 1_171.0
+        bench.step(word)
+        assert not bench.client.liveness.is_doubted
+    before = TimeReached(heard_ms=1_000.0)
+    bench = connected(PATIENT)
+    bench.send(b"1")
+    doubt(bench)
+    bench.step(before)
+    assert bench.client.liveness.is_doubted, "this was before the question"
+
+
+def test_a_large_operation_has_time_to_leave_over_a_slow_network() -> None:
+    bench = connected(PATIENT)
+    bench.send(bytes(50_000))
+    assert questions(bench.after(500 + 79)) == []
+    assert len(questions(bench.after(1))) == 1
+
+
+def test_who_waits_for_long_asks_less_often() -> None:
+    """In a crowd that is served one after the other, questions must not become the work."""
+    bench = connected(PATIENT)
+    bench.send(b"1")
+    asked = 0
+    while bench.now_ms < 29_000:
+        assert bench.client.wake_at_ms is not None
+        bench.now_ms = bench.client.wake_at_ms
+        for question in questions(bench.step(TimeReached())):
+            asked += 1
+            bench.step(Received([Reply(question.id)]))
+    assert asked < 80
+
+
+def test_a_gateway_that_answers_is_not_left_however_long_a_reply_takes() -> None:
+    """All clients of a crowd left at the same time. Connecting anew took longer than the replies, so nobody got one."""
+    bench = connected(PATIENT)
+    (slow,) = sent(bench.send(b"1"))
+    for _ in range(70):
+        (question,) = questions(bench.after(400))
+        assert not bench.step(Received([Reply(question.id)])).disconnect
+    assert answers(bench.step(Received([ok(slow)]))) == [(1, "")]
+
+
+def test_a_client_without_work_asks_nothing() -> None:
+    bench = connected(PATIENT)
+    (first,) = sent(bench.send(b"1"))
+    bench.step(Received([ok(first)]))
+    effects = bench.after(100_000)
+    assert (sent(effects), effects.disconnect) == ([], False)
+    (second,) = sent(bench.send(b"2"))
+    assert second.kind == Kind.SEND, "the silence before counts for nothing"
+
+
+def test_a_reply_that_must_be_lost_ends_the_connection_although_others_arrive() -> None:
+    """Its number is still in use, so the writes after it would wait for ever."""
+    bench = connected(PATIENT)
+    bench.send(b"lost", key="a")
+    for number in range(299):
+        (other,) = sent(bench.send(b"%d" % number, key="b"))
+        bench.now_ms += 100
+        assert not bench.step(Received([ok(other)])).disconnect
+    assert bench.after(100).disconnect
+    assert numbers(bench.connect()) == [(1, b"lost")]
+
+
+def test_a_process_that_stood_still_reads_first_what_has_arrived_meanwhile() -> None:
+    for looks in (1, 2):
+        bench = connected(PATIENT)
+        (slow,) = sent(bench.send(b"1"))
+        for _ in range(looks):
+            bench.after(80)
+        late = bench.after(3 * 400 + HELD_UP_MS)
+        assert (sent(late), late.doubt, late.disconnect) == ([], False, False)
+        assert answers(bench.step(Received([ok(slow)]))) == [(1, "")]
+
+
+def test_a_process_that_is_always_late_still_doubts_and_leaves_a_dead_gateway() -> None:
+    bench = connected(PATIENT)
+    bench.send(b"1")
+    looks = [bench.after(1_000 + HELD_UP_MS) for _ in range(5)]
+    assert [each.doubt for each in looks] == [False, False, True, False, False]
+    assert [each.disconnect for each in looks] == [False, False, False, False, True]
+
+
+def test_an_operation_that_was_too_slow_gets_twice_the_time() -> None:
+    """A large message on a slow network never arrived: each attempt was cut off after the same time."""
+    bench = Bench(PATIENT)
+    bench.send(b"1")
+    for times in (1, 2, 4, 8, 16, 32, 32):
+        assert numbers(bench.connect()) == [(1, b"1")]
+        doubt(bench, times)
+        left_ms = 3 * 400 * min(times, 8) - 160 * times
+        assert not bench.after(left_ms - 1).disconnect
+        assert bench.after(1).disconnect
+
+
+def test_an_operation_has_its_whole_time_after_the_answer_to_the_one_before() -> None:
+    """A late answer ended the connection that brought it, because a small read had waited behind a large message."""
+    bench = Bench(Settings(operation_timeout_ms=100_000, reply_timeout_ms=400, lost_reply_ms=1_200))
+    bench.send(b"large")
+    bench.connect()
+    doubt(bench)
+    assert bench.after(1_040).disconnect
+    (large,) = bench.connect()
+    bench.after(100)
+    (read,) = sent(bench.read())
+    bench.after(700)
+    bench.after(800)
+    effects = bench.step(Received([ok(large)]))
+    assert (answers(effects), effects.disconnect) == ([(1, "")], False)
+    bench.after(400)
+    bench.after(400)
+    assert not bench.after(399).disconnect
+    assert bench.after(1).disconnect, "this one has no answer at all"
+    assert [again.kind for again in bench.connect()] == [read.kind]
+
+
+@given(
+    steps=st.lists(st.tuples(st.sampled_from(["send", "answer", "wait", "late"]), st.integers(1, 399)), min_size=1, max_size=60)
+)
+def test_whoever_hears_its_gateway_in_time_stays_and_whoever_hears_nothing_leaves(steps: list[tuple[str, int]]) -> None:
+    """Each question is answered within `reply_timeout_ms`, also when this process was busy; operations when it suits."""
+    bench = connected(PATIENT)
+    waiting: list[Operation] = []
+    asked: list[Operation] = []
+
+    def take(effects: Effects) -> None:
+        assert not effects.disconnect, "the gateway is there"
+        for operation in sent(effects):
+            (asked if operation.kind == Kind.UNWATCH else waiting).append(operation)
+
+    began_ms = bench.now_ms
+    for action, size in steps:
+        if action == "send":
+            take(bench.send(b"%d" % size, key=str(size)))
+        elif action == "answer" and waiting:
+            take(bench.step(Received([ok(waiting.pop(size % len(waiting)))])))
+        else:
+            take(bench.after(size if action == "wait" else 3_000 + size))
+        if asked:
+            take(bench.step(Received([Reply(asked.pop().id)])))
+        if bench.now_ms > began_ms + 20_000:
+            break  # then replies would count as lost
+
+    take(bench.send(b"last"))
+    silent_ms = bench.now_ms
+    while not bench.step(TimeReached()).disconnect:
+        wake_at_ms = bench.client.wake_at_ms
+        assert wake_at_ms is not None
+        bench.now_ms = max(bench.now_ms, wake_at_ms)
+        assert bench.now_ms <= silent_ms + 3 * 400
+
+
+class Crowd:
+    """Many clients, and a node that does one thing after the other: what arrives on its sockets, and then the messages."""
+
+    OPEN_MS, FRAME_MS, MESSAGE_MS = 100.0, 1.0, 10.0
+    """A slow node, so that few clients keep it busy for longer than they wait for a reply."""
+
+    def __init__(self, clients: int) -> None:
+        made = count(1)
+        self.clients = [
+            ClientSession(lambda: new_identity(next(made), b"0123456789"), lambda: 0.5, Settings()) for _ in range(clients)
+        ]
+        self.streams = [0] * clients
+        """Which stream each client has. What was on its way over an earlier one is lost."""
+        self.now_ms = 0.0
+        self.opened = 0
+        self.answered: list[str] = []
+        self._arrived: deque[tuple[int, int, Operation | None]] = deque()
+        """Frames, each with its client and stream. None opens the stream."""
+        self._messages: deque[tuple[int, int, int]] = deque()
+        self._timers: list[tuple[float, int]] = []
+
+    def connect(self, client: int) -> None:
+        self._arrived.append((client, self.streams[client], None))
+
+    def run(self) -> None:
+        """Go on until nothing is left to do."""
+        while self._arrived or self._messages or self._timers:
+            while self._timers and self._timers[0][0] <= self.now_ms:
+                self.step(heapq.heappop(self._timers)[1], TimeReached())
+            if self._arrived:
+                self._take(*self._arrived.popleft())
+            elif self._messages:
+                self.now_ms += self.MESSAGE_MS
+                self._reply(*self._messages.popleft())
+            elif self._timers:
+                self.now_ms = self._timers[0][0]
+
+    def _take(self, client: int, stream: int, frame: Operation | None) -> None:
+        if frame is None:
+            self.now_ms += self.OPEN_MS
+            self.opened += 1
+            assert self.opened < 2 * len(self.clients), "work is done again instead of waiting"
+            self.step(client, Connected(StreamLimits(), self.clients[client].session))
+            return
+        self.now_ms += self.FRAME_MS
+        if frame.kind == Kind.UNWATCH:
+            self._reply(client, stream, frame.id)
+        else:
+            self._messages.append((client, stream, frame.id))
+
+    def _reply(self, client: int, stream: int, operation: int) -> None:
+        if stream == self.streams[client]:
+            self.step(client, Received([Reply(operation, 1, 1)]))
+
+    def step(self, client: int, event: Event) -> None:
+        machine = self.clients[client]
+        effects = machine.step(event, self.now_ms)
+        self._arrived.extend((client, self.streams[client], operation) for operation in sent(effects))
+        for happened in effects.happened:
+            assert isinstance(happened, Answered)
+            self.answered.append(happened.reply.failure.reason if happened.reply.failure else "")
+        if effects.disconnect:
+            self.streams[client] += 1
+            self.connect(client)
+        if machine.wake_at_ms is not None:
+            heapq.heappush(self._timers, (machine.wake_at_ms, client))
+
+
+def test_a_crowd_gets_its_replies_over_the_connections_that_it_has() -> None:
+    """After five seconds all who still waited connected anew. That took longer than all the replies, so it began again."""
+    clients = 800
+    crowd = Crowd(clients)
+    for client in range(clients):
+        crowd.connect(client)
+    crowd.run()
+    began_ms = crowd.now_ms
+    for client in range(clients):
+        crowd.step(client, Submitted([Intent(1, Kind.SEND.value, "text", "lobby", "say", b"{}")]))
+    crowd.run()
+    assert crowd.answered == [""] * clients
+    assert crowd.opened == clients, "nobody has connected anew"
+    assert crowd.now_ms - began_ms < 2 * clients * Crowd.MESSAGE_MS

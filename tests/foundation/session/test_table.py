@@ -1,0 +1,193 @@
+"""Tests for the session table, the server side of exactly-once execution, against its rules and a simple model."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from cluster.foundation.session import table as tables
+from cluster.foundation.session.table import Answer, SessionTable, StoredTable, Verdict, payload_digest
+
+WINDOW, SESSIONS, KEYS = 8, 4, 3
+
+
+def session(number: int, made_ms: int = 1_000) -> bytes:
+    return made_ms.to_bytes(6, "big") + number.to_bytes(10, "big")
+
+
+def run(table: SessionTable, who: bytes, sequence: int, acked: int = 0, payload: bytes = b"{}") -> Verdict:
+    """Judge, and record when it runs."""
+    digest = payload_digest(2, "add", payload)
+    verdict, _, _ = table.judge(who, sequence, digest)
+    if verdict is Verdict.RUN:
+        table.record(who, acked, Answer(sequence, digest, 0, b"%d" % sequence, 1, sequence), WINDOW, SESSIONS, KEYS)
+    return verdict
+
+
+def test_sequences_run_once_and_in_order() -> None:
+    table, who = SessionTable(), session(1)
+    assert [run(table, who, sequence) for sequence in (1, 2, 3)] == [Verdict.RUN] * 3
+    assert run(table, who, 2) is Verdict.REPEAT
+    assert run(table, who, 5) is Verdict.GAP
+    assert run(table, who, 4) is Verdict.RUN
+
+
+def test_a_repeat_gets_its_first_answer_and_another_payload_is_refused() -> None:
+    table, who = SessionTable(), session(1)
+    run(table, who, 1)
+    _, answer, _ = table.judge(who, 1, payload_digest(2, "add", b"{}"))
+    assert answer is not None
+    assert (answer.body, answer.index) == (b"1", 1)
+    assert run(table, who, 1, payload=b'{"a":1}') is Verdict.REUSED
+
+
+def test_a_session_starts_at_one() -> None:
+    verdict, _, expected = SessionTable().judge(session(1), 3, b"")
+    assert (verdict, expected) == (Verdict.GAP, 1)
+
+
+def test_acknowledged_answers_are_forgotten_and_a_late_repeat_is_unknown_not_run() -> None:
+    table, who = SessionTable(), session(1)
+    for sequence in range(1, 6):
+        run(table, who, sequence, acked=sequence - 1)
+    assert run(table, who, 2) is Verdict.UNKNOWN
+    assert run(table, who, 5) is Verdict.REPEAT
+
+
+def test_answers_beyond_the_window_go_oldest_first() -> None:
+    table, who = SessionTable(), session(1)
+    for sequence in range(1, WINDOW + 3):
+        run(table, who, sequence)
+    assert run(table, who, 2) is Verdict.UNKNOWN
+    assert run(table, who, 3) is Verdict.REPEAT
+
+
+def test_an_evicted_session_is_never_executed_again() -> None:
+    """Trap 54: what is older than forgotten_before and unknown may have been applied. Who goes is decided by the log alone."""
+    table = SessionTable()
+    for number in range(SESSIONS + 1):
+        run(table, session(number, 1_000 + number), 1)
+    assert table.forgotten_before_ms == 1_000
+    assert run(table, session(0, 1_000), 1) is Verdict.UNKNOWN
+    assert run(table, session(0, 1_000), 2) is Verdict.UNKNOWN
+    assert run(table, session(99, 2_000), 1) is Verdict.RUN
+
+
+def test_an_idempotency_key_runs_once_in_any_order() -> None:
+    table = SessionTable()
+    keys = [b"k" * 15 + bytes((number,)) for number in range(3)]
+    assert [run(table, key, 0) for key in keys] == [Verdict.RUN] * 3
+    assert [run(table, key, 0) for key in reversed(keys)] == [Verdict.REPEAT] * 3
+    assert run(table, keys[0], 0, payload=b"[]") is Verdict.REUSED
+
+
+def test_evicting_an_idempotency_key_does_not_age_out_sessions() -> None:
+    table = SessionTable()
+    for number in range(SESSIONS + 2):
+        run(table, b"\xff" * 15 + bytes((number,)), 0)
+    assert table.forgotten_before_ms == 0
+    assert run(table, session(1), 1) is Verdict.RUN
+
+
+def test_answers_have_a_limit_in_bytes_and_the_least_recently_used_go_first(monkeypatch: pytest.MonkeyPatch) -> None:
+    """`run` gives answers of one byte. What ran never runs again, and an open session goes on."""
+    monkeypatch.setattr(tables, "ANSWERS_BYTES_MAX", 3)
+    table, key, first, second = SessionTable(), b"\xff" * 16, session(1), session(2)
+    for who, sequence in ((key, 0), (first, 1), (second, 1), (second, 2), (second, 3), (first, 2)):
+        assert run(table, who, sequence) is Verdict.RUN
+    again = SessionTable(table.stored())
+    for same in (table, again):
+        same.limit_answers(bodies_alone=True)
+    assert again.stored() == table.stored()
+    assert {run(table, who, sequence) for who, sequence in ((first, 1), (first, 2), (second, 3))} == {Verdict.REPEAT}
+    assert {run(table, who, sequence) for who, sequence in ((second, 1), (second, 2))} == {Verdict.UNKNOWN}
+    assert run(table, key, 0) is Verdict.FORGOTTEN
+    assert run(table, first, 3) is Verdict.RUN
+
+
+def test_many_short_answers_have_that_limit_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A record must fit a frame, also if thousands of sessions each left a window full of answers."""
+    monkeypatch.setattr(tables, "ANSWERS_BYTES_MAX", 16 * tables.ANSWER_BYTES)
+    table = SessionTable()
+    for number in range(SESSIONS):
+        for sequence in range(1, WINDOW + 1):
+            run(table, session(number), sequence)
+    assert table.answers == SESSIONS * WINDOW
+    table.limit_answers()
+    assert table.answers == sum(len(each.answers) for each in table.stored().sessions) == 14, "there is room for more"
+    assert run(table, session(0), WINDOW) is Verdict.UNKNOWN
+    assert run(table, session(SESSIONS - 1), WINDOW) is Verdict.REPEAT
+    assert run(table, session(0), WINDOW + 1) is Verdict.RUN
+
+
+def test_who_asks_for_nothing_is_not_remembered() -> None:
+    table = SessionTable()
+    assert run(table, b"", 0) is Verdict.RUN
+    assert run(table, b"", 0) is Verdict.RUN
+    assert len(table) == 0
+
+
+attempts = st.lists(st.tuples(st.integers(0, 2), st.integers(1, 12), st.integers(0, 3)), max_size=60)
+
+
+@given(attempts)
+def test_any_order_of_attempts_runs_each_sequence_at_most_once_and_in_order(steps: list[tuple[int, int, int]]) -> None:
+    table = SessionTable()
+    ran: dict[int, list[int]] = {}
+    for number, sequence, behind in steps:
+        done = ran.setdefault(number, [])
+        acked = min(len(done), max(0, sequence - 1 - behind))
+        verdict = run(table, session(number), sequence, acked)
+        assert (verdict is Verdict.RUN) == (sequence == len(done) + 1)
+        if verdict is Verdict.RUN:
+            done.append(sequence)
+    for done in ran.values():
+        assert done == list(range(1, len(done) + 1))
+
+
+@given(attempts)
+def test_a_table_survives_its_record_byte_for_byte(steps: list[tuple[int, int, int]]) -> None:
+    table = SessionTable()
+    for number, sequence, acked in steps:
+        run(table, session(number), sequence, min(acked, sequence - 1))
+    stored = msgspec.msgpack.encode(table.stored())
+    again = SessionTable(msgspec.msgpack.decode(stored, type=StoredTable))
+    assert msgspec.msgpack.encode(again.stored()) == stored
+    for number, sequence, _ in steps:
+        digest = payload_digest(2, "add", b"{}")
+        assert again.judge(session(number), sequence, digest) == table.judge(session(number), sequence, digest)
+
+
+@given(st.lists(st.tuples(st.integers(0, 9), st.sampled_from((0, 1, 1, 2, 3)), st.booleans()), max_size=80))
+def test_a_table_decides_alike_however_often_its_record_is_written(steps: list[tuple[int, int, bool]]) -> None:
+    """Each replica writes records at moments of its own. More sessions and keys write here than are remembered."""
+    often, never = SessionTable(), SessionTable()
+    often.now_ms = never.now_ms = 1
+    for number, sequence, written in steps:
+        who = session(number, 1_000 + number)
+        if written:
+            often.encodable()
+        assert run(often, who, sequence) is run(never, who, sequence)
+        assert (len(often), often.answers, often.answers_bytes) == (len(never), never.answers, never.answers_bytes)
+    assert often.stored() == never.stored()
+    assert msgspec.msgpack.encode(often.encodable()) == msgspec.msgpack.encode(never.encodable())
+
+
+def test_a_negative_sequence_is_judged_and_never_runs() -> None:
+    """Recording it would break the table's order, on every replica that applies it."""
+    table, who = SessionTable(), session(1)
+    assert run(table, who, -1) is Verdict.INVALID
+    run(table, who, 1)
+    assert run(table, who, -1) is Verdict.INVALID
+    assert table.stored().sessions[0].last == 1
+
+
+def test_no_sequence_follows_an_idempotency_key() -> None:
+    """A gap would tell its client to resend what is refused again, for ever."""
+    table, key = SessionTable(), session(1)
+    run(table, key, 0)
+    for sequence in (1, 2):
+        assert run(table, key, sequence) is Verdict.REUSED
+    assert run(table, key, 0) is Verdict.REPEAT

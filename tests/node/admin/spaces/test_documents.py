@@ -1,0 +1,89 @@
+"""Tests for the validation of admin requests for one document before they reach a shard."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from cluster.errors import InvalidPatch, InvalidRequest, TooLarge
+from cluster.foundation.session.operations import Kind
+from cluster.ids import ShardId
+from cluster.node.admin.context import AdminContext, EpochsRead
+from cluster.node.admin.spaces import documents
+from cluster.shard.model.entries import decode_row
+from cluster.shard.storage.history import HistoryStore
+from tests.node.core.world import SimulatedNode, World
+
+NOTHING = cast(AdminContext, SimpleNamespace())
+DOCUMENT = {"space": "tally", "key": "a"}
+
+
+@pytest.mark.parametrize("patch", [b"{", b'[{"op":"\xff"}]', b'[{"value":' + b"[" * 10_000])
+async def test_a_patch_that_cannot_be_read_is_refused(patch: bytes) -> None:
+    with pytest.raises(InvalidPatch):
+        await documents.repair_document(NOTHING, {"document": DOCUMENT, "expected": None, "patch": patch}, "root@acme")
+
+
+def context_of(node: SimulatedNode) -> AdminContext:
+    code = SimpleNamespace(run_long=lambda work: asyncio.sleep(0, work()))
+    return cast(AdminContext, SimpleNamespace(core=node.core, engine=node.engine, code=code, histories=EpochsRead()))
+
+
+def request(epoch: int = 0, index: int = 0, limit: int = 0) -> dict[str, Any]:
+    return {"document": DOCUMENT, "epoch": epoch, "from_index": index, "limit": limit, "with_record": False, "archived": False}
+
+
+@pytest.mark.parametrize(("epoch", "index"), [((1 << 64) - 1, 0), (0, (1 << 64) - 1)])
+async def test_history_of_an_impossible_position_is_refused(epoch: int, index: int) -> None:
+    world = World(shards=1)
+    assert world.start().insist(Kind.CREATE, "a").failure is None
+    with pytest.raises(InvalidRequest):
+        await documents.read_history(context_of(world.leader("a")), request(epoch, index))
+
+
+async def test_a_page_of_history_reads_only_what_it_shows(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Clients read a history page by page. If each page read on to the end, that would cost the square of its length."""
+    world = World(shards=1)
+    client = world.start()
+    assert client.insist(Kind.CREATE, "a").failure is None
+    for _ in range(20):  # each in an entry of its own, but the first ones
+        client.submit_all(*[client.operation(Kind.SEND, "a", "add", {"amount": 1}) for _ in range(30)])
+        world.run_until(lambda: len(client.replies) == client.next_id - 1)
+    node, decoded = world.leader("a"), []
+    monkeypatch.setattr(documents, "decode_row", lambda body: decoded.append(body) or decode_row(body))
+    pages = [await documents.read_history(context_of(node), request(1, first, 100)) for first in range(1, 601, 100)]
+    assert [each["position"]["index"] for page in pages for each in page["commands"]] == list(range(1, 601))
+    assert len(decoded) <= node.core.replicas[ShardId(1)].raft.last_index + len(pages)
+
+
+async def test_a_page_that_cannot_fit_is_refused_before_the_rest_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = World(shards=1)
+    client = world.start("a")
+    for _ in range(10):
+        assert client.insist(Kind.SEND, "a", "add", {"amount": 1}).failure is None
+    context, decoded = context_of(world.leader("a")), []
+    fitting = (await documents.read_history(context, request(1, 1, 3)))["commands"]
+    monkeypatch.setattr(documents, "PAGE_BYTES_MAX", sum(len(each["payload"]) + len(each["answer"]) for each in fitting))
+    assert (await documents.read_history(context, request(1, 1, 3)))["commands"] == fitting
+    monkeypatch.setattr(documents, "decode_row", lambda body: decoded.append(body) or decode_row(body))
+    with pytest.raises(TooLarge, match="set `limit` to 3"):
+        await documents.read_history(context, request(1, 1, 100))
+    assert len(decoded) == 4
+
+
+async def test_epochs_are_looked_up_once_for_all_pages(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = World(shards=1)
+    client = world.start()
+    for _ in range(4):
+        assert client.insist(Kind.CREATE, "a").failure is None
+        assert client.insist(Kind.DELETE, "a").failure is None
+    looked, epochs = [], HistoryStore.epochs
+    monkeypatch.setattr(HistoryStore, "epochs", lambda store, document: looked.append(document) or epochs(store, document))
+    context = context_of(world.leader("a"))
+    pages = [await documents.read_history(context, request(epoch, 1)) for epoch in (1, 2, 3, 4)]
+    assert ([page["epochs"] for page in pages], len(looked)) == ([[1, 2, 3, 4]] * 4, 1)
+    assert client.insist(Kind.CREATE, "a").failure is None
+    assert (await documents.read_history(context, request()))["epochs"] == [1, 2, 3, 4, 5]

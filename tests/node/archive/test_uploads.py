@@ -1,0 +1,200 @@
+"""Tests that a node uploads objects to the archive without blocking on the object store."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import logging
+import threading
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from cluster.errors import Unavailable
+from cluster.node.archive import uploads as archiving
+from cluster.node.archive.encryption import KeyMissing
+from cluster.node.archive.object_store import Created
+from cluster.node.archive.uploads import Archiving
+from cluster.node.core.archiving.uploads import Uploads
+from cluster.shard.archive.objects import Upload
+
+
+class Rig:
+    """The thread between a pump that ships `ship(name)` and a store that answers each create as `answers` says."""
+
+    def __init__(self, *answers: Created | Exception) -> None:
+        self.answers = list(answers)
+        self.created: list[str] = []
+        self.open = threading.Event()
+        """Until it is set, the store hangs."""
+        self.open.set()
+        self.uploads = Uploads()
+        self.told = asyncio.Event()
+        """Set when the pump hears something."""
+        loop: Any = SimpleNamespace(on_turn=[], on_stored=self.on_stored)
+        archiver: Any = SimpleNamespace(uploads=self.uploads, take_uploads=self.uploads.take)
+        self.key_missing = ""
+        """Why the store cannot be used with the keys of this node."""
+        self.looks = 0
+        store: Any = SimpleNamespace(create=self.create, check_keys=self.check_keys, keeps_versions=self.keeps_versions)
+        self.archiving = Archiving(loop, archiver, store, deletes=True)
+        (self.turn,) = loop.on_turn
+
+    def check_keys(self) -> None:
+        if self.key_missing:
+            raise KeyMissing(self.key_missing)
+
+    def keeps_versions(self) -> bool:
+        self.looks += 1
+        return True
+
+    def create(self, name: str, body: bytes) -> Created:
+        assert body == name.encode()
+        self.open.wait()
+        self.created.append(name)
+        answer = self.answers.pop(0)
+        if isinstance(answer, Exception):
+            raise answer
+        return answer
+
+    def on_stored(self, answer: Any) -> None:
+        answer(0.0)
+        self.told.set()
+
+    def add(self, name: str) -> None:
+        self.uploads.add(Upload(name, name.encode), lambda now_ms: None)
+
+    async def ship(self, name: str) -> None:
+        """Ship an object, and wait until the pump hears of it."""
+        self.add(name)
+        await self.hear()
+
+    async def hear(self) -> None:
+        self.told.clear()
+        self.turn()
+        await self.told.wait()
+
+
+@pytest.fixture
+async def begun():
+    """Makes rigs, and ends their threads after the test."""
+    rigs = []
+    yield lambda *answers: rigs.append(Rig(*answers)) or rigs[-1]
+    for rig in rigs:
+        rig.open.set()
+        rig.archiving.stop()
+
+
+@pytest.fixture(autouse=True)
+def told(caplog):
+    caplog.set_level(logging.INFO, archiving.__name__)
+    return caplog
+
+
+async def test_an_outage_is_logged_when_it_begins_and_when_it_ends(begun, told):
+    rig = begun(Unavailable("down"), Unavailable("still down"), Created.THERE, Created.THERE)
+    await rig.ship("a")
+    assert rig.uploads.trouble == "down"
+    for _ in range(2):
+        rig.uploads.tick(rig.uploads.deadline_ms)
+        await rig.hear()
+    await rig.ship("b")
+    assert (rig.uploads.trouble, rig.created) == ("", ["a", "a", "a", "b"])
+    assert [(record.levelname, "down" in record.message) for record in told.records] == [("WARNING", True), ("INFO", False)]
+
+
+async def test_a_store_that_hangs_is_told_and_gets_each_object_once(begun, monkeypatch):
+    monkeypatch.setattr(archiving, "PATIENCE_S", 0.01)
+    rig = begun(Created.THERE, Created.THERE)
+    rig.open.clear()
+    await rig.ship("a")
+    assert "no response" in rig.uploads.trouble
+    rig.uploads.tick(rig.uploads.deadline_ms)
+    monkeypatch.setattr(archiving, "PATIENCE_S", 60)
+    rig.open.set()
+    await rig.hear()
+    await rig.ship("b")
+    assert (rig.uploads.trouble, rig.created) == ("", ["a", "b"])
+
+
+async def test_an_answer_that_comes_too_late_is_asked_for_again(begun, monkeypatch):
+    """The pump has planned to ship the object anew, and does so."""
+    monkeypatch.setattr(archiving, "PATIENCE_S", 0.01)
+    rig = begun(Created.THERE, Created.THERE, Created.THERE)
+    rig.open.clear()
+    await rig.ship("a")
+    monkeypatch.setattr(archiving, "PATIENCE_S", 60)
+    rig.open.set()
+    await rig.ship("b")
+    rig.uploads.tick(rig.uploads.deadline_ms)
+    await rig.hear()
+    assert rig.created == ["a", "b", "a"]
+
+
+async def test_a_copied_data_directory_ends_archiving(begun, told):
+    rig = begun(Created.OTHER)
+    await rig.ship("a")
+    assert "a copy of this node's data directory" in rig.uploads.ended
+    assert rig.uploads.ended in told.text
+
+
+@pytest.mark.parametrize(("again", "warned"), [(Created.THERE, False), (Created.NEW, True), (Unavailable("busy"), False)])
+async def test_a_service_that_replaces_objects_is_found_with_the_first_one(begun, again, warned, told):
+    rig = begun(Created.NEW, again, Created.NEW, Created.THERE)
+    await rig.ship("a")
+    assert ("conditional writes" in told.text) == warned
+    await rig.ship("b")
+    checked_again = isinstance(again, Unavailable)
+    assert rig.created == ["a", "a", "b", "b"][: 4 if checked_again else 3]
+    assert rig.uploads.trouble == ""
+
+
+async def test_a_node_without_the_key_of_the_archive_stores_nothing_until_it_has_it(begun, told):
+    rig = begun(Created.THERE)
+    rig.key_missing = "encrypted with key 7"
+    await rig.ship("a")
+    assert (rig.uploads.trouble, rig.created) == ("encrypted with key 7", [])
+    assert told.records[0].exc_info is None
+    rig.key_missing = ""
+    rig.uploads.tick(rig.uploads.deadline_ms)
+    await rig.hear()
+    assert (rig.uploads.trouble, rig.created) == ("", ["a"])
+
+
+async def test_a_mistake_of_ours_is_logged_with_its_place_and_stops_nothing(begun, told):
+    rig = begun(ZeroDivisionError("our mistake"), Created.THERE)
+    await rig.ship("a")
+    assert told.records[0].exc_info is not None
+    await rig.ship("b")
+    assert rig.uploads.trouble == ""
+
+
+async def test_a_node_stops_while_its_store_hangs(begun):
+    rig = begun(Created.THERE)
+    rig.open.clear()
+    rig.add("a")
+    rig.turn()
+    rig.archiving.stop()
+    assert all(thread.daemon for thread in threading.enumerate() if thread.name == "archive"), "so the process ends, too"
+    assert rig.created == []
+
+
+async def test_a_node_finds_out_once_a_day_what_the_store_does_with_deleted_objects(begun):
+    rig = begun(Unavailable("down"), Created.THERE, Created.THERE, Created.THERE)
+    await rig.ship("a")
+    assert (rig.looks, rig.uploads.keeps_versions) == (0, False)
+    for name in "bcd":
+        await rig.ship(name)
+    assert (rig.looks, rig.uploads.keeps_versions) == (1, True)
+
+
+async def test_a_look_at_the_store_that_fails_stops_nothing(begun, monkeypatch):
+    """A folder on a network disk raises OSError when it is looked for. That ended the thread for good."""
+    monkeypatch.setattr(archiving, "PATIENCE_S", 5)
+    rig = begun(Created.THERE, Created.THERE)
+    rig.archiving.store.keeps_versions = Mock(side_effect=OSError(errno.ESTALE, "Stale file handle"))
+    for name in "ab":
+        await rig.ship(name)
+    assert (rig.uploads.trouble, rig.created) == ("", ["a", "b"])

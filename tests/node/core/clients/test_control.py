@@ -1,0 +1,79 @@
+"""Tests that admin calls are forwarded between nodes like client operations, and that each gets exactly one response."""
+
+from __future__ import annotations
+
+from cluster.foundation.session.operations import Kind, Operation, Reply
+from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE
+from cluster.node.core.clients.control import WAITING_MAX, ControlCalls
+from cluster.shard.messages.ready import ReadyBuilder
+from tests.node.core.world import tallies
+
+
+def call(number: int = 1) -> Operation:
+    return Operation(number, Kind.CONTROL, SYSTEM_SPACE, SYSTEM_KEY, "operator@moot", "MoveReplica", b'{"a":1}')
+
+
+def test_a_call_reaches_the_leader_of_its_shard_and_comes_back_answered() -> None:
+    world, _ = tallies()
+    leader = world.leader("a")
+    asked = next(node for node in world.nodes.values() if node is not leader)
+    client = world.client(asked.name)
+    shard = leader.core.router.shard_of("tally", "a")
+    asked.core.streams.submit_to(client.number, shard, call(), world.now_ms)
+    world.run_until(lambda: bool(leader.core.control))
+    assert not any(node.core.control for node in world.nodes.values() if node is not leader)
+    ((stream, operation),) = leader.core.control.take()
+    assert (operation.channel, operation.payload) == ("MoveReplica", b'{"a":1}')
+    leader.core.control.answer(stream, Reply(operation.id, payload=b'{"b":2}'))
+    world.run_until(lambda: 1 in client.replies)
+    assert [reply.payload for reply in client.replies[1]] == [b'{"b":2}']
+    assert not leader.core.control
+
+
+def test_a_call_reaches_the_node_that_it_names_whatever_that_leads() -> None:
+    world, _ = tallies()
+    follower = next(node for node in world.nodes.values() if node is not world.leader_of(SYSTEM_SHARD))
+    asked = next(node for node in world.nodes.values() if node is not follower)
+    client = world.client(asked.name)
+    asked.core.streams.submit_to_node(client.number, follower.name, call(1), world.now_ms)
+    world.run_until(lambda: bool(follower.core.control))
+    ((stream, operation),) = follower.core.control.take()
+    follower.core.control.answer(stream, Reply(operation.id, payload=b"{}"))
+    world.run_until(lambda: 1 in client.replies)
+    follower.crash()
+    world.run(100)
+    asked.core.streams.submit_to_node(client.number, follower.name, call(2), world.now_ms)
+    world.run_until(lambda: 2 in client.replies, 100)
+    (refused,) = client.replies[2]
+    assert refused.failure is not None
+    assert (refused.failure.reason, refused.failure.applied) == ("UNAVAILABLE", "no")
+
+
+def test_a_call_to_a_named_node_does_not_mind_who_leads() -> None:
+    """Its answer was dropped when another node began to lead the system shard."""
+    world, _ = tallies()
+    leader = world.leader_of(SYSTEM_SHARD)
+    asked, named = (node for node in world.nodes.values() if node is not leader)
+    client = world.client(asked.name)
+    asked.core.streams.submit_to_node(client.number, named.name, call(), world.now_ms)
+    world.run_until(lambda: bool(named.core.control))
+    asked.core.streams.leader_changed(SYSTEM_SHARD, leader.name, world.now_ms)
+    world.run(50)
+    ((stream, operation),) = named.core.control.take()
+    named.core.control.answer(stream, Reply(operation.id, payload=b"{}"))
+    world.run_until(lambda: 1 in client.replies)
+    assert [(reply.payload, reply.failure) for reply in client.replies[1]] == [(b"{}", None)]
+
+
+def test_calls_that_nobody_takes_are_refused_beyond_a_bound_and_others_pass_by() -> None:
+    turn = ReadyBuilder()
+    control = ControlCalls(turn)
+    read = Operation(7, Kind.READ, "tally", "a", "alice@acme")
+    others = control.arrived(("n2", 1), [*(call(number) for number in range(WAITING_MAX + 1)), read])  # type: ignore[arg-type]
+    assert others == [read]
+    ((refused,),) = turn.replies.values()
+    assert refused.id == WAITING_MAX
+    assert refused.failure is not None
+    assert (refused.failure.reason, refused.failure.retryable) == ("OVERLOADED", True)
+    assert len(control.take()) == WAITING_MAX
+    assert not control

@@ -1,0 +1,313 @@
+"""Tests that messages between documents execute once across leader changes, and that the sender receives the outcome."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import chaos.sim.documents.purse
+from cluster.documents.deploy.bundle import from_path, from_source
+from cluster.documents.runtime import Settings
+from cluster.foundation.session.operations import Kind
+from cluster.ids import NodeId, ShardId
+from cluster.raft.effects import Effects
+from cluster.raft.events import Read
+from cluster.shard.messages.ready import ITSELF, ReadyBuilder
+from cluster.shard.model.document import LiveDocument
+from cluster.shard.proposals import outbox_relay
+from cluster.shard.proposals.dedup_gc import DedupGC
+from cluster.shard.proposals.links import HOPS_AT_ONCE
+from cluster.shard.proposals.outbox_relay import OutboxRelay
+from cluster.shard.replica import ShardReplica
+from tests.node.core.recoveries import recover
+from tests.node.core.waiting import authored
+from tests.node.core.world import SimulatedNode
+
+SPACE = "purse"
+BUNDLE = from_path(Path(chaos.sim.documents.purse.__file__)).encode()
+DIARY = """
+from cluster import Command, Document, Maybe, Principal, field, on, read
+
+class Diary(Document, on_missing="create"):
+    unheard: list[str] = field.public()
+
+    @read.gate
+    def enter(self, who: Principal) -> bool:
+        return who.authority != "moot"
+
+    @on.message
+    def tell(self, ctx: Command, other: str) -> None:
+        ctx.send(Diary.hear, other, then=self.heard)
+
+    @on.message
+    def hear(self, ctx: Command) -> int:
+        return 1
+
+    @on.answer
+    def heard(self, ctx: Command, answer: Maybe[int]) -> None:
+        if not answer.get(0):
+            self.unheard.append(ctx.sender.agent)
+"""
+"""Its gate admits no documents, so none can create another one by sending it something."""
+BELL = """
+from cluster import Command, Document, Maybe, anyone, field, link, on, read
+
+class Bell(Document):
+    gate = anyone
+    near: str = field.public("")
+    asks: bool = field.public(False)
+    rung: int = field.public(0)
+
+    @read.export
+    def rings(self) -> int:
+        return self.rung
+
+    bell = link(rings, key=lambda self: self.near)
+
+    @on.message
+    def hang(self, ctx: Command, near: str, asks: bool) -> None:
+        self.near, self.asks = near, asks
+
+    @on.link(bell)
+    def listen(self, ctx: Command) -> None:
+        ctx.send(Bell.ask, "b", then=self.told) if self.asks else ctx.send(Bell.ring, self.near)
+
+    @on.message
+    def ring(self, ctx: Command) -> None:
+        self.rung += 1
+
+    @on.message
+    def ask(self, ctx: Command) -> None:
+        pass
+
+    @on.answer
+    def told(self, ctx: Command, done: Maybe[None]) -> None:
+        self.rung += 1
+"""
+"""One of them hears another one, or itself, and makes it ring again: by a message, or by the answer to one."""
+FULL = 1_000
+
+
+class Purses:
+    """A cluster with the simulator's purses, or with other documents."""
+
+    def __init__(self, *keys: str, bundle: bytes = BUNDLE, settings: Settings | None = None, **options: Any) -> None:
+        self.world, self.client = authored(SPACE, bundle, settings, **options)
+        for key in keys:
+            self.ask(Kind.CREATE, key)
+
+    def ask(self, kind: Kind, key: str, channel: str = "", **parameters: object) -> Any:
+        """An operation that must succeed. Returns its result."""
+        return self.client.result(kind, key, channel, parameters, space=SPACE)
+
+    def pay(self, key: str, *others: str, coins: int = 10, **how: object) -> None:
+        self.ask(Kind.SEND, key, "pay", keys=others, coins=coins, **how)
+
+    def coins(self, *keys: str) -> list[int]:
+        """What these purses have once nothing of theirs is on its way."""
+        for _ in range(200):
+            views = [self.ask(Kind.READ, key) for key in keys]
+            if not any(view["away"] for view in views):
+                return [view["coins"] for view in views]
+            self.world.run(20)
+        raise AssertionError(f"something is still on its way: {views}")
+
+    def shard_of(self, key: str) -> ShardId:
+        return self.world.shard_of(key, SPACE)
+
+    def leader(self, key: str) -> SimulatedNode:
+        return self.world.leader_of(self.shard_of(key))
+
+    def live(self, key: str) -> LiveDocument:
+        return self.leader(key).core.replicas[self.shard_of(key)].cache.get(SPACE, key)
+
+    def apart(self) -> tuple[str, str]:
+        """Two keys in different shards."""
+        return "a", next(key for key in "bcdefgh" if self.shard_of(key) != self.shard_of("a"))
+
+    def crash(self, node: SimulatedNode) -> None:
+        """The node dies, and a client of another one goes on."""
+        self.client = self.world.go_on_without(node)
+
+
+def test_coins_arrive_once_and_refused_ones_come_back() -> None:
+    purses = Purses()
+    one, other = purses.apart()
+    purses.ask(Kind.CREATE, one)
+    purses.ask(Kind.CREATE, other)
+    purses.pay(one, other, other, one, coins=10)
+    purses.pay(one, other, coins=3)
+    assert purses.coins(one, other) == [FULL - 20, FULL + 20]
+    assert len(set(purses.world.records(one, SPACE))) == 1
+
+
+def test_what_goes_to_nobody_comes_back_unless_it_creates_its_target() -> None:
+    purses = Purses("a")
+    purses.pay("a", "nobody")
+    assert purses.coins("a") == [FULL]
+    purses.pay("a", "new", creates=True)
+    purses.coins("a")
+    assert purses.coins("a", "new") == [FULL - 10, FULL + 10]
+
+
+@pytest.mark.parametrize("side", [0, 1])
+def test_sends_go_on_when_the_leader_of_either_side_dies(side: int) -> None:
+    purses = Purses()
+    keys = purses.apart()
+    for key in keys:
+        purses.ask(Kind.CREATE, key)
+    for _ in range(5):
+        purses.pay(keys[0], keys[1], coins=2)
+    purses.crash(purses.leader(keys[side]))
+    purses.pay(keys[0], keys[1], coins=2)
+    assert purses.coins(*keys) == [FULL - 12, FULL + 12]
+
+
+def test_documents_that_left_memory_send_on_when_another_node_leads() -> None:
+    purses = Purses("a", cache_bytes_max=1)
+    purses.crash(purses.leader("a"))
+    purses.pay("a", "b", "a", coins=2, creates=True)
+    purses.coins("a")
+    assert purses.coins("a", "b") == [FULL - 2, FULL + 2]
+
+
+def test_what_a_deleted_document_sent_still_arrives() -> None:
+    purses = Purses("a", "heir")
+    purses.pay("a", "heir", "heir")
+    purses.ask(Kind.DELETE, "a")
+    purses.world.run_until(lambda: not purses.live("a").parting)
+    assert purses.coins("heir") == [2 * FULL]
+
+
+def test_an_item_that_is_taken_back_in_time_comes_back() -> None:
+    purses = Purses("a", "b")
+    leader = purses.leader("b")
+    purses.pay("a", "b", within_ms=1)
+    assert sum(purses.coins("a", "b")) == 2 * FULL
+    assert leader is purses.leader("b")
+    purses.pay("a", "b", "b")
+    purses.ask(Kind.SEND, "a", "change_mind")
+    assert sum(purses.coins("a", "b")) == 2 * FULL
+
+
+def test_a_sender_is_told_that_a_target_could_not_be_created_by_use() -> None:
+    diaries = Purses("a", bundle=from_source(DIARY).encode())
+    diaries.ask(Kind.SEND, "a", "tell", other="b")
+    diaries.world.run_until(lambda: not diaries.live("a").sends)
+    assert diaries.ask(Kind.READ, "a")["unheard"] == ["document:purse/b"]
+
+
+@pytest.mark.parametrize(("near", "asks"), [("b", False), ("a", True)])
+def test_a_ring_of_links_and_messages_slows_down(near: str, asks: bool) -> None:
+    bells = Purses("a", "b", bundle=from_source(BELL).encode())
+    bells.ask(Kind.SEND, "a", "hang", near=near, asks=asks)
+    bells.world.run(1_000)
+    assert HOPS_AT_ONCE / 2 <= bells.ask(Kind.READ, near)["rung"] < HOPS_AT_ONCE + 10
+
+
+def test_documents_with_more_targets_than_lanes_take_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(outbox_relay, "LANES_MAX", 2)
+    purses = Purses(*"abcdefgh")
+    purses.pay("a", *"cdefgh", coins=2)
+    purses.pay("b", *"cdefgh", coins=2)
+    assert purses.coins(*"abcdefgh") == [FULL - 12, FULL - 12, *[FULL + 4] * 6]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("senders_max", [1, 4])
+def test_a_document_forgets_those_that_have_nothing_on_its_way(senders_max: int) -> None:
+    purses = Purses("bank", *"abcdefgh", settings=Settings(senders_max=senders_max))
+    for _ in range(3):
+        for key in "abcdefgh":
+            purses.pay(key, "bank", coins=2)
+    assert purses.coins(*"abcdefgh", "bank") == [*[FULL - 6] * 8, FULL + 48]
+    heard = purses.live("bank").heard
+    assert heard is not None
+    assert len(heard) <= senders_max
+    assert heard.forgets
+    assert len(set(purses.world.records("bank", SPACE))) == 1
+
+
+@pytest.mark.slow
+def test_a_full_document_forgets_under_a_leader_that_did_not_see_it_fill(monkeypatch: pytest.MonkeyPatch) -> None:
+    purses = Purses("bank", *"abcde", settings=Settings(senders_max=4))
+    shard = purses.shard_of("bank")
+    with monkeypatch.context() as patch:
+        patch.setattr(DedupGC, "take", lambda dedup_gc, now_ms: ([], []))
+        for key in "abcd":
+            purses.pay(key, "bank", coins=2)
+        purses.coins(*"abcd")
+        purses.world.run_until(lambda: not any(node.core.replicas[shard].cache.unsaved for node in purses.world.holders(shard)))
+        purses.crash(purses.leader("bank"))
+    purses.pay("e", "bank", coins=2)
+    assert purses.coins("e") == [FULL - 2]
+
+
+def refused_by_raft(replica: ShardReplica, event: Read, turn: ReadyBuilder) -> None:
+    replica.request_tracker.confirm_reads(Effects(reads_refused=[event.context]), turn)
+
+
+def refused_by_its_health(replica: ShardReplica, event: Read, turn: ReadyBuilder) -> None:
+    replica.request_tracker.refuse_reads(turn)
+
+
+@pytest.mark.parametrize("refuse", [refused_by_raft, refused_by_its_health])
+def test_sends_go_on_after_a_leader_could_not_confirm_that_it_leads(
+    refuse: Callable[[ShardReplica, Read, ReadyBuilder], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    purses = Purses("a")
+    handle, asked = ShardReplica.handle, []
+
+    def handled(replica: ShardReplica, event: Any, now_ms: float, turn: ReadyBuilder) -> Effects:
+        reads = replica.request_tracker._reads._asked.get(event.context, ()) if type(event) is Read else ()
+        if not asked and any(stream == ITSELF for stream, _ in reads):
+            asked.append(event)
+            refuse(replica, event, turn)
+            return Effects()
+        return handle(replica, event, now_ms, turn)
+
+    monkeypatch.setattr(ShardReplica, "handle", handled)
+    purses.pay("a", "a", coins=2)
+    assert purses.coins("a") == [FULL]
+    assert asked
+
+
+def test_sends_go_on_after_a_split() -> None:
+    purses = Purses("a", "b", "c", "d", shards=1)
+    for one, other in ("ab", "bc", "cd", "da"):
+        purses.pay(one, other, coins=2)
+    purses.world.tell_system("split", {"shard": 1, "at": 1 << 31})
+    purses.world.run_until(lambda: all(len(node.core.router.map.shards) == 3 for node in purses.world.nodes.values()))
+    for one, other in ("ab", "bc", "cd", "da"):
+        purses.pay(one, other, coins=4)
+    purses.world.run(1_000)
+    assert purses.coins("a", "b", "c", "d") == [FULL] * 4
+
+
+def test_after_a_recovery_that_lost_the_answer_nothing_is_paid_twice(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The only survivor of the sender's shard has the payment, and not what came of it."""
+    purses = Purses(nodes=5, shards=3, registry=True)
+    world = purses.world
+    one = next(key for key in "abcdefghij" if purses.shard_of(key) == 3)
+    other = next(key for key in "abcdefghij" if purses.shard_of(key) != 3 and purses.leader(key).name in ("n1", "n2"))
+    for key in (one, other):
+        purses.ask(Kind.CREATE, key)
+    assert [node.name for node in world.holders(ShardId(3))] == ["n3", "n4", "n5"]
+    with monkeypatch.context() as patch:
+        patch.setattr(OutboxRelay, "take", lambda relay, now_ms, time_ms: [])
+        purses.pay(one, other)
+        world.run(1_000)
+        world.cut_off("n3", "n4", "n5")
+    assert purses.coins(one, other) == [FULL - 10, FULL + 10]
+    for name in ("n4", "n5"):
+        world.nodes[NodeId(name)].crash()
+    world.cut.clear()
+    survivor = world.nodes[NodeId("n3")].core.replicas[ShardId(3)]
+    assert survivor.cache.get(SPACE, one).sends
+    recover(world, "n4", "n5")
+    purses.client = world.client("n1")
+    assert purses.coins(one, other) == [FULL - 10, FULL + 10]
+    assert purses.live(one).epoch > 1

@@ -1,0 +1,146 @@
+"""Tests that a leader tracks which followers are not accepting entries, and for how long."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.foundation.session.operations import Kind
+from cluster.ids import NodeId, ShardId
+from cluster.node.core.node_core import CoreConfig
+from cluster.node.core.peers import frames
+from cluster.node.core.peers.lanes import Lane
+from cluster.node.core.replicas.lagging import LAGGING_AFTER_MS, Lagging
+from cluster.raft.core import Raft
+from cluster.raft.messages import AppendEntries
+from cluster.shard.messages.ready import RaftItem, RaftLaneItem
+from tests.node.core.snapshot.test_transfers import with_laggard
+from tests.node.core.world import SimulatedNode, World
+
+pytestmark = pytest.mark.slow
+
+SHARD = ShardId(1)
+SECONDS = 1_000.0
+
+
+def brings_entries(item: RaftLaneItem) -> bool:
+    return isinstance(item, RaftItem) and isinstance(item.message, AppendEntries) and bool(item.message.runs)
+
+
+class DeafWorld(World):
+    """deaf: nodes that do not get entries of the log, but everything else. garbled: these frames arrive, and do not decode."""
+
+    deaf: frozenset[NodeId] = frozenset()
+    garbled = False
+
+    def send(self, sender: NodeId, receiver: NodeId, lane: Lane, frame: bytes) -> bool:
+        if receiver in self.deaf and lane is Lane.RAFT:
+            items = frames.unpack_raft(frame)
+            heard = [item for item in items if not brings_entries(item)]
+            if len(heard) < len(items):
+                frame = b"\x91\x91\x63" if self.garbled else frames.pack_raft(heard)[0]
+        return super().send(sender, receiver, lane, frame)
+
+
+def started() -> tuple[DeafWorld, SimulatedNode, list[SimulatedNode]]:
+    """A cluster with a document, the leader of its shard, and the followers."""
+    world = DeafWorld(shards=1)
+    world.start("a")
+    leader = world.leader("a")
+    world.run(2 * SECONDS)
+    return world, leader, [node for node in world.nodes.values() if node is not leader]
+
+
+def write(world: World, leader: SimulatedNode) -> None:
+    world.client(leader.name).submit(Kind.SEND, "a", "add", {"amount": 1})
+
+
+def lagging(leader: SimulatedNode) -> list[Lagging]:
+    return [each for each in leader.core.lagging.found(leader.world.now_ms) if each.shard == SHARD]
+
+
+def test_a_follower_that_answers_but_does_not_take_entries_is_found() -> None:
+    world, leader, (follower, _) = started()
+    world.deaf = frozenset({follower.name})
+    write(world, leader)
+    world.run(LAGGING_AFTER_MS - SECONDS)
+    assert lagging(leader) == []
+    world.run(3 * SECONDS)
+    (found,) = lagging(leader)
+    assert (found.node, found.last) == (follower.name, leader.core.replicas[SHARD].raft.last_index - 1)
+    assert world.now_ms - found.since_ms >= LAGGING_AFTER_MS
+    world.deaf = frozenset()
+    world.run(2 * SECONDS)
+    assert lagging(leader) == []
+
+
+def test_all_followers_are_found_when_nothing_can_be_committed() -> None:
+    """The leader stays in office by its heartbeats, and no commit shows that replication has stopped."""
+    world, leader, followers = started()
+    world.deaf = frozenset(follower.name for follower in followers)
+    write(world, leader)
+    world.run(LAGGING_AFTER_MS + 2 * SECONDS)
+    assert leader.core.replicas[SHARD].serves
+    assert {each.node for each in lagging(leader)} == world.deaf
+
+
+def test_frames_that_do_not_decode_are_counted_for_each_peer() -> None:
+    world, leader, (follower, other) = started()
+    world.deaf = frozenset({follower.name})
+    world.garbled = True
+    write(world, leader)
+    world.run(2 * SECONDS)
+    unreadable = follower.core.unreadable[leader.name]
+    assert unreadable.total > 0
+    assert "Raft frame" in unreadable.why
+    assert set(follower.core.unreadable) == {leader.name}
+    assert other.core.unreadable == {}
+
+
+def test_a_burst_is_no_lag() -> None:
+    world, leader, _ = started()
+    world.delay_ms = lambda sender, receiver, lane: 40.0
+    for _ in range(300):
+        write(world, leader)
+        world.run(50)
+        assert lagging(leader) == []
+
+
+def test_a_slow_snapshot_is_no_lag() -> None:
+    slow = CoreConfig(snapshot_chunk_bytes=400, snapshot_bytes_per_second=100)
+    world, late = with_laggard(core=slow)
+    leader = world.leader("a")
+    late.boot()
+    began_ms = world.now_ms
+    replica = late.core.replicas[SHARD]
+    while replica.raft.last_index < leader.core.replicas[SHARD].raft.last_index:
+        world.run(500)
+        assert lagging(leader) == []
+    assert world.now_ms - began_ms > 2 * LAGGING_AFTER_MS
+
+
+@pytest.mark.parametrize("away_ms", [2 * SECONDS, 30 * SECONDS])
+def test_a_restart_is_no_lag(away_ms: float) -> None:
+    """While the node is away, gossip says so. Afterwards it catches up at once."""
+    world, leader, (follower, _) = started()
+    follower.crash()
+    write(world, leader)
+    world.run(away_ms)
+    follower.boot()
+    world.run(1.5 * SECONDS)
+    assert lagging(leader) == []
+    world.run(10 * SECONDS)
+    assert lagging(leader) == []
+
+
+def test_sleeping_shards_whose_follower_is_gone_cost_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, leader, (follower, _) = started()
+    follower.crash()
+    write(world, leader)
+    world.run(LAGGING_AFTER_MS + 5 * SECONDS)
+    (found,) = lagging(leader)
+    assert found.node == follower.name
+    assert leader.core.replicas[SHARD].raft.asleep
+    with monkeypatch.context() as patch:
+        patch.setattr(Raft, "behind", property(lambda raft: pytest.fail("a sleeping shard was looked at")))
+        world.run(5 * SECONDS)
+    assert lagging(leader) == [found]

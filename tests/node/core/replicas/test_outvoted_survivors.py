@@ -1,0 +1,100 @@
+"""Tests that a recovery never silently continues from a state that the majority outvoted."""
+
+import pytest
+
+from cluster.node.core.archiving.config import ArchiveConfig
+from cluster.node.core.config import CoreConfig
+from cluster.shard.archive.names import BASES, parse_base_name
+from cluster.shard.messages.divergence import VerdictItem
+from cluster.shard.recovery.plan import Origin
+from cluster.shard.storage import refused_heals
+from tests.node.core.archiving.identity.test_detection import until_complete
+from tests.node.core.archiving.store import Store
+from tests.node.core.planting import MARKER, claim, leader_of, replica_of, state, with_one_that_differs
+from tests.node.core.recoveries import planned, recover
+from tests.node.core.replicas.test_quorum_recovery import lose
+
+
+@pytest.fixture
+def outvoted(monkeypatch):
+    """The world, its archive, the survivor, the lost nodes, and their state. The survivor was cut off before its repair."""
+    monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
+    world, odd, _ = with_one_that_differs(core=CoreConfig(archive=ArchiveConfig(every_ms=100)), registry=True)
+    store = Store(world)
+    until_complete(store)
+    leader = leader_of(world)
+    epoch = replica_of(leader).cache.get("board", "a").epoch
+    claim(world.client(leader.name), 1, MARKER)
+    while replica_of(leader).cache.get("board", "a").epoch == epoch:
+        world.run(1)
+    world.cut_off(odd.name)
+    store.run(3_000)
+    claim(world.client(leader.name), 2, "bob")
+    store.run(2_000)
+    majority, lost = state(leader), [name for name in world.nodes if name != odd.name]
+    lose(world, *lost)
+    return world, store, odd, lost, majority
+
+
+def test_a_base_from_after_the_heal_replaces_the_survivor(outvoted):
+    world, store, odd, lost, majority = outvoted
+    order = recover(world, *lost, store=store).shards[1]
+    store.run(2_000)
+    assert (order.origin, state(odd)) == (Origin.ARCHIVE, majority)
+    assert order.caution.startswith(f"the command history on {odd.name} is deleted")
+    assert claim(world.client(odd.name), 3, "carol").failure is None
+
+
+def test_without_such_a_base_the_plan_names_the_document(outvoted):
+    world, store, _, lost, _ = outvoted
+    assert planned(world, *lost).shards[1].caution.startswith("board/a may continue")
+    for name in store.names(BASES):
+        if parse_base_name(name).shard == 1:
+            del store.objects[name]
+    assert recover(world, *lost, store=store).shards[1].caution.startswith("board/a may continue")
+
+
+@pytest.fixture
+def uninformed(monkeypatch):
+    """The world, and a node that has refused a heal. It gets no report and no repair until it restarts."""
+    monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
+    world, odd, _ = with_one_that_differs(core=CoreConfig(archive=ArchiveConfig(every_ms=100)), registry=True)
+    inbox = odd.core._inbox
+    inbox.rows = {**inbox.rows, VerdictItem: inbox.rows[VerdictItem]._replace(handle=lambda *_: None)}
+    claim(world.client(leader_of(world).name), 1, MARKER)
+    world.run_until(lambda: refused_heals.stored(odd.engine))
+    assert odd.core.divergences.reports.all() == []
+    return world, odd
+
+
+def test_the_plan_names_a_document_whose_heal_the_survivor_has_refused_without_a_report(uninformed):
+    world, odd = uninformed
+    lost = [name for name in world.nodes if name != odd.name]
+    lose(world, *lost)
+    assert planned(world, *lost).shards[1].caution.startswith("board/a may continue")
+
+
+@pytest.mark.parametrize(
+    ("archived", "origin", "caution"),
+    [(True, Origin.ARCHIVE, "the command history on"), (False, Origin.SURVIVOR, "board/a may continue")],
+)
+def test_a_base_replaces_an_outvoted_survivor_only_if_the_archive_has_its_last_entry(uninformed, archived, origin, caution):
+    world, odd = uninformed
+    store = Store(world)
+    until_complete(store)
+    store.away = not archived
+    claim(world.client(leader_of(world).name), 2, "bob")
+    store.run(500)
+    lost = [name for name in world.nodes if name != odd.name]
+    lose(world, *lost)
+    order = recover(world, *lost, store=store).shards[1]
+    assert (order.origin, order.caution[: len(caution)]) == (origin, caution)
+
+
+def test_a_repair_ends_the_note_of_a_refused_heal(uninformed):
+    world, odd = uninformed
+    odd.crash(lose_unsynced=False)
+    odd.boot()
+    assert refused_heals.stored(odd.engine)
+    world.run_until(lambda: not refused_heals.stored(odd.engine))
+    assert state(odd) == state(leader_of(world))

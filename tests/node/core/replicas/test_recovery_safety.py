@@ -1,0 +1,76 @@
+"""Tests for the precautions that a recovery takes before it changes a survivor."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from chaos.sim.bare_admin import BareWay, run_command
+from cluster.errors import NothingSurvives, OutcomeUnknown, StorageFull
+from cluster.tools.admin.recovery import RecoveryInterrupted
+from cluster.tools.admin.recovery_safety import SafetyCopyFailed, SafetyStep, SavedCopy
+from tests.node.core.recoveries import REASON, command, planned, recover, surveys
+from tests.node.core.replicas.test_missed_recovery import LOST, SHARD, without_majority
+
+
+def test_nothing_is_fenced_while_one_survivor_cannot_save_and_retries_repeat_their_token(monkeypatch) -> None:
+    async def full_on_n4(way, node, method, request):
+        if method == "SaveSafetyCopy":
+            if node.core.node == "n4":
+                raise StorageFull("the disk is full")
+            tokens.append(request["token"])
+        return await answer(way, node, method, request)
+
+    world, tokens, answer = without_majority(), [], BareWay._answer
+    monkeypatch.setattr(BareWay, "_answer", full_on_n4)
+    for _ in range(2):
+        with pytest.raises(SafetyCopyFailed, match=r"^n4 "):
+            recover(world, *LOST)
+        world.run(1_000)
+    assert not world.nodes["n1"].core.barred
+    assert tokens[0] == tokens[1]
+
+
+def test_a_node_of_an_older_release_is_reported_and_not_called() -> None:
+    world, reported = without_majority(), []
+    old = [replace(each, ceilings=None) for each in surveys(world, LOST)]
+    run_command(SafetyStep(reported.append).run({"n1": None}, old, planned(world, *LOST)), world.run)
+    assert reported == [SavedCopy("n1")]
+
+
+def test_a_loss_that_only_the_last_survey_shows_stops_the_recovery(monkeypatch) -> None:
+    async def step(address, method, what, **fields):
+        await real_step(address, method, what, **fields)
+        steps.append(method)
+
+    def newer_copy_after_recording(*arguments):
+        plan = real_planned(*arguments)
+        forfeited = ("n4",) if "RecordRecovery" in steps else ()
+        return replace(plan, shards=tuple(replace(each, forfeited=forfeited) for each in plan.shards))
+
+    world, steps = without_majority(), []
+    work = command(world, *LOST)
+    real_step, real_planned = work._step, work._planned
+    monkeypatch.setattr(work, "_step", step)
+    monkeypatch.setattr(work, "_planned", newer_copy_after_recording)
+    plan = run_command(work.plan(), world.run)
+    with pytest.raises(RecoveryInterrupted) as stopped:
+        run_command(work.carry_out(plan, REASON, lambda step: None), world.run)
+    assert stopped.value.reason == NothingSurvives.reason
+    assert not world.nodes["n1"].core.replicas[SHARD].serves
+
+
+def test_a_fence_whose_response_is_lost_counts_as_an_interruption(monkeypatch) -> None:
+    async def silent_after_fence(way, node, method, request):
+        response = await answer(way, node, method, request)
+        if method == "BarNodes":
+            raise OutcomeUnknown("no response in time")
+        return response
+
+    world, answer = without_majority(), BareWay._answer
+    monkeypatch.setattr(BareWay, "_answer", silent_after_fence)
+    with pytest.raises(RecoveryInterrupted) as stopped:
+        recover(world, *LOST)
+    assert "may have begun" in stopped.value.state
+    assert world.nodes["n1"].core.barred

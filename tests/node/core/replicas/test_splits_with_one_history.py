@@ -1,0 +1,178 @@
+"""Tests that splits preserve old history whose only copy is on a replica that is offline during the split."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.foundation.session.operations import Kind
+from cluster.ids import DocumentId, ShardId
+from cluster.shard.map.hashing import key_hash
+from cluster.shard.replica import ShardReplica
+from cluster.shard.storage.history import HistoryStore
+from tests.node.core.replicas.test_lost_logs import lose_store
+from tests.node.core.replicas.test_splits import AT, CHILD, KEYS, PARENT, started
+from tests.node.core.world import SHORT_LOGS, Client, SimulatedNode, World
+
+pytestmark = pytest.mark.slow
+
+THIRD = ShardId(3)
+ORDERED = sorted(KEYS, key=lambda key: key_hash("tally", key))
+BELOW, ABOVE = (key_hash("tally", ORDERED[place]) for place in (3, 9))
+
+
+def write(client: Client, keys: list[str]) -> None:
+    """So much that whoever misses it needs a snapshot."""
+    for amount in range(36):
+        client.result(Kind.SEND, keys[amount % len(keys)], "add", {"amount": amount})
+
+
+def with_one_history() -> tuple[World, SimulatedNode]:
+    """Both followers are new, and wait for the history of the leader. That sends none until it is restarted."""
+    world, _ = started(compaction=SHORT_LOGS)
+    only = world.leader_of(PARENT)
+    sender = only.core._transfers._sending
+    send = sender._send_history
+    sender._send_history = lambda replica, *more: None if replica.id else send(replica, *more)
+    write(world.client(only.name), KEYS)
+    for node in world.others(only):
+        lose_store(node)
+        node.boot()
+        world.run_until(lambda node=node: PARENT in node.core.replicas and not node.core.lost)
+    world.run(1_000)
+    assert [node.core.replicas[PARENT].stored.lacking is None for node in (only, *world.others(only))] == [True, False, False]
+    return world, only
+
+
+def replicas(world: World) -> list[ShardReplica]:
+    return [replica for node in world.nodes.values() if node.up for replica in node.core.replicas.values() if replica.id]
+
+
+def split(client: Client, shard: ShardId, at: int) -> None:
+    """A leader that lacks history splits when it has asked for it in vain."""
+    assert client.decide("split", shard=shard, at=at).failure is None
+    client.world.run_until(lambda: at in [each.start for each in client.node.core.metadata.current.shard_map.shards], 120_000)
+
+
+def check_histories(world: World) -> None:
+    """Every node gets each history from its first command to its last, in the shard of its document and in no other."""
+    world.run(2_000)
+    world.run_until(lambda: not any(each.stored.leaving for each in replicas(world)), 120_000)
+    world.run_until(lambda: not any(each.stored.lacking for each in replicas(world)), 200_000)
+    world.run_until(lambda: not any(node.core.custody.copies() for node in world.nodes.values()))
+    for replica in replicas(world):
+        for key in KEYS:
+            rows = replica.stored.history.read(DocumentId("tally", key), 1, 1, 1_000)
+            expected = replica.cache.get("tally", key).index if replica.cache.owns("tally", key) else 0
+            assert sum(count for _, count, _ in rows) == expected
+
+
+def back_after_splits(*places: int) -> tuple[World, SimulatedNode]:
+    """The node with the history is back, and needs a snapshot."""
+    world, only = with_one_history()
+    client = world.go_on_without(only)
+    write(client, KEYS)
+    for at in places:
+        split(client, PARENT, at)
+    write(client, ORDERED[:1])
+    only.boot()
+    return world, only
+
+
+@pytest.mark.parametrize("places", [[AT], [AT, BELOW]], ids=["one split", "two splits"])
+def test_a_replica_that_passes_splits_by_snapshot(places: list[int]) -> None:
+    world, _ = back_after_splits(*places)
+    check_histories(world)
+
+
+def test_a_replica_that_keeps_history_for_a_new_shard_applies_the_next_split_at_once() -> None:
+    world, only = back_after_splits(AT)
+    world.run_until(lambda: CHILD in only.core.replicas)
+    split(world.client(only.name), PARENT, BELOW)
+    world.run_until(lambda: THIRD in only.core.replicas, 1_000)
+    assert only.core.replicas[CHILD].stored.expects_history
+    check_histories(world)
+
+
+@pytest.mark.parametrize("moved", [False, True], ids=["has it", "is elsewhere"])
+def test_history_does_not_stay_behind_if_the_new_shard_does_not_need_it(moved: bool) -> None:
+    """Erasures would not reach it."""
+    world, client = started(compaction=SHORT_LOGS)
+    late = world.others(world.leader_of(PARENT), client.node)[0]
+    late.crash(lose_unsynced=False)
+    split(client, PARENT, AT)
+    write(client, ORDERED[:1])
+    while moved and client.node.core.router.map.shard(CHILD).replica_on(late.name) is not None:
+        world.leader_of(CHILD).core.changes.move_step(CHILD, late.name, None, world.now_ms)
+        world.run(100)
+    store = HistoryStore(late.engine, PARENT)
+    assert store.first(DocumentId("tally", ORDERED[-1])) is not None
+    late.boot()
+    world.run_until(lambda: store.first(DocumentId("tally", ORDERED[-1])) is None, 5_000)
+
+
+@pytest.mark.parametrize(("shard", "at"), [(PARENT, BELOW), (CHILD, ABOVE)], ids=["old shard", "new shard"])
+def test_a_replica_that_meets_the_next_split_before_it_has_handed_over(shard: ShardId, at: int) -> None:
+    """The old shard passes it by snapshot, once it has handed over; the new one applies it."""
+    world, only = with_one_history()
+    only.core._splits._erase = lambda shard, now_ms: None
+    split(world.client(only.name), PARENT, AT)
+    client = world.go_on_without(only)
+    split(client, shard, at)
+    write(client, ORDERED[:1])
+    only.boot()
+    erase, only.core._splits._erase = only.core._splits._erase, lambda shard, now_ms: None
+    world.run(5_000)
+    assert (THIRD in only.core.replicas) == (shard == CHILD)
+    only.core._splits._erase = erase
+    check_histories(world)
+
+
+def move_away(world: World, shard: ShardId, node: SimulatedNode) -> None:
+    while shard in node.core.replicas:
+        for each in world.holders(shard):
+            if each.core.replicas[shard].leads:
+                each.core.changes.move_step(shard, node.name, None, world.now_ms)
+        world.run(20)
+
+
+def beginnings(world: World) -> list[str]:
+    """The documents whose first command some replica of their shard has."""
+    stores = {key: [HistoryStore(node.engine, world.shard_of(key)) for node in world.nodes.values()] for key in KEYS}
+    return [key for key in KEYS if 1 in [store.earliest_index(DocumentId("tally", key), 1) for store in stores[key]]]
+
+
+def test_a_move_waits_for_the_history_of_a_node_that_is_back() -> None:
+    """The leader had asked in vain while it was away, and removed its replica before it asked again."""
+    world, only = with_one_history()
+    world.go_on_without(only)
+    world.run_until(lambda: world.leader_of(PARENT).core.replicas[PARENT].stored.asked_in_vain, 120_000)
+    only.boot()
+    world.run(500)
+    move_away(world, PARENT, only)
+    assert beginnings(world) == KEYS
+
+
+def test_a_move_by_another_leader_waits_for_history_that_is_handed_over() -> None:
+    """That leader had got the history of the old half, and removed the replica that had the only one of the new half."""
+    world, only = with_one_history()
+    erase, only.core._splits._erase = only.core._splits._erase, lambda shard, now_ms: None  # it has much to hand over
+    split(world.client(only.name), PARENT, AT)
+    del only.core._transfers._sending._send_history
+    other = world.others(only)[0]
+    only.core.changes.transfer(PARENT, other.name, world.now_ms)
+    world.run_until(lambda: other.core.replicas[PARENT].serves)
+    for _ in range(40):
+        other.core.changes.move_step(PARENT, only.name, None, world.now_ms)
+        world.run(200)
+    only.core._splits._erase = erase
+    move_away(world, PARENT, only)
+    assert beginnings(world) == KEYS
+
+
+def test_replicas_with_different_gaps_complete_each_other_after_a_restart() -> None:
+    """They forgot what they had been handed, and asked each other for everything."""
+    world, only = back_after_splits(AT)
+    for node in world.others(only):
+        world.run_until(lambda node=node: node.core.replicas[PARENT].stored.leaving is None)
+    world.restart_all(lose_unsynced=False)
+    check_histories(world)

@@ -1,0 +1,99 @@
+"""Tests for the responses after which a node destroys a retired copy."""
+
+from unittest.mock import Mock
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.node.core.node_metadata import Held
+from cluster.node.core.replicas.custody import Custody
+from cluster.node.core.replicas.witnesses import Witnesses
+from cluster.raft.messages import Configuration
+from cluster.shard.map.hashing import HASH_SPACE
+from cluster.shard.map.map import MapState, Placement, Shard, ShardMap
+from cluster.shard.messages.copies import CopyReply, Label
+from cluster.shard.recovery.sources import IDS_SKIPPED
+from cluster.shard.recovery.surveys import NO_GAP
+
+LABEL = Label(100, HASH_SPACE, 100, line=0, index=5, term=2, history_through=5, history_gap=NO_GAP, is_intact=True)
+"""The label of shard 2. A recovery has reverted the map, so shard 1 now owns its first hashes, and shard 3 the others."""
+RESPONSES = {
+    "Y": lambda query: CopyReply(query, has_history=True, covers=True),
+    "N": lambda query: CopyReply(query, has_history=True, covers=False),
+    "O": lambda query: CopyReply(replace(query, label=None), has_history=True),
+    "G": lambda query: CopyReply(replace(query, label=None), has_history=False),
+}
+"""A voter covers the label (Y) or does not (N). A voter of release 0.4 has the whole history (O) or a gap (G)."""
+
+
+class Node:
+    """A node with one retired copy and no replica. Each string has a letter for each voter of a shard, or "-" for silence."""
+
+    def __init__(self, lower, upper="YYY", *, label=LABEL, first_id=1, is_full=False, is_moving=False):
+        self.letters = {1: lower, 3: upper}
+        voters = {
+            shard: tuple(Placement(first_id + number, f"n{number}") for number in range(len(letters)))
+            for shard, letters in self.letters.items()
+        }
+        shards = Shard(0, 0, 0, 1, voters[1]), Shard(1, 0, 200, 1, voters[1]), Shard(3, 200, HASH_SPACE, 1, voters[3])
+        self.context = context = Mock(node="own", replicas={}, connected={f"n{number}" for number in range(5)})
+        context.router.map = ShardMap(MapState(1, 9, shards))
+        context.metadata.current.placement.replication_factor = 3
+        record = Held(Shard(2, 100, HASH_SPACE, 1, ()), 0, 5, Configuration(()), 2, lost=5, reserve=True, labels=(label,))
+        self.aside = Mock(retired=lambda: [(2, record)], is_moving=lambda shard: is_moving, lacks_room=is_full)
+        self.witnesses = Witnesses(context, Mock(), Mock(), Mock())
+        self.custody = Custody(context, Mock(lost={}, narrowing={}), self.aside, self.witnesses, Mock())
+        self.custody.begin_round(0)
+
+    def destroys_after_a_round(self):
+        for (node, query), _ in self.context.turn.send_now.call_args_list:
+            if (letter := self.letters[query.shard][int(node[1])]) != "-":
+                self.witnesses.on_reply(node, RESPONSES[letter](query), 0)
+        self.context.turn.reset_mock()
+        self.custody.begin_round(0)
+        return self.aside.destroy.called
+
+
+CASES = {
+    "three witnesses": (("YYY",), {}, True),
+    "three of five voters": (("YYYN-",), {}, True),
+    "a silent voter": (("YY-",), {}, False),
+    "a lagging voter": (("YYN",), {}, False),
+    "a shard with only two voters": (("YY",), {}, False),
+    "no witness for the first range": (("---", "YYY"), {}, False),
+    "too few witnesses for the last range": (("YYY", "YYN"), {}, False),
+    "a full disk that blocks a replacement": (("YY-",), {"is_full": True, "is_moving": True}, True),
+    "a minority despite that full disk": (("YN-",), {"is_full": True, "is_moving": True}, False),
+    "a full disk alone": (("YY-",), {"is_full": True}, False),
+    "a replacement alone": (("YY-",), {"is_moving": True}, False),
+    "voters of release 0.4": (("OOO",), {}, True),
+    "voters of both releases": (("YOO",), {}, True),
+    "an older voter with a gap": (("OOG",), {}, False),
+    "older voters beside a silent one": (("OOO-",), {}, False),
+    "older voters beside a lagging one": (("OOON",), {}, False),
+    "older voters of a recovered shard": (("OOO",), {"first_id": IDS_SKIPPED}, False),
+    "older voters and a label from a later timeline": (("OOO",), {"label": replace(LABEL, line=7)}, False),
+}
+
+
+@pytest.mark.parametrize(("letters", "options", "expected"), CASES.values(), ids=CASES)
+def test_a_copy_is_destroyed_once_enough_other_nodes_cover_each_of_its_ranges(letters, options, expected):
+    assert Node(*letters, **options).destroys_after_a_round() == expected
+
+
+def test_responses_of_different_rounds_do_not_add_up():
+    node = Node("YY-")
+    assert not node.destroys_after_a_round()
+    node.letters[1] = "-YY"
+    assert not node.destroys_after_a_round()
+    node.letters[1] = "YYY"
+    assert node.destroys_after_a_round()
+
+
+def test_a_voter_that_cannot_decode_the_query_is_not_asked():
+    node = Node("YYY")
+    node.witnesses.knows_copies = lambda peer: peer != "n1"
+    node.context.turn.reset_mock()
+    node.custody.begin_round(0)
+    assert {peer for (peer, _), _ in node.context.turn.send_now.call_args_list} == {"n0", "n2"}
+    assert not node.destroys_after_a_round()

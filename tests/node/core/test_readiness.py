@@ -1,0 +1,87 @@
+"""Tests for the decision whether a node is ready: from a table of observations, and in simulated clusters."""
+
+import pytest
+
+from cluster.foundation.session.operations import Kind
+from cluster.node.core.readiness import PATIENCE, Observation, Readiness, Status, observe
+from tests.node.core.world import tallies
+
+ALONE, WELL = Observation(in_contact=False), Observation(in_contact=True)
+BEHIND, BLOCKED, PROBED, CUT_OFF = (WELL._replace(**{name: True}) for name in ("behind", "blocked", "probed", "cut_off"))
+READY, NO_LEADER, CATCHING_UP = Status.READY, Status.NO_LEADER, Status.CATCHING_UP
+TIMEOUT_MS = 1_000
+
+HISTORIES = {  # steps of (election timeouts since the start, observation, status)
+    "a node without contact never becomes ready": [(0, ALONE, NO_LEADER), (999, ALONE, NO_LEADER)],
+    "a new cluster is ready with its first leaders": [(0, ALONE, NO_LEADER), (1, BLOCKED, CATCHING_UP), (1.1, WELL, READY)],
+    "catching up may take any time": [(0, BEHIND, CATCHING_UP), (999, BEHIND, CATCHING_UP), (999, WELL, READY)],
+    "contact that is lost while catching up": [(0, BEHIND, CATCHING_UP), (1, ALONE, NO_LEADER), (2, BEHIND, CATCHING_UP)],
+    "a lost shard delays a start": [
+        (0, BLOCKED, CATCHING_UP),
+        (PATIENCE - 1, BLOCKED, CATCHING_UP),
+        (PATIENCE, BLOCKED, READY),
+    ],
+    "that delay counts from the first contact": [(0, ALONE, NO_LEADER), (99, BLOCKED, CATCHING_UP)],
+    "a probe without a sequel": [(0, PROBED, CATCHING_UP), (0.9, PROBED, CATCHING_UP), (1, PROBED, READY)],
+    "a probe followed by entries": [(0, BLOCKED, CATCHING_UP), (5, BLOCKED, CATCHING_UP), (5.1, PROBED, CATCHING_UP)],
+    "a ready node may lag or lose a shard": [(0, WELL, READY), (1, BEHIND, READY), (2, BLOCKED, READY), (999, BLOCKED, READY)],
+    "elections in all shards": [
+        (0, WELL, READY),
+        (99, ALONE, READY),
+        (102, WELL, READY),
+        (108, ALONE, READY),
+        (112, ALONE, READY),
+    ],
+    "a lost quorum": [(0, WELL, READY), (1, ALONE, READY), (1 + PATIENCE, ALONE, NO_LEADER), (99, BLOCKED, READY)],
+    "a partition": [(0, WELL, READY), (1, CUT_OFF, Status.CUT_OFF), (2, WELL, READY)],
+}
+
+
+@pytest.mark.parametrize("steps", HISTORIES.values(), ids=HISTORIES)
+def test_status_follows_the_observations_until_the_node_stops(steps):
+    readiness = Readiness(TIMEOUT_MS)
+    assert [readiness.update(seen, at * TIMEOUT_MS) for at, seen, _ in steps] == [status for *_, status in steps]
+    readiness.stop()
+    assert {readiness.update(seen, 1_000 * TIMEOUT_MS) for seen in (ALONE, WELL)} == {Status.STOPPING}
+
+
+def becomes_ready(world, node, within_ms):
+    readiness = Readiness(TIMEOUT_MS)
+    world.run_until(lambda: readiness.update(observe(node.core, replicas=True), world.now_ms) is READY, within_ms)
+
+
+@pytest.mark.parametrize("missed", [0, 30])
+@pytest.mark.parametrize("led", [False, True])
+def test_a_restarted_node_is_ready_once_it_has_applied_what_it_missed(missed, led):
+    world, _ = tallies("a", shards=1)
+    leader, shard = world.leader("a"), world.shard_of("a")
+    node = leader if led else world.others(leader)[0]
+    node.crash()
+    client = world.go_on_without(node)
+    for _ in range(missed):
+        client.insist(Kind.SEND, "a", "add", {"amount": 1})
+    world.run(3 * TIMEOUT_MS)
+    committed = world.leader("a").core.replicas[shard].raft.commit_index
+    world.delay_ms = lambda sender, receiver, lane: 50.0
+    node.boot()
+    becomes_ready(world, node, 4 * TIMEOUT_MS)
+    assert node.core.replicas[shard].applied >= committed
+
+
+def test_a_node_without_its_peers_is_not_in_contact():
+    world, _ = tallies("a", shards=1)
+    for node in world.nodes.values():
+        node.crash()
+    node.boot()
+    world.run(3 * TIMEOUT_MS)
+    assert not observe(node.core, replicas=True).in_contact
+
+
+def test_the_only_replica_of_a_lost_shard_becomes_ready():
+    world, _ = tallies("a", nodes=5, shards=1)
+    survivor, *lost = world.holders(world.shard_of("a"))
+    for node in (survivor, *lost):
+        node.crash()
+    survivor.boot()
+    becomes_ready(world, survivor, 2 * PATIENCE * TIMEOUT_MS)
+    assert observe(survivor.core, replicas=True).blocked

@@ -1,0 +1,84 @@
+"""Tests for the metrics that a real node exports."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import urllib.request
+from pathlib import Path
+from types import SimpleNamespace
+
+from prometheus_client import CollectorRegistry, generate_latest
+from prometheus_client.parser import text_string_to_metric_families
+
+from chaos.live.load import LEDGER
+from chaos.live.processes import LiveCluster, until
+from cluster.node.monitoring.call_times import CallTimes
+from cluster.node.telemetry.labelled_metrics import LABELLED
+from cluster.node.telemetry.metrics import COUNTERS, GAUGES
+from cluster.node.telemetry.prometheus import NodeCollector
+from tests.listening import TIMEOUT_S
+from tests.node.transport.recorder import free_port
+
+
+def read(port: int) -> dict[str, float]:
+    with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=TIMEOUT_S) as answer:
+        families = text_string_to_metric_families(answer.read().decode())
+        samples = [sample for family in families for sample in family.samples]
+        return {sample.name: sample.value for sample in samples if sample.name not in LABELLED}
+
+
+def test_prometheus_can_add_up_and_rank_what_it_reads() -> None:
+    """One NaN makes a sum of all nodes NaN, and percentiles need a last bucket of this spelling."""
+    node_metrics = SimpleNamespace(latest={"moot_nodes_alive": 3, "moot_archive_lag_seconds": math.nan, "moot_fsyncs_total": 7})
+    node_metrics.labelled = SimpleNamespace(
+        latest={"moot_shard_commands_total": {"3": 5}, "moot_peer_silence_seconds": {"n2": 1}}
+    )
+    times = CallTimes()
+    times.note(1e9, 2, 0.0)
+    registry = CollectorRegistry(auto_describe=False)
+    registry.register(NodeCollector(node_metrics, times))  # type: ignore[arg-type]
+    shown = generate_latest(registry).decode()
+    assert 'moot_call_seconds_bucket{le="+Inf"} 2.0' in shown
+    assert "moot_nodes_alive 3.0" in shown
+    assert "moot_fsyncs_total 7.0" in shown
+    assert 'moot_shard_commands_total{shard="3"} 5.0' in shown
+    assert 'moot_peer_silence_seconds{peer="n2"} 1.0' in shown
+    assert "archive" not in shown
+    assert "nan" not in shown.lower()
+
+
+async def test_a_node_tells_what_it_has_and_did(tmp_path: Path) -> None:
+    port = free_port()
+    async with LiveCluster(tmp_path / "cluster", 1, shards=2, settings={"metrics_port": port}) as live:
+        await live.deploy("ledger", LEDGER)
+
+        async def settled() -> dict[str, float] | None:
+            """A new cluster of one runs three commands: its document is created, its node registers, the space is deployed.
+
+            On a busy machine the node registers last.
+            """
+            metrics = await asyncio.to_thread(read, port)
+            return metrics if metrics["moot_commands_applied_total"] == 3 else None
+
+        before = await until(settled, "the node is registered")
+        assert before is not None
+        times = {f"moot_call_seconds_{part}" for part in ("bucket", "count", "sum")}
+        known = {name for name in GAUGES.keys() | COUNTERS.keys() if not name.startswith("moot_archive_")}
+        assert before.keys() == known | times, "without an archive nothing is told of one"
+        async with live.client() as client:
+            await client.create("ledger", "a")
+            for number in range(5):
+                await client.send("ledger", "a", "append", {"number": number})
+        after = await asyncio.to_thread(read, port)
+        assert after["moot_commands_applied_total"] - before["moot_commands_applied_total"] == 6
+        assert after["moot_call_seconds_count"] - before["moot_call_seconds_count"] == 6
+        assert after["moot_call_seconds_sum"] > before["moot_call_seconds_sum"]
+        assert after["moot_fsyncs_total"] > before["moot_fsyncs_total"]
+        assert (after["moot_shards_held"], after["moot_shards_led"], after["moot_nodes_alive"]) == (3, 3, 1)
+        assert after["moot_documents_in_memory"] >= 1
+        assert min(after["moot_memory_bytes"], after["moot_disk_free_bytes"]) > 0
+        counters = await live.ask(live.nodes[0], "GetCounters")
+        assert counters.node_id == live.nodes[0].node_id
+        assert counters.metrics["moot_commands_applied_total"] == after["moot_commands_applied_total"]
+        assert sum(each.count for each in counters.calls) == after["moot_call_seconds_count"]

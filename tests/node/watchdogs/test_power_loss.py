@@ -1,0 +1,26 @@
+"""Tests that a node distinguishes a power loss from a process crash and from a reboot after a clean shutdown."""
+
+import pytest
+
+from cluster.node.watchdogs.power_loss import POWER_FILE, PowerLossDetector
+
+
+@pytest.mark.parametrize(
+    ("first", "stops", "second", "lost_before"),
+    [("a", False, "a", 0), ("a", True, "b", 0), ("a", False, "b", 2), ("", False, "", 2), ("", True, "", 0)],
+    ids=["crash", "reboot", "power loss", "crash without boot ids", "stop without boot ids"],
+)
+def test_only_a_power_loss_is_remembered(tmp_path, first, stops, second, lost_before):
+    detector = PowerLossDetector(tmp_path, 1, first)
+    assert detector.lost_before == 0
+    if stops:
+        detector.stopped()
+    detector = PowerLossDetector(tmp_path, 2, second)
+    assert detector.lost_before == lost_before
+    detector.stopped()
+    assert PowerLossDetector(tmp_path, 3, "c").lost_before == lost_before
+
+
+def test_a_damaged_file_counts_as_a_power_loss(tmp_path):
+    (tmp_path / POWER_FILE).write_bytes(b"{garbage")
+    assert PowerLossDetector(tmp_path, 7, "a").lost_before == 7

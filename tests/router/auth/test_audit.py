@@ -1,0 +1,66 @@
+"""Tests for the audit log of admin calls in a secure cluster."""
+
+from __future__ import annotations
+
+import logging
+
+import pytest
+
+from cluster.router.auth import audit
+
+
+def test_whoever_watches_a_cluster_does_not_fill_the_log(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.INFO, "cluster.audit")
+    calls = [
+        ("GetStatus", "ok"),
+        ("GetStatus", "ok"),
+        ("GetStatus", "PERMISSION_DENIED"),
+        ("DeploySpace", "ok"),
+        ("DeploySpace", "ok"),
+    ]
+    for method, outcome in calls:
+        audit.admin_call("wendy@staff", "10.0.0.7", method, {}, outcome)
+    audit.admin_call("wendy@staff", "10.0.0.8", "GetStatus", {}, "ok")
+    assert len(caplog.records) == 5
+
+
+def test_a_caller_who_goes_on_watching_has_a_line_every_ten_minutes() -> None:
+    looks, caller = audit.Looks(), ("wendy@staff", "10.0.0.7", "GetStatus")
+    assert [looks.is_new(caller, now_s) for now_s in (100.0, 101.0, 699.0, 700.0, 701.0)] == [True, False, False, True, False]
+
+
+def test_callers_are_forgotten_when_there_are_too_many() -> None:
+    looks = audit.Looks()
+    for number in range(3 * audit.CALLERS_KEPT_MAX):
+        assert looks.is_new((f"user{number}@staff", "10.0.0.7", "GetStatus"), 100.0)
+    assert len(looks._until_s) <= audit.CALLERS_KEPT_MAX
+
+
+def test_a_line_names_the_spaces_that_a_token_is_for(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.INFO, "cluster.audit")
+    audit.admin_call("olga@staff", "10.0.0.7", "CreateToken", {"principal": "ann@acme", "spaces": ["chat", "polls"]}, "ok")
+    assert '"target": "ann@acme chat,polls"' in caplog.text
+
+
+def test_refusals_do_not_fill_the_log_and_hide_no_failed_proofs(
+    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    caplog.set_level(logging.INFO, "cluster.audit")
+    now_s = 1_000.0
+    monkeypatch.setattr(audit.time, "monotonic", lambda: now_s)
+    for number in range(1_000):
+        audit.refused("mallory@acme", "Read", f"chat/{number}")
+        audit.admin_call("mallory@acme", "10.0.0.7", "DeploySpace", {"space": f"s{number}"}, "PERMISSION_DENIED")
+    audit.failed_proof("10.0.0.7", "Read", "expired")
+    audit.refused_peer("n3", "10.0.0.9", "UNPROVEN")
+    audit.refused_site("10.0.0.9", "https://evil.example")
+    assert len(caplog.records) == audit.REFUSALS_PER_SECOND + 3
+    now_s += 1
+    audit.refused("mallory@acme", "Read", "chat/another")
+    assert f"{2_000 - audit.REFUSALS_PER_SECOND} more refusals" in caplog.text
+
+
+def test_the_key_of_an_erased_document_is_not_logged(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.INFO, "cluster.audit")
+    audit.admin_call("wendy@staff", "10.0.0.7", "EraseDocument", {"document": {"space": "chat", "key": "ann"}}, "ok")
+    assert '"target": "chat"' in caplog.text

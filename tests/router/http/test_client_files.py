@@ -1,0 +1,61 @@
+"""Tests for the browser client as nodes serve it: it is small, built from its modules, and readable in a debugger."""
+
+from __future__ import annotations
+
+import gzip
+import json
+import shutil
+import subprocess
+from pathlib import Path
+from urllib.parse import urljoin
+
+import pytest
+
+from tests.router.http_serving import browsing
+from tests.router.test_client_js import SERVED, STATIC
+
+COMPRESSED_BYTES_MAX = 15_100
+"""Every page waits for it."""
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(shutil.which("npm") is None, reason="npm is not installed; this test builds the client again")
+def test_it_is_built_of_the_modules(tmp_path: Path) -> None:
+    for name in ("package.json", "package-lock.json"):
+        shutil.copy(STATIC / name, tmp_path)
+    shutil.copytree(STATIC / "moot", tmp_path / "moot")
+    for command in ("ci --ignore-scripts --no-audit --no-fund --prefer-offline", "run build"):
+        subprocess.run(["npm", *command.split()], cwd=tmp_path, check=True, capture_output=True)
+    for name in (built.name for built in STATIC.glob("*.min.js*")):
+        assert (tmp_path / name).read_bytes() == (STATIC / name).read_bytes(), "run `make client`"
+
+
+async def test_it_is_sent_compressed_and_only_when_it_is_new() -> None:
+    async with browsing() as browser:
+        asked = {"accept-encoding": "gzip, deflate, br"}
+        sent = await browser.get("/-/moot.js", asked)
+        assert sent.headers["content-encoding"] == "gzip"
+        assert gzip.decompress(sent.body) == SERVED.read_bytes()
+        assert len(sent.body) < COMPRESSED_BYTES_MAX
+        assert (await browser.get("/-/moot.js", {**asked, "if-none-match": sent.headers["etag"]})).status == 304
+        plain = await browser.get("/-/moot.js")
+        assert (plain.body, plain.headers["cache-control"]) == (SERVED.read_bytes(), "no-cache")
+        version = plain.headers["etag"].strip('"')
+        for wanted, kept in ((version, True), (sent.headers["etag"].strip('"'), True), ("older", False)):
+            named = await browser.get(f"/-/moot.js?v={wanted}", asked)
+            assert ("immutable" in named.headers["cache-control"], named.body) == (kept, sent.body)
+
+
+async def test_a_debugger_finds_the_modules() -> None:
+    async with browsing() as browser:
+        script = (await browser.get("/-/moot.js")).body.decode()
+        place = urljoin("/-/moot.js", script.rpartition("//# sourceMappingURL=")[2].strip())
+        sources = json.loads((await browser.get(place)).body)["sources"]
+        assert "moot/moot.js" in sources
+        for source in sources:
+            assert (await browser.get(urljoin(place, source))).body == (STATIC / source).read_bytes()
+
+
+async def test_a_browser_that_asks_for_an_icon_has_no_error_to_show() -> None:
+    async with browsing() as browser:
+        assert (await browser.get("/favicon.ico")).status == 204

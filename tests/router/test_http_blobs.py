@@ -1,0 +1,106 @@
+"""Tests for serving a document's blobs over HTTP: who may read them, and how pages embed them."""
+
+from __future__ import annotations
+
+import json
+import os
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+from cluster.documents.state.values.blob import Blob, as_sent
+from cluster.examples import album
+from cluster.foundation.session.operations import Failure, Kind, Operation, Reply
+from cluster.router import Limits
+from cluster.router.auth.identity import InsecureHeader
+from cluster.router.http.app import HttpEdge
+from cluster.router.http.guard import Message
+from cluster.router.http.watch import Watches
+from cluster.shard.storage.files import PART_BYTES
+from tests.router.echo_backend import EchoBackend
+from tests.router.http_serving import Answered, Browser, browsing
+
+ALBUM = Path(album.__file__).read_text()
+PICTURE = Blob(bytes(range(256)) * 1000, "image/png")
+
+
+def send(browser: Browser, channel: str, payload: object, who: str = "alice@acme") -> None:
+    node = browser.backend.node
+    replies: list[Any] = []
+    operation = Operation(1, Kind.SEND.value, "album", "wall", who, channel, json.dumps(payload).encode(), os.urandom(16))
+    node.submit(node.open_stream(replies.extend), [operation], [])
+    node.run()
+    assert replies[0].failure is None, replies[0].failure
+
+
+async def got(browser: Browser, hash: str, who: str = "alice@acme", **headers: str) -> Answered:
+    browser.who = who
+    return await browser.get(f"/album/wall/-blob/{hash}", {name.replace("_", "-"): value for name, value in headers.items()})
+
+
+async def test_a_picture_is_given_to_whom_it_is_shown_and_is_nothing_to_everybody_else() -> None:
+    async with browsing() as browser:
+        browser.backend.deploy("album", ALBUM)
+        browser.backend.create("album", "wall", "alice@acme")
+        send(browser, "hang", {"picture": as_sent(PICTURE)})
+        shown = await got(browser, PICTURE.hash)
+        assert (shown.status, shown.headers["content-type"], shown.body) == (200, "image/png", PICTURE.data)
+        hidden, absent = [await got(browser, hash, "bob@acme") for hash in (PICTURE.hash, Blob(b"never").hash)]
+        assert (hidden.status, hidden.body) == (404, absent.body)
+        missing = await browser.get(f"/album/none/-blob/{PICTURE.hash}")
+        assert missing.body == absent.body
+        send(browser, "show", {"hash": PICTURE.hash})
+        seen = await got(browser, PICTURE.hash, "bob@acme")
+        assert seen.body == PICTURE.data
+        again = await got(browser, PICTURE.hash, "bob@acme", if_none_match=seen.headers["etag"])
+        assert (again.status, again.body) == (304, b"")
+        part = await got(browser, PICTURE.hash, range="bytes=256-")
+        assert (part.status, part.headers["content-range"]) == (206, "bytes 256-255999/256000")
+        assert part.body == PICTURE.data[256:]
+        assert (await browser.request("HEAD", f"/album/wall/-blob/{PICTURE.hash}")).headers["content-length"] == "256000"
+
+
+async def test_a_file_that_a_browser_could_run_is_saved_instead() -> None:
+    async with browsing() as browser:
+        browser.backend.deploy("album", ALBUM)
+        browser.backend.create("album", "wall", "alice@acme")
+        for media_type in ("text/html", "image/svg+xml", "text/javascript", "application/pdf"):
+            script = Blob(b"<script>alert(1)</script>", media_type)
+            send(browser, "hang", {"picture": as_sent(script)})
+            answer = await got(browser, script.hash)
+            assert answer.headers["content-type"] == "application/octet-stream"
+            assert answer.headers["content-disposition"].startswith("attachment;")
+            assert answer.headers["x-content-type-options"] == "nosniff"
+            send(browser, "take_down", {"hash": script.hash})
+
+
+async def test_what_can_not_be_a_hash_is_a_path_like_any_other() -> None:
+    async with browsing() as browser:
+        browser.backend.deploy("album", ALBUM)
+        browser.backend.create("album", "wall", "alice@acme")
+        for path in ("-blob/", "-blob/tea", "-blob/" + "A" * 64, "-blob/" + "a" * 64 + "/x", "-blobs/" + "a" * 64):
+            assert (await browser.get(f"/album/wall/{path}")).status == 404
+        assert (await browser.post(f"/album/wall/-blob/{PICTURE.hash}")).status == 404
+
+
+async def test_a_file_whose_rest_cannot_be_read_is_cut_off() -> None:
+    """The error was sent as a second response. Over HTTP/2 its text went on the stream of the file, which then ended."""
+    outcomes = [Reply(1, payload=b'{"size":5000000,"media_type":"video/mp4"}'), Reply(2, payload=bytes(PART_BYTES))]
+    sent: list[Message] = []
+
+    async def run(*_: object, **__: object) -> Reply | Failure:
+        return outcomes.pop(0) if outcomes else Failure("UNAVAILABLE", "no leader", True, "no")
+
+    async def receive() -> Message:
+        return {"type": "http.request"}
+
+    async def take(message: Message) -> None:
+        sent.append(message)
+
+    calls: Any = SimpleNamespace(run=run, traced=lambda _: "")
+    path = f"/album/wall/-blob/{PICTURE.hash}"
+    scope = {"type": "http", "method": "GET", "path": path, "raw_path": path.encode(), "query_string": b"as=ann"}
+    edge = HttpEdge(calls, InsecureHeader("127.0.0.1"), Watches(EchoBackend(), Limits()))
+    await edge(scope | {"headers": [], "client": ("127.0.0.1", 1)}, receive, take)
+    assert [each["status"] for each in sent if "status" in each] == [200]
+    assert sent[-1]["more_body"], "the server cuts off an answer without an end"

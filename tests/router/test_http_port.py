@@ -1,0 +1,180 @@
+"""Tests that HTTP/1.1 and HTTP/2 on the gRPC port have the same responses and protections as on a dedicated port."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import AsyncExitStack
+
+import h2.config
+import h2.connection
+import h2.events
+import pytest
+from grpc import aio
+
+from cluster.errors import Unavailable
+from cluster.router.server import Gateway
+from cluster.router.sessions.session import Dependencies
+from cluster.v1 import documents_pb2 as wire
+from tests.router.http.test_watch import watching
+from tests.router.http_serving import NOW_MS, TIMEOUT_S, Browser, MemoryBackend
+from tests.router.serving import SESSION, serving
+
+SOURCE = '''"""A page."""
+from cluster import Command, Document, Principal, Request, Response, anyone, field, on, read
+
+
+class Page(Document):
+    """A page that counts."""
+
+    count: int = field.public(default=0)
+
+    @read.gate
+    def enter(self, who: Principal) -> bool:
+        return True
+
+    @read.http("/")
+    def show(self, who: Principal) -> str:
+        return f"{who} sees {self.count}"
+
+    @read.http("/page")
+    def page(self, who: Principal) -> Response:
+        return Response("<p>here</p>", media_type="text/html")
+
+    @on.http("/add")
+    def add(self, ctx: Command, request: Request) -> int:
+        self.count += 1
+        return self.count
+'''
+
+
+@pytest.fixture
+async def browser():  # type: ignore[no-untyped-def]
+    backend = MemoryBackend()
+    backend.deploy("pages", SOURCE)
+    backend.create("pages", "a", "alice@acme")
+    gateway = Gateway(backend, clock_ms=lambda: NOW_MS, dependencies=lambda: Dependencies(nodes=["10.0.0.2:7400"]))
+    port = await gateway.start()
+    yield Browser(port, backend)
+    await gateway.stop()
+
+
+async def over_http2(port: int, path: str, body: bytes = b"", **headers: str) -> tuple[str, bytes]:
+    """What `curl --http2-prior-knowledge` does. body: sent when the server wants it."""
+    client = h2.connection.H2Connection(h2.config.H2Configuration(client_side=True))
+    client.initiate_connection()
+    authority = headers.pop("authority", f"127.0.0.1:{port}")
+    named = [(":method", "POST" if body else "GET"), (":scheme", "http"), (":path", path), (":authority", authority)]
+    client.send_headers(1, [*named, *((name.replace("_", "-"), value) for name, value in headers.items())], end_stream=not body)
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    writer.write(client.data_to_send())
+    status, body = "", b""
+    async with asyncio.timeout(20):
+        while True:
+            for event in client.receive_data(await reader.read(65_536)):
+                if isinstance(event, h2.events.InformationalResponseReceived):
+                    client.send_data(1, body, end_stream=True)
+                elif isinstance(event, h2.events.ResponseReceived):
+                    status = dict(event.headers)[b":status"].decode()
+                elif isinstance(event, h2.events.DataReceived):
+                    body += event.data
+                elif isinstance(event, h2.events.StreamEnded):
+                    writer.close()
+                    return status, body
+            writer.write(client.data_to_send())
+
+
+async def test_one_port_speaks_grpc_http1_and_http2(browser: Browser) -> None:
+    assert (await browser.get("/pages/a/")).body == b"alice@acme sees 0"
+    assert (await browser.post("/pages/a/add")).body == b"1"
+    assert await over_http2(browser.port, "/pages/a/", moot_principal="bob@acme") == ("200", b"bob@acme sees 1")
+    async with aio.insecure_channel(f"127.0.0.1:{browser.port}") as channel:
+        read = channel.unary_unary(
+            "/cluster.v1.DocumentService/Read", wire.ReadRequest.SerializeToString, wire.ReadResponse.FromString
+        )
+        request = wire.ReadRequest(document=wire.Document(space="pages", key="a"))
+        assert (await read(request, metadata=(("moot-principal", "bob@acme"),))).view == b'{"count":1}'
+
+
+async def test_over_http2_too_a_body_may_wait_until_it_is_wanted(browser: Browser) -> None:
+    said = {"expect": "100-continue", "moot_principal": "bob@acme"}
+    assert await over_http2(browser.port, "/pages/a/add", b"{}", **said) == ("200", b"1")
+    assert (await over_http2(browser.port, "/pages/a/", **said))[0] == "200"
+
+
+async def test_parts_of_files_are_sent_over_http2_too(browser: Browser) -> None:
+    part = await over_http2(browser.port, "/pages/a/", moot_principal="bob@acme", range="bytes=0-2")
+    assert part == ("206", b"bob")
+
+
+async def test_grpc_web_is_no_grpc(browser: Browser) -> None:
+    """Its clients read no trailers, and would wait for their answer in the body."""
+    path, kind = "/cluster.v1.DocumentService/Read", "application/grpc-web+proto"
+    refused = await browser.post(path, b"\0\0\0\0\0", {"content-type": kind})
+    assert (refused.status, refused.reason) == (400, "INVALID_REQUEST")
+    assert "gRPC-Web" in refused.error["message"]
+    expecting = {"expect": "100-continue", "content_type": kind, "moot_principal": "bob@acme"}
+    assert (await over_http2(browser.port, path, b"\0\0\0\0\0", **expecting))[0] == "400"
+
+
+async def test_a_page_may_go_on_at_other_nodes_also_when_the_browser_has_it_already(browser: Browser) -> None:
+    first = await browser.get("/pages/a/page")
+    again = await browser.get("/pages/a/page", {"if-none-match": first.headers["etag"]})
+    assert (first.status, again.status) == (200, 304)
+    for answer in (first, again):
+        assert "connect-src 'self' blob: data: ws://10.0.0.2:7400" in answer.headers["content-security-policy"]
+
+
+async def test_other_sites_are_kept_out_in_both_versions(browser: Browser) -> None:
+    """A foreign name that resolves to this machine (DNS rebinding), and a foreign page."""
+    assert (await browser.get("/pages/a/", {"host": "evil.example"})).reason == "PERMISSION_DENIED"
+    assert (await browser.get("/pages/a/", {"origin": "http://evil.example"})).reason == "PERMISSION_DENIED"
+    assert (await over_http2(browser.port, "/pages/a/", authority="evil.example", moot_principal="a@b"))[0] == "403"
+    assert (await over_http2(browser.port, "/pages/a/", origin="http://evil.example", moot_principal="a@b"))[0] == "403"
+
+
+async def test_those_who_came_first_are_told_when_the_gateway_stops() -> None:
+    """They come together, while HTTP is being loaded."""
+    backend = MemoryBackend()
+    backend.deploy("pages", SOURCE)
+    backend.create("pages", "a", "alice@acme")
+    gateway = Gateway(backend, clock_ms=lambda: NOW_MS)
+    alice = Browser(await gateway.start(), backend)
+    async with AsyncExitStack() as stack:
+        openings = [stack.enter_async_context(watching(alice, "/pages/a/-watch")) for _ in range(4)]
+        streams = await asyncio.gather(*openings)
+        for stream in streams:
+            await stream.next()
+        stopping = asyncio.create_task(gateway.stop(grace_ms=600_000))
+        async with asyncio.timeout(TIMEOUT_S):
+            for stream in streams:
+                with pytest.raises(EOFError):
+                    await stream.next()
+        await stopping
+
+
+async def test_a_port_that_is_taken_is_an_error_with_its_address_and_the_reason(browser: Browser) -> None:
+    with pytest.raises(Unavailable, match=f"127.0.0.1:{browser.port}: .*address already in use"):
+        await Gateway(browser.backend, port=browser.port).start()
+
+
+async def test_a_program_that_asks_for_the_server_of_grpcio_is_served() -> None:
+    async with serving(grpc_server="grpcio") as caller:
+        call = caller.stream()
+        await call.write(wire.SessionRequest(open=wire.Open(session=SESSION)))
+        assert (await call.read()).HasField("opened")
+
+
+async def test_a_gateway_is_where_clients_are_sent_and_where_they_always_came(caplog: pytest.LogCaptureFixture) -> None:
+    backend = MemoryBackend()
+    gateway = Gateway(backend, also=("127.0.0.2",), clock_ms=lambda: NOW_MS)
+    port = await gateway.start()
+    for host in ("127.0.0.1", "127.0.0.2"):
+        _, writer = await asyncio.open_connection(host, port)
+        writer.close()
+    other = Gateway(backend, "127.0.0.3", port, also=("127.0.0.2",), clock_ms=lambda: NOW_MS)
+    assert await other.start() == port, "without the further address, which is taken"
+    assert "127.0.0.2" in caplog.text
+    for each in (gateway, other):
+        await each.stop()
+    with pytest.raises(ConnectionRefusedError):
+        await asyncio.open_connection("127.0.0.2", port)

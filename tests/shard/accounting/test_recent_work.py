@@ -1,0 +1,105 @@
+"""Tests that a node attributes its recent CPU time to the work that used it, and discards older data."""
+
+from __future__ import annotations
+
+import math
+
+import pytest
+
+from cluster.documents.runtime import Code, Outcome
+from cluster.shard.accounting.recent_work import NAMES_MAX, SLICE_S, SLICES, Part, RecentWork
+from cluster.shard.model.entries import CommandKind, LogCommand
+
+HOT, CALM = ("burn", "hot"), ("burn", "calm")
+
+
+class Measured:
+    """Work on a clock that only it moves."""
+
+    def __init__(self, cpu_s: float = math.inf) -> None:
+        self.now_s = 100.0
+        self.work = RecentWork(lambda: self.now_s, lambda: cpu_s)
+
+    def run(self, document: tuple[str, str], took_s: float, steps: dict[str, int]) -> None:
+        """One message of each principal, with so many steps."""
+        began_s, self.now_s = self.now_s, self.now_s + took_s
+        commands = [
+            LogCommand(int(CommandKind.SEND), *document, "spin", b"{}", principal, b"", 0, 0, b"") for principal in steps
+        ]
+        self.work.ran(began_s, document, commands, [Outcome(Code.BUDGET, b"{}", steps=count) for count in steps.values()])
+
+    def read(self, document: tuple[str, str], took_s: float, principal: str) -> None:
+        began_s, self.now_s = self.now_s, self.now_s + took_s
+        self.work.read(began_s, document, principal)
+
+    def by(self, place: int) -> dict[object, float]:
+        return {name: pytest.approx(took_s) for name, took_s in self.work.summary().most(lambda part: part[place], 9)}
+
+
+def test_a_batch_counts_for_those_whose_handlers_used_it() -> None:
+    measured = Measured()
+    measured.run(HOT, 1.0, {"ann@acme": 0, "eve@acme": 999_700, "ben@acme": 0})
+    measured.run(CALM, 0.0005, {"ben@acme": 50, "ann@acme": 50})
+    measured.read(CALM, 0.25, "rita@acme")
+    assert measured.by(1) == {"eve@acme": 0.9998, "rita@acme": 0.25, "ann@acme": 0.0001, "ben@acme": 0.0001 + 0.0005}
+    assert measured.by(0) == {HOT: 1.0, CALM: 0.2505}
+    longest = measured.work.summary().longest
+    assert longest is not None
+    assert longest[1] == (HOT, "eve@acme", False)
+
+
+def test_what_is_over_is_forgotten() -> None:
+    measured = Measured()
+    measured.run(HOT, 1.0, {"eve@acme": 1_000_000})
+    measured.work.turned(1.0)
+    measured.now_s += (SLICES - 1) * SLICE_S
+    measured.read(CALM, 0.1, "ann@acme")
+    found = measured.work.summary()
+    assert (found.busy_s, set(found.parts)) == (1.0, {(HOT, "eve@acme", False), (CALM, "ann@acme", True)})
+    measured.now_s += SLICE_S
+    found = measured.work.summary()
+    assert (found.busy_s, set(found.parts)) == (0.0, {(CALM, "ann@acme", True)})
+    measured.now_s += SLICES * SLICE_S
+    found = measured.work.summary()
+    assert (found.window_s, found.parts, found.longest) == (0.0, {}, None)
+
+
+def test_of_many_documents_those_with_most_work_are_kept() -> None:
+    measured = Measured()
+    measured.run(HOT, 0.5, {"eve@acme": 1_000_000})
+    for number in range(20 * NAMES_MAX):
+        measured.read(("burn", str(number)), 0.0001, "ann@acme")
+        measured.read(("calm", "one"), 0.0001, f"user{number}@acme")
+    parts: dict[Part, float] = measured.work.summary().parts
+    assert len(parts) <= 2 * NAMES_MAX
+    assert parts[(HOT, "eve@acme", False)] == pytest.approx(0.5)
+    assert measured.by(1)["ann@acme"] == pytest.approx(0.0001 * 20 * NAMES_MAX), "whatever is read"
+    spaces = dict(measured.work.summary().most(lambda part: part[0][0], 9))
+    assert spaces["calm"] == pytest.approx(0.0001 * 20 * NAMES_MAX), "whoever reads it"
+
+
+def test_nobody_is_blamed_while_the_machine_stands_still() -> None:
+    measured = Measured(cpu_s=0.002)
+    measured.read(CALM, 5.0, "ann@acme")
+    assert measured.work.summary().longest == (0.002, (CALM, "ann@acme", True))
+
+
+def test_a_simulation_notes_nothing() -> None:
+    work = RecentWork()
+    work.read(work.clock(), HOT, "ann@acme")
+    assert work.summary().parts == {}
+
+
+def test_each_handler_has_its_share_of_a_batch_and_nothing_that_came_after_it() -> None:
+    measured = Measured()
+    channels = {"spin": 999_800, "look": 0}
+    commands = [LogCommand(int(CommandKind.SEND), *HOT, channel, b"{}", "eve@acme", b"", 0, 0, b"") for channel in channels]
+    measured.now_s += 1.0
+    measured.work.ran(measured.now_s - 1.0, HOT, commands, [Outcome(Code.OK, b"", steps=steps) for steps in channels.values()])
+    measured.work.ran(measured.now_s - 0.5, HOT, commands[-1:])
+    measured.now_s += SLICE_S
+    measured.run(CALM, 0.0005, {"ben@acme": 50, "ann@acme": 50})
+    assert measured.work.summary().handlers == {
+        ("burn", "spin"): (pytest.approx(0.9999 + 0.0005), 3),
+        ("burn", "look"): (pytest.approx(0.0001), 1),
+    }

@@ -1,0 +1,117 @@
+"""Tests that offloading removes a document only if it matches the pack, and that reloading never overwrites newer state."""
+
+from __future__ import annotations
+
+import msgspec
+
+from cluster.foundation.session.operations import Kind
+from cluster.shard.apply.cold_storage import shelve_command, unshelve_command
+from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.document import decode_record
+from cluster.shard.model.entries import LogCommand
+from cluster.shard.persistence.last_rows import last_row
+from cluster.shard.reads.totals import Totals
+from tests.node.core.tally import session_id
+from tests.shard.parts import TALLY, Parts
+
+
+def shelved(parts: Parts, cluster: bytes = b"") -> tuple[LogCommand, LogCommand]:
+    """The commands that shelve the document as it is now, and bring it back."""
+    live = parts.live("a")
+    body = live.record()
+    return shelve_command(live.id, decode_record(body), "cold/1", cluster), unshelve_command(live.id, body, TALLY)
+
+
+def created() -> Parts:
+    parts = Parts()
+    parts.apply(parts.create("a"), parts.add("a", 1, session=session_id(1), sequence=1))
+    return parts
+
+
+def test_a_document_comes_back_as_it_was_but_for_the_last_entry() -> None:
+    parts = created()
+    before, (away, back) = decode_record(parts.live("a").record()), shelved(parts)
+    parts.replay(away)
+    stub = decode_record(parts.live("a").record())
+    assert (stub.pack, stub.state, stub.index, stub.chain) == ("cold/1", b"", before.index, before.chain)
+    assert parts.cache.peek("tally", "a") is None
+    parts.replay(back)
+    after = decode_record(parts.live("a").record())
+    assert after.applied_through == parts.index
+    assert (after.state, after.sessions, after.index, after.chain) == (
+        before.state,
+        before.sessions,
+        before.index,
+        before.chain,
+    )
+
+
+def test_what_has_changed_since_it_was_packed_stays() -> None:
+    parts = created()
+    away, _ = shelved(parts)
+    parts.apply(parts.add("a", 1))
+    parts.replay(away)
+    assert parts.live("a").alive
+
+
+def test_a_second_leader_that_brings_a_document_back_replaces_nothing_newer() -> None:
+    parts = created()
+    away, back = shelved(parts)
+    parts.replay(away)
+    parts.replay(back)
+    parts.apply(parts.add("a", 1))
+    newer = parts.live("a").record()
+    parts.replay(back)
+    assert parts.live("a").record() == newer
+
+
+def test_a_document_that_leaves_and_comes_back_in_one_turn_keeps_its_whole_history() -> None:
+    twin = created()
+    twin.apply(twin.add("a", 1))
+    live = twin.live("a")
+    row = last_row(twin.history, live.id, live.chain)
+    assert row is not None
+    away = shelve_command(live.id, decode_record(live.record()), "cold/1", b"", row.first)
+    back = unshelve_command(live.id, live.record(), TALLY, row)
+
+    parts = created()
+    turn = ReadyBuilder()
+    for command in (parts.add("a", 1), away, back):  # the disk has none of this yet
+        parts.commit([command], turn, awaited=False)
+    parts.engine.write(turn.batch)
+    assert parts.live("a").chain == live.chain
+    kept = list(parts.history.read(live.id, 1, 1, 10))
+    assert kept == list(twin.history.read(live.id, 1, 1, 10))
+
+
+def test_listings_and_aggregates_see_the_last_change_of_a_document_that_was_shelved_in_this_turn() -> None:
+    parts = created()
+    parts.apply(parts.add("a", 1))
+    parts.commit([shelved(parts)[0]], ReadyBuilder(), awaited=False)  # the disk has neither the message nor the stub yet
+
+    page = msgspec.json.decode(parts.read(parts.operation(Kind.LIST, "", "", b"")).payload)
+    assert page["documents"] == [{"key": "a", "epoch": 1, "index": 3}]
+    assert (
+        Totals(parts.cache, parts.records, parts.metadata, parts.programs, float, set())
+        ._stands(parts.metadata.space("tally"), "a")
+        .index
+        == 3
+    )
+
+
+def test_the_log_of_another_cluster_shelves_nothing() -> None:
+    parts = created()
+    away, _ = shelved(parts, b"the lost one")
+    parts.replay(away)
+    assert parts.live("a").alive
+
+
+def test_a_command_that_meets_a_shelved_document_changes_nothing_and_has_it_brought_back() -> None:
+    parts = created()
+    away, _ = shelved(parts)
+    parts.replay(away)
+    stub = parts.live("a").record()
+    replies = parts.apply(parts.create("a"), parts.add("a", 1))
+    assert [(reply.failure.reason, reply.failure.applied) for reply in replies if reply.failure] == [("UNAVAILABLE", "no")] * 2
+    assert parts.live("a").record() == stub
+    assert list(parts.cache.wanted) == [("tally", "a")]

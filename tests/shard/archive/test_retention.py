@@ -1,0 +1,229 @@
+"""Tests for archive retention, which finds expired objects by name and header and keeps all that the retention window needs."""
+
+from __future__ import annotations
+
+from cluster.ids import LogIndex, NodeId, ShardId, Term
+from cluster.shard.archive.bases import BaseEnd
+from cluster.shard.archive.erased import ErasedName
+from cluster.shard.archive.logs import LogPart
+from cluster.shard.archive.names import DAY_MS, BaseName, day_of, pack_name
+from cluster.shard.archive.retention import Needed, needed_for, outlived_markers
+from cluster.shard.map.hashing import HASH_SPACE
+
+NOW_MS = 1_800_000_000_000
+HALF, QUARTER = HASH_SPACE // 2, HASH_SPACE // 4
+
+
+class Bases(dict):
+    """All complete bases of an archive. Those of the system shard are old enough."""
+
+    def __init__(self) -> None:
+        self.add(0, 9, 30)
+        self.add(0, 90, 0)
+
+    def add(
+        self,
+        shard: int,
+        point: int,
+        days_ago: float,
+        through: int = 0,
+        line: int = 0,
+        owns: tuple[int, int] = (0, HASH_SPACE),
+        packs: tuple[str, ...] = (),
+    ) -> BaseName:
+        name = BaseName(ShardId(shard), line, LogIndex(point), NodeId("n1"), 1, len(self))
+        at_ms = int(NOW_MS - days_ago * DAY_MS)
+        self[name] = BaseEnd(1, Term(1), LogIndex(through or point), at_ms, *owns, (LogIndex(1),) * line, packs)
+        return name
+
+    def needed(self, days: int = 14, now_ms: int = NOW_MS) -> Needed | None:
+        return needed_for(days, self, now_ms, {base.shard: base.line for base in sorted(self)})
+
+    def kept(self, *shards: int) -> set[int]:
+        """The points of the bases of these shards that are needed."""
+        needed = self.needed()
+        assert needed is not None
+        return {base.point for base in self if base.shard in shards and needed.has_base(base)}
+
+
+def has_entries(needed: Needed, first: int, last: int, shard: int = 1, line: int = 0) -> bool:
+    return needed.has_log([LogPart(ShardId(shard), (LogIndex(1),) * line, LogIndex(first), LogIndex(last))])
+
+
+def test_the_newest_base_that_is_old_enough_is_kept_with_all_that_follows_it() -> None:
+    bases = Bases()
+    for days_ago in range(30):
+        bases.add(1, 1000 - 10 * days_ago, days_ago)
+    assert min(bases.kept(1)) == 1000 - 140
+    needed = bases.needed()
+    assert needed is not None
+    assert not has_entries(needed, 851, 860)
+    assert has_entries(needed, 851, 861)
+    assert not has_entries(needed, 2001, 2000), "that only tells how far the shard is"
+    assert needed.has_log(
+        [LogPart(ShardId(1), (), LogIndex(1), LogIndex(2)), LogPart(ShardId(1), (), LogIndex(861), LogIndex(861))]
+    )
+
+
+def test_a_base_with_records_that_are_too_new_does_not_count() -> None:
+    """They were written while it was read, perhaps long after its point."""
+    bases = Bases()
+    bases.add(1, 10, 16)
+    bases.add(1, 20, 15, through=25)
+    assert bases.kept(1) == {10, 20}
+    bases.add(1, 25, 14)
+    bases.add(1, 30, 1)
+    assert bases.kept(1) == {25, 30}
+
+
+def test_a_pack_is_kept_while_any_base_or_the_log_behind_the_oldest_may_need_it() -> None:
+    def pack(days_ago: float) -> str:
+        return pack_name(int(NOW_MS - days_ago * DAY_MS), NodeId("n1"), 1, 1, "0" * 32)
+
+    bases = Bases()
+    for point, days_ago, named in ((10, 40, 60), (20, 20, 50), (30, 10, 45), (40, 1, 44)):
+        bases.add(1, point, days_ago, packs=(pack(named),))
+    needed = bases.needed()
+    assert needed is not None
+    assert [needed.has_pack(pack(days_ago)) for days_ago in (60, 50, 45, 44, 43, 24)] == [False, True, True, True, False, False]
+    assert all(needed.has_pack(pack(days_ago)) for days_ago in range(23))
+
+
+def test_an_idle_shard_keeps_its_only_base() -> None:
+    bases = Bases()
+    bases.add(1, 50, 400)
+    assert bases.kept(1) == {50}
+
+
+def test_everything_is_kept_while_a_shard_has_no_base_that_is_old_enough() -> None:
+    """Its past may be in the log of another shard."""
+    bases = Bases()
+    bases.add(1, 10, 40)
+    bases.add(1, 20, 30, owns=(0, HALF))
+    assert bases.needed() is None
+    bases.add(2, 15, 13, owns=(HALF, HASH_SPACE))
+    assert bases.needed() is None
+    bases.add(2, 11, 20, owns=(HALF, HASH_SPACE))
+    assert bases.kept(1, 2) == {20, 11, 15}
+
+
+def test_a_shard_that_was_split_off_lately_needs_the_base_from_before() -> None:
+    bases = Bases()
+    whole = bases.add(1, 10, 40)
+    bases.add(1, 20, 3, owns=(0, HALF))
+    bases.add(2, 15, 3, owns=(HALF, HASH_SPACE))
+    needed = bases.needed()
+    assert needed is not None
+    assert needed.has_base(whole)
+    assert has_entries(needed, 11, 14)
+    assert has_entries(needed, 15, 15, shard=2)
+
+
+def test_a_hole_between_bases_is_found_although_an_older_one_spans_it() -> None:
+    """Shard 3 left shard 2, whose own past must then be kept, too."""
+    bases = Bases()
+    bases.add(1, 10, 40)
+    bases.add(2, 15, 30, owns=(HALF, HALF + QUARTER))
+    assert bases.needed() is None
+    bases.add(3, 16, 30, owns=(HALF + QUARTER, HASH_SPACE))
+    assert bases.needed() is not None
+
+
+def test_what_was_before_a_recovery_is_kept_until_the_shard_has_an_old_base_behind_it() -> None:
+    bases = Bases()
+    bases.add(1, 10, 40)
+    bases.add(1, 20, 13, line=1)
+    assert bases.needed() is None
+    before = bases.add(1, 30, 20)
+    bases.add(1, 15, 15, line=1)
+    needed = bases.needed()
+    assert needed is not None
+    assert not needed.has_base(before)
+    assert not has_entries(needed, 31, 40)
+    assert has_entries(needed, 16, 19, line=1)
+    assert has_entries(needed, 1, 1, line=2)
+
+
+def test_the_base_before_the_newest_stays_a_day_longer() -> None:
+    bases = Bases()
+    bases.add(1, 10, 40)
+    bases.add(1, 20, 14.5)
+    assert bases.kept(1) == {10, 20}
+    bases.add(0, 99, -1)
+    assert bases.needed(now_ms=NOW_MS + DAY_MS).oldest[1].point == 20
+
+
+def test_a_shard_whose_split_was_lost_stands_in_for_no_other() -> None:
+    """Shard 3 took its place, and until its first base its past is in the older base of shard 1."""
+    bases = Bases()
+    bases.add(2, 15, 40, owns=(HALF, HASH_SPACE))
+    bases.add(1, 12, 30, line=1)
+    bases.add(1, 20, 20, line=1, owns=(0, HALF))
+    bases.add(3, 25, 10, line=1, owns=(HALF, HASH_SPACE))
+    assert bases.needed() is None
+
+
+def test_a_shard_that_is_not_in_the_map_covers_no_documents() -> None:
+    """No retained base overlaps shard 2, and shard 3, which took its place, has no base yet."""
+    bases = Bases()
+    bases.add(2, 15, 40, owns=(HALF, HASH_SPACE))
+    bases.add(1, 12, 30, line=1)
+    bases.add(1, 20, 20, line=1, owns=(0, HALF))
+    assert needed_for(14, bases, NOW_MS, {0: 0, 1: 1, 3: 1}) is None
+    bases.add(3, 25, 20, line=1, owns=(HALF, HASH_SPACE))
+    assert needed_for(14, bases, NOW_MS, {0: 0, 1: 1, 3: 1}).oldest.keys() == {0, 1, 3}
+
+
+def test_without_the_system_shard_nothing_is_outdated() -> None:
+    assert needed_for(14, {}, NOW_MS, {}) is None
+    bases = Bases()
+    bases.add(1, 10, 40)
+    for base in [base for base in bases if base.shard == 0]:
+        del bases[base]
+    assert bases.needed() is None
+
+
+def test_a_wrong_clock_and_a_long_pause_make_nothing_outdated() -> None:
+    bases = Bases()
+    for days_ago in range(30):
+        bases.add(1, 1000 - 10 * days_ago, days_ago)
+    assert bases.needed(now_ms=NOW_MS + 5000 * DAY_MS) == bases.needed()
+    bases.add(2, 1, -5000)
+    assert bases.needed() == bases.needed(now_ms=NOW_MS)
+    assert bases.needed(now_ms=NOW_MS - 5000 * DAY_MS) is None
+
+
+def test_the_log_of_the_last_days_is_not_even_looked_at() -> None:
+    bases = Bases()
+    bases.add(1, 10, 40)
+    needed = bases.needed(days=1)
+    assert needed is not None
+    assert needed.day == day_of(NOW_MS - 2 * DAY_MS)
+
+
+def test_what_is_needed_does_not_depend_on_what_is_deleted() -> None:
+    bases = Bases()
+    for days_ago in range(30):
+        bases.add(1, 1000 - 10 * days_ago, days_ago, through=1003 - 10 * days_ago)
+    before = bases.needed()
+    assert before is not None
+    for base in [base for base in bases if not before.has_base(base)]:
+        del bases[base]
+        assert bases.needed() == before
+
+
+def test_an_erasure_marker_expires_once_nothing_older_can_be_restored() -> None:
+    bases = Bases()
+    bases.add(1, 10, 30)  # from before the split of shard 2
+    bases.add(2, 50, 20, owns=(HALF, HASH_SPACE))
+    markers = [ErasedName(ShardId(2), 0, LogIndex(entry), 0) for entry in (40, 60)]
+
+    def expired(*old_parts: LogPart) -> list[ErasedName]:
+        needed = bases.needed()
+        assert needed is not None
+        return outlived_markers(markers, needed, bases, old_parts)
+
+    assert expired() == []
+    bases.add(1, 30, 20, owns=(0, HALF))
+    assert expired() == markers[:1]
+    assert expired(LogPart(ShardId(1), (), LogIndex(1), LogIndex(5))) == []

@@ -1,0 +1,292 @@
+"""Tests for the server of `moot dashboard`: its responses and access control."""
+
+from __future__ import annotations
+
+import base64
+import re
+import time
+from importlib import resources
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from cluster.errors import HistoryTrimmed, InvalidRequest
+from cluster.examples.chat import Room
+from cluster.ids import DocumentId, Principal
+from cluster.replay.timeline import at, end, shown
+from cluster.tools.dashboard import readings, search
+from cluster.tools.dashboard.past import COMMANDS_MAX, Past, _opened
+from cluster.tools.dashboard.readings import parts_of, percentile
+from cluster.tools.dashboard.server import FILES
+from cluster.tools.dashboard.shards import shards_page
+from cluster.tools.rpc.calls import Place, Way
+from cluster.tools.status import findings
+from cluster.v1 import admin_pb2
+from tests.cli.scripted import ScriptedNode, scripted
+from tests.cli.status.test_status import well
+from tests.tools.devserver.dashboard_serving import dashboard
+
+ANN, EVE = Principal("ann", "acme"), Principal("eve", "acme")
+READING = {
+    "GetStatus",
+    "ListNodes",
+    "ListHalted",
+    "ListDivergences",
+    "ExplainPlacement",
+    "GetCounters",
+    "ListShards",
+    "ListSpaces",
+    "ListSpaceErrors",
+}
+
+
+def places_of(nodes: list[ScriptedNode]) -> list[Place]:
+    return Way([node.address for node in nodes], lambda who: {"principal": "olga@staff"}).places
+
+
+def reachable(status: dict[str, Any]) -> bool:
+    """The first question of a busy machine may come too late."""
+    return bool(status["reachable"])
+
+
+def counting(*answers: dict[int, int], generation: int = 1) -> list[Any]:
+    """What GetCounters says, one after the other. answers: how many calls took at most so many microseconds."""
+    return [
+        {"boot_generation": generation, "calls": [{"at_most_us": us, "count": count} for us, count in each.items()]}
+        for each in answers
+    ]
+
+
+# -- the cluster ---------------------------------------------------------------------------------------------------------
+
+
+async def test_the_page_is_told_what_is_wrong_and_the_command_that_mends_it() -> None:
+    async with scripted("n1", "n2") as nodes:
+        well(nodes, healthy=False, shards_under_replicated=[3])
+        nodes[0].answers["ListNodes"][0]["nodes"][1]["state"] = "NODE_STATE_DEAD"  # type: ignore[index]
+        async with dashboard(lambda: places_of(nodes[:1])) as page:
+            status = await page.until("status", reachable)
+    assert (status["state"], status["findings"][0]["text"]) == ("degraded", "n2 is dead")
+    assert status["findings"][0]["next"] == [
+        {"text": "start it, or investigate: "},
+        {"command": "moot nodes --why n2"},
+        {"text": "; if it is permanently lost: "},
+        {"command": "moot node decommission n2"},
+    ]
+
+
+async def test_a_cluster_that_does_not_answer_is_a_finding_too() -> None:
+    way = Way(["127.0.0.1:9"], lambda who: {"principal": "olga@staff"})
+    async with dashboard(lambda: way.places) as page:
+        status = await page.until("status")
+        (found,) = status["findings"]
+        assert (status["state"], found["severity"]) == ("unreachable", "error")
+        assert found["text"].startswith("127.0.0.1:9: ")
+        assert (await page.get("/api/spaces?errors=0")).status == 503
+
+
+async def test_rates_are_what_all_nodes_answered_since_the_last_second(monkeypatch: pytest.MonkeyPatch) -> None:
+    now_s, sample = 0.0, readings.Readings._sample
+
+    async def two_seconds_later(self: readings.Readings) -> None:
+        """On a busy machine the answers of one round come at different times."""
+        nonlocal now_s
+        now_s += 2.0
+        await sample(self)
+
+    monkeypatch.setattr(readings.Readings, "_sample", two_seconds_later)
+    monkeypatch.setattr(readings, "time", SimpleNamespace(monotonic=lambda: now_s, time_ns=time.time_ns))
+    async with scripted("n1", "n2", "n3") as nodes:
+        well(nodes)
+        nodes[0].answers["GetCounters"] = counting({1_000: 5}, {1_000: 5, 2_000: 98})
+        nodes[1].answers["GetCounters"] = counting({1_000: 7}, {1_000: 7, 9_000: 2})
+        async with dashboard(lambda: places_of(nodes)) as page:
+            samples = await page.until("samples", lambda samples: any(each["calls"] for each in samples))
+    busy = next(each for each in samples if each["calls"])
+    assert (busy["p50_ms"], busy["p99_ms"]) == (2.0, 9.0)
+    assert (busy["calls"], busy["nodes"]["n1"]["calls"], busy["nodes"]["n2"]["calls"]) == (50, 49, 1)
+    assert list(busy["silent"]) == ["n3"], "a node of an older release does not know the call, and the others are shown"
+
+
+async def test_a_restarted_node_begins_to_count_anew() -> None:
+    async with scripted("n1") as nodes:
+        well(nodes)
+        nodes[0].answers["GetCounters"] = [*counting({1_000: 900}), *counting({1_000: 1}, {1_000: 3}, generation=2)]
+        async with dashboard(lambda: places_of(nodes)) as page:
+            samples = await page.until("samples", lambda samples: any(each["calls"] for each in samples))
+    assert all(each["calls"] is None or each["calls"] >= 0 for each in samples)
+
+
+async def test_nothing_but_questions_reaches_the_cluster() -> None:
+    async with scripted("n1") as nodes:
+        well(nodes)
+        nodes[0].answers["ListShards"] = [{"shards": []}]
+        nodes[0].answers["ListSpaces"] = [{"spaces": [{"name": "chat"}]}]
+        nodes[0].answers["ListSpaceErrors"] = [{"errors": [{"error_id": "e1", "traceback": "line 7"}]}]
+        async with dashboard(lambda: places_of(nodes)) as page:
+            await page.until("status", reachable)
+            assert (await page.ask("shards?find="))["found"] == 0
+            (space,) = (await page.ask("spaces?errors=1"))["spaces"]
+            assert [each["traceback"] for each in space["errors"]] == ["line 7"]
+        assert {method for method, _ in nodes[0].admin_calls} <= READING
+
+
+def test_a_text_is_found_in_values_and_keys_with_what_stands_around_it() -> None:
+    value = {"a/b": [7, {"text": f"{'x' * 40} the Cellar"}], "cellar": 4711}
+    assert list(search.places_of("cellar", value, "")) == [
+        {"path": "/a~1b/1/text", "around": f"…{'x' * 25} the Cellar"},
+        {"path": "/cellar", "around": "cellar"},
+    ]
+    assert list(search.places_of("471", value, "")) == [{"path": "/cellar", "around": "4711"}]
+
+
+def test_a_percentile_is_the_longest_duration_of_its_share() -> None:
+    calls = {1_000: 98, 5_000: 1, 80_000: 1, 90_000: 0}
+    assert [percentile(calls, share) for share in (0.5, 0.98, 0.99, 1.0)] == [1.0, 1.0, 5.0, 80.0]
+    assert percentile({1_000: 0}, 0.5) is None
+
+
+def test_commands_in_next_steps_can_be_copied() -> None:
+    assert parts_of("compare their releases (moot nodes) and their secrets (moot secrets status)") == [
+        {"text": "compare their releases ("},
+        {"command": "moot nodes"},
+        {"text": ") and their secrets ("},
+        {"command": "moot secrets status"},
+        {"text": ")"},
+    ]
+    source = resources.files(findings.__package__).joinpath("findings.py").read_text()
+    source += resources.files(findings.__package__).joinpath("remedies.py").read_text()
+    steps = re.findall(r'"([^"\n]*\bmoot [a-z][^"\n]*)"', source)
+    commands = [part["command"] for step in steps for part in parts_of(step) if "command" in part]
+    assert len(commands) >= len(steps) > 5
+    assert not [each for each in commands if re.search(r" (lists|shows|and|or|them)\b", each)]
+
+
+def test_shards_that_need_attention_come_first() -> None:
+    status = {
+        "shards_without_quorum": [7],
+        "shards_leaderless": [7, 5],
+        "replicas_replaying": [],
+        "halted": [],
+        "replicas_lagging": [{"shard": 9}],
+        "shards_under_replicated": [7, 9, 2],
+        "shards_changing": [],
+    }
+    shards = [admin_pb2.Shard(shard_id=number, leader="n1") for number in range(1_000)]
+    listed = admin_pb2.ListShardsResponse(shards=shards)
+    page = shards_page(listed, status, "", 5)
+    told = [(row["shard"], row["condition"]) for row in page["shards"]]
+    assert told == [(7, "no majority"), (5, "no leader"), (9, "lags"), (2, "lacks a replica"), (0, "fine")]
+    assert (page["found"], page["conditions"][-1]) == (1_000, {"condition": "fine", "count": 996})
+    assert [row["shard"] for row in shards_page(listed, status, "321", 5)["shards"]] == [321]
+    assert shards_page(listed, status, "n1", 5)["found"] == 1_000
+    assert shards_page(listed, status, "lags", 5)["found"] == 1
+
+
+# -- the past ------------------------------------------------------------------------------------------------------------
+
+
+@pytest.fixture(name="past")
+def past_of_a_room() -> Past:
+    room = Room.simulate(title="Lobby", by="ann@acme")
+    ann = room.visitor("ann@acme")
+    for word in ("one", "two", "three"):
+        ann.say(text=word)
+    exported = room.history()
+
+    async def nobody(method: str, **fields: Any) -> Any:
+        raise AssertionError(method)
+
+    return Past(DocumentId.parse(exported["document"]), nobody, exported)
+
+
+@pytest.mark.parametrize("order", [(1, 2, 3, 4), (4, 3, 2, 1), (4, 4, 1, 3)])
+def test_every_step_shows_the_document_as_it_was_then_in_whatever_order(past: Past, order: tuple[int, ...]) -> None:
+    for step in order:
+        for who in (None, ANN, EVE):
+            _, instance = at(past.exported, step)
+            assert past.at(step, who)["value"] == shown(instance, who)
+
+
+def test_a_step_names_what_it_has_changed(past: Past) -> None:
+    (changed,) = past.at(3, ANN)["changed"]
+    assert re.fullmatch(r"/messages/\w+", changed)
+    assert past.at(3, EVE)["changed"] == [], "who is no member sees no messages"
+
+
+def test_commands_that_came_later_are_run_from_where_it_stands(past: Past) -> None:
+    later = past.commands.pop()
+    before = past.at(3, None)["value"]
+    past.commands.append(later)
+    assert len(past.at(4, None)["value"]["messages"]) == len(before["messages"]) + 1
+
+
+def test_a_value_has_its_causes_with_their_steps(past: Past) -> None:
+    (cause,) = past.why("/title")
+    assert (cause["step"], cause["sender"], cause["before"], cause["after"]) == (1, "ann@acme", None, '"Lobby"')
+
+
+def test_a_document_is_shown_after_all_its_commands_were_deleted(past: Past) -> None:
+    record = base64.b64encode(end(past.exported).record()).decode()
+    left = Past(past.target, past.ask, past.exported | {"commands": [], "whole": False, "record": record})
+    assert left.at(left.last, ANN) == {"step": 0, "value": past.at(past.last, ANN)["value"], "changed": []}
+    with pytest.raises(InvalidRequest):
+        past.at(0, ANN)
+
+
+async def test_of_a_long_history_the_commands_that_are_left_are_listed() -> None:
+    last, earliest = COMMANDS_MAX + 1, COMMANDS_MAX - 2
+    position: Any = {"epoch": 1, "index": last}
+
+    async def node(method: str, *, from_index: int, limit: int, **_: Any) -> Any:
+        assert method == "ReadHistory"
+        if 0 < from_index < earliest:
+            raise HistoryTrimmed
+        first = from_index or earliest
+        places: list[Any] = [{"epoch": 1, "index": index} for index in range(first, min(last + 1, first + limit))]
+        commands = [admin_pb2.HistoryCommand(position=each, kind=admin_pb2.COMMAND_KIND_MESSAGE) for each in places]
+        return admin_pb2.ReadHistoryResponse(commands=commands, earliest_index=earliest, position=position, epochs=[1])
+
+    past = await _opened(DocumentId("chat", "lobby"), {}, node, admin_pb2.InspectDocumentResponse(position=position))
+    assert [row["position"]["index"] for row in past.commands] == [*range(earliest, last + 1)]
+
+
+# -- who may ask ---------------------------------------------------------------------------------------------------------
+
+
+async def test_pages_of_other_sites_get_nothing() -> None:
+    way = Way(["127.0.0.1:9"], lambda who: {"principal": "olga@staff"})
+    async with dashboard(lambda: way.places) as page:
+        for headers in ({"host": "evil.example"}, {"origin": "http://evil.example"}, {"sec_fetch_site": "cross-site"}):
+            for path in ("/", "/api/live", "/api/spaces?errors=0"):
+                assert (await page.get(path, **headers)).status == 403, (headers, path)
+        shown = await page.get("/")
+        policy = shown.headers["content-security-policy"]
+        assert "default-src 'none'" in policy
+        assert "unsafe" not in policy
+        inline = re.search(rb"<script(?![^>]*\bsrc=)|\son\w+=|style=", shown.body)
+        assert inline is None, "the policy refuses scripts within the page"
+
+
+async def test_in_a_secure_cluster_only_who_has_the_whole_address_sees_anything() -> None:
+    way = Way(["127.0.0.1:9"], lambda who: {"principal": "olga@staff"})
+    async with dashboard(lambda: way.places, key="sesame") as page:
+        for path in ("live", "shards?find=", "spaces?errors=0", "documents?space=a&prefix=", "document?name=a/b&after=0"):
+            for headers in ({}, {"authorization": "Bearer sesam"}):
+                assert (await page.get(f"/api/{path}", **headers)).status == 401, path
+        assert (await page.get("/api/spaces?errors=0", authorization="Bearer sesame")).status == 503, "no node answers"
+        assert [(await page.get(path)).status for path in FILES] == [200] * len(FILES), "the page itself has no secrets"
+
+
+async def test_wrong_questions_are_refused_with_their_cause() -> None:
+    way = Way(["127.0.0.1:9"], lambda who: {"principal": "olga@staff"})
+    async with dashboard(lambda: way.places) as page:
+        for path, told in (
+            ("document?name=lobby&after=0", "space/key"),
+            ("document?name=chat/lobby&after=-1", "after must be a number"),
+            ("past?name=chat/lobby&step=1", "'as' must be given exactly once"),
+            ("past?name=chat/lobby&step=1&as=ann", "ann"),
+        ):
+            refused = await page.get(f"/api/{path}")
+            assert (refused.status, told in refused.json["error"]["message"]) == (400, True), refused.body

@@ -1,0 +1,191 @@
+"""Tests for the page of `moot dashboard` in a browser, with a real cluster."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+from urllib.parse import unquote
+
+import pytest
+
+from chaos.live.processes import LiveCluster
+from cluster.tools.dashboard import readings
+from cluster.tools.dashboard.actions import Actions
+from cluster.tools.local.connections import way_of_local
+from cluster.tools.local.examples import example
+from cluster.tools.status.status import overview_data
+from tests.cli.scripted import scripted
+from tests.cli.status.test_status import well
+from tests.cli.terminal import patience
+from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
+from tests.tools.devserver.dashboard_serving import dashboard
+from tests.tools.devserver.test_dashboard import places_of
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; these tests are about a page in a browser"),
+]
+
+CONTROLS = {"button", "link", "textbox", "searchbox", "combobox", "slider", "checkbox", "img", "table", "DisclosureTriangle"}
+SLIDER = "document.querySelector('#document input[type=range]')"
+NOTE = "document.querySelector('#found-note').innerText"
+SEARCH_AGAIN = "document.querySelector('#finder').requestSubmit()"
+"""As an operator does who is told that a shard has no leader at the moment."""
+WIDE = "document.documentElement.scrollWidth - document.documentElement.clientWidth"
+
+
+async def nameless(tab: Tab) -> list[Any]:
+    """Controls that a screen reader cannot name."""
+    nodes = (await tab.call("Accessibility.getFullAXTree"))["nodes"]
+    controls = [node for node in nodes if not node["ignored"] and node["role"]["value"] in CONTROLS]
+    assert len(controls) > 5
+    return [node for node in controls if not node.get("name", {}).get("value", "").strip()]
+
+
+TYPE = """window.type_into = (selector, value) => {
+  const input = document.querySelector(selector);
+  input.value = value;
+  for (const name of ["input", "change"]) input.dispatchEvent(new Event(name, { bubbles: true }));
+};
+window.fill = (form, fields) => {
+  for (const [name, value] of Object.entries(fields)) type_into(`${form} [name=${name}]`, value);
+};"""
+
+
+@pytest.fixture
+def patient() -> Iterator[None]:
+    with patience():
+        yield
+
+
+async def text(tab: Tab, selector: str) -> str:
+    return str(await tab.run(f"document.querySelector({selector!r}).innerText"))
+
+
+async def test_failures_lead_to_documents_with_any_key_and_a_broken_address_stops_nothing(tmp_path: Path) -> None:
+    async with scripted("n1") as nodes:
+        well(nodes)
+        nodes[0].answers["ListSpaces"] = [{"spaces": [{"name": "shop"}]}]
+        error = {"error_id": "e1", "traceback": "KeyError", "document": {"space": "shop", "key": "50%25 off"}}
+        nodes[0].answers["ListSpaceErrors"] = [{"errors": [error, error | {"error_id": "e2"}]}]
+        async with (
+            dashboard(lambda: places_of(nodes)) as page,
+            browsing(f"{page.url}#/documents/shop/100%", tmp_path, ready="document.body") as tab,
+        ):
+            await tab.until("document.querySelector('#pulse').textContent === 'live'")
+            await tab.run("location.hash = '#/spaces'")
+            await tab.until("document.querySelector('.failure a')")
+            assert unquote(await tab.run("document.querySelector('.failure a').hash")) == "#/documents/shop/50%25 off"
+            assert (await text(tab, ".failure summary")).endswith("and 1 earlier occurrence"), "the same failure is shown once"
+
+
+async def test_a_page_says_that_it_is_late_until_the_next_status_comes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    answering = asyncio.Event()
+
+    async def late(*arguments: Any) -> Any:
+        await answering.wait()
+        return await overview_data(*arguments)
+
+    monkeypatch.setattr(readings, "overview_data", late)
+    monkeypatch.setattr(readings, "ROUND_S", 0.1)
+    async with scripted("n1") as nodes:
+        well(nodes)
+        async with dashboard(lambda: places_of(nodes)) as page, browsing(page.url, tmp_path, ready="document.body") as tab:
+            await tab.until("document.querySelector('#pulse').textContent === 'slow'")
+            assert await text(tab, "#late") == "A node is responding slowly."
+            answering.set()
+            await tab.until("document.querySelector('#late').hidden && document.querySelector('#nodes table')")
+            assert "too old" in await text(tab, "#busy")
+
+
+@pytest.mark.usefixtures("patient")
+@pytest.mark.extended
+async def test_an_operator_sees_what_is_wrong_and_how_a_document_came_to_be(tmp_path: Path) -> None:
+    async with LiveCluster(tmp_path / "cluster", 3, shards=2) as live:
+        await live.deploy("chat", example("chat"))
+        way = way_of_local(live.local)
+        async with (
+            dashboard(lambda: way.places, live.local, actions=Actions(["--data", str(live.local.folder)])) as page,
+            browsing(page.url, tmp_path, ready="document.querySelectorAll('#shards tbody tr').length === 3") as tab,
+        ):
+            await tab.run(TYPE)
+
+            # a healthy cluster, with the work of the last seconds
+            async with live.client(principal="ann@acme") as client:
+                await client.create("chat", "lobby", {"title": "Lobby"})
+                for word in ("one", "two", "three"):
+                    await client.send("chat", "lobby", "say", {"text": word})
+            await tab.until("document.querySelector('#busy .of-handlers')?.innerText.includes('chat say')")
+            await tab.until("document.querySelector('h1').innerText.includes('healthy')")
+            assert await nameless(tab) == []
+
+            # one that lost a node: the first thing on the page is what is wrong, with the command that mends it
+            lost = live.nodes[2]
+            await live.kill(lost)
+            await tab.until(f"document.querySelector('.finding code').innerText === 'moot restart {lost.node_id}'")
+            assert lost.node_id in await text(tab, ".finding")
+            places = "[...document.querySelectorAll('main section')].filter((one) => one.checkVisibility())"
+            assert await tab.run(f"{places}[0].contains(document.querySelector('.finding'))")
+            assert await nameless(tab) == []
+
+            # a document is found by the beginning of its key, when the shards have leaders again
+            async with live.client(principal="ann@acme") as client:
+                await client.read("chat", "lobby")
+            await tab.run("location.hash = '#/documents/chat'")
+            await tab.until("document.querySelector('#found a')")
+            await tab.run("type_into('#finder-key', 'lob')")
+            await tab.until("document.querySelectorAll('#found a').length === 1")
+
+            # and by what it holds
+            for wanted, told in (("four", "Found in 0 of 1 document."), ("THREE", "Found in 1 of 1 document.")):
+                await tab.run(f"type_into('#finder-text', '{wanted}'); document.querySelector('#finder').requestSubmit()")
+                await tab.until(f"{NOTE} === '{told}' || ({NOTE}.match(/^(Reading|Found)/) ? false : {SEARCH_AGAIN})")
+            assert (await text(tab, "#found small")).endswith("/text: three")
+            await tab.run("document.querySelector('#found a').click()")
+            await tab.until("document.querySelector('#document .value')?.innerText.includes('three')")
+
+            # its past, as two people see it
+            await tab.run("type_into('#document input[type=range]', 2)")
+            await tab.until("!document.querySelector('#document .value').innerText.includes('two')")
+            assert "one" in await text(tab, "#document .value")
+            await tab.run("type_into('#document .who input', 'eve@acme')")
+            await tab.until("!document.querySelector('#document .value').innerText.includes('one')")
+            assert "Lobby" in await text(tab, "#document .value")
+
+            # why a value is what it is
+            await tab.run("[...document.querySelectorAll('.leaf')].find((one) => one.textContent === 'Lobby').click()")
+            await tab.until("document.querySelector('.why li')?.innerText.includes('ann@acme')")
+            assert await nameless(tab) == []
+
+            # it is changed by hand, and put back: each form shows the command that does the same
+            await tab.run("document.querySelector('.why details').open = true")
+            await tab.run("fill('.why form', { value: '\"Cellar\"', reason: 'it moved' })")
+            await tab.until(
+                "document.querySelector('.why form code')?.innerText.includes('moot doc repair chat/lobby --patch')"
+            )
+            await tab.run("document.querySelector('.why form').requestSubmit()")
+            await tab.until("document.querySelector('.why .told').innerText.startsWith('Done')")
+            await tab.run("[...document.querySelectorAll('#document button')].find((one) => one.textContent === 'Now').click()")
+            await tab.until("document.querySelector('#document .value').innerText.includes('Cellar')")
+            await tab.run("type_into('#document input[type=range]', 1)")
+            await tab.run("document.querySelector('#document .undo').open = true")
+            await tab.until("document.querySelector('.undo form')")
+            await tab.run("fill('.undo form', { reason: 'it did not' })")
+            await tab.until("!document.querySelector('.undo [type=submit]').disabled")
+            last = await tab.run(f"{SLIDER}.max")
+            await tab.run("document.querySelector('.undo form').requestSubmit()")
+            await tab.until(f"{SLIDER}.max !== '{last}'")  # a new command once closed the form
+            await tab.until("document.querySelector('.undo .told').innerText.startsWith('Done')")
+            async with live.client(principal="ann@acme") as client:
+                assert (await client.read("chat", "lobby")).value["title"] == "Lobby"
+            assert await nameless(tab) == []
+
+            # a phone scrolls down and not sideways
+            await tab.call("Emulation.setDeviceMetricsOverride", width=390, height=844, deviceScaleFactor=1, mobile=True)
+            for view in ("#/", "#/documents/chat/lobby", "#/spaces"):
+                await tab.run(f"location.hash = '{view}'")
+                await tab.until("[...document.querySelectorAll('.view')].some((one) => one.checkVisibility())")
+                assert await tab.run(WIDE) == 0, view
+            assert tab.complaints == []

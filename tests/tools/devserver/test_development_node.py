@@ -1,0 +1,181 @@
+"""Tests for where the node of `moot dev` keeps the documents of each class while the source file is edited."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from cluster.errors import InvalidRequest
+from cluster.foundation.session.operations import Kind
+from cluster.tools.devserver.development_node import DevelopmentNode
+
+HEAD = "from cluster import Command, Document, anyone, field, on\n"
+
+
+def document(name: str) -> str:
+    return f"""
+class {name}(Document):
+    gate = anyone
+    count: int = field.public(0)
+
+    @on.message
+    def add(self, ctx: Command) -> int:
+        self.count += 1
+        return self.count
+"""
+
+
+def save(path: Path, *names: str) -> None:
+    path.write_text(HEAD + "".join(map(document, names)))
+
+
+def add(node: DevelopmentNode, space: str) -> int:
+    """How often this was called for the document `main` of a space."""
+    main = node.document(space, "main")
+    if node.position(main).index == 0:
+        node.reply(*node.submit("ann", main, Kind.CREATE, "", b"{}"))
+    answer = node.reply(*node.submit("ann", main, Kind.SEND, "add", b"{}"))
+    assert answer is not None
+    return int(answer["answer"])
+
+
+def test_classes_keep_their_documents_while_others_come_and_go(tmp_path: Path) -> None:
+    path = tmp_path / "game.py"
+    node = DevelopmentNode(path, lambda: 1_800_000_000_000, seed=1)
+
+    def spaces() -> dict[str, str]:
+        assert node.look_at_files(), "the save is new"
+        assert node.findings == ""
+        return {space: schema["document"] for space, schema in node.code()["spaces"].items()}
+
+    save(path, "Lobby")
+    assert spaces() == {"lobby": "Lobby"}
+    assert (add(node, ""), add(node, "dev"), add(node, "lobby")) == (1, 2, 3), "each means the first class"
+    save(path, "Table", "Lobby")
+    assert spaces() == {"table": "Table", "lobby": "Lobby"}
+    assert (add(node, "table"), add(node, "lobby")) == (1, 4)
+    save(path, "Lobby")
+    assert spaces() == {"lobby": "Lobby"}
+    with pytest.raises(InvalidRequest, match="there is no space 'table'; the spaces are lobby"):
+        node.document("table", "main")
+    save(path, "Lobby", "Table")
+    assert spaces() == {"lobby": "Lobby", "table": "Table"}
+    assert add(node, "table") == 2
+
+
+def test_it_names_the_pages_of_the_author(tmp_path: Path) -> None:
+    save(tmp_path / "game.py", "Lobby")
+    tests = Path(__file__).parent
+    for path, pages in ((tmp_path / "game.py", []), (tests / "clicks", ["/clicks/main/"]), (tests / "notes", ["/notes/main/"])):
+        node = DevelopmentNode(path, lambda: 1_800_000_000_000, seed=1)
+        node.look_at_files()
+        assert node.pages() == pages
+
+
+def test_a_class_that_is_alone_keeps_its_documents_under_a_new_name(tmp_path: Path) -> None:
+    save(tmp_path / "game.py", "Lobby")
+    node = DevelopmentNode(tmp_path / "game.py", lambda: 1_800_000_000_000, seed=1)
+    node.look_at_files()
+    assert add(node, "") == 1
+    save(tmp_path / "game.py", "Hall")
+    node.look_at_files()
+    assert node.code()["schema"]["document"] == "Hall"
+    assert (add(node, ""), add(node, "hall")) == (2, 3), "pages may name it as they will after the next start"
+
+
+JOURNAL = """
+from cluster import Command, Document, anyone, field, on
+
+
+class Kept(Document):
+    gate = anyone
+    lines: list[str] = field.public()
+
+
+class Journal(Kept, space="journals", on_missing="create"):
+    @on.message
+    def note(self, ctx: Command, line: str) -> int:
+        self.lines.append(line)
+        return len(self.lines)
+"""
+SHOP = """
+from cluster import Command, Document, Maybe, anyone, field, on
+from {journal} import Journal
+
+
+class Shop(Document):
+    gate = anyone
+    noted: int = field.public(0)
+
+    @on.message
+    def add(self, ctx: Command) -> int:
+        ctx.send(Journal.note, "main", "sold", then=self.told)
+        return self.noted
+
+    @on.answer
+    def told(self, ctx: Command, done: Maybe[int]) -> None:
+        self.noted = done.get(-1)
+"""
+
+
+@pytest.mark.parametrize("folder", ["", "shop"])
+def test_documents_reach_those_whose_classes_are_in_other_files(tmp_path: Path, folder: str) -> None:
+    (tmp_path / folder).mkdir(exist_ok=True)
+    (tmp_path / folder / "journal.py").write_text(JOURNAL)
+    main = tmp_path / folder / ("__init__.py" if folder else "shop.py")
+    main.write_text(SHOP.format(journal=".journal" if folder else "journal"))
+    node = DevelopmentNode(tmp_path / (folder or "shop.py"), lambda: 1_800_000_000_000, seed=1)
+    node.look_at_files()
+    assert node.findings == ""
+    assert {space: schema["document"] for space, schema in node.code()["spaces"].items()} == {
+        "shop": "Shop",
+        "journals": "Journal",
+    }, "the base is left out"
+    assert (add(node, "shop"), add(node, "shop")) == (0, 1)
+
+
+def test_one_of_several_classes_can_be_named(tmp_path: Path) -> None:
+    save(tmp_path / "game.py", "Lobby", "Table")
+    node = DevelopmentNode(tmp_path / "game.py:Table", lambda: 1_800_000_000_000, seed=1)
+    node.look_at_files()
+    assert list(node.code()["spaces"]) == ["table"]
+    assert node.code()["schema"]["document"] == "Table"
+
+
+def test_a_save_that_drops_values_names_them(tmp_path: Path) -> None:
+    path, printed = tmp_path / "game.py", list[str]()
+    node = DevelopmentNode(path, lambda: 1_800_000_000_000, seed=1, on_print=printed.append)
+    save(path, "Lobby")
+    node.look_at_files()
+    path.write_text(path.read_text().replace("count", "number"))
+    node.look_at_files()
+    assert printed == [], "no document holds a value"
+    add(node, "lobby")
+    save(path, "Lobby")
+    node.look_at_files()
+    assert printed == [
+        "game.py:5: upgrade: number was removed, but documents hold values in it; if it was renamed, "
+        'write was="number" on count\n'
+    ]
+
+
+def test_after_a_night_of_sleep_a_repeated_alarm_rings_once(tmp_path: Path) -> None:
+    ticking = """
+    @on.construct
+    def begin(self, ctx: Command) -> None:
+        ctx.every(timedelta(minutes=10), self.ring)
+
+    @on.alarm
+    def ring(self, ctx: Command) -> None:
+        self.count += 100
+"""
+    path = tmp_path / "clock.py"
+    path.write_text(f"from datetime import timedelta\n{HEAD}{document('Clock')}{ticking}")
+    now_ms = 1_800_000_000_000
+    node = DevelopmentNode(path, lambda: now_ms, seed=1)
+    node.look_at_files()
+    assert add(node, "") == 1
+    now_ms += 10 * 3_600_000
+    node.tick()
+    assert add(node, "") == 102

@@ -1,0 +1,109 @@
+"""Tests that the parts of a diagnosis agree in every combination of faults. The `status-*` episodes test that they are true."""
+
+from __future__ import annotations
+
+from itertools import product
+
+import pytest
+
+from cluster.tools.status.verdict import diagnose
+from tests.tools.status.facts import cluster_of
+
+FAULTS = ("", "dead", "silent", "full", "halted", "incomplete", "replaying")
+ARCHIVE = dict.fromkeys(("ended", "trouble", "replaces", "keeps_versions", "lacks_files", "archive_id", "unidentified"), "")
+ARCHIVE |= {"files_to_fetch": 0, "shards_cut": [], "shards_without_base": [], "shards_without_packs": []}
+ARCHIVE |= {"node_id": "n1", "location": "s3://b/moot", "key_file": "", "machine_credentials": False}
+
+
+def status_of(faults, hosts="abc", archive=None, **more):
+    """Diagnose a cluster whose two shards have voters on its first three nodes. n1 leads both, if it can."""
+    data = cluster_of() | {"shards_total": 2, "nodes": [], "replicas_incomplete": [], "replicas_replaying": []}
+    for number, (fault, host) in enumerate(zip(faults, hosts, strict=True), 1):
+        node = f"n{number}"
+        address = f"{host}:{number}" if host.strip() else f"127.0.0.1:{number}"
+        row = {"node_id": node, "gateway_address": address, "labels": {"host": host.strip()}, "disk_full": fault == "full"}
+        data["nodes"] += cluster_of(**row, state="dead" if fault == "dead" else "alive")["nodes"]
+        replica = {"node_id": node, "shard": 1}
+        if fault == "silent":
+            data["unreachable"].append(address)
+        elif fault == "full":
+            data["replicas_lagging"].append(replica | {"leader": "n1", "for_ms": 9_000})
+        elif fault == "halted":
+            data["halted"].append(replica | {"kind": "failed", "raft_index": 7, "cause": "a bug"})
+        elif fault == "incomplete":
+            data["replicas_incomplete"].append({"node_id": node, "missing": "files", "shards": [1]})
+        elif fault == "replaying":
+            data["replicas_replaying"].append(replica | {"applied_index": 6, "commit_index": 10, "leads": number == 1})
+    data["voter_sets"] = [{"voters": ["n1", "n2", "n3"], "outgoing": [], "shards": [0, 1]}]
+    for host in sorted(set(hosts)):
+        nodes = [row["node_id"] for row, each in zip(data["nodes"], hosts, strict=True) if each == host]
+        reported = {"shards_stopped": [], "why": None, "failures_tolerated": 1, "shards_misplaced": []}
+        data["failure_domains"].append({"label": "zone", "name": host, "nodes": nodes, **reported})
+    data["archive"] = archive and {"nodes": [archive], "nodes_without": []}
+    return diagnose(data | more, 0, whole=True)
+
+
+def advice(status):
+    return " ".join(each["next"] for each in status["findings"])
+
+
+def test_the_verdict_the_table_and_the_remedies_agree_in_every_combination_of_faults():
+    for faults in product(FAULTS, repeat=3):
+        status = status_of(faults, archive=ARCHIVE)
+        found, rows = status["findings"], status["failure_domains"]
+        assert status["healthy"] == (set(faults) <= {"", "incomplete"}), faults
+        assert status["settled"] == (not any(faults)), faults
+        survives = status["tolerance"].startswith("survives 1 more failure")
+        assert survives == (all(row["may_be_lost"] for row in rows) and faults.count("incomplete") < 3), faults
+        assert all(set(status["shards_unavailable"]) <= set(row["shards_stopped"]) for row in rows), faults
+        assert bool(status["shards_unavailable"]) == ("available" in status["summary"] and "All" not in status["summary"])
+        assert not (found and found[0]["consequence"]), faults
+        absent = faults.count("dead") + faults.count("silent")
+        assert ("decommission" in advice(status)) == (absent == 1 and "full" not in faults), faults
+        assert ("--archive s3://b/moot --dry-run" in advice(status)) == (faults.count("dead") > 1), faults
+        assert not {"lagging", "copies"} & {each["about"] for each in found}, faults
+
+
+def test_a_full_disk_is_one_finding_for_all_nodes_of_its_machine():
+    (found,) = status_of(["", "", "full", "full"], "abcc")["findings"]
+    assert (found["text"], "drain" in found["next"]) == ("n3, n4: the disk is full", False)
+
+
+def test_a_lost_host_is_one_cause_and_is_removed_as_a_whole():
+    found = status_of(["", "", "dead", "dead", ""], "abccd", shards_under_replicated=[0, 1])["findings"]
+    assert [(each["about"], each["consequence"]) for each in found] == [("node", False), ("replicas", True)]
+    assert found[0]["next"].endswith("lost: moot node decommission --host c")
+
+
+@pytest.mark.parametrize(
+    ("hosts", "exception", "topics"),
+    [
+        ("abc", "", []),
+        ("aab", ", but not the loss of host a", []),
+        ("aaa", ", but not the loss of host a", ["one_host"]),
+        ("   ", ", but not the loss of its machine", []),
+    ],
+)
+def test_copies_on_one_machine_are_healthy_but_no_protection_against_its_loss(hosts, exception, topics):
+    status = status_of(["", "", ""], hosts)
+    assert (status["settled"], status["tolerance"]) == (True, f"survives 1 more failure{exception}")
+    assert [each["about"] for each in status["findings"]] == topics
+
+
+@pytest.mark.parametrize(
+    ("settings", "options"),
+    [
+        ({"location": ""}, " --archive STORE"),
+        ({"location": "/my disk", "key_file": "/k"}, " --archive '/my disk' --key-file /k"),
+        ({"machine_credentials": True}, " --archive s3://b/moot --machine-credentials"),
+        ({"ended": "it has commands that are missing from this cluster"}, ""),
+    ],
+)
+def test_the_recovery_has_the_options_that_open_the_archive(settings, options):
+    assert f"recover --lost n2,n3{options} --dry-run" in advice(status_of(["", "dead", "dead"], archive=ARCHIVE | settings))
+
+
+def test_a_shard_without_a_current_base_may_still_be_restorable():
+    (found,) = status_of(["", "", ""], archive=ARCHIVE | {"shards_without_base": [1]})["findings"]
+    assert "older base" in found["text"]
+    assert "moot backup list" in found["next"]
