@@ -5,12 +5,12 @@ seeds.py        runs a test in simulated clusters
 single_node.py  runs a test on `simulate()`: one node, with restarts and client disconnects
 steps.py        schedules the steps of actors, and executes one step
 workers.py      answers the document's asks, with @worker functions and the test's `@answers` methods
-timetable.py    a timer queue that follows the document's clock
+timer_queue.py  a timer queue that follows the document's clock
 checks.py       runs the author's checks and turns failures into violations
 handlers.py     describes alarm and answer commands for the log of a run
 effects.py      determines which messages took effect
 parts.py        names the faults and steps of a run, so that a subset can be replayed
-reach.py        reports the messages and labels that no run covered
+coverage.py     reports the messages and labels that no run covered
 report.py       formats the report of a failed test
 code.py         compiles the document types
 payloads.py     encodes and decodes messages

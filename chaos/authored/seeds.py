@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from chaos.authored.coverage import Reached
 from chaos.authored.loading import load_test
-from chaos.authored.reach import Reached
 from chaos.authored.report import Failure
 from chaos.checkers.violation import Violation
 from chaos.sim.authored import note_reached, plan_of

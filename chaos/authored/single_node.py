@@ -16,10 +16,10 @@ import msgspec
 
 from chaos.authored.checks import check, fail_handler, made
 from chaos.authored.code import route_of, spaces_of, versions_of
+from chaos.authored.coverage import Reached
 from chaos.authored.effects import effect_in, settle
 from chaos.authored.handlers import handler_of
 from chaos.authored.payloads import operation_of
-from chaos.authored.reach import Reached
 from chaos.authored.report import Failure, moment, state_line
 from chaos.authored.steps import (
     AFTERWARDS_MS,
@@ -33,7 +33,7 @@ from chaos.authored.steps import (
     end,
     source_of,
 )
-from chaos.authored.timetable import Timetable
+from chaos.authored.timer_queue import Timetable
 from chaos.authored.workers import Told, Workers
 from chaos.checkers.violation import Violation
 from chaos.sim.guard import sealed

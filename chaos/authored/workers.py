@@ -25,7 +25,7 @@ from chaos.authored.checks import answer_of, repeatable
 from chaos.authored.payloads import decoded, encoded
 from chaos.authored.report import in_one_line
 from chaos.authored.steps import TWICE
-from chaos.authored.timetable import Timetable
+from chaos.authored.timer_queue import Timetable
 from chaos.checkers.violation import Violation
 from chaos.sim.event_loop import SimulatedLoop
 from cluster.chaos.declaration import Chaos, Declaration, Worker

@@ -23,7 +23,7 @@ from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import DocumentId
 from cluster.shard.model.document import waiting_of
 from cluster.shard.replica import ShardReplica
-from cluster.shard.storage.records import NOT_WAITING, Waiting
+from cluster.shard.storage.checkpoints import NOT_WAITING, Waiting
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

@@ -20,10 +20,10 @@ from cluster.raft.configuration import TAG
 from cluster.raft.messages import Run
 from cluster.shard.apply.kinds import NEED_CODE
 from cluster.shard.archive.bases import decode_records
-from cluster.shard.archive.erased import parse_erased_name
+from cluster.shard.archive.erasure_markers import parse_erased_name
 from cluster.shard.archive.logs import LogPart, decode_log
 from cluster.shard.archive.names import BASES, CODE, ERASED, LOGS, PACKS, parse_base_name, parse_log_name
-from cluster.shard.archived import LogHold
+from cluster.shard.archive_progress import LogHold
 from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.replica import ShardReplica
 from cluster.shard.system.program import SYSTEM_CODE

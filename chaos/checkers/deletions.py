@@ -2,8 +2,8 @@
 
 If a batch takes a command's state, its history row or a large file that it needs off a disk, `replication_factor` other disks
 must have it durably. A wrong deletion therefore fails the run at once, without the further faults that would turn it into a
-loss. Copies are counted on the disks alone (`holdings.py`), for every command that a replica has applied, which includes all
-acknowledged ones. `excuses.py` lists the deletions that were asked for.
+loss. Copies are counted on the disks alone (`disk_contents.py`), for every command that a replica has applied, which includes
+all acknowledged ones. `authorized_deletions.py` lists the deletions that were asked for.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from collections.abc import Iterator
 from functools import cached_property
 from typing import TYPE_CHECKING, Literal
 
+from chaos.checkers.authorized_deletions import ANSWER_MS, Excuses
 from chaos.checkers.checker import Checker
-from chaos.checkers.excuses import ANSWER_MS, Excuses
-from chaos.checkers.holdings import Applied, Command, Holdings, document_in, entry_in, intact
+from chaos.checkers.disk_contents import Applied, Command, Holdings, document_in, entry_in, intact
 from chaos.checkers.violation import Violation
 from chaos.sim.disk import Disk
 from cluster.ids import DocumentId, NodeId, ShardId

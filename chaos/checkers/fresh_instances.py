@@ -16,7 +16,7 @@ from cluster.documents.wasm.guest import Ended
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
-    from chaos.sim.remains import Watched
+    from chaos.sim.wasm_residue import Watched
     from chaos.sim.world import World
 
 

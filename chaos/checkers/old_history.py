@@ -24,7 +24,7 @@ from cluster.ids import DocumentId
 from cluster.node.restore.catalog.history import read_older
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import CHAIN_MARK_BYTES, CommandKind, HistoryRow, decode_first_row, decode_row, is_cut
-from cluster.shard.persistence.old_history import first_record
+from cluster.shard.persistence.history_truncation import first_record
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage.history import StoredCommands
 

@@ -21,8 +21,8 @@ from cluster.shard.model.entries import LogCommand
 from cluster.shard.persistence.split_data import GENERATION
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage import keys
+from cluster.shard.storage.checkpoints import RecordStore
 from cluster.shard.storage.engine import Family
-from cluster.shard.storage.records import RecordStore
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

@@ -16,12 +16,12 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from chaos.live.audience import TALLY, Audience
 from chaos.live.days import RUN, SETTINGS, SHARDS
 from chaos.live.pauses import Fault, Pause, explanation, merged
 from chaos.live.processes import LiveCluster, NotReached
 from chaos.live.tasks import every_second
 from chaos.live.usage import Sample, Trend, sample, trends
+from chaos.live.viewer_workload import TALLY, Audience
 from chaos.live.viewers import KEY, SPACE, Stalls
 from chaos.sim.days import ZONES, Story
 from cluster.errors import ClusterError

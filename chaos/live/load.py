@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from chaos.checkers.availability import Availability, availability
 from chaos.live.processes import WITHIN_S, LiveCluster, NotReached, until
-from chaos.live.users import Users
+from chaos.live.workload import Users
 from chaos.sim.documents import ledger
 from cluster.client import Client, PendingAnswer
 from cluster.foundation.session.client_events import Settings

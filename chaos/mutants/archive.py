@@ -8,7 +8,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import (
+from chaos.mutants.seed_filters import (
     ARCHIVED_ERASURES,
     ARCHIVED_HISTORY,
     ARCHIVES,
@@ -37,7 +37,7 @@ from cluster.raft.messages import AppendEntries, Run
 from cluster.shard.archive.logs import LogPart, Piece
 from cluster.shard.archive.names import LOGS
 from cluster.shard.archive.objects import Upload
-from cluster.shard.archived import Archived, LogHold
+from cluster.shard.archive_progress import Archived, LogHold
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.cluster_metadata import NOTHING_HELD
 from cluster.shard.replica import ShardReplica

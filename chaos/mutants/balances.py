@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import TILLS
+from chaos.mutants.seed_filters import TILLS
 from cluster.documents.runtime import Code, Outcome
 from cluster.foundation.session.operations import Operation, Reply
 from cluster.ids import DocumentId

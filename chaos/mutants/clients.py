@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import GATEWAY_PARTITION
+from chaos.mutants.seed_filters import GATEWAY_PARTITION
 from cluster.foundation.session import client
 from cluster.foundation.session.client import ClientSession
 from cluster.foundation.session.client_gateways import Gateways

@@ -6,7 +6,7 @@ import math
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import IMPATIENT_VIEWERS, LOBBIES, LOBBIES_AND_LOST_STREAMS, LOBBIES_BEHIND_A_BALANCER
+from chaos.mutants.seed_filters import IMPATIENT_VIEWERS, LOBBIES, LOBBIES_AND_LOST_STREAMS, LOBBIES_BEHIND_A_BALANCER
 from cluster.documents.handlers.connections import DocumentConnections, connection_of
 from cluster.documents.runtime import CONNECT_CHANNEL
 from cluster.ids import Principal

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import CUSTODY, CUSTODY_EXPIRING
+from chaos.mutants.seed_filters import CUSTODY, CUSTODY_EXPIRING
 from cluster.ids import LogIndex, NodeId, ShardId, Term
 from cluster.node.core.node_metadata import Held
 from cluster.node.core.replicas import custody, labels, witnesses

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import in_episode
+from chaos.mutants.seed_filters import in_episode
 from cluster.node.admin.shards import replays
 from cluster.tools.rpc.rows import Row
 from cluster.tools.status import blocked_shards, model, verdict

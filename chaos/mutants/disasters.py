@@ -8,19 +8,18 @@ from typing import Any
 from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import from_seed
-from chaos.mutants.reach import in_episode as _in
+from chaos.mutants.seed_filters import from_seed
+from chaos.mutants.seed_filters import in_episode as _in
 from chaos.sim.batch import DISASTERS
 from cluster.documents.deploy.version_check import fields_dropped
 from cluster.errors import ApplyHalted, LossIncomplete
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.node.core import node_metadata
-from cluster.node.core.archiving.lost_code import LostCode
+from cluster.node.core.archiving.code_fetcher import LostCode
 from cluster.node.core.deploy import metadata
 from cluster.node.core.deploy.bundles import BundleFetch
 from cluster.node.core.node_core import NodeCore
-from cluster.node.core.replicas import aborts, halts, lifecycle, quorum_recovery
-from cluster.node.core.replicas import registry as held
+from cluster.node.core.replicas import aborts, halts, lifecycle, quorum_recovery, registry
 from cluster.node.core.replicas.archived_replicas import ArchivedReplicas
 from cluster.node.core.replicas.custody import Custody
 from cluster.node.core.replicas.failures import ReplicaFailures
@@ -33,7 +32,7 @@ from cluster.node.core.snapshot.history import HistoryPuller
 from cluster.node.restore.planning import omissions
 from cluster.node.restore.survivors import ArchiveSource
 from cluster.router.routing import Router
-from cluster.shard import apply_loop as applying
+from cluster.shard import apply_loop
 from cluster.shard.apply import heals, incarnations
 from cluster.shard.apply.applier import Applier
 from cluster.shard.faults import parking
@@ -47,17 +46,15 @@ from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.proposals import expiry
 from cluster.shard.recovery import omissions as recovery_omissions
 from cluster.shard.recovery import planner as planner
-from cluster.shard.recovery import ranges as recovery_ranges
+from cluster.shard.recovery import ranges, surveys, timelines
 from cluster.shard.recovery import sources as recovery_sources
-from cluster.shard.recovery import surveys
-from cluster.shard.recovery import timelines as recovery_timelines
 from cluster.shard.recovery.plan import ShardRecovery
 from cluster.shard.recovery.sources import Sources
 from cluster.shard.recovery.surveys import Continuations, StoredCopy, SurvivingReplica
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage import shard_copy
+from cluster.shard.storage.checkpoints import RecordStore
 from cluster.shard.storage.history import erase_history
-from cluster.shard.storage.records import RecordStore
 from cluster.shard.system import recoveries
 from cluster.tools.admin import recovery, recovery_messages, recovery_safety
 from cluster.tools.status import remedies
@@ -146,7 +143,7 @@ def parked_document_blocks_its_shard(patch: Patch) -> None:
     def apply_some(replica: ShardReplica, *arguments: Any) -> bool:
         return not replica.cache.parked and bool(before(replica, *arguments))
 
-    before = patch.set(applying, "_apply_some", apply_some)
+    before = patch.set(apply_loop, "_apply_some", apply_some)
     waits = patch.set(ShardReplica, "apply_waits", property(lambda replica: not replica.cache.parked and waits.fget(replica)))
 
 
@@ -235,17 +232,17 @@ def ceded_range_ranked_by_later_line(patch: Patch) -> None:
 
 @mutant("a parent cedes a range to the child that it has replaced", _in("abandoned-child-with-quorum"), checker="losses")
 def abandoned_child_takes_range_back(patch: Patch) -> None:
-    patch.set(recovery_ranges, "check_not_abandoned", lambda *_: None)
+    patch.set(ranges, "check_not_abandoned", lambda *_: None)
 
 
 @mutant("a quorum in an abandoned timeline outranks the archive", _in("abandoned-timeline-with-quorum"), checker="losses")
 def abandoned_quorum_trusted(patch: Patch) -> None:
-    patch.set(recovery_ranges, "check_not_abandoned", lambda *_: None)
+    patch.set(ranges, "check_not_abandoned", lambda *_: None)
 
 
 @mutant("only a copy can show that a timeline is abandoned", _in("abandoned-timeline-without-archive"), checker="losses")
 def missed_recovery_overlooked(patch: Patch) -> None:
-    patch.set(recovery_timelines, "_missed_recoveries", lambda *_: ())
+    patch.set(timelines, "_missed_recoveries", lambda *_: ())
 
 
 @mutant("a late survivor is not compared with the archive", _in("abandoned-child-responds-late"), checker="losses")
@@ -312,10 +309,10 @@ def wider_copy_excused(patch: Patch) -> None:
 
 @mutant("a lagging replica is trusted to apply its split", _in("full-disk-hides-lost-child"), checker="repairs")
 def lagging_replica_hides_child(patch: Patch) -> None:
-    def skip(walk: recovery_ranges._Walk, shard: ShardId, at: int) -> Any:
+    def skip(walk: ranges._Walk, shard: ShardId, at: int) -> Any:
         return max(before(walk, shard, at), *[each.end for each in walk._sources.replicas(shard).values()])
 
-    before = patch.set(recovery_ranges._Walk, "_skip", skip)
+    before = patch.set(ranges._Walk, "_skip", skip)
 
 
 @mutant("one checkpoint counts as a whole log", _in("checkpoint-hides-archived-parent"), checker="losses")
@@ -349,7 +346,7 @@ def silent_peer_not_asked(patch: Patch) -> None:
 
 @mutant("a survivor from before a split keeps the range of the new shard", _in("missed-split"), checker="owners")
 def survivor_cedes_nothing(patch: Patch) -> None:
-    patch.set(recovery_ranges._Walk, "_cede", lambda walk, child, at, *, creates: None)
+    patch.set(ranges._Walk, "_cede", lambda walk, child, at, *, creates: None)
 
 
 @mutant("after a recovery, a split reuses the id of a shard that was lost", _in("lost-split"), checker="meanings")
@@ -429,7 +426,7 @@ def lost_log_overlooked(patch: Patch) -> None:
 
 @mutant("a node erases the files of a replica that waits for a recovery", _in("file-of-lost-log"), checker="copies")
 def files_of_lost_log_erased(patch: Patch) -> None:
-    patch.set(held.HeldReplicas, "has_unsettled", lambda replicas: False)
+    patch.set(registry.HeldReplicas, "has_unsettled", lambda replicas: False)
 
 
 @mutant("a recovered replica is given up for one damaged entry", _in("damage-found-by-recovery"), checker="repairs")
@@ -462,7 +459,7 @@ def reserve_erased_at_invitation(patch: Patch) -> None:
 
 @mutant("a recovery erases a learner without a configuration at once", _in("source-lost-beside-learner"), checker="copies")
 def unconfigured_learner_erased(patch: Patch) -> None:
-    for module in (held, lifecycle):
+    for module in (registry, lifecycle):
         patch.set(module, "is_empty", lambda replica: not replica.raft.configuration.voters)
 
 
@@ -505,7 +502,7 @@ def partial_history_refused(patch: Patch) -> None:
 
 @mutant("a recovery interrupts a history handover", _in("recovery-during-handover"), checker="losses")
 def handover_interrupted(patch: Patch) -> None:
-    patch.set(held.HeldReplicas, "is_in_handover", lambda replicas, shard: False)
+    patch.set(registry.HeldReplicas, "is_in_handover", lambda replicas, shard: False)
 
 
 @mutant("a base deletes history that a child has yet to inherit", _in("base-during-handover"), checker="losses")
@@ -526,7 +523,7 @@ def base_dropped(patch: Patch) -> None:
 
 @mutant("a parent that has yet to cede a range outranks its child", _in("cession-behind-halt"), checker="losses")
 def ceded_range_in_new_line(patch: Patch) -> None:
-    for module in (recovery_ranges, recovery_timelines, surveys):
+    for module in (ranges, timelines, surveys):
         patch.set(module, "line_at", lambda at, line, splits: line)
 
 
@@ -543,7 +540,7 @@ def empty_child_kept(patch: Patch) -> None:
 
 @mutant("a reserve of an abandoned child narrows its parent", _in("reserve-of-abandoned-child"), checker="repairs")
 def parent_narrowed_by_reserve(patch: Patch) -> None:
-    patch.set(held, "skips_terms", lambda earlier, later: False)
+    patch.set(registry, "skips_terms", lambda earlier, later: False)
 
 
 @mutant("a copy with an unreadable log is ranked by its length", _in("later-line-hidden"), checker="losses")
@@ -602,7 +599,7 @@ def damaged_pack_trusted(patch: Patch) -> None:
 
 @mutant("the archive replaces a survivor that has the last copy of another range", _in("named-shard"), checker="losses")
 def unnamed_range_stranded(patch: Patch) -> None:
-    patch.set(recovery_ranges, "_endangered_copies", lambda *arguments: ())
+    patch.set(ranges, "_endangered_copies", lambda *arguments: ())
     _trust_the_plan(patch)
 
 
@@ -691,7 +688,7 @@ def ceded_child_left_out(patch: Patch) -> None:
 
 @mutant("a recovery ignores an archived child whose split no source has", _in("orphaned-child"), checker="losses")
 def orphaned_child_ignored(patch: Patch) -> None:
-    patch.set(recovery_ranges._Walk, "_until_newer", lambda walk, found, end: end)
+    patch.set(ranges._Walk, "_until_newer", lambda walk, found, end: end)
 
 
 @mutant("a replica forgets that it has refused a heal", _in("uninformed-survivor"), checker="archives")

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import DEPLOYMENTS, FAULTY_LEADERS, HUNG_LEADERS, RIVALS, WIPES
+from chaos.mutants.seed_filters import DEPLOYMENTS, FAULTY_LEADERS, HUNG_LEADERS, RIVALS, WIPES
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.node.core.heartbeats import Heartbeats
 from cluster.node.core.outbox import Outbox

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import ENDINGS, ENDINGS_AND_SLOW_VIEWERS
+from chaos.mutants.seed_filters import ENDINGS, ENDINGS_AND_SLOW_VIEWERS
 from cluster.node.core.clients.streams import Streams
 from cluster.node.core.clients.watches import Watch
 from cluster.shard.model import document

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import ARCHIVED_UPLOADS, DAMAGED_FILES, RESTORED_UPLOADS, UPLOADS, UPLOADS_AND_MOVES
+from chaos.mutants.seed_filters import ARCHIVED_UPLOADS, DAMAGED_FILES, RESTORED_UPLOADS, UPLOADS, UPLOADS_AND_MOVES
+from cluster.node.core.archiving.file_fetcher import LostFiles
 from cluster.node.core.archiving.files import FileShipper, _Shipment
-from cluster.node.core.archiving.lost_files import LostFiles
 from cluster.node.core.files.catch_up import FileCatchUpTracker
 from cluster.node.core.files.fetcher import FileFetcher
 from cluster.node.core.files.reconciler import FileReconciler

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import FLOWS, FLOWS_AND_FORKS
+from chaos.mutants.seed_filters import FLOWS, FLOWS_AND_FORKS
 from cluster.documents.execution import upgrades
 from cluster.documents.handlers.alarms import FLOWS_FIELD
 from cluster.documents.handlers.flows.runtime import DocumentFlows, Running

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import REMAINS
+from chaos.mutants.seed_filters import REMAINS
 from cluster.documents.api.document import Document
 from cluster.documents.views.evaluator import ReadTrackingRoot
-from cluster.documents.wasm.engine import instance_cache as kept
-from cluster.documents.wasm.engine import program_instance, reusable
+from cluster.documents.wasm.engine import instance_cache, program_instance, reusable
 from cluster.documents.wasm.engine.instance import Instance
 from cluster.documents.wasm.engine.instance_cache import _Kept
 from cluster.documents.wasm.engine.interpreter import JavaScript
@@ -32,7 +31,7 @@ def page_not_written_back(patch: Patch) -> None:
 
 @mutant("mutable globals keep what the last call left", REMAINS)
 def global_not_reset(patch: Patch) -> None:
-    patch.set(kept, "bind_global_set", lambda *given: lambda: None)
+    patch.set(instance_cache, "bind_global_set", lambda *given: lambda: None)
 
 
 @mutant("the fuel of the start function counts only for the first call", REMAINS)

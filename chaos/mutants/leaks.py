@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from chaos.mutants.documents import hidden_fields_shown, viewers_share_a_view
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.privacy import rights_assumed_on_resume
-from chaos.mutants.reach import Reach
+from chaos.mutants.seed_filters import Reach
 from chaos.sim.batch import PRIVACY
 from cluster.documents.runtime import Emission
 from cluster.documents.views.evaluator import Evaluator

@@ -5,11 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import (
-    LEASES_AND_DEAF_LEADERS,
-    LEASES_AND_DELAYS,
-    LEASES_AND_PAUSES,
-)
+from chaos.mutants.seed_filters import LEASES_AND_DEAF_LEADERS, LEASES_AND_DELAYS, LEASES_AND_PAUSES
 from cluster.ids import NodeId
 from cluster.node.core.peers.liveness import NodeLiveness
 from cluster.raft import lease

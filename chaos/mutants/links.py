@@ -6,7 +6,7 @@ import math
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import LINKS, LINKS_IN_RINGS, LINKS_THAT_WAKE, TOO_MANY_LINKS
+from chaos.mutants.seed_filters import LINKS, LINKS_IN_RINGS, LINKS_THAT_WAKE, TOO_MANY_LINKS
 from cluster.documents.api.document import Document
 from cluster.documents.declaration.links import Linked
 from cluster.documents.handlers.links import LINKS_FIELD, DocumentLinks, Update, decode_update

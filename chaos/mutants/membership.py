@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import HANDOVERS, MOVES
+from chaos.mutants.seed_filters import HANDOVERS, MOVES
 from cluster.ids import LogIndex, ReplicaId
 from cluster.node.core.placement import confchange
 from cluster.node.core.placement.map_sync import MapSync

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import Reach
+from chaos.mutants.seed_filters import Reach
 from chaos.sim.batch import AIMED
 from cluster.ids import NodeId
 from cluster.node.core.replicas.splits import SplitExecutor

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import COUNTED_WORK, FLOODS, OVERLOADS, PATIENT_CLIENTS
-from cluster.foundation.http2.server import descriptor_reserve as spare_files
+from chaos.mutants.seed_filters import COUNTED_WORK, FLOODS, OVERLOADS, PATIENT_CLIENTS
+from cluster.foundation.http2.server import descriptor_reserve
 from cluster.router.sessions.session import Session
 from cluster.shard import request_tracker
 from cluster.shard.accounting.fair_shares import FairShareAccounting
@@ -66,7 +66,7 @@ def fast_readers_cut_off(patch: Patch) -> None:
 
 @mutant("connections may take all files that a process may open", FLOODS)
 def no_files_kept(patch: Patch) -> None:
-    patch.set(spare_files, "first_spare", lambda files: files)
+    patch.set(descriptor_reserve, "first_spare", lambda files: files)
 
 
 @mutant("what a stranger sends is decoded before the gate refuses him", COUNTED_WORK)

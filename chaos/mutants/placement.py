@@ -7,7 +7,7 @@ from copy import copy
 from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import (
+from chaos.mutants.seed_filters import (
     DAMAGED_LOGS,
     FOUR_INITIAL_NODES,
     HOST_MAINTENANCE,

@@ -8,7 +8,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import in_episode as _in
+from chaos.mutants.seed_filters import in_episode as _in
 from cluster.ids import LogIndex
 from cluster.node.archive import retention
 from cluster.node.archive.base_checks import BaseChecks
@@ -26,7 +26,7 @@ from cluster.node.core.archiving.identity import ownership
 from cluster.node.core.archiving.identity.detection import ArchiveIdentity
 from cluster.node.core.archiving.identity.ownership import Ownership
 from cluster.node.core.archiving.logs import LogObject
-from cluster.node.core.archiving.lost_packs import LostPacks
+from cluster.node.core.archiving.pack_verifier import LostPacks
 from cluster.node.core.archiving.scrub import Scrubber
 from cluster.node.restore import restore, survivors
 from cluster.node.restore.catalog import catalog, dependencies, fallback, forks, unreadable
@@ -42,7 +42,7 @@ from cluster.node.restore.planning.ownership import ProvenRanges
 from cluster.node.restore.planning.stale import StaleCopies
 from cluster.raft.lineage import Lineage
 from cluster.shard.archive import packs
-from cluster.shard.archived import Archived, LogHold
+from cluster.shard.archive_progress import Archived, LogHold
 from cluster.shard.model import causes
 from cluster.shard.proposals.batcher import Batcher, Made
 from cluster.shard.purging import Proposer

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TextIO
 
-from chaos.mutants.hunt import Caught
+from chaos.mutants.runner import Caught
 
 
 @dataclass(frozen=True, slots=True)

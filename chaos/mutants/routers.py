@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import ROUTERS, ROUTERS_RESTARTS
+from chaos.mutants.seed_filters import ROUTERS, ROUTERS_RESTARTS
 from cluster.ids import NodeId
 from cluster.node.core.node_core import NodeCore
 from cluster.node.core.peers.liveness import NodeLiveness

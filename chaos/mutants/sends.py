@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import SENDS, SENDS_AND_FORKS
+from chaos.mutants.seed_filters import SENDS, SENDS_AND_FORKS
 from cluster.documents.handlers.outbox import OUTBOX_FIELD, DocumentOutbox
 from cluster.documents.runtime import ABSENT, Item, ItemId
 from cluster.foundation.session.operations import Reply

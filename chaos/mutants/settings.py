@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import SETTINGS
+from chaos.mutants.seed_filters import SETTINGS
 from cluster.shard.apply.runner import CommandRunner
 from cluster.shard.apply.task import Task
 from cluster.shard.model.document import LiveDocument

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import COLD_DOCUMENTS, in_episode
+from chaos.mutants.seed_filters import COLD_DOCUMENTS, in_episode
 from cluster.documents.runtime import Program
 from cluster.foundation.session.table import SessionTable
 from cluster.node.core.archiving.packing import Packer, _Search
 from cluster.node.core.archiving.uploads import Uploads
 from cluster.node.core.divergence import detector
-from cluster.shard.apply import cold_storage as shelving
+from cluster.shard.apply import cold_storage
 from cluster.shard.archive.names import PACKS
 from cluster.shard.archive.objects import Upload
 from cluster.shard.archive.packs import Pack
@@ -56,7 +56,7 @@ def sessions_stay_in_the_archive(patch: Patch) -> None:
             live.sessions = SessionTable()
         return back
 
-    original = patch.set(shelving, "unshelve", unshelve)
+    original = patch.set(cold_storage, "unshelve", unshelve)
 
 
 @mutant("the last commands of documents do not come back", COLD_DOCUMENTS)
@@ -67,12 +67,12 @@ def last_commands_stay_in_the_archive(patch: Patch) -> None:
 @mutant("a document that has changed is shelved as it was before", COLD_DOCUMENTS)
 def changed_document_shelved(patch: Patch) -> None:
     def shelve(live: LiveDocument, command: LogCommand, cluster: bytes) -> bool:
-        live.chain, chain = shelving._decode_order(command.payload).chain, live.chain
+        live.chain, chain = cold_storage._decode_order(command.payload).chain, live.chain
         shelved: bool = original(live, command, cluster)
         live.chain = chain
         return shelved
 
-    original = patch.set(shelving, "shelve", shelve)
+    original = patch.set(cold_storage, "shelve", shelve)
 
 
 @mutant("operations keep waiting after their document was offloaded or reloaded", COLD_DOCUMENTS, checker="liveness")

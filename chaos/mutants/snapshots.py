@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import OLD_HISTORY, SMALL_LOGS
+from chaos.mutants.seed_filters import OLD_HISTORY, SMALL_LOGS
 from cluster.foundation.session.table import StoredTable
 from cluster.ids import DocumentId, LogIndex, ReplicaId
 from cluster.node.core.snapshot import sender as snapshot_sender
@@ -20,11 +20,11 @@ from cluster.raft.state import State
 from cluster.shard.log_size import LogSize
 from cluster.shard.model.document import decode_record
 from cluster.shard.persistence.cache import DocumentCache
-from cluster.shard.persistence.old_history import OldHistory
+from cluster.shard.persistence.history_truncation import OldHistory
 from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.replica import ShardReplica
+from cluster.shard.storage.checkpoints import RecordStore
 from cluster.shard.storage.engine import Batch
-from cluster.shard.storage.records import RecordStore
 
 MUTANTS, mutant = collector()
 

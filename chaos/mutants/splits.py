@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import SPLITS
+from chaos.mutants.seed_filters import SPLITS
 from cluster.ids import DocumentId, LogIndex, ShardId
 from cluster.node.core.replicas import lifecycle
 from cluster.node.core.replicas.splits import SplitExecutor

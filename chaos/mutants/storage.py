@@ -7,7 +7,7 @@ from typing import Any
 from zlib import crc32
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import (
+from chaos.mutants.seed_filters import (
     DAMAGED_CODE,
     DAMAGED_LOGS,
     DAMAGED_RECORDS,
@@ -34,9 +34,9 @@ from cluster.shard.messages.ready import RaftItem, ReadyBuilder, StreamKey
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage import keys, wal_recovery
+from cluster.shard.storage.checkpoints import RecordStore
 from cluster.shard.storage.engine import Batch, Engine, Family
 from cluster.shard.storage.log import ShardLog, _prefix_and_seed
-from cluster.shard.storage.records import RecordStore
 from cluster.simulate import driver
 
 MUTANTS, mutant = collector()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import TRANSFERS
+from chaos.mutants.seed_filters import TRANSFERS
 from cluster.documents.execution import repairs
 from cluster.shard.apply import forks, imports
 from cluster.shard.model.document import decode_record

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import STOLEN_NODES
+from chaos.mutants.seed_filters import STOLEN_NODES
 from cluster.foundation.access import Access
 from cluster.foundation.security.certificates import Proof
 

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import OLDER_CODE, REMADE, ROLLOUTS, UPGRADES
+from chaos.mutants.seed_filters import OLDER_CODE, REMADE, ROLLOUTS, UPGRADES
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.runtime import UPGRADE_CHANNEL, Outcome
 from cluster.errors import StorageDamaged

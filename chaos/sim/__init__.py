@@ -17,7 +17,7 @@ The simulated cluster:
     store.py                the archive's object store, with injected faults
     network.py              connections between nodes
     clients.py              client sessions and unary calls
-    cashiers.py             worker processes that answer asks, using the real worker code
+    payment_workers.py      worker processes that answer asks, using the real worker code
     gateway.py              client streams, served by the real gateway session
     routers.py              stateless routers, which are killed and replaced
     membership.py           joining and leaving, using the real coroutines
@@ -38,7 +38,7 @@ Faults:
     filled_disks.py         a leader that crashes while all disks are full
     gateway_partition.py    a lasting partition between a gateway and a leader
     broken_lanes.py         outages of single lanes between a leader and a gateway
-    gathering.py            rebalancing of clients that are all connected to one gateway
+    client_rebalancing.py   rebalancing of clients that are all connected to one gateway
     steering.py             redirection of pages to the leader of their room
     power_cuts.py           power failures on a single-node cluster
     connection_flood.py     unauthenticated clients that exhaust a node's file descriptors
@@ -48,11 +48,11 @@ Faults:
 Clients and operators:
     workload.py             generates client operations
     crowds.py               thousands of viewers of one document
-    greed.py                expensive messages from many users, or from one greedy user
-    following.py            a client that consumes the feed of a space
+    expensive_workload.py   expensive messages from many users, or from one greedy user
+    feed_consumer.py        a client that consumes the feed of a space
     widening.py             deploys a wider aggregate and rolls it back
     watchers.py             clients that watch aggregates and index pages
-    remains.py              WebAssembly documents
+    wasm_residue.py         WebAssembly documents
     random_documents.py     document classes generated from the seed
     authored.py             the chaos test of an author's document
     operator.py             moves replicas and transfers leadership
@@ -68,7 +68,7 @@ Clients and operators:
     guests.py               guests who play and are adopted
     webhooks.py             a provider that redelivers webhooks
     transfers.py            exports a space, imports it into another and restores it
-    orders.py               operator requests with known expected responses
+    operator_client.py      operator requests with known expected responses
     thaws.py                thaws frozen documents
     splits.py               splits shards
     placement.py            events for the placement controller
@@ -77,9 +77,9 @@ Clients and operators:
     older_code.py           starts with code from release 0.2, and raises the log's semantics version
     old_code.py             deploys until a space's timeline no longer lists code that documents need
     access_changes.py       revokes tokens and replaces an issuer's keys
-    impatience.py           closes watches while their gateway fails over to a new leader
-    late_items.py           delivers late duplicates of messages between documents
-    late_repeats.py         retries calls whose idempotency keys were evicted
+    watch_churn.py          closes watches while their gateway fails over to a new leader
+    late_duplicates.py      delivers late duplicates of messages between documents
+    late_retries.py         retries calls whose idempotency keys were evicted
     days.py                 membership scenarios in which machines join, leave and die
 
 Restoring a lost cluster:

@@ -21,10 +21,10 @@ import msgspec
 
 from chaos.authored.checks import check, made
 from chaos.authored.code import SPACE, Version, route_of, spaces_of, versions_of
+from chaos.authored.coverage import Reached
 from chaos.authored.effects import effect_of, settle
 from chaos.authored.handlers import handler_of
 from chaos.authored.payloads import answer_to, encoded, operation_of
-from chaos.authored.reach import Reached
 from chaos.authored.report import state_line, view_line
 from chaos.authored.steps import (
     AFTERWARDS_MS,
@@ -38,7 +38,7 @@ from chaos.authored.steps import (
     end,
     source_of,
 )
-from chaos.authored.timetable import Timetable
+from chaos.authored.timer_queue import Timetable
 from chaos.authored.workers import Told, Workers
 from chaos.checkers.history import NOWHERE, Name, Place
 from chaos.checkers.history import Call as Operated

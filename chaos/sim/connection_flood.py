@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
-from cluster.foundation.http2.server import descriptor_reserve as spare_files
+from cluster.foundation.http2.server import descriptor_reserve
 from cluster.foundation.session.operations import Kind, Operation, Reply
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ FLOODED: Final = 0.1
 FILES: Final = 256
 AT_ONCE: Final = 16
 """The number of connections that the kernel accepts before the node can reject any."""
-ENGINE_FILES: Final = spare_files.kept(FILES) - AT_ONCE
+ENGINE_FILES: Final = descriptor_reserve.kept(FILES) - AT_ONCE
 """The maximum number of files that the engine has open."""
 EVERY_MS: Final = 2.0
 LASTS_MS: Final = 1_000.0
@@ -71,7 +71,7 @@ def flood_connections(world: World) -> None:
             engine.append(number)
         elif engine:
             files.close(engine.pop(source.randrange(len(engine))))
-        refused = [number for number in accepted if number >= spare_files.first_spare(FILES)]
+        refused = [number for number in accepted if number >= descriptor_reserve.first_spare(FILES)]
         node.files_short = node.files_short or bool(refused)
         for number in refused:
             files.close(number)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.observer import Observer
-from chaos.sim.orders import Orders
+from chaos.sim.operator_client import Orders
 from cluster.foundation.session.operations import Kind, Reply
 from cluster.ids import Principal
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from chaos.authored.checks import fail_handler
 from chaos.checkers import balances, flows, kiosks
 from chaos.checkers.violation import Violation
-from chaos.sim import counted_work, overload, random_documents, remains, space_settings
+from chaos.sim import counted_work, overload, random_documents, space_settings, wasm_residue
 from chaos.sim.disk import Disk
 from chaos.sim.faults import Crash
 from chaos.sim.randomness import Streams
@@ -395,7 +395,7 @@ class SimulatedNode:
         if failure.document.space in (flows.SPACE, kiosks.SPACE) and flows.is_meant(failure.traceback):
             self.world.marks["parts_failed"] += 1
             return
-        if failure.document.space in remains.SPACES and any(trap in failure.traceback for trap in remains.TRAPS):
+        if failure.document.space in wasm_residue.SPACES and any(trap in failure.traceback for trap in wasm_residue.TRAPS):
             self.world.marks["guests_trapped"] += 1
             return
         if failure.document.space in SPACES_WITH_LIMITS and LIMIT_REACHED in failure.traceback:

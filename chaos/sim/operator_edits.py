@@ -17,7 +17,7 @@ import msgspec
 
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.observer import Observer
-from chaos.sim.orders import AGAIN_MS, Orders
+from chaos.sim.operator_client import AGAIN_MS, Orders
 from chaos.sim.workload import Work
 from cluster.foundation.session.operations import Kind, Reply
 from cluster.ids import Principal

@@ -34,7 +34,9 @@ OVERLOADED: Final = 0.1
 """Share of seeds with this phase."""
 SPACE: Final = "work"
 DEAR_SPACE: Final = "dear"
-"""A second space with the same code, for `chaos.sim.greed`. In a shared space, new users would inherit its cost estimates."""
+"""A second space with the same code, for `chaos.sim.expensive_workload`. In a shared space, new users would inherit its cost
+estimates.
+"""
 KEY: Final = "all"
 STEPS: Final = 1_000
 WORK_MS: Final = 25.0

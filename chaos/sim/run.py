@@ -39,11 +39,12 @@ import msgspec
 from chaos.checkers.availability import Availability, availability
 from chaos.checkers.noninterference import Noninterference
 from chaos.checkers.violation import Violation
-from chaos.sim import counted_work, overload, random_documents, remains, transfers, uploading
+from chaos.sim import counted_work, overload, random_documents, transfers, uploading, wasm_residue
 from chaos.sim.aimed.world import RARE_SCANS, AimedWorld
 from chaos.sim.bounds import bounded
 from chaos.sim.broken_lanes import break_lanes
 from chaos.sim.buggify import end_late_alarms
+from chaos.sim.client_rebalancing import gather_clients
 from chaos.sim.connection_flood import flood_connections
 from chaos.sim.disasters import traffic
 from chaos.sim.disasters.run import run_disasters
@@ -53,7 +54,6 @@ from chaos.sim.faults import SAFETY_MS, NoRoom
 from chaos.sim.faulty_leader import SICK_SHARD, LeaderFault, begin_leader_fault, end_leader_fault
 from chaos.sim.filled_disks import elect_on_full_disks
 from chaos.sim.gateway_partition import partition_gateway
-from chaos.sim.gathering import gather_clients
 from chaos.sim.guard import AmbientAccess, sealed
 from chaos.sim.guests import Guests, has_guests
 from chaos.sim.large.maintenance import maintain_host
@@ -369,8 +369,8 @@ def _spaces(world: World) -> dict[str, bytes]:
     spaces = {name: bundle for name, bundle in SPACES.items() if name not in OPTIONAL_SPACES or name in asked}
     if random_documents.SPACE in asked:
         spaces[random_documents.SPACE] = random_documents.bundle(world.streams.named("drawn/class"))
-    if remains.SPACES[0] in asked:
-        spaces |= remains.spaces()
+    if wasm_residue.SPACES[0] in asked:
+        spaces |= wasm_residue.spaces()
     spaces |= world.divergences.spaces()
     if world.scenario.newest_code_ms is None:
         return spaces

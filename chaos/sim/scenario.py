@@ -15,11 +15,12 @@ from dataclasses import dataclass, replace
 from typing import TypeGuard
 
 from chaos.checkers.own_writes import CREDIT_BYTES_MIN
-from chaos.sim import greed, uploading
+from chaos.sim import expensive_workload, uploading
 from chaos.sim.aimed.plan import AimedPlan
 from chaos.sim.authored import AuthoredPlan
 from chaos.sim.bounds import PACED, PACED_SHARE, Bound, draw_bounds
 from chaos.sim.broken_lanes import BROKEN_LANES
+from chaos.sim.client_rebalancing import GATHERING
 from chaos.sim.connection_flood import FLOODED
 from chaos.sim.counted_work import COUNTED
 from chaos.sim.crowds import CrowdPlan, CrowdWork, draw_crowd
@@ -42,7 +43,6 @@ from chaos.sim.fault_plan import COSTLY, Theme, draw_faults, with_file_rot
 from chaos.sim.faults import SAFETY_MS, ClocksAhead, Divergence, Fault, LeaderCut, WrongClock
 from chaos.sim.faulty_leader import SEEN_BY_RAFT, LeaderFault
 from chaos.sim.gateway_partition import GATEWAY_PARTITION
-from chaos.sim.gathering import GATHERING
 from chaos.sim.large.plan import LargePlan
 from chaos.sim.old_code import SHORT_TIMELINES
 from chaos.sim.operator import Errand
@@ -492,8 +492,8 @@ def _with_story(scenario: Scenario, story: StoryPlan) -> Scenario:
 
 def _with_greed(scenario: Scenario, streams: Streams) -> Scenario:
     """In some seeds, add users that send expensive messages."""
-    clients = scenario.clients + greed.CROWD
-    dear = greed.GreedyWork(streams.named("greed"), clients).draw_greed()
+    clients = scenario.clients + expensive_workload.CROWD
+    dear = expensive_workload.GreedyWork(streams.named("greed"), clients).draw_greed()
     if not dear:
         return scenario
     work = tuple(sorted((*scenario.work, *dear), key=lambda each: each.at_ms))

@@ -7,7 +7,7 @@ import random
 from dataclasses import dataclass, field
 from typing import Any
 
-from chaos.sim import remains
+from chaos.sim import wasm_residue
 from chaos.sim.faults import SAFETY_MS
 from cluster.foundation.session.operations import Consistency, Kind
 
@@ -41,7 +41,7 @@ TILLS_SHARE = 0.2
 ERRANDS_SHARE = 0.2
 """Share of seeds with documents that run flows (`errand`)."""
 REMAINS_SHARE = 0.15
-"""Share of seeds with documents in WebAssembly (`chaos.sim.remains`)."""
+"""Share of seeds with documents in WebAssembly (`chaos.sim.wasm_residue`)."""
 LOBBY_SHARE = 0.2
 """Share of seeds with a document that is notified of its viewers' connections (`lobby`)."""
 KIOSKS_SHARE = 0.2
@@ -520,9 +520,9 @@ class RemainsWork(Workload):
     def draw_remains(self) -> tuple[Work, ...]:
         """A few documents of each space."""
         source = self.source
-        if source.random() >= REMAINS_SHARE or not remains.can_run():
+        if source.random() >= REMAINS_SHARE or not wasm_residue.can_run():
             return ()
-        documents = [(space, f"r{number}") for space in remains.SPACES for number in range(2)]
+        documents = [(space, f"r{number}") for space in wasm_residue.SPACES for number in range(2)]
         for place, document in enumerate(documents):
             self._add(20.0 + place, source.randrange(self.clients), Kind.CREATE, *document, payload=b"{}")
             self._add(50.0 + place, source.randrange(self.clients), Kind.WATCH, *document)

@@ -27,6 +27,7 @@ from chaos.checkers.answers import Answers
 from chaos.checkers.archive import Archive
 from chaos.checkers.balances import Balances
 from chaos.checkers.busy_loops import BusyLoops
+from chaos.checkers.clock_offsets import KnownClocks
 from chaos.checkers.commands import Commands
 from chaos.checkers.compiled_code import CompiledCode
 from chaos.checkers.connections import Connections
@@ -40,12 +41,11 @@ from chaos.checkers.files import Files
 from chaos.checkers.flows import Flows
 from chaos.checkers.fresh_instances import FreshInstances
 from chaos.checkers.full_disks import FullDisks
-from chaos.checkers.hanging import Hanging
+from chaos.checkers.gateway_failover import Hanging
 from chaos.checkers.heartbeat_rates import HeartbeatRates
 from chaos.checkers.history import NOWHERE, Call, History, Name, Place
 from chaos.checkers.kept import Kept
 from chaos.checkers.kiosks import Kiosks
-from chaos.checkers.known_clocks import KnownClocks
 from chaos.checkers.ledgers import Ledgers
 from chaos.checkers.links import Links
 from chaos.checkers.listings import Listings
@@ -69,11 +69,10 @@ from chaos.checkers.trust import Trust
 from chaos.checkers.upgrades import Upgrades
 from chaos.checkers.violation import Violation
 from chaos.checkers.watches import Watches
-from chaos.sim import late_deployment, remains, transfers
+from chaos.sim import late_deployment, transfers, wasm_residue
 from chaos.sim.access_changes import AccessChanges
 from chaos.sim.authored import Authored
 from chaos.sim.buggify import Sites
-from chaos.sim.cashiers import Cashiers
 from chaos.sim.clients import Listing, Search, SessionClient, UnaryCall
 from chaos.sim.coverage import Coverage
 from chaos.sim.crowds import Crowd
@@ -83,14 +82,13 @@ from chaos.sim.divergence import Divergences
 from chaos.sim.documents import clock, ledger
 from chaos.sim.erasures import Erasures
 from chaos.sim.event_loop import Runs, SimulatedLoop, immediately
-from chaos.sim.following import Following
+from chaos.sim.feed_consumer import Following
 from chaos.sim.gateway import Stream
-from chaos.sim.impatience import Impatience
 from chaos.sim.injector import Injector
 from chaos.sim.large.fleet import Fleet
 from chaos.sim.late_deployment import LateDeployment
-from chaos.sim.late_items import LateItems
-from chaos.sim.late_repeats import LateRepeats
+from chaos.sim.late_duplicates import LateItems
+from chaos.sim.late_retries import LateRepeats
 from chaos.sim.network import Network
 from chaos.sim.node import WALL_EPOCH_MS, SimulatedNode
 from chaos.sim.observer import Observer, by_event
@@ -98,6 +96,7 @@ from chaos.sim.older_code import OlderCode, as_of_0_2
 from chaos.sim.operator import Operator
 from chaos.sim.operator_edits import OperatorEdits
 from chaos.sim.overload import Overload
+from chaos.sim.payment_workers import Cashiers
 from chaos.sim.payments import Payments
 from chaos.sim.placement import PlacementEvents
 from chaos.sim.randomness import Streams
@@ -109,6 +108,7 @@ from chaos.sim.splits import Splits
 from chaos.sim.store import Archiving
 from chaos.sim.thaws import Thaws
 from chaos.sim.uploading import Uploading
+from chaos.sim.watch_churn import Impatience
 from chaos.sim.watchers import Watchers
 from chaos.sim.workload import Work
 from cluster import examples
@@ -259,7 +259,7 @@ class World:
         self.known_clocks = KnownClocks(self)
         self.files = Files(self)
         self.kiosks = Kiosks(self)
-        self.fresh_instances = FreshInstances(self, remains.begin(scenario.work))
+        self.fresh_instances = FreshInstances(self, wasm_residue.begin(scenario.work))
         self.nodes = {
             name: self.node_type(
                 self, name, place, self.divergences.loader(name, self.settings), self.streams.named(f"node/{name}")

@@ -70,7 +70,7 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
         {
             "doc.commands": "create send read blob watch list delete",
             "doc.history": "inspect log replay",
-            "doc.past": "show diff why audit",
+            "doc.time_travel": "show diff why audit",
             "doc.fork": "fork",
             "doc.repair": "repair thaw",
             "doc.erase": "erase",

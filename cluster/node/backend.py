@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from cluster.foundation.session.operations import Delta, Operation, Reply
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.node.loop import NodeLoop, monotonic_ms
-from cluster.node.monitoring.call_times import CallTimes, OpenCalls
+from cluster.node.monitoring.call_latency import CallTimes, OpenCalls
 from cluster.router.backend import Deliver, Follow
 
 if TYPE_CHECKING:

@@ -26,7 +26,7 @@ from cluster.node.core.node_core import NodeCore
 from cluster.node.core.outbox import Ready
 from cluster.node.core.peers.lanes import Lane
 from cluster.node.core.single_node import run_alone
-from cluster.node.monitoring.call_times import CallTimes
+from cluster.node.monitoring.call_latency import CallTimes
 from cluster.node.monitoring.slow_turns import LongTurns
 from cluster.node.transport.peer import PeerTransport
 from cluster.node.watchdogs.disk_space import DiskSpace

@@ -20,10 +20,10 @@ from cluster.foundation.access import Access, SecretsInForce
 from cluster.foundation.config import NodeConfig, is_wildcard
 from cluster.foundation.logs import log_event
 from cluster.foundation.security.certificates import Certificate, Proof, certificate_fingerprint, expires_s, key_fingerprint
+from cluster.foundation.security.gossip_encryption import Seal
 from cluster.foundation.security.host_certificates import HostCertificates
 from cluster.foundation.security.issuers import IssuedTokens
 from cluster.foundation.security.router_credential import encode_token_keys, valid_until_s
-from cluster.foundation.security.sealing import Seal
 from cluster.foundation.security.secrets import Secrets, SecretsFolder
 from cluster.foundation.security.tls import gateway_context, show
 from cluster.foundation.security.tokens import TokenSigner, TokenVerifier

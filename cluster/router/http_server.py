@@ -21,7 +21,7 @@ from uvicorn.protocols.http.h11_impl import RequestResponseCycle
 from uvicorn.server import ServerState
 
 from cluster.errors import ClusterError, Unavailable
-from cluster.foundation.http2.server import descriptor_reserve as spare_files
+from cluster.foundation.http2.server import descriptor_reserve
 from cluster.foundation.http2.server.asgi import DirectApp, Exchange, never
 from cluster.foundation.http2.server.protocol import peer_name
 from cluster.foundation.http2.server.response_budget import HELD, Backlog
@@ -128,7 +128,7 @@ class Connection(DirectConnection):
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         """Admit the connection, serve it with status 503, or close it, depending on the limits."""
         super().connection_made(transport)
-        if spare_files.must_refuse(transport):
+        if descriptor_reserve.must_refuse(transport):
             transport.abort()
         elif len(self.connections) <= self._connections_max or self._replaces_idle():
             self._wait()

@@ -35,7 +35,7 @@ removal.py           detects that a replica was removed or has lost its log
 leader_transfer.py   transfers leadership away from a leader that cannot serve
 compaction.py        log retention for lagging followers
 log_size.py          the size of the log in bytes
-archived.py          archiving progress, and log retention for the archive
+archive_progress.py  archiving progress, and log retention for the archive
 split.py             applies the entry that splits a shard
 purging.py           the jobs that purge documents and reclaim their disk space
 size_estimate.py     measures a shard and finds its split point

@@ -29,7 +29,7 @@ from cluster.shard.model.failures import HandlerFailure
 from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.persistence.budget import CacheBudget
 from cluster.shard.persistence.cache import DocumentCache
-from cluster.shard.persistence.old_history import OldHistory
+from cluster.shard.persistence.history_truncation import OldHistory
 from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.proposals.batcher import Batcher, BatcherDependencies
 from cluster.shard.reads.fanout import Fanout
@@ -38,10 +38,10 @@ from cluster.shard.reads.viewers import USUAL_CROWDS, WatchGroupLimits
 from cluster.shard.replica import ShardReplica
 from cluster.shard.request_tracker import TrackerDependencies
 from cluster.shard.scheduling.read_scheduler import ReadScheduler
+from cluster.shard.storage.checkpoints import RecordStore
 from cluster.shard.storage.engine import Engine
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.storage.log import ShardLog
-from cluster.shard.storage.records import RecordStore
 
 if TYPE_CHECKING:
     import random

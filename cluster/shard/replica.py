@@ -34,7 +34,7 @@ from cluster.raft.events import (
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, Message, RequestVote, SnapshotMeta, TimeoutNow
 from cluster.shard.apply.applier import Applier
 from cluster.shard.apply_loop import apply_committed
-from cluster.shard.archived import LogHold
+from cluster.shard.archive_progress import LogHold
 from cluster.shard.compaction import NOTHING_RETAINED, CompactionConfig, safe_floor
 from cluster.shard.faults import parking
 from cluster.shard.faults.isolations import Isolations

@@ -12,7 +12,7 @@ from cluster.foundation.command_errors import Exit
 from cluster.ids import DocumentId, ShardId
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.history import HistoryStore
-from cluster.tools.dashboard.past import Pasts
+from cluster.tools.dashboard.history_cache import Pasts
 from cluster.tools.rpc.calls import Way
 from tests.cli.scripted import scripted, typed
 from tests.cli.terminal import called, patience

@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from cluster.cli.node import drain as node_drain
+from cluster.cli.node import drain
 from cluster.errors import Applied, InvalidRequest, Unavailable
 from cluster.tools.rpc import leader
 from cluster.tools.rpc.calls import Way, ask_one
@@ -14,7 +14,7 @@ from cluster.tools.rpc.calls import Way, ask_one
 PLACE = Way([], lambda principal: {"principal": "operator@local"}).at("127.0.0.1:1")
 CALLS = {
     leader: lambda: leader.ShardLeader(1, {"n1": PLACE}, math.inf).ask("MoveReplica"),
-    node_drain: lambda: node_drain.ask_until_answered([PLACE, PLACE], "ChangeStanding"),
+    drain: lambda: drain.ask_until_answered([PLACE, PLACE], "ChangeStanding"),
 }
 
 

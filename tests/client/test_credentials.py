@@ -14,8 +14,7 @@ from typing import Any
 import pytest
 
 from cluster.client import HandshakeFailed, Settings, connect, credentials
-from cluster.client.connection import driver as connection
-from cluster.client.connection import token_refresh as renewal
+from cluster.client.connection import driver, token_refresh
 from cluster.client.connection.handshake import plain_fallback
 from cluster.client.context_file import Context
 from cluster.client.contexts import Contexts
@@ -153,7 +152,7 @@ async def test_a_guest_omits_tls_only_on_loopback_and_without_its_token(address:
 
 
 async def test_a_refusal_counts_however_long_it_took(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(connection, "STABLE_MS", 0)  # every answer takes longer than this
+    monkeypatch.setattr(driver, "STABLE_MS", 0)  # every answer takes longer than this
     async with secure_gateway() as gateway:
         error = await refusal(gateway.address, token=gateway.token(ttl_s=-10_800), ca=gateway.ca)
         assert isinstance(error, Unauthenticated), error
@@ -179,8 +178,8 @@ async def test_a_token_is_renewed_when_it_expires_or_is_refused() -> None:
 
 async def test_open_streams_get_newer_tokens_in_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """That of a worker too, and also after the source has failed once. The gateway says when the next one is needed."""
-    monkeypatch.setattr(renewal, "RENEWED_AT", 0.0)
-    monkeypatch.setattr(renewal, "PAUSE_S", 0.001)
+    monkeypatch.setattr(token_refresh, "RENEWED_AT", 0.0)
+    monkeypatch.setattr(token_refresh, "PAUSE_S", 0.001)
     renewed: Counter[StreamToken] = Counter()
     renew = StreamToken.renew
     monkeypatch.setattr(StreamToken, "renew", lambda proof, token: renewed.update([proof]) or renew(proof, token))

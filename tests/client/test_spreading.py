@@ -12,7 +12,7 @@ from cluster.client import Client, connect
 from cluster.foundation.session.spreading import SpreadRules
 from cluster.foundation.session.steering import Steering
 from cluster.router import Gateway
-from cluster.router.grpc import session as session_grpc
+from cluster.router.grpc import session
 from tests.client.cluster_of_gateways import Gateways, Relay, gateways
 from tests.foundation.session.leaders import Leaders
 from tests.router.serving import eventually
@@ -89,7 +89,7 @@ async def test_whoever_works_for_documents_is_not_moved() -> None:
 
 async def test_a_client_of_a_load_balancer_connects_there_again(monkeypatch: pytest.MonkeyPatch) -> None:
     """All nodes have that address, and the next connection may lead to another one."""
-    monkeypatch.setattr(session_grpc, "MOVING_S", 0.05)
+    monkeypatch.setattr(session, "MOVING_S", 0.05)
     async with (
         gateways() as cluster,
         Relay(cluster.addresses[0]) as balancer,

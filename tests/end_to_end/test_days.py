@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from chaos.live.audience import TALLY, Audience
 from chaos.live.days import run_story
 from chaos.live.processes import LiveCluster
+from chaos.live.viewer_workload import TALLY, Audience
 from chaos.live.viewers import KEY, SPACE
 from chaos.sim.days import Story
 

@@ -17,7 +17,7 @@ from opentelemetry.sdk.trace import SpanProcessor
 
 from cluster.foundation.config import NodeConfig
 from cluster.foundation.session.operations import Kind
-from cluster.node.monitoring.call_times import CallTimes, OpenCalls
+from cluster.node.monitoring.call_latency import CallTimes, OpenCalls
 from cluster.node.telemetry.span_export import SpanExport
 from cluster.node.telemetry.tracing import TracedCalls, Tracing
 from tests.node.core.world import Client, World

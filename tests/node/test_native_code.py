@@ -18,7 +18,7 @@ from cluster.documents.wasm.guest import UnfitModule
 from cluster.errors import InvalidBundle
 from cluster.node import native_code
 from cluster.node.native_code import NativeCode
-from cluster.shard.system.parts import PART_BYTES_MAX
+from cluster.shard.system.chunked_deploy import PART_BYTES_MAX
 from tests.documents.wasm import example
 from tests.documents.wasm.auctions import bundle
 from tests.documents.wasm.test_programs import PROGRAM

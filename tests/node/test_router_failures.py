@@ -4,16 +4,16 @@ import asyncio
 from unittest.mock import Mock
 
 from cluster.ids import DocumentId
-from cluster.node import router_failures as failures
+from cluster.node import router_failures
 from cluster.node.core.routers import check_routed
 from cluster.shard.model.failures import HandlerFailure
 
 
 async def test_a_member_records_the_latest_failure_of_each_known_space(monkeypatch):
-    monkeypatch.setattr(failures, "PAUSE_S", 0)
-    handlers, recorded, relay = {}, asyncio.Queue(), failures.FailureRelay()
+    monkeypatch.setattr(router_failures, "PAUSE_S", 0)
+    handlers, recorded, relay = {}, asyncio.Queue(), router_failures.FailureRelay()
     metadata = Mock(find_space=lambda space: None if space == "unknown" else space)
-    failures.serve_failures(Mock(serve_bytes=handlers.__setitem__), metadata, recorded.put_nowait)
+    router_failures.serve_failures(Mock(serve_bytes=handlers.__setitem__), metadata, recorded.put_nowait)
 
     async def ask(operation, timeout_ms):
         check_routed(operation)

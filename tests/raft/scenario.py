@@ -40,7 +40,7 @@ from cluster.raft.events import (
 )
 from cluster.raft.messages import Configuration, Message, SnapshotMeta
 from tests.raft.disk import Disk, Write
-from tests.raft.telling import numbers, tell_configuration, tell_entry, tell_message
+from tests.raft.formatting import numbers, tell_configuration, tell_entry, tell_message
 
 SHARD = 0
 START_MS = 10_000.0

@@ -41,10 +41,10 @@ from cluster.shard.persistence.budget import CacheBudget
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.storage.bundles import BundleStore
+from cluster.shard.storage.checkpoints import RecordStore
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.storage.memory import MemoryEngine
-from cluster.shard.storage.records import RecordStore
 from cluster.shard.system.program import SYSTEM_CODE, bundle_hash
 from tests.counting import counted_instructions
 

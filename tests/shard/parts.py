@@ -39,10 +39,10 @@ from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.reader import Reader, ReaderDependencies, Unanswered
 from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.storage.bundles import BundleStore
+from cluster.shard.storage.checkpoints import RecordStore
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.storage.memory import MemoryEngine
-from cluster.shard.storage.records import RecordStore
 from cluster.shard.system.program import SYSTEM_CODE, SystemProgram, bundle_hash
 from tests.node.core.tally import BUNDLE, TallyLoader
 from tests.node.core.world import Marker

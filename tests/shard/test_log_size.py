@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.raft.log import ENTRY_OVERHEAD_BYTES
-from cluster.shard.archived import Archived, Backlog, LogHold
+from cluster.shard.archive_progress import Archived, Backlog, LogHold
 from cluster.shard.log_size import LogSize
 
 SEGMENT = 100

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from cluster.documents.deploy.loader import BundleLoader
-from cluster.documents.handlers.additions import Added, Additions, decode_added, encode_additions
+from cluster.documents.handlers.increments import Added, Additions, decode_added, encode_additions
 from cluster.documents.runtime import ADDED_CHANNEL, Code, Invocation
 from cluster.errors import PermissionDenied
 from cluster.foundation.session.operations import Kind

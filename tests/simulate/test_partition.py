@@ -1,6 +1,6 @@
 """Tests for partitions between simulated documents (cluster/simulate/partition.py).
 
-test_together.py covers whole simulations.
+test_multiple_documents.py covers whole simulations.
 """
 
 from __future__ import annotations

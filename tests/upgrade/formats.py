@@ -331,7 +331,7 @@ STORE = Family("store", "cluster.shard.storage.format:FORMAT_VERSION")
 RECORD = Family("record", "cluster.shard.model.document:RECORD_FORMAT")
 BUNDLE = Family("bundle", "cluster.documents.deploy.bundle:FORMAT")
 SECRETS = Family("secrets", "cluster.foundation.security.secrets:FORMAT")
-SEALING = Family("sealing", "cluster.foundation.security.sealing:VERSION")
+SEALING = Family("sealing", "cluster.foundation.security.gossip_encryption:VERSION")
 ROUTER = Family("router", "cluster.foundation.security.router_credential:FORMAT")
 CONTEXT = Family("context", "cluster.client.context_file:FORMAT")
 ARCHIVE = Family("archive", "cluster.shard.archive.objects:FORMAT")
@@ -540,8 +540,8 @@ def _sums() -> Iterator[Format]:
     """What nodes send documents for the clients that add to their tallies."""
     try:
         additions, added = (
-            at("cluster.documents.handlers.additions:Additions"),
-            at("cluster.documents.handlers.additions:Added"),
+            at("cluster.documents.handlers.increments:Additions"),
+            at("cluster.documents.handlers.increments:Added"),
         )
     except AttributeError:
         return  # 0.1.0 had no sums
@@ -592,7 +592,7 @@ def _archive() -> Iterator[Format]:
         yield _packed("archive header", ARCHIVE, "cluster.shard.archive.objects:Header")
         yield _packed("archive log", ARCHIVE, "cluster.shard.archive.logs:LogPart")
         yield _packed("archive base", ARCHIVE, "cluster.shard.archive.bases:BaseEnd")
-        yield _packed("archive progress", STORE, "cluster.shard.archived:Archived")
+        yield _packed("archive progress", STORE, "cluster.shard.archive_progress:Archived")
         yield _packed("shelving order", LOG, "cluster.shard.apply.cold_storage:ShelveOrder")
         yield _packed("unshelving order", LOG, "cluster.shard.apply.cold_storage:UnshelveOrder")
     except AttributeError:
@@ -623,7 +623,7 @@ def _secure() -> Iterator[Format]:
     except AttributeError:
         return  # 0.1.0 had no secure clusters
     invitation, context = at("cluster.foundation.security.invitation:Invitation"), at("cluster.client.context_file:Context")
-    seal = at("cluster.foundation.security.sealing:Seal")
+    seal = at("cluster.foundation.security.gossip_encryption:Seal")
 
     def process(name: bytes) -> Any:
         """A process with a clock that stands still."""

@@ -39,8 +39,10 @@ RENAMED: Mapping[str, Mapping[str, str]] = {
 """Names are not in the bytes, so they may change. The names that a release had, by today's names."""
 
 PLACES_IN_4 = {
+    "cluster.documents.handlers.increments": "cluster.documents.handlers.additions",
     "cluster.foundation.config": "cluster.config",
     "cluster.foundation.security": "cluster.security",
+    "cluster.foundation.security.gossip_encryption": "cluster.security.sealing",
     "cluster.foundation.session": "cluster.session",
     "cluster.node.core": "cluster.core",
     "cluster.node.core.peers": "cluster.core",
@@ -49,6 +51,7 @@ PLACES_IN_4 = {
     "cluster.router.sessions": "cluster.gateway",
     "cluster.shard.apply.cold_storage": "cluster.shard.apply.shelving",
     "cluster.shard.archive": "cluster.archive",
+    "cluster.shard.archive_progress": "cluster.shard.archived",
     "cluster.shard.faults": "cluster.shard",
     "cluster.shard.faults.power_loss": "cluster.shard.amnesia",
     "cluster.shard.map": "cluster.shardmap",

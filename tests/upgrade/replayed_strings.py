@@ -8,7 +8,7 @@ releases diverge, and stored histories no longer replay. `replayed_strings.txt` 
 import ast
 from pathlib import Path
 
-from cluster.documents.handlers.flows.kept_answers import FlowBlocked
+from cluster.documents.handlers.flows.retained_answers import FlowBlocked
 from cluster.documents.handlers.outbox import TAKEN_BACK
 from cluster.documents.http.requests import BadRequest
 from cluster.documents.sandbox.exception_messages import _SAME_EVERYWHERE, _WORDS_MAX

@@ -13,8 +13,8 @@ from cluster.ids import ShardId
 from cluster.node.membership.data_directory import STORE
 from cluster.shard.storage import keys
 from cluster.shard.storage.bundles import HASH_BYTES, BundleStore, note_named
+from cluster.shard.storage.checkpoints import RecordStore
 from cluster.shard.storage.engine import Batch
-from cluster.shard.storage.records import RecordStore
 from cluster.shard.storage.rocks import RocksEngine
 from tests.upgrade.record import samples_of
 from tests.upgrade.release import Release

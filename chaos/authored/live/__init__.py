@@ -1,20 +1,20 @@
 """Runs an author's chaos test against real processes: `moot chaos live`.
 
-run.py         one run: starts a cluster, runs the actors while injecting faults, and checks the result
-schedule.py    the fault schedule
-injector.py    injects and heals the scheduled faults
-tested.py      the interface to the cluster under test, which has two implementations:
-    own_cluster.py      a temporary local cluster, which supports every fault
-    running_cluster.py  an existing cluster, which supports only the faults that its operators allow
-network.py     a fault-injecting proxy for the traffic between nodes
-links.py       the model of one directed link under faults
-seats.py       the actors and workers, each with its own client
-web.py         sends an actor's HTTP requests
-log.py         replays the document's history and checks every position
-leads.py       tracks the leader of the document's shard
-afterwards.py  simulates the rest of a test's duration in memory
-findings.py    the violations found so far
-guard.py       cleans up the cluster, even if the run is killed
-record.py      the record of a run, from which the report is built
-report/        the HTML report
+run.py                    one run: starts a cluster, runs the actors while injecting faults, and checks the result
+schedule.py               the fault schedule
+injector.py               injects and heals the scheduled faults
+tested_cluster.py         the interface to the cluster under test, which has two implementations:
+    temporary_cluster.py  a temporary local cluster, which supports every fault
+    running_cluster.py    an existing cluster, which supports only the faults that its operators allow
+network.py                a fault-injecting proxy for the traffic between nodes
+links.py                  the model of one directed link under faults
+actors.py                 the actors and workers, each with its own client
+web.py                    sends an actor's HTTP requests
+log.py                    replays the document's history and checks every position
+leader_tracker.py         tracks the leader of the document's shard
+continuation.py           simulates the rest of a test's duration in memory
+findings.py               the violations found so far
+guard.py                  cleans up the cluster, even if the run is killed
+record.py                 the record of a run, from which the report is built
+report/                   the HTML report
 """

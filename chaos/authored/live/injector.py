@@ -9,11 +9,11 @@ from __future__ import annotations
 import msgspec
 
 from chaos.authored.live.findings import Findings
-from chaos.authored.live.leads import Leads
+from chaos.authored.live.leader_tracker import Leads
 from chaos.authored.live.links import ways_of
 from chaos.authored.live.record import Fault
 from chaos.authored.live.schedule import ALL, KINDS, LEADER, PlannedFault, Schedule
-from chaos.authored.live.tested import FaultOn, TestedCluster
+from chaos.authored.live.tested_cluster import FaultOn, TestedCluster
 
 
 class Injector:

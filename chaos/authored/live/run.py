@@ -18,22 +18,22 @@ from typing import Any, Final
 import cluster
 from chaos.authored.checks import made
 from chaos.authored.code import Version, spaces_of, versions_of
+from chaos.authored.coverage import labels_of
 from chaos.authored.effects import settle
-from chaos.authored.live.afterwards import Afterwards
+from chaos.authored.live.actors import LiveSeat, LiveWorker, Sent, Stage
+from chaos.authored.live.continuation import Afterwards
 from chaos.authored.live.findings import Findings
 from chaos.authored.live.injector import Injector
-from chaos.authored.live.leads import Leads
+from chaos.authored.live.leader_tracker import Leads
 from chaos.authored.live.log import Log
 from chaos.authored.live.network import Network
-from chaos.authored.live.own_cluster import OwnCluster
 from chaos.authored.live.record import LiveCall, LiveRecord
 from chaos.authored.live.running_cluster import RunningCluster
 from chaos.authored.live.schedule import Schedule
-from chaos.authored.live.seats import LiveSeat, LiveWorker, Sent, Stage
-from chaos.authored.live.tested import TestedCluster
+from chaos.authored.live.temporary_cluster import OwnCluster
+from chaos.authored.live.tested_cluster import TestedCluster
 from chaos.authored.live.web import Web
 from chaos.authored.payloads import decoded, encoded
-from chaos.authored.reach import labels_of
 from chaos.authored.report import in_one_line
 from chaos.authored.steps import LASTS_MS, QUIET_MS, draw_deployments
 from chaos.checkers.violation import Violation

@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from chaos.authored.live.schedule import PlannedFault
-from chaos.authored.live.tested import Entrance, FaultOn
+from chaos.authored.live.tested_cluster import Entrance, FaultOn
 from chaos.live.processes import deploy_to, patient_client, turned, until_healthy
 from cluster.client import connect
 from cluster.errors import InvalidRequest, OutcomeUnknown, Unavailable

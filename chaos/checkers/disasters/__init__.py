@@ -15,5 +15,5 @@
 | archives | the same holds for reordered uploads, damaged objects and retention, in composed runs | `restores.py` |
 | archives | corruption makes no restore lose commands silently, even those without an intact copy | `corruption.py` |
 
-`folder.py` lets the checkers read an archive without affecting the run.
+`archive_copy.py` lets the checkers read an archive without affecting the run.
 """

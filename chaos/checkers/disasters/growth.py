@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING
 
-from chaos.checkers.disasters.folder import Folder
+from chaos.checkers.disasters.archive_copy import Folder
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.traffic import SPACE
 from cluster.errors import ArchiveDamaged

@@ -15,7 +15,7 @@ from collections.abc import Container, Iterable, Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
-from chaos.checkers.disasters.folder import Folder
+from chaos.checkers.disasters.archive_copy import Folder
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.traffic import SPACE, number_of
 from cluster.errors import ArchiveDamaged, InvalidRequest

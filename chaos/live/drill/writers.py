@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from chaos.live.processes import PRINCIPAL, LiveCluster, until
-from chaos.live.users import Users
+from chaos.live.workload import Users
 from cluster.client import Client
 from cluster.errors import ClusterError
 from cluster.foundation.session.client_events import Settings

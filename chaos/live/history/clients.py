@@ -13,7 +13,7 @@ from typing import Final
 from chaos.live.history.callers import Caller, SessionCaller, UnaryCaller
 from chaos.live.history.operations import Operation, Outcome
 from chaos.live.processes import PRINCIPAL, LiveCluster, until
-from chaos.live.users import Users
+from chaos.live.workload import Users
 from cluster.errors import Applied, ClusterError, UnknownDocument
 from cluster.foundation.http2.client.channel import Http2Channel
 from cluster.foundation.session.client_events import Settings

@@ -10,7 +10,7 @@ from chaos.checkers.linearizability import Verdict
 from chaos.live.history.check import Checked
 from chaos.live.history.nemesis import KINDS, Injection
 from chaos.live.history.operations import Operation, Outcome
-from chaos.live.history.outside import Opinion
+from chaos.live.history.porcupine_check import Opinion
 
 
 @dataclass(frozen=True, slots=True)

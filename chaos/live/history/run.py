@@ -17,7 +17,7 @@ from chaos.live.history.check import check
 from chaos.live.history.clients import Clients
 from chaos.live.history.exports import elle_lines, porcupine_lines
 from chaos.live.history.nemesis import Nemesis
-from chaos.live.history.outside import ask_porcupine
+from chaos.live.history.porcupine_check import ask_porcupine
 from chaos.live.history.report import page
 from chaos.live.history.result import Recording, Result
 from chaos.live.hooks import HookedLauncher

@@ -11,11 +11,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from chaos.live.audience import PATIENT
 from chaos.live.processes import LiveCluster, NotReached
 from chaos.live.soak import book
 from chaos.live.soak.records import Stored
 from chaos.live.soak.workload import Operation, Workload
+from chaos.live.viewer_workload import PATIENT
 from cluster.client import Client
 
 LIBRARY_MIX: Final = {"page": 0.1, "book": 0.1, "cover": 0.004}

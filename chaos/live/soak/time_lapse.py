@@ -13,7 +13,7 @@ from unittest.mock import patch
 
 from cluster.node.assembly import core
 from cluster.node.core.config import CoreConfig
-from cluster.node.core.retention import history as old_history
+from cluster.node.core.retention import history
 from cluster.node.watchdogs import disk_space
 from cluster.shard.storage import rocks
 from cluster.shard.storage.rocks import MIB, RocksSettings
@@ -27,5 +27,5 @@ def apply() -> None:
     small = partial(RocksSettings, block_cache_bytes=MIB, memtable_bytes=16 * MIB, wal_bytes_max=16 * MIB)
     patch.object(core, "CoreConfig", lambda *given, **named: CoreConfig(*given, **named | short)).start()
     patch.object(disk_space, "RocksSettings", small).start()
-    patch.object(old_history, "EVERY_MS", KEPT_MS).start()
+    patch.object(history, "EVERY_MS", KEPT_MS).start()
     patch.object(rocks, "SHRINK_PAUSE_MS", KEPT_MS).start()

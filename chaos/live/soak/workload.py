@@ -19,10 +19,10 @@ from websockets.asyncio.client import connect as connect_websocket
 from websockets.exceptions import WebSocketException
 from websockets.typing import Subprotocol
 
-from chaos.live.audience import PATIENT, TALLY
 from chaos.live.processes import PRINCIPAL, LiveCluster, NotReached, turned, until
 from chaos.live.soak import room
-from chaos.live.users import Users
+from chaos.live.viewer_workload import PATIENT, TALLY
+from chaos.live.workload import Users
 from cluster.client import Client, connect
 from cluster.errors import ClusterError, OutcomeUnknown, Unavailable
 from cluster.foundation.session.identity import RANDOM_BYTES, new_identity

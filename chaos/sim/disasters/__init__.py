@@ -12,7 +12,7 @@ run.py                 the phases of a run
 world.py               the simulated world, and nodes that a command can halt
 machines.py            machines that join, are destroyed, or are restored from the archive
 admin.py               a node's AdminService, and the operator's connection to it
-strikes.py             injects the random disasters
+injector.py            injects the random disasters
 composer.py            performs the steps of a composed run
 stops.py               stops replicas during a composed run
 custody.py             the operator's decisions about retired copies
@@ -33,7 +33,7 @@ identity_episodes.py   episodes in which the archive does not belong to the runn
 isolation_episodes.py  episodes in which a command is isolated after the leader has run it
 upgrade_episodes.py    episodes in which a command is isolated during an upgrade from release 0.3
 lagging_episodes.py    episodes in which a lagging copy of a parent is the last copy of its child
-line_episodes.py       episodes in which nodes are lost while a timeline is only partly archived
+timeline_episodes.py   episodes in which nodes are lost while a timeline is only partly archived
 load_episodes.py       episodes in which a node could install a base without all of its checkpoints
 overlap_episodes.py    episodes in which the archived histories of two shards cover the same hashes
 plan_episodes.py       episodes in which a recovery or restore is planned from incomplete information
@@ -46,7 +46,7 @@ retention_episodes.py  episodes in which an outdated base seems to cover the ran
 split_episodes.py      episodes in which the archive is missing one side of a split
 survivor_episodes.py   episodes in which a surviving replica has data that it cannot serve
 unsurveyed_episodes.py episodes in which a node erases a copy that no plan has given up
-stage.py               the actions from which episodes are written
+episode_context.py     the actions from which episodes are written
 traffic.py             the workload: clients, splits, moves and deployments
 operator.py            the operator, who follows the recommendations of `moot status`
 """

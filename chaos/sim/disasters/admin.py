@@ -18,7 +18,7 @@ from cluster.node.admin.context import AdminContext, Row
 from cluster.node.admin.leader_calls import LeaderCalls
 from cluster.node.admin.service import AdminService
 from cluster.node.code_analysis import CodeAnalysis
-from cluster.node.monitoring.call_times import CallTimes
+from cluster.node.monitoring.call_latency import CallTimes
 from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from cluster.router.grpc.admin import from_dict, to_dict
 from cluster.shard.archive.objects import Objects

@@ -8,10 +8,10 @@ from unittest.mock import patch
 
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.custody import RetiredCopies
+from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.operator import Interrupted
 from chaos.sim.disasters.overlap_episodes import LAST_KEY
 from chaos.sim.disasters.split_episodes import MIDDLE, PARENT, base_of, delete_bases, elect_and_archive
-from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.survivor_episodes import damage_entry, restart_after
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.errors import ArchiveDamaged, NothingSurvives
@@ -27,7 +27,7 @@ from cluster.tools.rpc.calls import Place, ask_one
 if TYPE_CHECKING:
     from chaos.checkers.disasters.journals import LogPlace
     from chaos.sim.disasters.custody import RetiredCopies
-from chaos.sim.disasters.stage import Stage
+from chaos.sim.disasters.episode_context import Stage
 
 N1, N2, N3, N4, N5, N6 = (NodeId(f"n{number}") for number in range(1, 7))
 ALL = frozenset[ShardId]()

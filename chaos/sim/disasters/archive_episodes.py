@@ -16,8 +16,8 @@ from chaos.checkers.disasters.archives import NOTICE_MS, restored_in_memory
 from chaos.checkers.disasters.restores import known_history
 from chaos.checkers.violation import Violation
 from chaos.sim import divergence, uploading
+from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.plan import BACKLOG_COMMANDS
-from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import CLIENT, SPACE
 from chaos.sim.world import SPACES
 from cluster.errors import ArchiveDamaged
@@ -44,7 +44,7 @@ from cluster.tools.admin.recovery import Recovery
 from cluster.tools.rpc.calls import Place
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
     from cluster.node.restore.catalog.source import Base
 
 N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))

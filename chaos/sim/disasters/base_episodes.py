@@ -8,7 +8,7 @@ from itertools import count
 from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
-from chaos.sim.disasters.strikes import until
+from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.traffic import BUNDLE, CLIENT
 from chaos.sim.disasters.world import HaltingNode
 from cluster.foundation.session.operations import Kind, Operation
@@ -20,7 +20,7 @@ from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.keys import document_of
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
     from cluster.node.core.archiving.bases import Base
 
 N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))

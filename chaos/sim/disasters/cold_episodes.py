@@ -10,8 +10,8 @@ import msgspec
 from chaos.checkers.violation import Violation
 from chaos.sim import divergence
 from chaos.sim.disasters.archive_episodes import FIRST, KEY, N1, N2, N3, _diverge
+from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.machines import Stores
-from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import CLIENT, KEYS
 from chaos.sim.store import Bucket, SimulatedStore
 from cluster.documents.deploy.bundle import from_source
@@ -26,7 +26,7 @@ from cluster.shard.proposals.links import Links
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
     from chaos.sim.node import SimulatedNode
     from cluster.node.archive.object_store import ObjectStore
     from cluster.node.core.node_core import NodeCore

@@ -14,11 +14,11 @@ from chaos.checkers.violation import Violation
 from chaos.sim import uploading
 from chaos.sim.disasters.archive_episodes import hang_picture
 from chaos.sim.disasters.custody import RetiredCopies
+from chaos.sim.disasters.episode_context import RETRY_S, Stage
+from chaos.sim.disasters.injector import Strikes, until
 from chaos.sim.disasters.operator import DisasterOperator, Interrupted
 from chaos.sim.disasters.plan import Action, Step
-from chaos.sim.disasters.stage import RETRY_S, Stage
 from chaos.sim.disasters.stops import Stops
-from chaos.sim.disasters.strikes import Strikes, until
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from chaos.sim.world import SPACES
 from cluster.errors import ClusterError, NodeAlive

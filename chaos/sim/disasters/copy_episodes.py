@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 from unittest.mock import patch
 
 from chaos.checkers.violation import Violation
+from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.split_episodes import base_of
-from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.node.core import node_metadata
@@ -25,7 +25,7 @@ from cluster.shard.storage.engine import Family
 from cluster.tools.admin.recovery import Recovery, RecoveryInterrupted
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
     from cluster.node.core.node_core import NodeCore
 
 N1, N2, N3, N4, N5, N6, N7 = (NodeId(f"n{number}") for number in range(1, 8))

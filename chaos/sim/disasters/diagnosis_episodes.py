@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from chaos.checkers.disasters.diagnoses import CHECKER, Status, check_findings, check_machine_loss, check_replay, check_stopped
 from chaos.checkers.violation import Violation
-from chaos.sim.disasters.strikes import until
+from chaos.sim.disasters.injector import until
 from cluster.errors import ClusterError
 from cluster.ids import NodeId, ShardId
 from cluster.node.core.replicas.lagging import LAGGING_AFTER_MS
@@ -21,7 +21,7 @@ from cluster.tools.rpc.calls import ask_one
 from cluster.tools.status.status import overview_data
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
 
 N1 = NodeId("n1")
 FIRST = ShardId(1)

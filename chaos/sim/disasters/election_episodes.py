@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING
 from unittest.mock import patch
 
 from chaos.checkers.violation import Violation
-from chaos.sim.disasters.strikes import until
+from chaos.sim.disasters.injector import until
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.tools.admin.recovery import Recovery
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
 
 N1, N2, N3, N4, N5, N6, N7 = (NodeId(f"n{number}") for number in range(1, 8))
 FIRST, SECOND = ShardId(1), ShardId(2)

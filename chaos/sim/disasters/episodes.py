@@ -26,7 +26,6 @@ from chaos.sim.disasters import (
     identity_episodes,
     isolation_episodes,
     lagging_episodes,
-    line_episodes,
     load_episodes,
     overlap_episodes,
     plan_episodes,
@@ -39,6 +38,7 @@ from chaos.sim.disasters import (
     retention_episodes,
     split_episodes,
     survivor_episodes,
+    timeline_episodes,
     unsurveyed_episodes,
     upgrade_episodes,
 )
@@ -52,7 +52,7 @@ from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.storage.engine import Batch, Family
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
 
 Script = Callable[["Stage"], Coroutine[Any, Any, None]]
 N1, N2, N3, N4, N5 = (NodeId(f"n{number}") for number in range(1, 6))
@@ -656,23 +656,23 @@ _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True, extra_ms=20_000
 _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True, extra_ms=20_000.0, truncates=True)(
     retention_episodes.silent_child_retained
 )
-_episode(archive=SMALL_LOGS, quiet=True)(line_episodes.lost_before_fork)
-_episode(archive=SMALL_LOGS, quiet=True)(line_episodes.system_lost_before_fork)
-_episode(archive=SMALL_LOGS, quiet=True)(line_episodes.base_before_fork)
-_episode(archive=SMALL_LOGS, quiet=True)(line_episodes.reserve_before_fork)
-_episode(nodes=4, archive=SMALL_LOGS, quiet=True)(line_episodes.child_lost_before_fork)
-_episode(archive=TINY_LOGS, uses_archive=False, quiet=True)(line_episodes.reshipped_entries_damaged)
-_episode(archive=PROMPT, uses_archive=False, quiet=True)(line_episodes.time_before_overwrite)
-_episode(archive=PROMPT, uses_archive=False, quiet=True)(line_episodes.time_in_damaged_log)
-_episode(archive=PROMPT, uses_archive=False, quiet=True)(line_episodes.time_in_reshipped_log)
-_episode(archive=TINY_LOGS, uses_archive=False, quiet=True, extra_ms=10_000.0)(line_episodes.time_in_damaged_reshipped_log)
-_episode(archive=PROMPT, uses_archive=False, quiet=True)(line_episodes.time_before_two_recoveries)
-_episode(archive=PROMPT, uses_archive=False, quiet=True, extra_ms=25_000.0)(line_episodes.lines_out_of_order)
-_episode(archive=PROMPT, uses_archive=False, quiet=True, extra_ms=25_000.0)(line_episodes.line_numbered_by_counter)
-_episode(archive=PROMPT, quiet=True)(line_episodes.first_logs_of_boot_deleted)
-_episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(line_episodes.base_beyond_log)
-_episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(line_episodes.abandoned_child_needed)
-_episode(archive=SMALL_BACKLOG, quiet=True)(line_episodes.split_after_gap)
+_episode(archive=SMALL_LOGS, quiet=True)(timeline_episodes.lost_before_fork)
+_episode(archive=SMALL_LOGS, quiet=True)(timeline_episodes.system_lost_before_fork)
+_episode(archive=SMALL_LOGS, quiet=True)(timeline_episodes.base_before_fork)
+_episode(archive=SMALL_LOGS, quiet=True)(timeline_episodes.reserve_before_fork)
+_episode(nodes=4, archive=SMALL_LOGS, quiet=True)(timeline_episodes.child_lost_before_fork)
+_episode(archive=TINY_LOGS, uses_archive=False, quiet=True)(timeline_episodes.reshipped_entries_damaged)
+_episode(archive=PROMPT, uses_archive=False, quiet=True)(timeline_episodes.time_before_overwrite)
+_episode(archive=PROMPT, uses_archive=False, quiet=True)(timeline_episodes.time_in_damaged_log)
+_episode(archive=PROMPT, uses_archive=False, quiet=True)(timeline_episodes.time_in_reshipped_log)
+_episode(archive=TINY_LOGS, uses_archive=False, quiet=True, extra_ms=10_000.0)(timeline_episodes.time_in_damaged_reshipped_log)
+_episode(archive=PROMPT, uses_archive=False, quiet=True)(timeline_episodes.time_before_two_recoveries)
+_episode(archive=PROMPT, uses_archive=False, quiet=True, extra_ms=25_000.0)(timeline_episodes.lines_out_of_order)
+_episode(archive=PROMPT, uses_archive=False, quiet=True, extra_ms=25_000.0)(timeline_episodes.line_numbered_by_counter)
+_episode(archive=PROMPT, quiet=True)(timeline_episodes.first_logs_of_boot_deleted)
+_episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(timeline_episodes.base_beyond_log)
+_episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(timeline_episodes.abandoned_child_needed)
+_episode(archive=SMALL_BACKLOG, quiet=True)(timeline_episodes.split_after_gap)
 
 
 # -- restores ----------------------------------------------------------------------------------------------------------------

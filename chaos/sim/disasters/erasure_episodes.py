@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.archive_episodes import FIRST, KEY, N1, N2, N3, run_retention_days_later
 from chaos.sim.disasters.copy_episodes import N4, N5, N6
+from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.split_episodes import elect_and_archive
-from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import SPACE
 from cluster.ids import DocumentId
 from cluster.node.restore.restore import plan_restore
@@ -20,7 +20,7 @@ from cluster.shard.archive.names import BASES, ERASED
 from cluster.shard.map.hashing import key_hash
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
 
 
 async def expired_erasure_shipped_again(stage: Stage) -> None:

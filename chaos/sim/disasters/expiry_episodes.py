@@ -13,7 +13,7 @@ from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
 
 N1, N2, N3 = map(NodeId, ("n1", "n2", "n3"))
 FIRST = ShardId(1)

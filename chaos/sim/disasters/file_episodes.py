@@ -13,7 +13,7 @@ import msgspec
 from chaos.checkers.violation import Violation
 from chaos.sim import uploading
 from chaos.sim.disasters.archive_episodes import KEY, PICTURE, hang_picture
-from chaos.sim.disasters.strikes import LOOK_S, until
+from chaos.sim.disasters.injector import LOOK_S, until
 from chaos.sim.disasters.traffic import CLIENT
 from chaos.sim.world import SPACES
 from cluster.foundation.session.operations import Kind, Operation
@@ -26,7 +26,7 @@ from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Batch, Family
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
     from cluster.node.core.node_core import NodeCore
 
 N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))

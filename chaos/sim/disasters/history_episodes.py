@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
-from chaos.sim.disasters.strikes import LOOK_S, until
+from chaos.sim.disasters.injector import LOOK_S, until
 from cluster.errors import ClusterError
 from cluster.ids import NodeId, ShardId
 from cluster.shard.map.hashing import HASH_SPACE
@@ -15,7 +15,7 @@ from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Family
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
     from cluster.node.core.node_core import NodeCore
 
 N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from chaos.checkers.violation import Violation
 from chaos.sim import divergence
-from chaos.sim.disasters.strikes import until
+from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.traffic import CLIENT, KEYS
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
@@ -19,7 +19,7 @@ from cluster.shard.storage.engine import Family
 from cluster.tools.status.status import overview_data
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
 
 N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))
 FIRST = ShardId(1)

@@ -18,7 +18,7 @@ from cluster.shard.archive.names import BASES
 from cluster.shard.map.hashing import key_hash
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
 
 N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
 FIRST = ShardId(1)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
+from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.removal_episodes import FIRST, MIDDLE, N1, N2, N5, _fill_first, _lose_child
-from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.survivor_episodes import damage_entry, restart_after
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.errors import NodeAlive, QuorumStands
@@ -16,7 +16,7 @@ from cluster.shard.map.hashing import HASH_SPACE, key_hash
 from cluster.tools.admin.recovery import Recovery
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
 
 
 async def full_disk_hides_lost_child(stage: Stage) -> None:

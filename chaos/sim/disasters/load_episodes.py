@@ -12,7 +12,7 @@ from cluster.tools.admin import recovery
 from cluster.tools.rpc.calls import Place, ask_one
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
 
 N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
 FIRST = ShardId(1)

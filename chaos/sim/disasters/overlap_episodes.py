@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from chaos.checkers.disasters.folder import Folder
+from chaos.checkers.disasters.archive_copy import Folder
 from chaos.checkers.violation import Violation
+from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.operator import REASON
 from chaos.sim.disasters.split_episodes import MIDDLE, PARENT, base_of, elect_and_archive
-from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
@@ -20,14 +20,14 @@ from cluster.node.restore.catalog.source import Base
 from cluster.node.restore.planning.erased import last_history_erasure
 from cluster.node.restore.restore import plan_restore
 from cluster.node.restore.survivors import ArchiveSource
-from cluster.shard.archive.erased import parse_erased_name
+from cluster.shard.archive.erasure_markers import parse_erased_name
 from cluster.shard.archive.names import BASES, ERASED, LOGS
 from cluster.shard.map.hashing import HASH_SPACE, key_hash
 from cluster.shard.recovery.planner import plan_without_survivors
 from cluster.tools.admin.recovery import Recovery
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
 
 N1, N2, N3, N4, N5, N6 = (NodeId(f"n{number}") for number in range(1, 7))
 LAST_HASH, LAST_KEY = max((key_hash(SPACE, key), key) for key in KEYS)

@@ -11,10 +11,10 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
 
-from chaos.checkers.disasters.folder import Folder
+from chaos.checkers.disasters.archive_copy import Folder
 from chaos.checkers.violation import Violation
+from chaos.sim.disasters.injector import links_of, until
 from chaos.sim.disasters.split_episodes import base_of
-from chaos.sim.disasters.strikes import links_of, until
 from chaos.sim.disasters.traffic import KEYS, PATIENCE_MS
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId, Term
@@ -30,7 +30,7 @@ from cluster.tools.admin.recovery import Recovery
 from cluster.tools.rpc.calls import Place
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
     from cluster.node.core.node_core import NodeCore
 
 N1, N2, N3, N4, N5, N6 = (NodeId(f"n{number}") for number in range(1, 7))

@@ -6,15 +6,15 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 from unittest.mock import patch
 
+from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.split_episodes import base_of, elect_and_archive
-from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.node.core.replicas.splits import SplitExecutor
 from cluster.shard.map.hashing import HASH_SPACE, key_hash
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
     from cluster.node.core.node_core import NodeCore
 
 N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))

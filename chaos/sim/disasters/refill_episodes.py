@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING
 from chaos.checkers.disasters.archives import NOTICE_MS
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.archive_episodes import FIRST, KEY, N1, N2, N3
-from chaos.sim.disasters.strikes import until
+from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.traffic import SPACE
 from cluster.ids import DocumentId, LogIndex
 from cluster.shard.archive.history import Place, history_folder, parse_history_name
 from cluster.shard.archive.names import BASES, ERASED, HISTORY, LOGS, node_name
-from cluster.shard.archived import LogHold
+from cluster.shard.archive_progress import LogHold
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
     from cluster.node.core.archiving.archiver import Archiver
 
 

@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
 from chaos.sim import divergence
-from chaos.sim.disasters.strikes import until
+from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.tools.admin.recovery import Recovery
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
     from cluster.node.core.node_core import NodeCore
 
 N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))

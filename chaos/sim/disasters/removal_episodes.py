@@ -7,8 +7,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
+from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.plan_episodes import replace_by_newcomers
-from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.survivor_episodes import damage_entry, damage_value, restart_after, save_one_record_ahead
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.errors import ClusterError, NothingSurvives
@@ -19,7 +19,7 @@ from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Family
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
     from cluster.shard.replica import ShardReplica
 
 N1, N2, N3, N4, N5 = (NodeId(f"n{number}") for number in range(1, 6))

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 from unittest.mock import patch
 
 from chaos.checkers.violation import Violation
+from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.split_episodes import MIDDLE, PARENT, base_of, elect_and_archive
-from chaos.sim.disasters.strikes import until
 from cluster.errors import InvalidSplit
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
 from cluster.shard.recovery.plan import RecoveryPlan
@@ -17,7 +17,7 @@ from cluster.shard.storage.engine import Family
 from cluster.tools.admin.recovery import Recovery
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
 
 N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
 

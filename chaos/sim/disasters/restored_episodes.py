@@ -5,9 +5,9 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from chaos.checkers.disasters.folder import Folder
+from chaos.checkers.disasters.archive_copy import Folder
 from chaos.checkers.violation import Violation
-from chaos.sim.disasters.strikes import until
+from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.traffic import KEYS
 from cluster.errors import ArchiveDamaged
 from cluster.ids import ShardId
@@ -16,7 +16,7 @@ from cluster.node.restore.restore import plan_restore
 from cluster.shard.archive.names import BASES, LOGS
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
 
 FIRST = ShardId(1)
 FIRST_BASES = f"{BASES}{FIRST:05d}"

@@ -18,7 +18,7 @@ from chaos.sim.disasters.archive_episodes import (
     run_retention_days_later,
     voters_on_n1,
 )
-from chaos.sim.disasters.strikes import until
+from chaos.sim.disasters.injector import until
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.node.core.replicas.splits import SplitExecutor
@@ -26,7 +26,7 @@ from cluster.node.restore.restore import plan_restore
 from cluster.shard.map.hashing import HASH_SPACE
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
 
 
 async def silent_child_retained(stage: Stage) -> None:

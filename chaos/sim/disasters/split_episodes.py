@@ -9,7 +9,7 @@ import math
 from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
-from chaos.sim.disasters.strikes import until
+from chaos.sim.disasters.injector import until
 from cluster.errors import ArchiveDamaged, InvalidRequest
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.node.restore.restore import Plan, plan_restore
@@ -17,7 +17,7 @@ from cluster.shard.archive.names import BASES, LOGS, parse_base_name
 from cluster.shard.map.hashing import HASH_SPACE
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
 
 N1, N2, N3, N4, N5 = (NodeId(f"n{number}") for number in range(1, 6))
 PARENT = ShardId(1)

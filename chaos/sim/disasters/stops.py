@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import random
 
-from chaos.sim.disasters.stage import Stage
-from chaos.sim.disasters.strikes import LOOK_S, until
+from chaos.sim.disasters.episode_context import Stage
+from chaos.sim.disasters.injector import LOOK_S, until
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from chaos.sim.disasters.world import Halt
 from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE, DocumentId, LogIndex, NodeId

@@ -7,20 +7,20 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from chaos.checkers.violation import Violation
+from chaos.sim.disasters.injector import LOOK_S, until
 from chaos.sim.disasters.plan_episodes import propose_burst
-from chaos.sim.disasters.strikes import LOOK_S, until
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, NodeId, ShardId
 from cluster.shard.archive.names import BASES
 from cluster.shard.health import HealthEvent
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.storage import keys
+from cluster.shard.storage.checkpoints import erase_records
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.log import last_stored_entry
-from cluster.shard.storage.records import erase_records
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
     from cluster.node.core.node_core import NodeCore
     from cluster.shard.replica import ShardReplica
 

@@ -6,13 +6,13 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
+from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.plan_episodes import replace_by_newcomers
 from chaos.sim.disasters.removal_episodes import check_outlasts_notice, interrupt_recovery
-from chaos.sim.disasters.strikes import until
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
     from cluster.shard.replica import ShardReplica
 
 N1, N2, N3, N4, N5 = (NodeId(f"n{number}") for number in range(1, 6))

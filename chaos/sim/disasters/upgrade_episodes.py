@@ -10,9 +10,9 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
+from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.isolation_episodes import check_isolated
 from chaos.sim.disasters.split_episodes import elect_and_archive
-from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.survivor_episodes import recover_with_padding
 from chaos.sim.disasters.traffic import SPACE
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
@@ -25,7 +25,7 @@ from cluster.shard.map.hashing import key_hash
 from cluster.tools.rpc.calls import ask_one
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.episode_context import Stage
 
 N1, N2, N3, N4, N5 = (NodeId(f"n{number}") for number in range(1, 6))
 FIRST = ShardId(1)

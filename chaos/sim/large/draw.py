@@ -20,7 +20,7 @@ from chaos.sim.workload import Workload
 from cluster.ids import SYSTEM_SHARD, NodeId
 from cluster.node.core.config import HEARTBEATS_MIN_PATIENT
 from cluster.node.core.files import reconciler
-from cluster.node.core.retention import history as old_history
+from cluster.node.core.retention import history
 from cluster.node.core.snapshot.sender import CHUNK_BYTES
 from cluster.shard.placement.rules import PlacementRules
 
@@ -39,7 +39,7 @@ FAULTS_MS: Final = (1_000.0, 3_000.0)
 BOUNDS: Final = (
     Bound("node.core.placement.agent", "INTERVAL_MS", 200.0),
     Bound("node.core.files.reconciler", "LOOK_MS", reconciler.LOOK_MS),  # these runs have no files to scan for
-    Bound("node.core.retention.history", "EVERY_MS", old_history.EVERY_MS),  # and their history does not expire
+    Bound("node.core.retention.history", "EVERY_MS", history.EVERY_MS),  # and their history does not expire
 )
 
 

@@ -145,7 +145,7 @@ def show_outcomes(declaration: Declaration, ended: Mapping[tuple[str, str], int]
     ended: the count for each pair of channel and outcome.
     labels: the labels that were reached.
     """
-    from chaos.authored.reach import Reached
+    from chaos.authored.coverage import Reached
     from cluster.chaos.actor import DONE, UNKNOWN
 
     ends: dict[str, dict[str, int]] = defaultdict(dict)

@@ -174,7 +174,7 @@ def _run(
 
 
 def _show(record: LiveRecord, declaration: Declaration, again: str) -> None:
-    from chaos.authored.reach import labels_of
+    from chaos.authored.coverage import labels_of
     from chaos.authored.report import Failure, failure_text, state_line
 
     for broken in record.violations:

@@ -16,8 +16,8 @@ from cluster.foundation.command_errors import Exit, WrongUsage
 from cluster.foundation.humanize import counted
 
 if TYPE_CHECKING:
-    from chaos.mutants.hunt import Caught
     from chaos.mutants.results import Conditions, Results
+    from chaos.mutants.runner import Caught
     from chaos.sim.batch import Suite
     from chaos.sim.run import Outcome
 
@@ -246,7 +246,7 @@ def shrink(
     """
     from contextlib import nullcontext
 
-    from chaos.mutants.hunt import MUTANTS
+    from chaos.mutants.runner import MUTANTS
     from chaos.sim.report import lines_of
     from chaos.sim.shrink import Shrinker
 
@@ -314,8 +314,8 @@ def mutants(
 
     Example: moot chaos mutants --only replay_off_by_one; moot chaos mutants --output found.jsonl --jobs 4
     """
-    from chaos.mutants.hunt import MUTANTS, hunt_all
     from chaos.mutants.results import Conditions, markdown
+    from chaos.mutants.runner import MUTANTS, hunt_all
 
     names = list(dict.fromkeys(only)) if only else list(MUTANTS)
     unknown = [name for name in names if name not in MUTANTS]
@@ -373,7 +373,7 @@ def _how_caught(one: Caught) -> str:
 
 
 def _show_mutants(found: list[Caught], seconds: float) -> None:
-    from chaos.mutants.hunt import MUTANTS
+    from chaos.mutants.runner import MUTANTS
 
     shown = table("mutant", "caught by", ">seeds", ">seconds", "story")
     for one in found:

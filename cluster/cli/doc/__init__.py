@@ -2,7 +2,7 @@
 
 commands.py     `moot doc create`, `send`, `read`, `blob`, `watch`, `list`, `delete`
 history.py      `moot doc inspect`, `log`, `replay`
-past.py         `moot doc show`, `diff`, `why`, `audit`
+time_travel.py  `moot doc show`, `diff`, `why`, `audit`
 fork.py         `moot doc fork`
 repair.py       `moot doc repair`, `thaw`
 erase.py        `moot doc erase`

@@ -11,7 +11,7 @@ import typer
 from cluster.cli.cluster_calls import Cluster, document_of
 from cluster.cli.doc.commands import place
 from cluster.cli.doc.history import Source, reading, state_of, warn, write_export
-from cluster.cli.doc.past import Epoch, Viewer, principal_named
+from cluster.cli.doc.time_travel import Epoch, Viewer, principal_named
 from cluster.cli.output import changing, if_json, say
 from cluster.foundation.command_errors import WrongUsage
 from cluster.foundation.humanize import counted

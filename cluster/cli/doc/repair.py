@@ -15,7 +15,7 @@ from cluster.cli.cluster_calls import Cluster, Who, document_of, run
 from cluster.cli.doc.commands import Address, place, position_of
 from cluster.cli.doc.fork import earlier_snapshot
 from cluster.cli.doc.history import Source, reading, state_of
-from cluster.cli.doc.past import show_patch
+from cluster.cli.doc.time_travel import show_patch
 from cluster.cli.output import changing, if_json, say
 from cluster.client import Client
 from cluster.errors import ClusterError

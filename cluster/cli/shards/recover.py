@@ -22,7 +22,7 @@ from cluster.foundation.command_errors import CommandFailed, Refused, WrongUsage
 from cluster.foundation.humanize import counted, moment, numbers
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.node.restore.catalog.catalog import Archive
-from cluster.shard.archive.erased import ErasedName
+from cluster.shard.archive.erasure_markers import ErasedName
 from cluster.shard.recovery.plan import RETIRED, Origin, RecoveryPlan, ShardRecovery
 from cluster.tools.admin.recovery import Recovery, RecoveryInterrupted
 from cluster.tools.admin.recovery_safety import SafetyCopyFailed, SafetyStep, SavedCopy

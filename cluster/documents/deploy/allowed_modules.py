@@ -46,7 +46,7 @@ from cluster.documents.sandbox.stdlib.csv_io import CSV, IO
 from cluster.documents.sandbox.stdlib.text_wrapping import TEXTWRAP
 from cluster.documents.sandbox.stdlib.time_zones import zoneinfo_names
 from cluster.documents.sandbox.stdlib.trigonometry import ANGLES
-from cluster.documents.sandbox.type_makers import TYPING_COLLECTIONS, TypedDict
+from cluster.documents.sandbox.type_factories import TYPING_COLLECTIONS, TypedDict
 from cluster.documents.state import Blob, Event, OrderedSet, Record, Refused, StaleEdit, Table, Tally, Text, latest
 from cluster.errors import InvalidName
 from cluster.ids import Principal

@@ -18,7 +18,7 @@ from typing import Any, TypeVar
 
 from cluster.documents.deploy import allowed_modules
 from cluster.documents.deploy.analysis import Analysis, filename_of, namespace_of
-from cluster.documents.handlers.flows import runtime as flows
+from cluster.documents.handlers.flows import runtime
 from cluster.documents.sandbox import author_builtins
 from cluster.documents.sandbox.stdlib.time_zones import zoneinfo_names
 from cluster.documents.source import declared_by, walk
@@ -47,7 +47,7 @@ class BundleModules:
         self._lines: dict[str, dict[str, list[tuple[int, dict[str, int]]]]] = {}
         self._semantics = bundle.format
         self._zones = analysis.zones
-        self._builtins = author_builtins.table(self._import, bundle.format) | (flows.BUILTINS if analysis.waits else {})
+        self._builtins = author_builtins.table(self._import, bundle.format) | (runtime.BUILTINS if analysis.waits else {})
         self.root = ModuleType(self.namespace)
         self.root.__path__ = []
         sys.modules[self.namespace] = self.root

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cluster.documents import canonical_json
 from cluster.documents.declaration.channels import HiddenTally, is_for_everyone
-from cluster.documents.handlers.additions import decode_additions
+from cluster.documents.handlers.increments import decode_additions
 from cluster.documents.runtime import ADDED_CHANNEL, CONNECT_CHANNEL, DELETE_CHANNEL, HTTP_CHANNEL, Code
 from cluster.documents.state import StaleEdit, StateType
 from cluster.documents.state.blob_store import inner_types

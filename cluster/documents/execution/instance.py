@@ -25,7 +25,6 @@ from cluster.documents.declaration.routes import Webhook
 from cluster.documents.execution import repairs
 from cluster.documents.execution.get_requests import respond
 from cluster.documents.handlers import events
-from cluster.documents.handlers.additions import NOT_ASKED, decode_additions, encode_added
 from cluster.documents.handlers.alarms import PendingHandlers, handler_arguments
 from cluster.documents.handlers.author_errors import (
     author_line,
@@ -38,10 +37,11 @@ from cluster.documents.handlers.author_errors import (
 )
 from cluster.documents.handlers.connections import DocumentConnections, do_nothing
 from cluster.documents.handlers.context import Command, RowIds
-from cluster.documents.handlers.debts import debts_of, lost_with
 from cluster.documents.handlers.flows.runtime import DocumentFlows
+from cluster.documents.handlers.increments import NOT_ASKED, decode_additions, encode_added
 from cluster.documents.handlers.links import SPARE_BYTES, DocumentLinks
 from cluster.documents.handlers.messages import Message
+from cluster.documents.handlers.obligations import debts_of, lost_with
 from cluster.documents.handlers.outbox import (
     ANSWER_BYTES_MAX,
     OUTBOX_FIELD,
@@ -80,8 +80,8 @@ from cluster.documents.runtime import (
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.state import Changes, Journal, Refused, StaleEdit, StateRoot
 from cluster.documents.state.blob_store import DocumentBlobs, unknown_blob
+from cluster.documents.state.locations import settle
 from cluster.documents.state.node import check_stored
-from cluster.documents.state.places import settle
 from cluster.documents.views.evaluator import Evaluator
 from cluster.documents.views.exports import exported, outgrows_index, shown
 from cluster.documents.views.projection import DocumentProjection

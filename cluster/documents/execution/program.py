@@ -26,7 +26,7 @@ from cluster.documents.execution import upgrades
 from cluster.documents.execution.answers import answer_redactor
 from cluster.documents.execution.get_requests import public_file
 from cluster.documents.execution.instance import DocumentInstance
-from cluster.documents.handlers.additions import decode_additions, encode_additions
+from cluster.documents.handlers.increments import decode_additions, encode_additions
 from cluster.documents.handlers.outbox import Delivery
 from cluster.documents.http.requests import encoded
 from cluster.documents.runtime import (

@@ -5,13 +5,13 @@ alarms.py          alarms (`ctx.after`, `at`, `every`) and asks (`ctx.ask`): pen
 cron_calls.py      the stored form of an alarm with a cron schedule (`ctx.cron`)
 flow_calls.py      the methods that start flows and wait in them (`ctx.start`, `ctx.sleep`, `ctx.all`)
 flows/             the runtime of flows (durable workflows)
-debts.py           a document's outstanding obligations: held answers, undo asks and messages
+obligations.py     a document's outstanding obligations: held answers, undo asks and messages
 open_asks.py       an index of the open asks by principal, and their total size
 connections.py     the document's open connections (`@on.connect`, `@on.disconnect`)
 links.py           the latest values received from the exports of other documents (`link`)
 messages.py        builds the messages that a document sends to other documents
 outbox.py          messages to other documents that await delivery (`ctx.send`)
-additions.py       tally increments from many clients, coalesced into one message
+increments.py      tally increments from many clients, coalesced into one message
 events.py          ephemeral events for viewers (`ctx.emit`)
 event_encoding.py  encodes events without their hidden fields
 refusals.py        serializes the arguments of refusals for the caller

@@ -23,8 +23,7 @@ from cluster.documents.http import multipart, multipart_format3
 from cluster.documents.meter import METER, charge, charge_items, charge_since, check_newer
 from cluster.documents.sandbox.author_types import TYPES_BY_GUARD
 from cluster.documents.sandbox.exception_messages import AUTHORED
-from cluster.documents.state import Blob, Refused, StateType, state_type
-from cluster.documents.state import json_coercion as spellings
+from cluster.documents.state import Blob, Refused, StateType, json_coercion, state_type
 from cluster.documents.state.errors import known_as
 from cluster.documents.state.types import MembersType
 from cluster.documents.state.values.dicts import DictType
@@ -245,7 +244,7 @@ def _converted(kind: StateType, value: Any) -> Any:
     if METER.semantics < 5:
         return kind.from_json(value)
     charge_since(5, canonical_json.conversion_steps(value))
-    return spellings.read(kind, value)
+    return json_coercion.read(kind, value)
 
 
 def _is_plain(kind: Any) -> bool:

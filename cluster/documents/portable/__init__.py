@@ -6,7 +6,7 @@ decimal_format.py     format specifications for decimals
 unicode_versions.py   Unicode characters that the oldest supported Python does not know
 sorting.py            a sort with a fixed sequence of comparisons
 searches.py           the error message of `index`
-early_annotations.py  eager evaluation of annotations, which Python 3.14 defers
+eager_annotations.py  eager evaluation of annotations, which Python 3.14 defers
 classes.py            Enums of partial functions, and `super()` in dataclasses with slots (from bundle format 5 on)
 not_implemented.py    the truth value of NotImplemented
 inserted_code.py      builds and positions the syntax nodes that rewriting passes insert

@@ -38,8 +38,7 @@ from cluster.documents.portable.attributes import CHECKED_NAMES, owner_of
 from cluster.documents.portable.searches import search
 from cluster.documents.portable.sorting import sort
 from cluster.documents.portable.unicode_versions import JOINERS, NUMERALS, WITHOUT_CAPITALS
-from cluster.documents.sandbox import date_formats, formatting, text_encodings
-from cluster.documents.sandbox import datetimes as moments
+from cluster.documents.sandbox import date_formats, datetimes, formatting, text_encodings
 from cluster.documents.sandbox.author_types import GUARDS_BY_TYPE, PREFIX, TYPES_BY_GUARD, ChargingAlias, name_of
 from cluster.documents.sandbox.constants import check_mutable, mutator
 from cluster.documents.sandbox.costs import (
@@ -249,12 +248,12 @@ _DECLARED: Final = (Record, Document)
 _WITH_GUARDS: Final = (str, bytes, list, dict, int)
 _DATES: Final = (datetime, date, time)
 _OF_MOMENTS: Final[dict[str, _Guard]] = {
-    "astimezone": moments.astimezone,
-    "ctime": moments.ctime,
-    "strftime": moments.strftime,
-    "timestamp": moments.timestamp,
+    "astimezone": datetimes.astimezone,
+    "ctime": datetimes.ctime,
+    "strftime": datetimes.strftime,
+    "timestamp": datetimes.timestamp,
 }
-_OF_DATETIME: Final[dict[str, _Guard]] = {"fromtimestamp": moments.fromtimestamp, "strptime": date_formats.strptime}
+_OF_DATETIME: Final[dict[str, _Guard]] = {"fromtimestamp": datetimes.fromtimestamp, "strptime": date_formats.strptime}
 
 
 def _of_moment(value: Any, name: str) -> Any:

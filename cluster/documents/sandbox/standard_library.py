@@ -37,7 +37,7 @@ from cluster.documents.meter import (
 from cluster.documents.portable.classes import rebind_methods
 from cluster.documents.portable.not_implemented import testable
 from cluster.documents.portable.sorting import is_totally_ordered, sort
-from cluster.documents.sandbox import rounded_math as nearest_floats
+from cluster.documents.sandbox import rounded_math
 from cluster.documents.sandbox.author_builtins import NUMBER_DIGITS_MAX, integer_of, percent
 from cluster.documents.sandbox.author_types import name_of
 from cluster.documents.sandbox.builtin_methods import attribute_of, sort_in_place
@@ -715,17 +715,17 @@ MATH: Final[dict[str, object]] = {
     "ceil": ceil,
     "comb": choices(math.comb),
     "dist": dist,
-    "exp": nearest_floats.exp,
+    "exp": rounded_math.exp,
     "factorial": factorial,
     "floor": floor,
     "fsum": fsum,
     "hypot": hypot,
     "lcm": lcm,
-    "log": nearest_floats.log,
-    "log10": nearest_floats.log10,
-    "log2": nearest_floats.log2,
+    "log": rounded_math.log,
+    "log10": rounded_math.log10,
+    "log2": rounded_math.log2,
     "perm": perm,
-    "pow": nearest_floats.math_pow,
+    "pow": rounded_math.math_pow,
     "prod": prod,
     "sqrt": math.sqrt,
     "trunc": trunc,

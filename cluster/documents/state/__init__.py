@@ -6,7 +6,7 @@ load_registry.py     records the markers and Record classes that a bundle create
 types.py             StateType: converts between the three forms of a value (Python, plain, JSON)
 values/              the types of values: scalars, records, containers, Text, Tally and Blob
 node.py              Node: the base class of mutable values, with their parent and the lifetime of their handles
-places.py            tracks the locations of mutable values while a command stores, removes or aliases them
+locations.py         tracks the locations of mutable values while a command stores, removes or aliases them
 iterables.py         meters the iterables that authors pass to containers
 journal.py           Journal: the writes of the running command; commit and rollback
 patches/             computes and applies patches

@@ -24,7 +24,7 @@ from decimal import Decimal
 from typing import Any, Final
 
 from cluster.documents.meter import METER
-from cluster.documents.state.places import place
+from cluster.documents.state.locations import place
 from cluster.documents.state.types import MembersType, OptionalType, StateType
 from cluster.documents.state.values.dicts import Dict, DictType
 from cluster.documents.state.values.frozen import FrozenType

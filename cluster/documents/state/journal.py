@@ -78,7 +78,7 @@ class Lifetime:
 
 
 class Shared:
-    """The extra locations of a value that is stored at more than one location in the state (see places.py).
+    """The extra locations of a value that is stored at more than one location in the state (see locations.py).
 
     places: the other locations, each a (container, slot) pair.
     traceback: the line of the author's code that stored the value.

@@ -3,7 +3,7 @@
 A node is either detached ("free") or attached. Authors create detached nodes (`_lifetime` is None), and writes change them
 directly. An attached node was reached through a StateRoot, and its writes go through the journal. It inherits its parent's
 lifetime when it is returned to the author, so a handle from an earlier command is detected without keeping a list of handles.
-places.py tracks the locations of nodes.
+locations.py tracks the locations of nodes.
 
 Comparing, copying or printing a value visits its children without returning them to the author. Such a child may have no
 lifetime, or that of an earlier command or read, so it uses the lifetime of an ancestor (`_moot_reached`).

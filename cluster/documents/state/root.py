@@ -15,8 +15,8 @@ import msgspec
 from cluster.documents.state.fields import ABSENT, FieldOptions, Window
 from cluster.documents.state.footprint import overhead
 from cluster.documents.state.journal import ADD, REPLACE, Journal
+from cluster.documents.state.locations import charge_written, claim, place, release, taken
 from cluster.documents.state.node import Node, set_lifetime, set_parent, snapshot
-from cluster.documents.state.places import charge_written, claim, place, release, taken
 from cluster.documents.state.types import StateType, located
 from cluster.documents.state.values.annotations import TableType, state_type
 from cluster.documents.state.values.tally import TALLY

@@ -9,7 +9,7 @@ field_visibility.py  omits the fields that a viewer may not see
 author_views.py      view functions (`@read.view`)
 tables.py            tables with a row policy or a window
 windows.py           the range of table rows that a viewer requests
-seen_rows.py         caches which rows of a table each viewer may see
+visible_rows.py      caches which rows of a table each viewer may see
 exports.py           evaluates exports for other documents and aggregates
 measures.py          aggregates the exports of documents incrementally
 indexes.py           ordered, paginated indexes over the exports of documents

@@ -38,8 +38,8 @@ from cluster.documents.views.author_views import ViewPart, ViewSource
 from cluster.documents.views.budget import ROW_STEPS_MAX, FieldBudget, RowPass
 from cluster.documents.views.interval import Interval
 from cluster.documents.views.parts import AbortedPart, Part, Patch, Reads, Source, members
-from cluster.documents.views.seen_rows import Rows, SeenRows, Viewers
 from cluster.documents.views.tables import TableSource
+from cluster.documents.views.visible_rows import Rows, SeenRows, Viewers
 from cluster.errors import TooLarge, shortened
 from cluster.foundation.empty import NO_ENTRIES
 from cluster.foundation.payloads import Redacted

@@ -30,7 +30,7 @@ from cluster.documents.state.record_redaction import Policy, Redactor
 from cluster.documents.state.values.table import TableType
 from cluster.documents.views.arguments import Arguments
 from cluster.documents.views.parts import ABSENT, Patch, Reads
-from cluster.documents.views.seen_rows import Rows, SeenRows
+from cluster.documents.views.visible_rows import Rows, SeenRows
 from cluster.documents.views.windows import WantedRows
 from cluster.ids import Principal
 

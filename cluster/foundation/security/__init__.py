@@ -13,7 +13,7 @@ router_credential.py  the reusable credential of routers
 tokens.py             signing and verifying user tokens
 issuers.py            verifying tokens from external identity providers
 key_sets.py           parsing the keys that those providers publish
-sealing.py            authenticated encryption and replay protection for gossip
+gossip_encryption.py  authenticated encryption and replay protection for gossip
 
 This package wraps `cryptography` and `ssl`. A plain cluster does not import it.
 """

@@ -16,7 +16,7 @@ from cluster.foundation.config import address_text
 from cluster.gossip.messages import State
 from cluster.ids import Principal, check_space
 from cluster.node.admin.context import AdminContext, Row
-from cluster.node.admin.spaces import deployments as spaces
+from cluster.node.admin.spaces import deployments
 from cluster.node.membership.membership import NodeStatus
 from cluster.shard.system.access import INVITATIONS_MAX, LIMITS_PROTOCOL_VERSION
 
@@ -200,7 +200,7 @@ async def get_bundle(context: AdminContext, request: Row, principal: str) -> Row
         owned = [space for space in context.core.metadata.current.spaces if access.allows(who, Role.OWNER, space.name)]
         if not any(each.code_hash == request["code_hash"] for space in owned for each in space.walked):
             raise PermissionDenied(f"{principal} does not own any space to which this code was deployed", role="operator")
-    return await spaces.get_bundle(context, request)
+    return await deployments.get_bundle(context, request)
 
 
 def _alive(context: AdminContext) -> list[NodeStatus]:

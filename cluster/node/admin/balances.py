@@ -11,7 +11,7 @@ from cluster.errors import Applied, ClusterError, InvalidRequest, Unavailable
 from cluster.foundation.access import CLUSTER_AUTHORITY
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.node.admin.context import AdminContext, Row, list_limit
-from cluster.node.admin.spaces import deployments as spaces
+from cluster.node.admin.spaces import deployments
 from cluster.node.system_document import send_until_answered
 from cluster.shard.model.usage import ACCOUNTS, Uses
 
@@ -26,10 +26,12 @@ async def fund_space(context: AdminContext, request: Row) -> Row:
         raise InvalidRequest("the built-in space for accounts cannot have a balance")
     if metadata.find_space(ACCOUNTS) is None:
         code: Row = {"bundle": b"", "files": [{"path": ACCOUNT.name, "content": ACCOUNT.read_bytes()}], "plan": None}
-        await spaces.deploy_space(context, {"space": ACCOUNTS, "settings": {}, "force": False, "check_only": False, **code})
+        await deployments.deploy_space(
+            context, {"space": ACCOUNTS, "settings": {}, "force": False, "check_only": False, **code}
+        )
     wanted = {name: request[name] for name in ("space", "steps", "daily", "reason")}
     answer = await context.system_document.decide("fund", {**wanted, "limited": not request["unlimited"]})
-    await spaces.wait_until_known(context, answer["version"])
+    await deployments.wait_until_known(context, answer["version"])
     try:
         return {"balance": await _balance(context, space)}
     except ClusterError as error:  # the original error implies that nothing changed, so the caller would pay again

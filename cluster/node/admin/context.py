@@ -22,7 +22,7 @@ from cluster.node.loop import monotonic_ms
 from cluster.node.membership.join_server import wall_ms
 from cluster.node.membership.membership import NodeStatus
 from cluster.node.membership.shared_secrets import SharedSecrets
-from cluster.node.monitoring.call_times import CallTimes
+from cluster.node.monitoring.call_latency import CallTimes
 from cluster.node.monitoring.peer_packets import PeerPackets
 from cluster.node.safety_copies import SafetyCopies
 from cluster.node.system_document import Ask, SystemDocumentClient

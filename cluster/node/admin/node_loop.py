@@ -7,7 +7,7 @@ from typing import Protocol, TypeVar
 
 from cluster.foundation.session.operations import Operation, Reply
 from cluster.node.core.node_core import NodeCore
-from cluster.node.monitoring.call_times import CallTimes
+from cluster.node.monitoring.call_latency import CallTimes
 from cluster.shard.messages.ready import StreamKey
 
 Result = TypeVar("Result")

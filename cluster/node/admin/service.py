@@ -29,10 +29,8 @@ from cluster.node.admin import (
 )
 from cluster.node.admin.context import AdminContext, Row
 from cluster.node.admin.node_calls import call_node, serve_node_calls
-from cluster.node.admin.shards import document_time, moves, placement, recovery, retired_copies, safety_copy, splits
-from cluster.node.admin.shards import listing as shards
-from cluster.node.admin.spaces import deletion, documents, held_alarms, transfer
-from cluster.node.admin.spaces import deployments as spaces
+from cluster.node.admin.shards import document_time, listing, moves, placement, recovery, retired_copies, safety_copy, splits
+from cluster.node.admin.spaces import deletion, deployments, documents, held_alarms, transfer
 
 
 async def _change_standing(context: AdminContext, request: Row) -> Row:
@@ -46,9 +44,9 @@ METHODS: Final[dict[str, Callable[[AdminContext, Row], Awaitable[Row]]]] = {
     "ExplainNode": status.explain_node,
     "ChangeStanding": _change_standing,
     "SetMaintenance": maintenance.set_maintenance,
-    "ListShards": shards.list_shards,
-    "GetShardConfiguration": shards.get_shard_configuration,
-    "Where": shards.where,
+    "ListShards": listing.list_shards,
+    "GetShardConfiguration": listing.get_shard_configuration,
+    "Where": listing.where,
     "MoveReplica": moves.move_replica,
     "TransferLeader": moves.transfer_leader,
     "SplitShard": splits.split_shard,
@@ -67,16 +65,16 @@ METHODS: Final[dict[str, Callable[[AdminContext, Row], Awaitable[Row]]]] = {
     "AppendArchived": recovery.append_archived,
     "RecoverShard": recovery.recover_shard,
     "ListRecoveries": recovery.list_recoveries,
-    "DeploySpace": spaces.deploy_space,
-    "RollbackSpace": spaces.roll_back_space,
-    "RetryUpgrades": spaces.retry_upgrades,
+    "DeploySpace": deployments.deploy_space,
+    "RollbackSpace": deployments.roll_back_space,
+    "RetryUpgrades": deployments.retry_upgrades,
     "DeleteSpace": deletion.delete_space,
     "FundSpace": balances.fund_space,
     "GetUsage": balances.get_usage,
     "ConfigureSpace": settings.configure_space,
     "GetSpaceSettings": settings.get_space_settings,
-    "ListSpaces": spaces.list_spaces,
-    "GetSpace": spaces.get_space,
+    "ListSpaces": deployments.list_spaces,
+    "GetSpace": deployments.get_space,
     "ReadHistory": documents.read_history,
     "InspectDocument": documents.inspect_document,
     "ImportFile": transfer.import_file,
@@ -124,8 +122,8 @@ class AdminService:
         serve = context.leaders.serve
         serve(leader_messages.MOVE_REPLICA, partial(moves.move_replica_as_leader, context))
         serve(leader_messages.TRANSFER_LEADER, partial(moves.transfer_leader_as_leader, context))
-        serve(leader_messages.FIND_PENDING, partial(spaces.find_pending_as_leader, context))
-        serve(leader_messages.FIND_HELD, partial(spaces.find_held_as_leader, context))
+        serve(leader_messages.FIND_PENDING, partial(deployments.find_pending_as_leader, context))
+        serve(leader_messages.FIND_HELD, partial(deployments.find_held_as_leader, context))
         serve(leader_messages.FIND_PURGED, partial(deletion.find_purged_as_leader, context))
         serve(leader_messages.FIND_MIDDLE, partial(splits.find_middle_as_leader, context))
         serve(leader_messages.SET_MAINTENANCE, partial(maintenance.set_maintenance_as_leader, context))

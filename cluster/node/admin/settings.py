@@ -10,8 +10,7 @@ from cluster.foundation.config import Choice
 from cluster.foundation.decoding import UNDECODABLE
 from cluster.node.admin import access
 from cluster.node.admin.context import AdminContext, Row
-from cluster.node.admin.spaces import deployments as spaces
-from cluster.node.admin.spaces import hosts
+from cluster.node.admin.spaces import deployments, hosts
 from cluster.shard.model.entries import RULES, SEMANTICS_MIN
 from cluster.shard.model.settings import NEWER, PAGE_POLICY, SETTINGS, given_settings, parse
 from cluster.shard.model.usage import ACCOUNTS
@@ -48,7 +47,7 @@ async def configure_space(context: AdminContext, request: Row) -> Row:
     answer = await context.system_document.decide(
         CONFIGURE_CHANNEL, {"space": space.name, **given, "reason": request["reason"]}
     )
-    await spaces.wait_until_known(context, answer["version"])
+    await deployments.wait_until_known(context, answer["version"])
     return {"changed": answer["changed"]}
 
 
@@ -81,7 +80,7 @@ async def _restrict_code(context: AdminContext, request: Row) -> Row:
     access.check_releases(context, "restrict a space to WebAssembly")
     message = {"do": "restrict_code", "space": request["space"], "wasm_only": wanted == "wasm", "reason": request["reason"]}
     answer = await access.decide(context, message)
-    await spaces.wait_until_known(context, context.core.metadata.current.version)
+    await deployments.wait_until_known(context, context.core.metadata.current.version)
     return answer
 
 
@@ -94,7 +93,7 @@ async def _assign_hosts(context: AdminContext, request: Row) -> Row:
     wanted = AssignHosts(space.name, hosts.parse(request["settings"][hosts.SETTING]), reason=request["reason"])
     changed = hosts.would_change(context, wanted)
     if changed:
-        await spaces.wait_until_known(context, await hosts.commit(context, wanted))
+        await deployments.wait_until_known(context, await hosts.commit(context, wanted))
     return {"changed": changed}
 
 

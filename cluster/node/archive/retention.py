@@ -31,7 +31,7 @@ from cluster.node.core.archiving.identity.known_timelines import KnownHistory
 from cluster.node.membership.join_server import wall_ms
 from cluster.node.restore.catalog.catalog import Archive
 from cluster.shard.archive.bases import BaseEnd, decode_end, decode_files
-from cluster.shard.archive.erased import parse_erased_name
+from cluster.shard.archive.erasure_markers import parse_erased_name
 from cluster.shard.archive.files import parse_file_name
 from cluster.shard.archive.hints import Abandoned, NamedAgain, parse_hint
 from cluster.shard.archive.history import parse_history_name

@@ -25,7 +25,7 @@ from cluster.node.core.node_core import NodeCore
 from cluster.node.guest_spaces import GuestSpaces
 from cluster.node.loop import monotonic_ms
 from cluster.node.membership.membership import NodeStatus
-from cluster.node.monitoring.call_times import CallTimes
+from cluster.node.monitoring.call_latency import CallTimes
 from cluster.node.public_pages import PublicPages
 from cluster.node.router_failures import serve_failures
 from cluster.node.telemetry.metrics import NodeMetrics, Sources

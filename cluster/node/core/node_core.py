@@ -31,7 +31,7 @@ from cluster.foundation.session.operations import Operation
 from cluster.ids import NodeId, ShardId, Term, is_router
 from cluster.node.core import node_metadata
 from cluster.node.core.archiving.archiver import Archiver
-from cluster.node.core.archiving.lost_code import LostCode
+from cluster.node.core.archiving.code_fetcher import LostCode
 from cluster.node.core.background_task import BackgroundTask
 from cluster.node.core.clients.aggregates import Aggregates
 from cluster.node.core.clients.balances import Balances

@@ -1,16 +1,16 @@
 """Cluster membership: how a node finds and joins its cluster, and tracks the other members.
 
-bootstrap.py        decides at startup whether to create, join or resume a cluster
-hosts.py            infers from their addresses which nodes share a host
-credentials.py      loads or obtains the credentials of a node in a secure cluster
-shared_secrets.py   the rules for distributing rotated secrets
-data_directory.py   opens the data directory, and replaces a corrupt store
-cluster_file.py     the file CLUSTER: the initial configuration and the last known members
-restored.py         creates the data directory for a restored cluster
-join_server.py      handles introductions from other nodes, and registers them
-router_server.py    attaches routers to this node
-membership.py       connects to the registered nodes, and keeps this node's registration current
-clone_detection.py  prevents two copies of a data directory from running as the same node
-relocated.py        tracks new node addresses that are not registered yet
-gossip.py           connects the gossip protocol to the rest of the node
+bootstrap.py          decides at startup whether to create, join or resume a cluster
+hosts.py              infers from their addresses which nodes share a host
+credentials.py        loads or obtains the credentials of a node in a secure cluster
+shared_secrets.py     the rules for distributing rotated secrets
+data_directory.py     opens the data directory, and replaces a corrupt store
+cluster_file.py       the file CLUSTER: the initial configuration and the last known members
+restored.py           creates the data directory for a restored cluster
+join_server.py        handles introductions from other nodes, and registers them
+router_server.py      attaches routers to this node
+membership.py         connects to the registered nodes, and keeps this node's registration current
+clone_detection.py    prevents two copies of a data directory from running as the same node
+address_overrides.py  tracks new node addresses that are not registered yet
+gossip.py             connects the gossip protocol to the rest of the node
 """

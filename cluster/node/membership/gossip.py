@@ -29,7 +29,7 @@ from cluster.node.transport.gossip import GossipTransport, clock_ms
 from cluster.shard.placement.view import Liveness
 
 if TYPE_CHECKING:
-    from cluster.foundation.security.sealing import Seal
+    from cluster.foundation.security.gossip_encryption import Seal
 
 LOAD_EVERY_MS: Final = 5_000
 """How often changes in load are gossiped. In a small cluster, a new shard map version is gossiped immediately."""

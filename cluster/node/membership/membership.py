@@ -26,9 +26,9 @@ from cluster.gossip.core import Gossip
 from cluster.gossip.messages import Address, Load, State, Tags
 from cluster.ids import SYSTEM_SHARD, NodeId
 from cluster.node.core.node_core import NodeCore
+from cluster.node.membership.address_overrides import Relocated
 from cluster.node.membership.bootstrap import Introduce, configured_node, named_addresses
 from cluster.node.membership.join_server import initial_registration, register_message, wall_ms
-from cluster.node.membership.relocated import Relocated
 from cluster.node.membership.shared_secrets import SharedSecrets, lacks_secrets
 from cluster.shard.map import nodes as registry
 from cluster.shard.map.nodes import Nodes, RegisteredNode, Standing

@@ -1,6 +1,6 @@
 """Measures and logs the health of a node: latency, resource usage, clock skew and failures.
 
-call_times.py        records call latency
+call_latency.py      records call latency
 slow_turns.py        logs what the node was doing during a slow turn
 resource_usage.py    measures disk and memory usage
 peer_packets.py      counts TCP retransmissions to each peer

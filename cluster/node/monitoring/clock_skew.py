@@ -1,7 +1,7 @@
 """Logs a warning when this machine's clock is skewed, and explains the consequences.
 
 Other nodes see only the symptoms. In a secure cluster, they drop this node's gossip once the skew reaches a minute
-(`cluster.foundation.security.sealing`), and then consider it dead.
+(`cluster.foundation.security.gossip_encryption`), and then consider it dead.
 """
 
 from __future__ import annotations

@@ -4,8 +4,8 @@ Each shard gets the checkpoints of its base, and the archived entries after the 
 final entry makes the local replica the only voter and begins a new epoch for every document. The node replays the log through
 its normal startup path.
 
-Large files stay in the archive, and the new cluster fetches them while it runs (`cluster.node.core.archiving.lost_files`). Cold
-documents are written back to disk, because their packs belong to the lost cluster.
+Large files stay in the archive, and the new cluster fetches them while it runs (`cluster.node.core.archiving.file_fetcher`).
+Cold documents are written back to disk, because their packs belong to the lost cluster.
 
 Invariant: a shard's log ends after the last entry that its checkpoints contain, so every document enters the new epoch.
 """
@@ -75,10 +75,10 @@ from cluster.shard.model.entries import FirstRow, decode_row, encode_row, entry_
 from cluster.shard.persistence.snapshot import ShardMetadata
 from cluster.shard.storage import keys
 from cluster.shard.storage.bundles import BundleStore, bundle_hash
+from cluster.shard.storage.checkpoints import NOT_WAITING, RecordStore
 from cluster.shard.storage.engine import Batch, Engine
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.storage.log import NO_HARD_STATE, NO_SNAPSHOT, found_log, put_entries
-from cluster.shard.storage.records import NOT_WAITING, RecordStore
 
 PACKS_KEPT = 16
 """The number of packs to cache. Documents with adjacent names are in the same few packs."""

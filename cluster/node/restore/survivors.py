@@ -25,7 +25,7 @@ from cluster.node.restore.planning.sources import NEVER, ArchivedRanges
 from cluster.node.restore.planning.stale import StaleCopies, last_owned
 from cluster.raft.messages import Run
 from cluster.shard.archive.bases import Records
-from cluster.shard.archive.erased import ErasedName, parse_erased_name
+from cluster.shard.archive.erasure_markers import ErasedName, parse_erased_name
 from cluster.shard.archive.names import ERASED
 from cluster.shard.map.hashing import HASH_SPACE, Interval, key_hash
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, Isolation, decode_entry

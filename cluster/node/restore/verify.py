@@ -9,7 +9,7 @@ from cluster.node.restore.catalog.catalog import Archive, Catalog, read_catalog
 from cluster.node.restore.catalog.dependencies import complete_files, note_missing_files
 from cluster.node.restore.catalog.fallback import exclude_damaged
 from cluster.node.restore.restore import Plan, checked, planned
-from cluster.shard.archive.erased import decode_erased, parse_erased_name
+from cluster.shard.archive.erasure_markers import decode_erased, parse_erased_name
 from cluster.shard.archive.hints import parse_hint
 from cluster.shard.archive.history import decode_history, parse_history_name
 from cluster.shard.archive.names import (

@@ -35,7 +35,7 @@ from cluster.node.core.node_core import NodeCore
 from cluster.node.core.peers.lanes import Lane
 from cluster.node.loop import NodeLoop, monotonic_ms
 from cluster.node.membership.bootstrap import JoinAnswer, ask_until_answered, named_addresses
-from cluster.node.monitoring.call_times import CallTimes
+from cluster.node.monitoring.call_latency import CallTimes
 from cluster.node.monitoring.resource_usage import measure
 from cluster.node.native_code import NativeCode
 from cluster.node.node import log_fatal

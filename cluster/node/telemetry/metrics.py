@@ -22,7 +22,7 @@ from cluster.node.admin.status import voters_by_shard
 from cluster.node.core.node_core import NodeCore
 from cluster.node.loop import NodeLoop, monotonic_ms
 from cluster.node.membership.membership import NodeStatus
-from cluster.node.monitoring.call_times import CallTimes
+from cluster.node.monitoring.call_latency import CallTimes
 from cluster.node.monitoring.resource_usage import MEBIBYTE, ResourceUsage
 from cluster.node.telemetry.labelled_metrics import LabelledMetrics
 from cluster.node.transport.peer import PeerCounters

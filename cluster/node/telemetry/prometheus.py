@@ -16,7 +16,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
-from cluster.node.monitoring.call_times import CallTimes
+from cluster.node.monitoring.call_latency import CallTimes
 from cluster.node.telemetry.labelled_metrics import LABELLED
 from cluster.node.telemetry.metrics import COUNTERS, GAUGES, NodeMetrics
 from cluster.router.http.guard import App, Receive, Rules, Scope, Send

@@ -17,7 +17,7 @@ from cluster.foundation.session.operations import COMMAND_KINDS, Delta, Kind, Op
 from cluster.foundation.session.trace_context import NO_SPAN, TRACE_BYTES, Context, parent_of
 from cluster.node.backend import ClientStream
 from cluster.node.loop import NodeLoop
-from cluster.node.monitoring.call_times import CallTimes, OpenCalls
+from cluster.node.monitoring.call_latency import CallTimes, OpenCalls
 from cluster.router.backend import Deliver
 from cluster.shard.accounting.traces import CALL, Span, Stream, Traces
 

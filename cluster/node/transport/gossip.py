@@ -2,7 +2,7 @@
 
 Both listen on the same port number. A stream carries one request and one response, each a length (u32, little-endian) followed
 by a packet. A length of 0 means that there is no response. In a secure cluster, all packets are encrypted and authenticated
-(`cluster.foundation.security.sealing`), and those that fail verification never reach the state machine.
+(`cluster.foundation.security.gossip_encryption`), and those that fail verification never reach the state machine.
 
 The state machine makes all decisions and accepts arbitrary bytes. Host names are resolved in the background, and datagrams to a
 name that is not resolved yet are dropped, which gossip tolerates. Datagrams to an IP address of the other family are dropped
@@ -49,7 +49,7 @@ from cluster.ids import NodeId
 from cluster.node.transport.dialling import dial
 
 if TYPE_CHECKING:
-    from cluster.foundation.security.sealing import Seal
+    from cluster.foundation.security.gossip_encryption import Seal
 
 STREAM_TIMEOUT_MS: Final = 2_000
 """The maximum lifetime of a stream, counted from connecting or accepting."""

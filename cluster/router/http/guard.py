@@ -21,7 +21,7 @@ from cluster.foundation.http2.server.asgi import send_whole
 from cluster.foundation.http2.server.request_budget import NO_ADDRESS, Client, Unfinished
 from cluster.foundation.session.failures import failure_of
 from cluster.router.auth import audit
-from cluster.router.http import virtual_hosts as hosting
+from cluster.router.http import virtual_hosts
 from cluster.router.http.responses.errors import answer_to
 
 Scope = MutableMapping[str, Any]
@@ -346,7 +346,7 @@ class Guard:
             if kinds != [b"application/json"]:
                 raise InvalidRequest("the Content-Type must be application/json")
         if hosted := self.site.hosted(headers):
-            hosting.route(scope, *hosted)
+            virtual_hosts.route(scope, *hosted)
 
     async def _body(self, scope: Scope, receive: Receive, stranger: Client | None) -> bytes:
         most = max(self._rules.body_bytes_max, self._body_limit(scope))

@@ -28,8 +28,8 @@ from cluster.ids import DocumentId, Principal
 from cluster.shard.model.decoders import of_msgpack
 from cluster.shard.model.document import DocumentCheckpoint, LiveDocument, decode_record
 from cluster.shard.model.entries import CommandKind, LogCommand
+from cluster.shard.storage.checkpoints import NOT_WAITING
 from cluster.shard.storage.history import StoredCommands
-from cluster.shard.storage.records import NOT_WAITING
 
 RECORD_BYTES_MAX: Final = 2 * 1024 * 1024
 """The largest checkpoint that one command can carry through the log."""

@@ -17,7 +17,7 @@ import msgspec
 
 from cluster.errors import ArchiveDamaged
 from cluster.ids import DocumentId, NodeId
-from cluster.shard.archive.erased import HASH_BYTES, hash_of
+from cluster.shard.archive.erasure_markers import HASH_BYTES, hash_of
 from cluster.shard.archive.names import HISTORY
 from cluster.shard.archive.objects import check_place, seal, unseal
 

@@ -9,7 +9,7 @@
     nodes/_archive                            the archive id (`cluster.shard.archive.identity`)
     history/DOCUMENT/START-UNTIL-DAY-WRITER   commands that nodes have deleted from disk (`cluster.shard.archive.history`)
     file/HASH/PIECE-DAY                       a piece of a large file (`cluster.shard.archive.files`)
-    erased/SHARD-TIMELINE-ENTRY-OFFSET        a marker that this command erased a document (`cluster.shard.archive.erased`)
+    erased/SHARD-TIMELINE-ENTRY-OFFSET        marks a command that erased a document (`cluster.shard.archive.erasure_markers`)
     hint/KIND-...                             a fact from the log that retention needs (`cluster.shard.archive.hints`)
     restores/N                                a marker that the cluster was restored for the Nth time
     probe/TOKEN                               an empty object that tests for versioning, and is deleted at once

@@ -28,7 +28,7 @@ from typing import Final, NamedTuple
 from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
 from cluster.raft.lineage import Lineage
 from cluster.shard.archive.bases import BaseEnd
-from cluster.shard.archive.erased import ErasedName
+from cluster.shard.archive.erasure_markers import ErasedName
 from cluster.shard.archive.files import FileName
 from cluster.shard.archive.history import HistoryName
 from cluster.shard.archive.logs import LogPart

@@ -21,9 +21,9 @@ from cluster.shard.model.decoders import of_msgpack
 from cluster.shard.model.entries import EXTENDED_MARK, Abort, Isolation, isolations_in, with_isolations
 from cluster.shard.model.parked import CommandPlace
 from cluster.shard.storage import keys
+from cluster.shard.storage.checkpoints import RecordStore
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.log import ShardLog
-from cluster.shard.storage.records import RecordStore
 
 _MARK = bytes((EXTENDED_MARK,))
 

@@ -19,8 +19,8 @@ from cluster.raft.core import Raft
 from cluster.raft.messages import AppendEntries
 from cluster.shard.model.decoders import of_msgpack
 from cluster.shard.storage import keys
+from cluster.shard.storage.checkpoints import RecordStore
 from cluster.shard.storage.engine import Batch
-from cluster.shard.storage.records import RecordStore
 
 
 class AmnesiaNote(Struct, frozen=True, array_like=True):

@@ -20,7 +20,7 @@ from cluster.ids import DocumentId, LogIndex, ReplicaId, ShardId, Term
 from cluster.raft.configuration import decode, is_reserved
 from cluster.raft.effects import Persist
 from cluster.raft.messages import Configuration, HardState, Run, SnapshotMeta
-from cluster.shard.archived import Archived
+from cluster.shard.archive_progress import Archived
 from cluster.shard.faults.isolations import Isolations
 from cluster.shard.faults.power_loss import Amnesia
 from cluster.shard.model.document import CheckpointHead, decode_head
@@ -30,10 +30,10 @@ from cluster.shard.persistence.cache import read_purged
 from cluster.shard.persistence.snapshot import Lacking, ShardMetadata
 from cluster.shard.persistence.split_data import SplitChild
 from cluster.shard.storage import keys
+from cluster.shard.storage.checkpoints import RecordStore
 from cluster.shard.storage.engine import Batch, Engine
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.storage.log import ShardLog, last_stored_entry
-from cluster.shard.storage.records import RecordStore
 
 SCAN_BYTES = 1024 * 1024
 

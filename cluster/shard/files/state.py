@@ -1,7 +1,7 @@
 """A node's state for large files, which its replicas share with the file task of its node core.
 
 A file that no node has may be in the archive. It is then listed in `away`, and the archiver downloads it
-(`cluster.node.core.archiving.lost_files`).
+(`cluster.node.core.archiving.file_fetcher`).
 
 A file is retained while a document references it. Before that, a `Hold` promises to retain it. A leader logs a reference to a
 file only after a majority of the shard's voters has given that promise, and therefore has the file on disk.

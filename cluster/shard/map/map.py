@@ -20,8 +20,8 @@ from cluster.errors import ConfigurationInvalid
 from cluster.foundation.config import SHARDS_MAX
 from cluster.foundation.empty import NO_ENTRIES
 from cluster.ids import SYSTEM_SHARD, SYSTEM_SPACE, LogIndex, NodeId, ReplicaId, ShardId
-from cluster.shard.map.first_voters import first_voters
 from cluster.shard.map.hashing import HASH_SPACE, key_hash
+from cluster.shard.map.initial_voters import first_voters
 
 BOOTSTRAP_NODES_MAX = 7
 PLACES_SHARED_MAX = 1024

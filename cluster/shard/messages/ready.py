@@ -12,7 +12,7 @@ from msgspec import Struct, field, structs
 from cluster.foundation.session.operations import Delta, Operation, Reply
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.raft.messages import Message
-from cluster.shard.archived import Archived
+from cluster.shard.archive_progress import Archived
 from cluster.shard.map.map import Shard
 from cluster.shard.messages.copies import CopyQuery, CopyReply, RetiredHistoryChunk, RetiredHistoryPull
 from cluster.shard.messages.divergence import AppliedItem, DivergenceItem, HealedItem

@@ -76,7 +76,7 @@ class ClusterMetadata(Struct, frozen=True, array_like=True):
     balances: tuple[Balance, ...] = ()
     settings: tuple[SpaceSettings, ...] = ()
     parts: tuple[bytes, ...] = ()
-    """The hashes of the chunks of bundles that are not deployed yet. See `shard/system/parts.py`."""
+    """The hashes of the chunks of bundles that are not deployed yet. See `shard/system/chunked_deploy.py`."""
     protocol: int = 0
     """The minimum peer protocol version. Older nodes cannot interpret this metadata."""
     removed_authorities: tuple[Authority, ...] = ()

@@ -34,7 +34,7 @@ from cluster.shard.model.decoders import of_msgpack
 from cluster.shard.model.deduplication import DedupEntry, DedupTable
 from cluster.shard.model.entries import CHAIN_MARK_BYTES, LogCommand
 from cluster.shard.model.lifetime import Lifetime, first_due_ms
-from cluster.shard.storage.records import NOT_WAITING, Waiting
+from cluster.shard.storage.checkpoints import NOT_WAITING, Waiting
 
 if TYPE_CHECKING:
     from cluster.shard.apply.events import EventBuffer, Watchers
@@ -209,7 +209,7 @@ class LiveDocument:
     epoch_floor, purged_epoch: if the document is created, its epoch must exceed these bounds from recoveries and purges.
     shown: the exports to aggregates as of the last checkpoint or evaluation, or None if the document did not exist.
     rested: whether the stored checkpoint may be the starting state for replaying the document's truncated history. If so, the
-    checkpoint must be copied into the history before it is replaced (`cluster.shard.persistence.old_history`).
+    checkpoint must be copied into the history before it is replaced (`cluster.shard.persistence.history_truncation`).
     code_revision: the `Compilations.revision` at which the document was last found to need no upgrade.
     events: the events that the latest commands emitted and that have not been sent to viewers yet.
     watchers: the document's viewers, while it has any.

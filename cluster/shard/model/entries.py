@@ -341,7 +341,7 @@ class HistoryRow(Struct, array_like=True, frozen=True):
 class FirstRow(HistoryRow, array_like=True, frozen=True):
     """The first row of a document's history, with the checkpoints that are needed to truncate that history.
 
-    See `cluster.shard.persistence.old_history`.
+    See `cluster.shard.persistence.history_truncation`.
 
     record: the checkpoint after this row's commands, from which the later rows are replayed. It is None if no earlier rows were
     deleted. It is empty if there are no later rows, because the document's stored checkpoint then holds the same state.

@@ -1,12 +1,12 @@
 """Moves documents between memory and disk.
 
-cache.py           the documents in memory, and when their checkpoints are written
-budget.py          the memory limit that all caches of a node share
-pending_work.py    scans incrementally for documents with pending work
-snapshot.py        a replica's stored state as a whole: sending, receiving and installing snapshots
-old_history.py     truncates histories so that the remainder can still be replayed
-last_rows.py       offloads the last history row of a cold document to the archive
-erased_history.py  keeps erased and truncated history from returning through peers
-purged_history.py  deletes the history of documents whose purge a replica skipped
-split_data.py      moves the documents of a split to the child shard
+cache.py               the documents in memory, and when their checkpoints are written
+budget.py              the memory limit that all caches of a node share
+pending_work.py        scans incrementally for documents with pending work
+snapshot.py            a replica's stored state as a whole: sending, receiving and installing snapshots
+history_truncation.py  truncates histories so that the remainder can still be replayed
+last_rows.py           offloads the last history row of a cold document to the archive
+erased_history.py      keeps erased and truncated history from returning through peers
+purged_history.py      deletes the history of documents whose purge a replica skipped
+split_data.py          moves the documents of a split to the child shard
 """

@@ -1,7 +1,7 @@
 """Removes the last history row of a cold document from the disk, because its pack has a copy, and restores it on reload.
 
-An idle document keeps only its last row (`cluster.shard.persistence.old_history`), or never had another. That row can be as
-large as the checkpoint. The stub records where the row starts, and the row is reloaded together with the checkpoint.
+An idle document keeps only its last row (`cluster.shard.persistence.history_truncation`), or never had another. That row can be
+as large as the checkpoint. The stub records where the row starts, and the row is reloaded together with the checkpoint.
 
 Each replica deletes the row independently, like old history, so only some replicas may have it.
 
@@ -31,7 +31,7 @@ from cluster.shard.model.entries import (
 )
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.erased_history import erases
-from cluster.shard.persistence.old_history import stands_at
+from cluster.shard.persistence.history_truncation import stands_at
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.history import HistoryStore, StoredCommands
 

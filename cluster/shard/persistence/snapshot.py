@@ -20,7 +20,7 @@ from msgspec import Struct
 from cluster.errors import InvalidName, StorageDamaged
 from cluster.ids import DocumentId, LogIndex, ShardId
 from cluster.raft.messages import HardState, SnapshotMeta
-from cluster.shard.archived import Archived
+from cluster.shard.archive_progress import Archived
 from cluster.shard.files.state import Files
 from cluster.shard.map.hashing import Interval, key_hash
 from cluster.shard.map.map import Split
@@ -31,14 +31,14 @@ from cluster.shard.model.entries import Isolation, decode_first_row, is_cut, row
 from cluster.shard.model.purge_summary import Floor, PurgeNote, merged
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.erased_history import erase_ahead, erased_through, erases, is_erasure
+from cluster.shard.persistence.history_truncation import OldHistory
 from cluster.shard.persistence.last_rows import as_first
-from cluster.shard.persistence.old_history import OldHistory
 from cluster.shard.persistence.split_data import NO_HEIR, MayDelete, SplitChild, SplitLeftovers, SplitStaging
 from cluster.shard.storage import keys
+from cluster.shard.storage.checkpoints import NOT_WAITING, RecordStore, Waiting, erase_records, found_records
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.history import HistoryStore, erase_history
 from cluster.shard.storage.log import ShardLog, erase_log, found_log
-from cluster.shard.storage.records import NOT_WAITING, RecordStore, Waiting, erase_records, found_records
 
 Piece = tuple[bytes, bytes]
 """The stored name and body of a checkpoint or a history row."""

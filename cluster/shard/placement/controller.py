@@ -24,9 +24,9 @@ from collections.abc import Generator, Iterator
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId, Term
 from cluster.shard.map.nodes import Standing
 from cluster.shard.placement import leaders, splits
+from cluster.shard.placement.copyset_rebalancer import Regrouping
 from cluster.shard.placement.draft import Draft
 from cluster.shard.placement.plan import Cause, NodeNote, Plan, State, Transfer
-from cluster.shard.placement.regrouping import Regrouping
 from cluster.shard.placement.repair import Repair, find_repair, order_repair
 from cluster.shard.placement.rules import PlacementRules
 from cluster.shard.placement.view import ClusterView

@@ -2,7 +2,7 @@
 commands that offload documents to the archive and reload them.
 
 An operation on a cold document waits until the checkpoint is reloaded, and then runs as if it had just arrived. The node
-fetches the checkpoints (`cluster.node.core.archiving.fetching`). If the archive does not respond in time, the waiting
+fetches the checkpoints (`cluster.node.core.archiving.pack_fetcher`). If the archive does not respond in time, the waiting
 operations are rejected.
 
 Invariant: every queued operation receives exactly one reply. Operations on the same document keep their order.

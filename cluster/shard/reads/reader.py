@@ -61,7 +61,7 @@ from cluster.shard.reads.subscribers import Subscribers
 from cluster.shard.reads.totals import Totals
 from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches
 from cluster.shard.refusals import compared, failure_for_clients
-from cluster.shard.storage.records import RecordStore
+from cluster.shard.storage.checkpoints import RecordStore
 
 LIST_PAGE_MAX = 1000
 LIST_ROWS_MAX = 4096

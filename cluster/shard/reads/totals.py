@@ -54,7 +54,7 @@ from cluster.shard.reads.live_queries import LiveQueryRegistry
 from cluster.shard.reads.waiting_watches import Waiting
 from cluster.shard.scheduling.read_scheduler import EXPORTS
 from cluster.shard.storage import keys
-from cluster.shard.storage.records import RecordStore
+from cluster.shard.storage.checkpoints import RecordStore
 
 SLICE_BYTES = 32 * 1024
 """The amount of checkpoint data scanned in one turn, which takes a few milliseconds."""

@@ -3,7 +3,7 @@
 engine.py         the storage engine interface: column families, atomic batches and `sync`
 keys.py           the key layout and value checksums
 log.py            a shard's Raft log, hard state and snapshot position
-records.py        document checkpoints, in generations, and the index of documents with pending work
+checkpoints.py    document checkpoints, in generations, and the index of documents with pending work
 history.py        the command history of each document
 shard_copy.py     copying all of a shard's data to another shard ID
 refused_heals.py  markers for documents that diverged on this node and are not yet repaired
@@ -13,7 +13,7 @@ format.py         the layout version and the identity of the data directory
 memory.py         an in-memory engine with crash and fault injection, for simulation and tests
 rocks.py          the durable engine, built on RocksDB
 live_copy.py      copying an open RocksDB directory without flushing it
-erased.py         the key ranges of deleted files that still await compaction
+erased_ranges.py  the key ranges of deleted files that still await compaction
 reserve.py        the disk reserve: a ballast file for when the disk is full
 reserve_log.py    the write-ahead log that uses the disk reserve while the disk is full
 overlay.py        an in-memory copy of that log's changes, for reads

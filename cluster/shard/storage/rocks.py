@@ -15,7 +15,7 @@ The directory has these files in addition to RocksDB's own:
               would otherwise look like a torn last write. A power loss may lose this file's latest update, so each batch also
               records the last durable change (cluster/shard/storage/wal_recovery.py).
     RESERVE   space for writes while the disk is full (cluster/shard/storage/reserve.py)
-    ERASED*   deleted large files and spaces whose bytes may still be in other files here (cluster/shard/storage/erased.py)
+    ERASED*   deleted large files and spaces whose bytes may still be in other files here (erased_ranges.py)
     COPY      marks a checkpoint. It is never compacted, because a compaction that reads a corrupt block stops all writes.
 
 Invariants: after a failed sync, or any error that leaves durability unknown, every call raises that error. A directory that is
@@ -58,7 +58,7 @@ from cluster.errors import ClusterError, DirectoryInUse, Overloaded, StorageDama
 from cluster.foundation.durable_files import FULL, replace_file
 from cluster.foundation.logs import log_event
 from cluster.shard.storage.engine import Batch, Family
-from cluster.shard.storage.erased import ErasedRanges, KeyRange
+from cluster.shard.storage.erased_ranges import ErasedRanges, KeyRange
 from cluster.shard.storage.format import FORMAT_VERSION, check_version, ensure_format
 from cluster.shard.storage.live_copy import copy_live
 from cluster.shard.storage.overlay import Overlay

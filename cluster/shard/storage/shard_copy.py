@@ -13,9 +13,9 @@ from functools import partial
 from cluster.errors import StorageDamaged
 from cluster.ids import ShardId
 from cluster.shard.storage import keys
+from cluster.shard.storage.checkpoints import RecordStore
 from cluster.shard.storage.engine import Batch, Engine, Family, scan_bytes
 from cluster.shard.storage.log import ShardLog
-from cluster.shard.storage.records import RecordStore
 
 SLICE_BYTES = 512 * 1024
 

@@ -4,15 +4,15 @@ The document `system/cluster` holds the shard map, the deployed spaces, the node
 like any other document, but its code is trusted and ships with the release. Its state does not contain bundles. A bundle
 travels in the deploy command, or in chunks before it, and every replica that applies the command stores the bundle by its hash.
 
-program.py      the document's code: its channels and their handlers
-spaces.py       deployments and rollbacks
-deletions.py    deletion of spaces
-parts.py        chunked deployment of bundles that are too large for one command
-nodes.py        cluster membership and placement settings
-access.py       keys, authorities, roles and invitations of a secure cluster
-recoveries.py   recovery of shards from quorum loss
-balances.py     prepaid quotas of spaces
-settings.py     per-space settings
-hosts.py        host names of spaces
-held_alarms.py  release of the alarms and asks that are held after a restore
+program.py         the document's code: its channels and their handlers
+spaces.py          deployments and rollbacks
+deletions.py       deletion of spaces
+chunked_deploy.py  chunked deployment of bundles that are too large for one command
+nodes.py           cluster membership and placement settings
+access.py          keys, authorities, roles and invitations of a secure cluster
+recoveries.py      recovery of shards from quorum loss
+balances.py        prepaid quotas of spaces
+settings.py        per-space settings
+hosts.py           host names of spaces
+held_alarms.py     release of the alarms and asks that are held after a restore
 """

@@ -46,8 +46,8 @@ from cluster.shard.map import nodes as registry
 from cluster.shard.map.nodes import Standing
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.entries import RULES, Rules
+from cluster.shard.system.chunked_deploy import DeployParts, Part
 from cluster.shard.system.nodes import NUMBER_MAX, Registration, SetStanding, Time
-from cluster.shard.system.parts import DeployParts, Part
 from cluster.shard.system.settings import Configure
 from cluster.shard.system.spaces import Deploy, Retry, Rollback
 

@@ -64,7 +64,7 @@ from cluster.shard.model.code.deployments import Space
 from cluster.shard.model.code.program_cache import Bundles
 from cluster.shard.model.entries import RULES
 from cluster.shard.system import access, balances, deletions, held_alarms, hosts, nodes, recoveries, settings, spaces
-from cluster.shard.system.parts import PART_BYTES_MAX, PARTS_FORMAT_MIN, PARTS_MAX, DeployParts, Part
+from cluster.shard.system.chunked_deploy import PART_BYTES_MAX, PARTS_FORMAT_MIN, PARTS_MAX, DeployParts, Part
 from cluster.shard.system.spaces import SPACES_MAX, Deploy, Retry, Rollback
 
 SYSTEM_CODE = b"\0" * 31 + b"\1"

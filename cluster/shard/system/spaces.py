@@ -16,7 +16,7 @@ from cluster.ids import KEY_BYTES_MAX
 from cluster.shard.model.code.deployments import PLAN_KEYS_MAX, Deployment, Plan, Space, space_of
 
 if TYPE_CHECKING:
-    from cluster.shard.system.parts import DeployParts
+    from cluster.shard.system.chunked_deploy import DeployParts
 
 SPACES_MAX = 10_000
 ANY = -1

@@ -22,7 +22,7 @@ from cluster.node.restore.catalog.provenance import Provenance, check_objections
 from cluster.node.restore.catalog.source import RestoreSource
 from cluster.node.restore.recovery_checks import cautioned, check_code, endangered_documents, loads_of, refuse_unreadable
 from cluster.node.restore.survivors import ArchiveSource
-from cluster.shard.archive.erased import ErasedName
+from cluster.shard.archive.erasure_markers import ErasedName
 from cluster.shard.archive.names import code_name
 from cluster.shard.recovery.copies import displacing_survivors
 from cluster.shard.recovery.plan import Origin, RecoveryPlan, ShardRecovery

@@ -42,8 +42,8 @@ from cluster.router.http.guard import Guard, Site
 from cluster.router.http.responses.errors import STATUSES
 from cluster.router.http_server import HOST, settings_of
 from cluster.tools.dashboard.actions import Actions
-from cluster.tools.dashboard.past import Pasts
-from cluster.tools.dashboard.readings import Readings, parts_of
+from cluster.tools.dashboard.history_cache import Pasts
+from cluster.tools.dashboard.poller import Readings, parts_of
 from cluster.tools.dashboard.search import search
 from cluster.tools.dashboard.shards import SHOWN_MAX, shards_page
 from cluster.tools.rpc.calls import REFUSALS, Place, ask_all, ask_documents, ask_one

@@ -7,17 +7,17 @@ from typing import Any, Final
 
 from cluster.foundation.humanize import counted, duration, moment, numbers, size
 from cluster.ids import SYSTEM_SHARD
-from cluster.tools.status import copies, divergences, lost_code, remedies
+from cluster.tools.status import divergences, incomplete_replicas, lost_code, remedies
 from cluster.tools.status.archive_findings import archive_findings
 from cluster.tools.status.bottlenecks import failing_code, hoarding_clients, lost_packets, slow_disks, slow_workers
 from cluster.tools.status.finding import Finding, finding
 from cluster.tools.status.halts import frozen_warnings
+from cluster.tools.status.latency_attribution import long_work, slow_answers, waiting_answers
 from cluster.tools.status.model import ClusterModel
 from cluster.tools.status.outages import clock_offset, out_of_files, outages
 from cluster.tools.status.releases import mixture, python_mixture
 from cluster.tools.status.retired_copies import retired_findings
 from cluster.tools.status.runaway_documents import backoffs, message_loops
-from cluster.tools.status.slowness import long_work, slow_answers, waiting_answers
 
 CLOCK_OFF_MS_MAX: Final = 500
 """A leader with a larger clock offset keeps its timestamps near the median of its voters. At 2 s, it transfers leadership."""
@@ -101,7 +101,7 @@ def _stored_data(model: ClusterModel) -> Iterator[Finding]:
         text = f"safety copies from before a recovery remain on {counted(len(kept), 'node')}"
         remedy = "to free their disk space or remove erased data sooner, delete before-recovery/ in each data directory"
         yield finding("note", "safety_copies", f"{text} until {moment(max(kept.values()))} UTC", remedy)
-    for warning in copies.warnings(model):
+    for warning in incomplete_replicas.warnings(model):
         yield finding("warning", *warning)
     for row in data.get("code_lost", ()):
         # Earlier code may be unused, and an error would block rolling restarts for as long as its source is not found.

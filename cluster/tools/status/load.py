@@ -10,7 +10,7 @@ from cluster.errors import ClusterError
 from cluster.tools.rpc.calls import Place, ask_all
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.status.bottlenecks import workers_added_up
-from cluster.tools.status.slowness import slowness_row
+from cluster.tools.status.latency_attribution import slowness_row
 
 KINDS: Final = ("shards", "spaces", "documents", "principals")
 SHOWN_MAX: Final = 8

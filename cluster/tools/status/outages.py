@@ -14,7 +14,9 @@ from cluster.tools.status.halts import text_of
 from cluster.tools.status.model import ClusterModel
 
 GOSSIP_OFF_MS_MAX: Final = 60_000
-"""A secure cluster drops the gossip of a node with a larger clock offset. See `cluster.foundation.security.sealing`."""
+"""A secure cluster drops the gossip of a node with a larger clock offset. See
+`cluster.foundation.security.gossip_encryption`.
+"""
 
 
 def outages(model: ClusterModel) -> Iterator[Finding]:

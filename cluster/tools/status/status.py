@@ -13,13 +13,13 @@ from cluster.tools.rpc.calls import REFUSALS, Place, ask_one, start_advice
 from cluster.tools.rpc.next_steps import next_step
 from cluster.tools.rpc.rows import row_of, rows_of, value_of
 from cluster.tools.status.archive_findings import is_archive_complete
-from cluster.tools.status.copies import incomplete_copies
 from cluster.tools.status.divergences import STATUS_KEYS, merged_reports
 from cluster.tools.status.findings import SLEWED
+from cluster.tools.status.incomplete_replicas import incomplete_copies
+from cluster.tools.status.latency_attribution import slowness_row
 from cluster.tools.status.lost_code import find_lost
 from cluster.tools.status.releases import release_heard, release_of
 from cluster.tools.status.retired_copies import retired_rows
-from cluster.tools.status.slowness import slowness_row
 from cluster.tools.status.verdict import diagnose
 from cluster.v1 import admin_pb2
 

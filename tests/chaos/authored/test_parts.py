@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from chaos.authored import parts
-from chaos.authored.reach import labels_of
+from chaos.authored.coverage import labels_of
 from chaos.authored.seeds import draw_authored, plan_of
 from chaos.sim.run import run
 from chaos.sim.scenario import Scenario

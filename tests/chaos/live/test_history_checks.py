@@ -13,7 +13,7 @@ from chaos.live.history.check import check
 from chaos.live.history.exports import elle_lines, porcupine_lines
 from chaos.live.history.nemesis import KINDS, Injection
 from chaos.live.history.operations import Operation, Outcome
-from chaos.live.history.outside import Opinion, ask_porcupine
+from chaos.live.history.porcupine_check import Opinion, ask_porcupine
 from chaos.live.history.report import page
 from chaos.live.history.result import Recording, Result
 from tests.cli.terminal import called

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from chaos.mutants.hunt import MUTANTS
+from chaos.mutants.runner import MUTANTS
 
 ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "chaos" / "mutants" / "README.md").read_text()

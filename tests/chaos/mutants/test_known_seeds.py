@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from chaos.mutants.hunt import MUTANTS, hunt
+from chaos.mutants.runner import MUTANTS, hunt
 
 pytestmark = pytest.mark.extended
 

@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from chaos.mutants import hunt as hunting
-from chaos.mutants.hunt import MUTANTS, SEEDS_MAX, Caught, fails_by_itself, hunt, hunt_all
-from chaos.mutants.meant import MEANT
+from chaos.mutants import runner as hunting
+from chaos.mutants.expected_checkers import MEANT
 from chaos.mutants.mutant import Mutant, Patch, collector
-from chaos.mutants.reach import WIPES
 from chaos.mutants.results import markdown
+from chaos.mutants.runner import MUTANTS, SEEDS_MAX, Caught, fails_by_itself, hunt, hunt_all
+from chaos.mutants.seed_filters import WIPES
 from chaos.sim.faults import Wipe
 from chaos.sim.run import Outcome
 from chaos.sim.scenario import Scenario, draw
@@ -31,10 +31,10 @@ QUICK = {
     "consensus": ("vote_told_before_sync", "append_acked_before_sync", "leader_commits_alone", "contradicted_entries_kept"),
     "documents": ("replay_not_skipped", "record_without_sessions", "evicted_without_saving", "time_read_at_apply"),
     "archive": ("archived_before_it_arrives", "uncommitted_entries_shipped", "follower_cuts_unshipped_log"),
-    "waiting": ("cancelled_alarm_rings", "rung_again_after_a_restart", "answered_twice"),
+    "alarms": ("cancelled_alarm_rings", "rung_again_after_a_restart", "answered_twice"),
     "flows": ("failed_part_forgotten", "row_copied", "others_not_withdrawn", "older_variables_kept"),
     "instances": ("page_not_written_back", "global_not_reset", "start_is_free", "kept_after_a_trap"),
-    "telling": ("read_at_any_replica", "watch_resumes_one_too_late", "watch_resumes_one_too_early"),
+    "reads": ("read_at_any_replica", "watch_resumes_one_too_late", "watch_resumes_one_too_early"),
 }
 """Bugs that show within a few seeds, by layer. `moot chaos mutants` plants all bugs."""
 

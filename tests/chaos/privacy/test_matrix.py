@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from chaos.mutants.hunt import hunt
 from chaos.mutants.privacy import MUTANTS
+from chaos.mutants.runner import hunt
 from chaos.privacy.actions import ACTIONS
 from chaos.privacy.cases import Case
 from chaos.privacy.matrix import Matrix

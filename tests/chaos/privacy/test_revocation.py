@@ -6,8 +6,8 @@ import random
 
 import pytest
 
-from chaos.mutants.hunt import hunt
 from chaos.mutants.revocation import MUTANTS
+from chaos.mutants.runner import hunt
 from chaos.privacy.matrix import Matrix
 from chaos.privacy.revocation.cells import all_cells, covering_cells, matching
 from chaos.privacy.revocation.probes import PROBES, Probe

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.mutants.hunt import MUTANTS
+from chaos.mutants.runner import MUTANTS
 from chaos.sim.aimed import steps
 from chaos.sim.aimed.actions import Firing
 from chaos.sim.aimed.draw import draw_aimed

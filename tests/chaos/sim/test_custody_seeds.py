@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from chaos.mutants.hunt import hunt
+from chaos.mutants.runner import hunt
 from chaos.sim.batch import CUSTODY
 from chaos.sim.report import failure_lines
 from chaos.sim.run import run

@@ -12,7 +12,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from chaos.mutants import diagnoses, disasters, restores
-from chaos.mutants.meant import MEANT
+from chaos.mutants.expected_checkers import MEANT
 from chaos.sim.batch import DISASTERS, SCRIPTED
 from chaos.sim.disasters import plan_episodes
 from chaos.sim.disasters.plan import BACKLOG_COMMANDS, Scripted

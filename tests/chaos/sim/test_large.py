@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.mutants.hunt import MUTANTS
+from chaos.mutants.runner import MUTANTS
 from chaos.sim.batch import ROUTINES
 from chaos.sim.large.draw import draw_large
 from chaos.sim.large.plan import Member

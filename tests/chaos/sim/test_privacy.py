@@ -13,7 +13,7 @@ import pytest
 
 from chaos.checkers.noninterference import Noninterference, Transcript
 from chaos.checkers.violation import Violation
-from chaos.mutants.hunt import MUTANTS
+from chaos.mutants.runner import MUTANTS
 from chaos.sim.batch import PRIVACY
 from chaos.sim.privacy.actions import ACTIONS, write
 from chaos.sim.privacy.model import hidden_steps

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from chaos.mutants.hunt import MUTANTS
+from chaos.mutants.runner import MUTANTS
 from chaos.sim import shrink as shrinking
 from chaos.sim.batch import Totals, run_seeds, sweep
 from chaos.sim.coverage import MARKS

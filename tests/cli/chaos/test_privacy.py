@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from chaos.mutants.hunt import MUTANTS
+from chaos.mutants.runner import MUTANTS
 from cluster.foundation.command_errors import Exit
 from tests.cli.terminal import called
 

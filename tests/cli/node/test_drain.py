@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from cluster.cli.node import drain as node_drain
+from cluster.cli.node import drain
 from cluster.errors import InvalidRequest, OutcomeUnknown, StaleRegistry, UnknownNode
 from cluster.foundation.command_errors import Exit
 from cluster.tools.rpc.calls import Place, ask_one
@@ -116,7 +116,7 @@ async def test_a_change_waits_for_an_election(
             raise OutcomeUnknown("no answer came in time")
         return await ask_one(place, method, **fields)
 
-    monkeypatch.setattr(node_drain, "ask_one", after_an_election)
+    monkeypatch.setattr(drain, "ask_one", after_an_election)
     node.answers |= {"ChangeStanding": [answer("DRAINING")], "SetMaintenance": [{}]}
     done = await typed(node, tmp_path, "node", *command.split())
     assert done.code == Exit.DONE, done.err

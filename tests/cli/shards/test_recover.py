@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from cluster.cli.archive_options import ArchivePlace
-from cluster.cli.shards import recover as shards_recover
+from cluster.cli.shards import recover
 from cluster.cli.shards.recover import _archive_of
 from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.tools.local.local_cluster import LocalCluster
@@ -45,8 +45,8 @@ async def test_only_a_repeated_recovery_asks_in_a_terminal(
     node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, barred: list[str], refused: bool
 ) -> None:
     carried_out = []
-    monkeypatch.setattr(shards_recover, "in_terminal", lambda: True)
-    monkeypatch.setattr(shards_recover, "_carry_out", lambda work, plan, reason: carried_out.append(plan) or plan)
+    monkeypatch.setattr(recover, "in_terminal", lambda: True)
+    monkeypatch.setattr(recover, "_carry_out", lambda work, plan, reason: carried_out.append(plan) or plan)
     replica = {"shard_id": 1, "voters": ["n1", "n2"], "last_index": 3}
     node.answers["GetStatus"] = [{"node_id": "n1", "version": "0.3.0"}]
     node.answers["SurveyReplicas"] = [{"node_id": "n1", "known": ["n1", "n2"], "barred": barred, "replicas": [replica]}]
@@ -59,7 +59,7 @@ async def test_only_a_repeated_recovery_asks_in_a_terminal(
 async def test_only_a_plan_for_shard_0_warns_of_an_earlier_retention(
     node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shard: int
 ) -> None:
-    monkeypatch.setattr(shards_recover, "_carry_out", lambda work, plan, reason: plan)
+    monkeypatch.setattr(recover, "_carry_out", lambda work, plan, reason: plan)
     replicas = [{"shard_id": each, "voters": ["n1", "n2"], "last_index": 3} for each in (2, shard)]
     node.answers["GetStatus"] = [{"node_id": "n1", "version": "0.3.0"}]
     node.answers["SurveyReplicas"] = [{"node_id": "n1", "known": ["n1", "n2"], "replicas": replicas}]
@@ -72,7 +72,7 @@ async def test_without_a_terminal_a_repeated_recovery_keeps_no_less_than_was_agr
     node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, agreed: int, flags: tuple[str, ...], refused: bool
 ) -> None:
     carried_out = []
-    monkeypatch.setattr(shards_recover, "_carry_out", lambda work, plan, reason: carried_out.append(plan) or plan)
+    monkeypatch.setattr(recover, "_carry_out", lambda work, plan, reason: carried_out.append(plan) or plan)
     replica = {"shard_id": 1, "voters": ["n1", "n2"], "last_index": 3}
     survey = {"node_id": "n1", "known": ["n1", "n2"], "barred": ["n2"], "replicas": [replica]}
     node.answers["GetStatus"] = [{"node_id": "n1", "version": "0.3.0"}]
@@ -84,8 +84,8 @@ async def test_without_a_terminal_a_repeated_recovery_keeps_no_less_than_was_agr
 async def test_in_a_terminal_a_repeated_recovery_without_lost_nodes_asks_before_it_keeps_less(
     node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(shards_recover, "_carry_out", lambda work, plan, reason: plan)
-    monkeypatch.setattr(shards_recover, "in_terminal", lambda: True)
+    monkeypatch.setattr(recover, "_carry_out", lambda work, plan, reason: plan)
+    monkeypatch.setattr(recover, "in_terminal", lambda: True)
     monkeypatch.setattr("typer.confirm", lambda *_, **__: False)
     replica = {"shard_id": 1, "voters": ["n1"], "last_index": 3, "detached": True}
     survey = {"node_id": "n1", "replicas": [replica], "ceilings": {"term": 1}, "agreed": [{"shard_id": 1, "last_index": 4}]}
@@ -100,7 +100,7 @@ async def test_a_newer_copy_that_cannot_be_used_must_be_given_up(
     node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, flags: tuple[str, ...]
 ) -> None:
     carried_out = []
-    monkeypatch.setattr(shards_recover, "_carry_out", lambda work, plan, reason: carried_out.append(plan) or plan)
+    monkeypatch.setattr(recover, "_carry_out", lambda work, plan, reason: carried_out.append(plan) or plan)
     replica = {"shard_id": 1, "voters": ["n1", "n2"], "last_index": 3}
     corrupt = {"shard_id": 1, "last_index": 9, "unwell": "bad checksum", "detached": True}
     node.answers["GetStatus"] = [{"node_id": "n1", "version": "0.3.0"}]
@@ -117,7 +117,7 @@ async def test_a_halted_reserve_of_shard_0_is_recovered_only_on_request(
     node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, flags: tuple[str, ...]
 ) -> None:
     carried_out = []
-    monkeypatch.setattr(shards_recover, "_carry_out", lambda work, plan, reason: carried_out.append(plan) or plan)
+    monkeypatch.setattr(recover, "_carry_out", lambda work, plan, reason: carried_out.append(plan) or plan)
     reserve = {"shard_id": 0, "voters": ["n1", "n2"], "last_index": 3, "halted_at": 2, "unwell": "halted", "stopped": True}
     node.answers["GetStatus"] = [{"node_id": "n1", "version": "0.3.0"}]
     node.answers["SurveyReplicas"] = [{"node_id": "n1", "known": ["n1", "n2"], "replicas": [reserve]}]
@@ -132,7 +132,7 @@ async def test_with_json_an_interrupted_recovery_has_shown_its_warnings(
     def interrupt(*_: object) -> None:
         raise CommandFailed("interrupted", reason="NOT_DONE")
 
-    monkeypatch.setattr(shards_recover, "_carry_out", interrupt)
+    monkeypatch.setattr(recover, "_carry_out", interrupt)
     replica = {"shard_id": 1, "voters": ["n1", "n2"], "last_index": 3, "halted_at": 2, "unwell": "halted"}
     node.answers["GetStatus"] = [{"node_id": "n1", "version": "0.3.0"}]
     node.answers["SurveyReplicas"] = [{"node_id": "n1", "known": ["n1", "n2"], "replicas": [replica]}]
@@ -151,7 +151,7 @@ def test_an_archive_of_other_clusters_is_no_help(tmp_path: Path) -> None:
 @pytest.fixture
 async def pair(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[list[ScriptedNode]]:
     """Two survivors of a shard without a quorum. A plan that passes the CLI's checks succeeds without being executed."""
-    monkeypatch.setattr(shards_recover, "_carry_out", lambda work, plan, reason: plan)
+    monkeypatch.setattr(recover, "_carry_out", lambda work, plan, reason: plan)
     async with scripted("n1", "n3") as nodes:
         for each in nodes:
             replica = {"shard_id": 1, "voters": ["n1", "n2"], "last_index": 3}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.cli.shards import retired as shards_retired
+from cluster.cli.shards import retired
 from cluster.foundation.command_errors import Exit
 from cluster.tools.status.retired_copies import retired_findings, retired_rows
 from cluster.v1 import admin_pb2
@@ -57,7 +57,7 @@ async def test_keep_asks_the_node_that_has_the_copy(nodes, tmp_path):
 )
 async def test_giving_up_needs_consent(nodes, tmp_path, monkeypatch, options, consent, code):
     n1, n2 = nodes
-    monkeypatch.setattr(shards_retired, "in_terminal", lambda: consent is not None)
-    monkeypatch.setattr(shards_retired.typer, "confirm", lambda *_, **__: consent)
+    monkeypatch.setattr(retired, "in_terminal", lambda: consent is not None)
+    monkeypatch.setattr(retired.typer, "confirm", lambda *_, **__: consent)
     done = await typed(n1, tmp_path, *GIVE_UP, *options)
     assert (done.code, bool(n2.asked("GiveUpRetiredCopies"))) == (code, code is Exit.DONE)

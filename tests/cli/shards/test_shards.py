@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from cluster.cli.shards import move as shards_move
+from cluster.cli.shards import move
 from cluster.errors import ChangePending, InvalidRequest, InvalidSplit, NotLeader, OutcomeUnknown, Unavailable
 from cluster.foundation.command_errors import Exit
 from cluster.shard.map.hashing import key_hash
@@ -158,7 +158,7 @@ async def test_an_unreachable_leader_is_named(tmp_path: Path, monkeypatch: pytes
             node.answers["MoveReplica"] = [NotLeader("not me", leader="n3", leader_gateway_address=nowhere)]
         began_s = time.monotonic()
         clock = SimpleNamespace(monotonic=lambda: began_s + 400 * sum(len(node.asked("MoveReplica")) for node in nodes))
-        monkeypatch.setattr(shards_move, "time", clock)  # the time is over when it has come back from the leader's address
+        monkeypatch.setattr(move, "time", clock)  # the time is over when it has come back from the leader's address
         late = await typed(nodes[0], tmp_path, *MOVE, "--timeout", "500")
         assert late.code == Exit.NO
         assert f"n3 reportedly leads shard 3 but cannot be reached at {nowhere}" in late.json["error"]["message"]

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from cluster.client import connect
-from cluster.client.connection import connect_limiter as openings
+from cluster.client.connection import connect_limiter
 from cluster.client.connection.connect_limiter import OPENING_MAX, Openings
 from tests.client.cluster_of_gateways import gateways
 from tests.router.serving import eventually
@@ -18,7 +18,7 @@ FOREVER_S = 1e6
 
 async def test_a_few_streams_open_at_a_time_and_each_lets_the_next_one_begin(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each of thousands took longer than its time limit, and all of them began again."""
-    monkeypatch.setattr(openings, "HELD_S", FOREVER_S)
+    monkeypatch.setattr(connect_limiter, "HELD_S", FOREVER_S)
     turns = [asyncio.ensure_future(Openings.of_this_loop().turn()) for _ in range(OPENING_MAX + 2)]
     begun = [await turn for turn in turns[:OPENING_MAX]]
     assert [turn.done() for turn in turns[OPENING_MAX:]] == [False, False]
@@ -31,7 +31,7 @@ async def test_a_few_streams_open_at_a_time_and_each_lets_the_next_one_begin(mon
 
 
 async def test_gateways_that_hang_keep_nobody_waiting_for_long(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(openings, "HELD_S", 0.001)
+    monkeypatch.setattr(connect_limiter, "HELD_S", 0.001)
     own = Openings.of_this_loop()
     for _ in range(5 * OPENING_MAX):
         await own.turn()
@@ -41,7 +41,7 @@ async def test_gateways_that_hang_keep_nobody_waiting_for_long(monkeypatch: pyte
 
 async def test_the_time_limit_of_a_client_begins_with_its_turn(monkeypatch: pytest.MonkeyPatch) -> None:
     """Of thousands that connected at once, the last ones failed although nothing was wrong."""
-    monkeypatch.setattr(openings, "HELD_S", FOREVER_S)
+    monkeypatch.setattr(connect_limiter, "HELD_S", FOREVER_S)
     loop, own, passed_s = asyncio.get_running_loop(), Openings.of_this_loop(), 0.0
     clock = loop.time
     monkeypatch.setattr(loop, "time", lambda: clock() + passed_s)
@@ -60,7 +60,7 @@ async def test_the_time_limit_of_a_client_begins_with_its_turn(monkeypatch: pyte
 
 async def test_event_loops_that_have_ended_are_forgotten() -> None:
     def others() -> int:
-        return len(openings._of_loops)
+        return len(connect_limiter._of_loops)
 
     async def use() -> None:
         own = Openings.of_this_loop()

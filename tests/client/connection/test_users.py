@@ -11,10 +11,7 @@ from typing import Any
 import pytest
 
 from cluster.client import Client, Settings, connect
-from cluster.client.connection import multiplexing as user_calls
-from cluster.client.connection import pool as lines
-from cluster.client.connection import token_refresh as renewal
-from cluster.client.connection import users
+from cluster.client.connection import multiplexing, pool, token_refresh, users
 from cluster.errors import (
     Applied,
     ConfigurationInvalid,
@@ -145,7 +142,7 @@ async def test_users_of_older_gateways_have_a_stream_each(monkeypatch: pytest.Mo
 
 
 async def test_users_have_a_stream_each_if_a_proxy_leads_them_to_an_older_gateway(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(user_calls, "SESSIONS_METHOD", "/cluster.v1.DocumentService/Unknown")
+    monkeypatch.setattr(multiplexing, "SESSIONS_METHOD", "/cluster.v1.DocumentService/Unknown")
     async with shop() as (cluster, _, client):
         assert sorted(await asyncio.gather(*(say(client, user) for user in range(100)))) == list(range(2, 102))
         assert streams(cluster.running[0]) == (101, 0)
@@ -178,7 +175,7 @@ async def test_a_gateway_that_dies_under_500_users_costs_no_message() -> None:
 
 async def test_more_users_than_a_connection_carries_get_further_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     """The gateway would leave the others waiting, without a word."""
-    monkeypatch.setattr(lines, "STREAMS_MAX", 10)
+    monkeypatch.setattr(pool, "STREAMS_MAX", 10)
     async with shop() as (cluster, relay, client):
         cluster.backend.mute = True
         busy = [asyncio.ensure_future(anext(client.acting_as(f"u{n}@acme").watch("text", "a"))) for n in range(34)]
@@ -190,7 +187,7 @@ async def test_more_users_than_a_connection_carries_get_further_ones(monkeypatch
 
 
 async def test_what_does_not_fit_on_a_connection_goes_to_the_next_gateway(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(lines, "STREAMS_MAX", 10)
+    monkeypatch.setattr(pool, "STREAMS_MAX", 10)
     async with gateways(3) as cluster, connect(*cluster.addresses, principal=SHOP) as client:
         await client.create("text", "a")
         for user in range(59):
@@ -395,8 +392,8 @@ async def test_a_delegate_acts_for_the_users_of_its_authority_by_its_own_token()
 
 
 async def test_the_token_of_a_user_is_renewed_like_that_of_a_client(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(renewal, "RENEWED_AT", 0.0)
-    monkeypatch.setattr(renewal, "PAUSE_S", 0.001)
+    monkeypatch.setattr(token_refresh, "RENEWED_AT", 0.0)
+    monkeypatch.setattr(token_refresh, "PAUSE_S", 0.001)
     async with secure_gateway() as gateway, Relay(gateway.address) as relay:
         made = []
 

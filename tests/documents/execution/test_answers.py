@@ -16,7 +16,7 @@ from cluster.documents.state.values.lists import ListType
 from cluster.errors import InvalidBundle
 from cluster.foundation.session.operations import Kind, Reply
 from tests.documents.conftest import Stage, handler_source, loaded
-from tests.node.core.waiting import authored
+from tests.node.core.alarm_cluster import authored
 
 BOARD = """
 from cluster import Command, Document, Principal, Record, Refused, Tally, Text, anyone, field, on, read

@@ -7,7 +7,7 @@ import pytest
 
 from cluster.documents.meter import METER
 from cluster.documents.state.patches.patch import apply_patch
-from cluster.documents.views import budget, seen_rows
+from cluster.documents.views import budget, visible_rows
 from cluster.ids import Principal
 from cluster.node.watchdogs.runaway_guard import Guard
 from tests.documents.conftest import Stage
@@ -68,7 +68,7 @@ FIELDS = {"tasks", "newest", "cards"}
 @pytest.fixture
 def stage(monkeypatch):
     monkeypatch.setattr(budget, "FIELD_STEPS_MAX", 5_000)
-    monkeypatch.setattr(seen_rows, "SLICE_STEPS", 2_000)
+    monkeypatch.setattr(visible_rows, "SLICE_STEPS", 2_000)
     stage = Stage(BOARD)
     stage.create()
     return stage
@@ -110,7 +110,7 @@ def test_no_slice_is_long_however_many_rows_were_written(stage):
     for first in (0, 100):
         stage.answer("add", first=first, rows=100)
         slices = slices_of(stage.instance, ANN)
-        assert max(slices) <= 2 * seen_rows.SLICE_STEPS < sum(slices) / 2  # one call may finish a table and begin the next
+        assert max(slices) <= 2 * visible_rows.SLICE_STEPS < sum(slices) / 2  # one call may finish a table and begin the next
         view = json.loads(stage.instance.view(ANN))
         assert stage.instance.steps_read() == 0
         assert list(view["tasks"]) == [str(number) for number in range(first + 100)]
@@ -126,11 +126,11 @@ def test_a_viewer_does_not_spend_the_budget_of_records_again_at_once(stage, host
 
 
 def test_a_slow_pass_stays_in_slices_however_often_it_restarts(stage):
-    for _ in range(2 * seen_rows.RESTARTS_MAX + 2):
+    for _ in range(2 * visible_rows.RESTARTS_MAX + 2):
         stage.answer("fill", rows=30, rounds=1_000 + stage.index)
         assert (stage.instance.prepare(ANN), stage.instance.is_slow(ANN)) == (False, True)
-        assert stage.instance.steps_read() <= 2 * seen_rows.SLICE_STEPS
-    assert max(slices_of(stage.instance, ANN)) <= 3 * seen_rows.SLICE_STEPS
+        assert stage.instance.steps_read() <= 2 * visible_rows.SLICE_STEPS
+    assert max(slices_of(stage.instance, ANN)) <= 3 * visible_rows.SLICE_STEPS
     assert not stage.instance.is_slow(ANN)
     assert len(json.loads(stage.instance.view(ANN))["tasks"]) == 30
 

@@ -20,7 +20,7 @@ from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import READ_BYTES_MAX, Code
 from cluster.documents.state.operator_patch import OPERATIONS_MAX
-from cluster.documents.wasm.engine import instance_cache as kept
+from cluster.documents.wasm.engine import instance_cache
 from cluster.documents.wasm.engine.core_module import SLOTS
 from cluster.documents.wasm.engine.interpreter import JavaScript
 from cluster.errors import HandlerRefused, InvalidBundle
@@ -231,7 +231,7 @@ def test_a_call_that_is_compared_costs_what_it_did(bank: Bank, monkeypatch: pyte
     note = [{"op": "put", "path": "/notes/1", "value": "x" * 200_000}]
     assert bank.run("patch", patch=json.dumps(note)).code is Code.OK
     first = bank.run("look", field="notes", key="2")
-    monkeypatch.setattr(kept, "COMPARED_EVERY", 1)
+    monkeypatch.setattr(instance_cache, "COMPARED_EVERY", 1)
     compared = bank.run("look", field="notes", key="2")
     assert (compared.answer, compared.steps) == (first.answer, first.steps)
     assert len(look(bank, "notes", "1")) > 200_000

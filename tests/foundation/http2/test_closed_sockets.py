@@ -11,7 +11,7 @@ import pytest
 import uvloop
 
 from cluster.foundation.http2.link import taken_since
-from cluster.foundation.http2.server import response_budget as untaken
+from cluster.foundation.http2.server import response_budget
 from cluster.node.transport.tcp_packets import packets_of
 
 
@@ -32,8 +32,8 @@ def test_a_closed_socket_has_no_counters(new_loop: Callable[[], asyncio.Abstract
 
 def test_the_checks_continue_after_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     loop = Mock()
-    monkeypatch.setattr(untaken, "asyncio", Mock(get_running_loop=lambda: loop))
-    untaken.Untaken().count(Mock(look=Mock(side_effect=RuntimeError)), 1)
+    monkeypatch.setattr(response_budget, "asyncio", Mock(get_running_loop=lambda: loop))
+    response_budget.Untaken().count(Mock(look=Mock(side_effect=RuntimeError)), 1)
     _, check = loop.call_later.call_args.args
     with pytest.raises(RuntimeError):
         check()

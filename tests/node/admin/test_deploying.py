@@ -17,7 +17,7 @@ from cluster.documents.deploy import analysis, bundle
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import CodeMissing, InvalidBundle, PermissionDenied
 from cluster.node import code_analysis
-from cluster.node.admin.spaces import deployments as spaces
+from cluster.node.admin.spaces import deployments
 from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from cluster.simulate.node import SimulatedNode
 from tests.node.membership.test_bootstrap import a_cluster, comes
@@ -30,10 +30,10 @@ NEW, OLD = CODE.encode(), replace(CODE, format=1).encode()
 
 def test_new_rules_wait_until_every_node_has_them() -> None:
     mixed: Any = SimpleNamespace(versions=lambda: {"n2": 2, "n3": PROTOCOL_VERSION_MAX})
-    spaces._check_releases(mixed, OLD)
-    spaces._check_releases(SimpleNamespace(versions=lambda: {"n2": PROTOCOL_VERSION_MAX}), NEW)  # type: ignore[arg-type]
+    deployments._check_releases(mixed, OLD)
+    deployments._check_releases(SimpleNamespace(versions=lambda: {"n2": PROTOCOL_VERSION_MAX}), NEW)  # type: ignore[arg-type]
     with pytest.raises(InvalidBundle, match="release: n2 cannot run"):
-        spaces._check_releases(mixed, NEW)
+        deployments._check_releases(mixed, NEW)
 
 
 @pytest.mark.parametrize("keep_fields", [True, False])
@@ -49,7 +49,7 @@ async def test_a_rollback_that_is_held_back_names_the_fields_and_changes_nothing
 
     code = SimpleNamespace(run_long=run_long)
     context: Any = SimpleNamespace(core=node.core, code=code)  # without a system document: nothing may be sent to it
-    answer = await spaces.roll_back_space(
+    answer = await deployments.roll_back_space(
         context, {"space": "note", "keep_fields": keep_fields, "keep_audience": not keep_fields}
     )
     assert ["the audience of text grows" in each for each in answer["warnings"]] == [True]
@@ -68,7 +68,7 @@ async def test_code_of_another_project_is_told_whose_space_it_has_come_to() -> N
     async def refused(name: str) -> str:
         after = BundleLoader().load(bundle.from_source(FIRST + "    stars: int = 0\n", name=name).encode())
         with pytest.raises(InvalidBundle) as error:
-            await spaces._check_follows(context, space, newest, [newest], after, force=False)
+            await deployments._check_follows(context, space, newest, [newest], after, force=False)
         return error.value.message
 
     assert (await refused("note")).endswith("; write version=2")

@@ -13,8 +13,8 @@ from msgspec.structs import replace
 from cluster.client import connect
 from cluster.errors import InvalidBundle, Unavailable
 from cluster.node.admin.leader_messages import FIND_HELD
-from cluster.node.admin.spaces import deployments as spaces
-from cluster.shard import removed_fields as held_values
+from cluster.node.admin.spaces import deployments
+from cluster.shard import removed_fields
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.model.code.deployments import Plan
 from tests.cli.terminal import called
@@ -69,7 +69,7 @@ async def test_a_deployment_that_drops_what_documents_hold_needs_a_yes(tmp_path:
         await deploy(FIRST)
         await client.send("notes", "empty", "touch")
         assert await deploy(RENAMED, check_only=True) == [], "no document holds anything"
-        monkeypatch.setattr(held_values, "LOOKED_AT_MAX", 1)
+        monkeypatch.setattr(removed_fields, "LOOKED_AT_MAX", 1)
         assert await deploy(RENAMED, check_only=True) == ["name", "Item.title"], "what cannot be known counts as held"
         monkeypatch.undo()
         await client.send("notes", "a", "add", {"text": "precious"})
@@ -150,18 +150,18 @@ async def test_a_node_that_has_not_heard_of_a_split_misses_nothing_in_the_new_sh
         await client.read("notes", "a")
 
         async def call(method: Any, _shard: int, request: Any) -> Any:
-            answer: Any = spaces.find_held_as_leader if method is FIND_HELD else spaces.find_pending_as_leader
+            answer: Any = deployments.find_held_as_leader if method is FIND_HELD else deployments.find_pending_as_leader
             return await answer(cast(Any, SimpleNamespace(core=node.core, loop=node.loop)), request)
 
         behind: Any = SimpleNamespace(
             core=SimpleNamespace(router=SimpleNamespace(map=before)), leaders=SimpleNamespace(call=call)
         )
-        assert await spaces._held(behind, node.core.metadata.space("notes"), ["name"], Plan()) == ["name"]
+        assert await deployments._held(behind, node.core.metadata.space("notes"), ["name"], Plan()) == ["name"]
         with pytest.raises(Unavailable, match="was just split"):
-            await spaces._pending_handlers(behind, "notes", frozenset({"remind"}))
+            await deployments._pending_handlers(behind, "notes", frozenset({"remind"}))
         behind.core.router.map = node.core.router.map
-        assert await spaces._pending_handlers(behind, "notes", frozenset({"remind"})) == frozenset()
+        assert await deployments._pending_handlers(behind, "notes", frozenset({"remind"})) == frozenset()
         known = node.core.metadata.space("notes")
-        assert await spaces._held(behind, known, ["label"], Plan()) == []
+        assert await deployments._held(behind, known, ["label"], Plan()) == []
         newer = replace(known, deployments=known.deployments + 1)
-        assert await spaces._held(behind, newer, ["label"], Plan()) == ["label"], "the leader may have missed a rename"
+        assert await deployments._held(behind, newer, ["label"], Plan()) == ["label"], "the leader may have missed a rename"

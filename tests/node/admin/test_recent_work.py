@@ -14,7 +14,7 @@ from cluster.ids import DocumentId, NodeId
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.recent_work import recent_work
 from cluster.node.loop import monotonic_ms
-from cluster.node.monitoring.call_times import CallTimes
+from cluster.node.monitoring.call_latency import CallTimes
 from cluster.node.monitoring.peer_packets import PeerPackets
 from cluster.shard.accounting.recent_work import RecentWork
 from cluster.shard.model.failures import HandlerFailure

@@ -25,19 +25,19 @@ from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.replicas.lagging import LAGGING_AFTER_MS
 from cluster.node.membership.membership import NodeStatus
 from cluster.node.monitoring import resource_usage
-from cluster.node.monitoring.call_times import CallTimes
+from cluster.node.monitoring.call_latency import CallTimes
 from cluster.node.monitoring.peer_packets import PeerPackets
 from cluster.node.monitoring.resource_usage import MEBIBYTE, coarse, measure
+from cluster.shard.storage.checkpoints import NOT_WAITING, RecordStore, Waiting
 from cluster.shard.storage.engine import Batch
-from cluster.shard.storage.records import NOT_WAITING, RecordStore, Waiting
+from tests.node.core.alarm_cluster import clocks, make, send, view
+from tests.node.core.alarm_cluster import leader_of as timed_leader
 from tests.node.core.archiving.store import add, shard_of
 from tests.node.core.archiving.store import leader_of as leader_in
 from tests.node.core.archiving.store import started as archived
 from tests.node.core.moving import SHARD, followers, leader_of, move, started, step_of
 from tests.node.core.replicas.test_lagging import started as deaf_world
 from tests.node.core.replicas.test_lagging import write
-from tests.node.core.waiting import clocks, make, send, view
-from tests.node.core.waiting import leader_of as timed_leader
 from tests.node.core.world import SHORT_LOGS, SimulatedNode, World
 
 

@@ -13,7 +13,7 @@ from unittest.mock import Mock
 import pytest
 
 from cluster.errors import Unavailable
-from cluster.node.archive import uploads as archiving
+from cluster.node.archive import uploads
 from cluster.node.archive.encryption import KeyMissing
 from cluster.node.archive.object_store import Created
 from cluster.node.archive.uploads import Archiving
@@ -89,7 +89,7 @@ async def begun():
 
 @pytest.fixture(autouse=True)
 def told(caplog):
-    caplog.set_level(logging.INFO, archiving.__name__)
+    caplog.set_level(logging.INFO, uploads.__name__)
     return caplog
 
 
@@ -106,13 +106,13 @@ async def test_an_outage_is_logged_when_it_begins_and_when_it_ends(begun, told):
 
 
 async def test_a_store_that_hangs_is_told_and_gets_each_object_once(begun, monkeypatch):
-    monkeypatch.setattr(archiving, "PATIENCE_S", 0.01)
+    monkeypatch.setattr(uploads, "PATIENCE_S", 0.01)
     rig = begun(Created.THERE, Created.THERE)
     rig.open.clear()
     await rig.ship("a")
     assert "no response" in rig.uploads.trouble
     rig.uploads.tick(rig.uploads.deadline_ms)
-    monkeypatch.setattr(archiving, "PATIENCE_S", 60)
+    monkeypatch.setattr(uploads, "PATIENCE_S", 60)
     rig.open.set()
     await rig.hear()
     await rig.ship("b")
@@ -121,11 +121,11 @@ async def test_a_store_that_hangs_is_told_and_gets_each_object_once(begun, monke
 
 async def test_an_answer_that_comes_too_late_is_asked_for_again(begun, monkeypatch):
     """The pump has planned to ship the object anew, and does so."""
-    monkeypatch.setattr(archiving, "PATIENCE_S", 0.01)
+    monkeypatch.setattr(uploads, "PATIENCE_S", 0.01)
     rig = begun(Created.THERE, Created.THERE, Created.THERE)
     rig.open.clear()
     await rig.ship("a")
-    monkeypatch.setattr(archiving, "PATIENCE_S", 60)
+    monkeypatch.setattr(uploads, "PATIENCE_S", 60)
     rig.open.set()
     await rig.ship("b")
     rig.uploads.tick(rig.uploads.deadline_ms)
@@ -192,7 +192,7 @@ async def test_a_node_finds_out_once_a_day_what_the_store_does_with_deleted_obje
 
 async def test_a_look_at_the_store_that_fails_stops_nothing(begun, monkeypatch):
     """A folder on a network disk raises OSError when it is looked for. That ended the thread for good."""
-    monkeypatch.setattr(archiving, "PATIENCE_S", 5)
+    monkeypatch.setattr(uploads, "PATIENCE_S", 5)
     rig = begun(Created.THERE, Created.THERE)
     rig.archiving.store.keeps_versions = Mock(side_effect=OSError(errno.ESTALE, "Stale file handle"))
     for name in "ab":

@@ -16,7 +16,7 @@ from cluster.foundation.session.operations import Kind
 from cluster.ids import NodeId, ShardId
 from cluster.node.core.clocks import CLOCK_OFF_MS_MAX, RESIGN_OFF_MS, RESIGN_PAUSE_MS, Clocks
 from cluster.shard.replica import ShardReplica
-from tests.node.core.waiting import clocks, leader_of, make, send, view
+from tests.node.core.alarm_cluster import clocks, leader_of, make, send, view
 from tests.node.core.world import SimulatedNode, World, tallies
 
 SHARD = ShardId(1)

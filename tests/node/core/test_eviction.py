@@ -11,7 +11,7 @@ from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.state import StateRoot
 from cluster.foundation.session.operations import Kind
 from cluster.shard.persistence import budget
-from tests.node.core.waiting import authored
+from tests.node.core.alarm_cluster import authored
 from tests.node.core.world import failure_of
 
 MB = 1_000_000

@@ -13,8 +13,8 @@ from cluster.documents.deploy import bundle
 from cluster.documents.state.patches.patch import apply_patch
 from cluster.foundation.session.operations import Delta, Kind
 from tests.node.core.actors import Watcher, Writer, settle
+from tests.node.core.alarm_cluster import authored
 from tests.node.core.test_storms import Storm
-from tests.node.core.waiting import authored
 from tests.node.core.world import SHORT_LOGS, World
 from tests.seeds import seeds
 

@@ -8,9 +8,9 @@ from cluster.documents.deploy.bundle import from_source
 from cluster.documents.runtime import Code
 from cluster.foundation.session.operations import Kind
 from cluster.ids import ShardId
+from tests.node.core.alarm_cluster import AnyLoader
 from tests.node.core.replays import replayed
 from tests.node.core.tally import session_id
-from tests.node.core.waiting import AnyLoader
 from tests.node.core.world import World, failure_of
 
 BUNDLE = from_source("""

@@ -21,7 +21,7 @@ from cluster.foundation.security.secrets import Secrets
 from cluster.gossip.messages import State
 from cluster.ids import NodeId
 from cluster.node.membership import cluster_file, membership
-from cluster.node.membership.relocated import Relocated
+from cluster.node.membership.address_overrides import Relocated
 from cluster.node.node import Node
 from cluster.shard.map.nodes import RegisteredNode, Standing
 from cluster.tools.local.ports import choose_ports

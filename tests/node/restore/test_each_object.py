@@ -19,7 +19,7 @@ from cluster.node.restore.verify import verify, verify_with_plan
 from cluster.shard.archive.logs import decode_log
 from cluster.shard.archive.names import BASES, CODE, LOGS, PACKS, parse_log_name
 from tests.node.core.archiving.store import Store, ask
-from tests.node.core.archiving.test_shelving import COLD, is_shelved
+from tests.node.core.archiving.test_cold_storage import COLD, is_shelved
 from tests.node.core.replicas.test_recovery_ranges import AT, CHILD, KEYS, PARENT
 from tests.node.core.world import World, tallies
 from tests.node.restore.restored import record, restored

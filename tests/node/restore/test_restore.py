@@ -14,7 +14,7 @@ from cluster.foundation.session.operations import Kind
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.config import CoreConfig
-from cluster.node.core.retention import history as old_history
+from cluster.node.core.retention import history
 from cluster.node.restore.catalog.catalog import Archive, read_catalog
 from cluster.node.restore.restore import plan_restore
 from cluster.node.restore.verify import verify
@@ -22,14 +22,14 @@ from cluster.shard.archive.logs import decode_log, encode_log
 from cluster.shard.archive.names import BASES, CODE, LOGS, PACKS, parse_base_name
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.model.document import decode_record
-from cluster.shard.persistence.old_history import first_record
+from cluster.shard.persistence.history_truncation import first_record
 from cluster.shard.storage.history import StoredCommands
 from cluster.shard.storage.keys import document_of
+from tests.node.core.alarm_cluster import AnyLoader, Worker, answer, clocks, make, send, view
 from tests.node.core.archiving.store import Store, started
 from tests.node.core.moving import move
 from tests.node.core.recoveries import recover, recovered_epoch
 from tests.node.core.tally import session_id
-from tests.node.core.waiting import AnyLoader, Worker, answer, clocks, make, send, view
 from tests.node.core.world import Client, World
 from tests.node.restore.restored import NODE, comparable, record, restored
 
@@ -74,7 +74,7 @@ def recover_from_the_first(world, store) -> None:
 
 def test_documents_that_had_left_the_disks_come_back_too(monkeypatch: pytest.MonkeyPatch) -> None:
     """Some are shelved in a base, others by the entries behind it. Their last commands had left the disks, too."""
-    monkeypatch.setattr(old_history, "EVERY_MS", 300.0)
+    monkeypatch.setattr(history, "EVERY_MS", 300.0)
     monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
     cold = ArchiveConfig(every_ms=100, base_every_ms=300, cold_after_ms=1_000, cold_bytes_min=0)
     world, store, client = started(cold, history_ms=500)

@@ -13,7 +13,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from chaos.live.load import LEDGER
 from chaos.live.processes import LiveCluster, until
-from cluster.node.monitoring.call_times import CallTimes
+from cluster.node.monitoring.call_latency import CallTimes
 from cluster.node.telemetry.labelled_metrics import LABELLED
 from cluster.node.telemetry.metrics import COUNTERS, GAUGES
 from cluster.node.telemetry.prometheus import NodeCollector

@@ -14,9 +14,9 @@ from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.foundation.session.trace_context import parent_of
 from cluster.ids import NodeId
 from cluster.node.loop import monotonic_ms
-from cluster.node.monitoring.call_times import CallTimes
+from cluster.node.monitoring.call_latency import CallTimes
 from cluster.shard.accounting.traces import CALL, Span
-from tests.node.core.waiting import Worker, clocks
+from tests.node.core.alarm_cluster import Worker, clocks
 
 pytest.importorskip("opentelemetry.sdk", reason="`make setup` installs the extra `traces`")
 

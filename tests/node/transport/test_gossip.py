@@ -18,7 +18,7 @@ import pytest
 import uvloop
 
 from cluster.errors import TooLarge
-from cluster.foundation.security.sealing import Drop, Seal
+from cluster.foundation.security.gossip_encryption import Drop, Seal
 from cluster.gossip.config import GossipConfig
 from cluster.gossip.core import Gossip
 from cluster.gossip.effects import Cut, MemberChange

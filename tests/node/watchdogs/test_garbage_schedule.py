@@ -6,7 +6,7 @@ import itertools
 
 import pytest
 
-from cluster.node.watchdogs import gc_schedule as garbage
+from cluster.node.watchdogs import gc_schedule
 
 MIB = 1 << 20
 LIVE = 100 * MIB
@@ -20,7 +20,7 @@ class Heap:
         self.clock = itertools.count(0, 20)
 
     def getallocatedblocks(self) -> int:
-        return self.small // garbage.BLOCK_BYTES
+        return self.small // gc_schedule.BLOCK_BYTES
 
     def resident_bytes(self) -> int:
         self.small_peak = max(self.small_peak, self.small)
@@ -38,17 +38,17 @@ class Heap:
 @pytest.fixture
 def heap(monkeypatch):
     heap = Heap()
-    monkeypatch.setattr(garbage, "gc", heap)
-    monkeypatch.setattr(garbage, "sys", heap)
-    monkeypatch.setattr(garbage, "resident_bytes", heap.resident_bytes)
-    monkeypatch.setattr(garbage, "release_free_memory", heap.release_free_memory)
+    monkeypatch.setattr(gc_schedule, "gc", heap)
+    monkeypatch.setattr(gc_schedule, "sys", heap)
+    monkeypatch.setattr(gc_schedule, "resident_bytes", heap.resident_bytes)
+    monkeypatch.setattr(gc_schedule, "release_free_memory", heap.release_free_memory)
     return heap
 
 
 @pytest.mark.parametrize("kind", ["small", "large", "free"])
 @pytest.mark.parametrize(("delay_ms", "grown_max"), [(0, 70 * MIB), (100, 38 * MIB)], ids=["busy", "idle"])
 def test_garbage_is_bounded_in_bytes(heap, kind, delay_ms, grown_max) -> None:
-    collector = garbage.Collector()
+    collector = gc_schedule.Collector()
     for _ in range(3_000):
         setattr(heap, kind, getattr(heap, kind) + MIB)
         collector.after_turn(next(heap.clock))
@@ -57,7 +57,7 @@ def test_garbage_is_bounded_in_bytes(heap, kind, delay_ms, grown_max) -> None:
 
 
 def test_a_busy_node_does_not_pause_for_memory_that_is_already_free(heap) -> None:
-    collector = garbage.Collector()
+    collector = gc_schedule.Collector()
     for _ in range(300):
         heap.free += MIB
         collector.after_turn(next(heap.clock))
@@ -65,7 +65,7 @@ def test_a_busy_node_does_not_pause_for_memory_that_is_already_free(heap) -> Non
 
 
 def test_the_pauses_of_a_growing_node_are_logarithmic_in_its_memory(heap) -> None:
-    collector = garbage.Collector()
+    collector = gc_schedule.Collector()
     while heap.live < 20 * LIVE:
         heap.live += MIB
         collector.after_turn(next(heap.clock))
@@ -73,9 +73,9 @@ def test_the_pauses_of_a_growing_node_are_logarithmic_in_its_memory(heap) -> Non
 
 
 def test_an_idle_node_frees_what_died_without_growth(heap) -> None:
-    collector = garbage.Collector()
+    collector = gc_schedule.Collector()
     heap.live = heap.large = LIVE // 2
-    for _ in range(garbage.FULL_EVERY_TURNS + 1):
+    for _ in range(gc_schedule.FULL_EVERY_TURNS + 1):
         collector.after_turn(next(heap.clock))
         collector.before_wait(100)
     assert (heap.large, heap.pauses) == (0, 1)

@@ -22,8 +22,7 @@ from cluster.documents.deploy.bundle import Bundle
 from cluster.errors import NotLeader, Overloaded
 from cluster.router import http_server, http_service
 from cluster.router.auth import audit
-from cluster.router.http import app as http
-from cluster.router.http import fast_path as http_direct
+from cluster.router.http import app, fast_path
 from cluster.router.http.fast_parser import whole_request
 from cluster.router.http.fast_path import DirectAnswers
 from cluster.router.http.guard import Guard
@@ -309,7 +308,7 @@ async def test_a_gateway_that_stops_gives_the_answer_and_closes_the_connection(l
 async def test_a_header_cannot_add_others(monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
     async with serving() as browser:
         for value in (b"now\r\nset-cookie: a=b", b"now\nset-cookie: a=b", b"now\rset-cookie: a=b"):
-            monkeypatch.setattr(http_direct, "date", lambda value=value: value)
+            monkeypatch.setattr(fast_path, "date", lambda value=value: value)
             reader, writer = await asyncio.open_connection("127.0.0.1", browser.port)
             writer.write(written(browser, ("GET", "/notes/one/", b"", {})))
             assert await asyncio.wait_for(reader.read(), TIMEOUT_S) == b""
@@ -342,7 +341,7 @@ async def test_a_head_that_does_not_end_closes_its_connection_also_after_a_direc
 
 
 async def test_requests_under_way_have_a_bound(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(http_service, "RULES", replace(http.RULES, requests_max=2))
+    monkeypatch.setattr(http_service, "RULES", replace(app.RULES, requests_max=2))
     async with serving(Limits(unary_timeout_ms=300)) as browser:
         browser.backend.mute = True
         asked = ("GET", "/notes/one/", b"", {})

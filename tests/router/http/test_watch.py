@@ -15,7 +15,7 @@ from cluster.errors import ClusterError, Overloaded, Unavailable
 from cluster.examples import market
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.router import Limits
-from cluster.router.http import watch as http_watch
+from cluster.router.http import watch
 from cluster.router.http.watch import Watches
 from tests.router.echo_backend import EchoBackend
 from tests.router.http_serving import TIMEOUT_S, Browser, browsing
@@ -223,7 +223,7 @@ async def serve_until(shown: asyncio.Event, backend: EchoBackend, send: Any) -> 
 
 
 async def test_a_change_that_comes_while_a_comment_is_written_is_not_lost(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(http_watch, "KEEP_ALIVE_S", 0.01)
+    monkeypatch.setattr(watch, "KEEP_ALIVE_S", 0.01)
     backend, shown = EchoBackend(), asyncio.Event()
     writer = backend.open(lambda events: None)
     writer.submit([Operation(1, Kind.CREATE.value, "text", "a", "alice@acme", session=b"s", sequence=1)])

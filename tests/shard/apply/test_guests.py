@@ -9,14 +9,14 @@ import msgspec
 import pytest
 
 from cluster.documents.deploy.bundle import code_hash, from_source
-from cluster.documents.handlers.additions import Additions
+from cluster.documents.handlers.increments import Additions
 from cluster.documents.runtime import ADDED_CHANNEL
 from cluster.foundation.guests import guest_named
 from cluster.replay.file import exported, stored_rows
 from cluster.replay.verify import replay
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import ADDERS, CommandKind, decode_row
-from tests.node.core.waiting import AnyLoader
+from tests.node.core.alarm_cluster import AnyLoader
 from tests.shard.parts import STREAM, Parts
 
 SOURCE = """from moot import Document, Tally, anyone, field

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cluster.ids import LogIndex, NodeId, ShardId, Term
 from cluster.shard.archive.bases import BaseEnd
-from cluster.shard.archive.erased import ErasedName
+from cluster.shard.archive.erasure_markers import ErasedName
 from cluster.shard.archive.logs import LogPart
 from cluster.shard.archive.names import DAY_MS, BaseName, day_of, pack_name
 from cluster.shard.archive.retention import Needed, needed_for, outlived_markers

@@ -16,8 +16,8 @@ from cluster.shard.model.document import decode_record
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.split_data import CHANGED_FEW, GENERATION, SplitStaging
 from cluster.shard.storage import keys
+from cluster.shard.storage.checkpoints import RecordStore
 from cluster.shard.storage.engine import Batch
-from cluster.shard.storage.records import RecordStore
 from tests.shard.parts import SHARD, Parts, with_tally
 
 A = DocumentId("tally", "a")

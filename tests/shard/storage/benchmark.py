@@ -20,11 +20,11 @@ from rocksdict import WriteBatch, WriteOptions
 from cluster.ids import DocumentId, LogIndex, ReplicaId, ShardId, Term
 from cluster.raft.effects import Persist
 from cluster.raft.messages import Configuration, HardState, Run, SnapshotMeta
+from cluster.shard.storage.checkpoints import RecordStore
 from cluster.shard.storage.engine import Batch, Engine, Family
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.storage.log import ShardLog
 from cluster.shard.storage.memory import MemoryEngine
-from cluster.shard.storage.records import RecordStore
 from cluster.shard.storage.rocks import RocksEngine
 
 ENTRY_BYTES = 200

@@ -20,12 +20,12 @@ from cluster.node.watchdogs.disk_space import DiskSpace
 from cluster.raft.effects import Persist
 from cluster.raft.messages import HardState, Run
 from cluster.shard.storage.bundles import BundleStore, bundle_hash
+from cluster.shard.storage.checkpoints import NOT_WAITING, RecordStore, Waiting
 from cluster.shard.storage.engine import Batch, Engine, Family
-from cluster.shard.storage.erased import ERASED_FILE, ErasedRanges
+from cluster.shard.storage.erased_ranges import ERASED_FILE, ErasedRanges
 from cluster.shard.storage.files import PART_BYTES, RECEIPT_BYTES, FileStore, StoredFile, part_count
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.storage.log import ShardLog
-from cluster.shard.storage.records import NOT_WAITING, RecordStore, Waiting
 from cluster.shard.storage.reserve import RESERVE_FILE, Reserve
 from cluster.shard.storage.rocks import SCRUB_PAUSE_MS, SHRINK_PAUSE_MS, RocksEngine, RocksSettings, _typed
 from tests.preloading import preload_library

@@ -14,10 +14,10 @@ from cluster.raft.effects import Persist
 from cluster.raft.messages import Configuration, HardState, Run
 from cluster.shard.faults.salvage import Salvage, read_salvage
 from cluster.shard.storage import keys
+from cluster.shard.storage.checkpoints import RecordStore
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.log import ShardLog
 from cluster.shard.storage.memory import MemoryEngine
-from cluster.shard.storage.records import RecordStore
 from cluster.shard.storage.shard_copy import copy_shard
 
 SHARD, NEIGHBOUR = ShardId(1), ShardId(2)

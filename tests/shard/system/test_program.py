@@ -18,7 +18,7 @@ from cluster.shard.model.code import program_cache
 from cluster.shard.model.code.deployments import Space
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.system import program as system
-from cluster.shard.system.parts import PART_BYTES_MAX
+from cluster.shard.system.chunked_deploy import PART_BYTES_MAX
 from cluster.shard.system.program import OPERATOR, SystemInstance, SystemProgram, bundle_hash
 from tests.node.core.tally import BUNDLE, TallyLoader, TallyProgram
 from tests.shard.parts import Parts

@@ -15,9 +15,9 @@ from cluster.errors import HistoryTrimmed, InvalidRequest
 from cluster.examples.chat import Room
 from cluster.ids import DocumentId, Principal
 from cluster.replay.timeline import at, end, shown
-from cluster.tools.dashboard import readings, search
-from cluster.tools.dashboard.past import COMMANDS_MAX, Past, _opened
-from cluster.tools.dashboard.readings import parts_of, percentile
+from cluster.tools.dashboard import poller, search
+from cluster.tools.dashboard.history_cache import COMMANDS_MAX, Past, _opened
+from cluster.tools.dashboard.poller import parts_of, percentile
 from cluster.tools.dashboard.server import FILES
 from cluster.tools.dashboard.shards import shards_page
 from cluster.tools.rpc.calls import Place, Way
@@ -87,16 +87,16 @@ async def test_a_cluster_that_does_not_answer_is_a_finding_too() -> None:
 
 
 async def test_rates_are_what_all_nodes_answered_since_the_last_second(monkeypatch: pytest.MonkeyPatch) -> None:
-    now_s, sample = 0.0, readings.Readings._sample
+    now_s, sample = 0.0, poller.Readings._sample
 
-    async def two_seconds_later(self: readings.Readings) -> None:
+    async def two_seconds_later(self: poller.Readings) -> None:
         """On a busy machine the answers of one round come at different times."""
         nonlocal now_s
         now_s += 2.0
         await sample(self)
 
-    monkeypatch.setattr(readings.Readings, "_sample", two_seconds_later)
-    monkeypatch.setattr(readings, "time", SimpleNamespace(monotonic=lambda: now_s, time_ns=time.time_ns))
+    monkeypatch.setattr(poller.Readings, "_sample", two_seconds_later)
+    monkeypatch.setattr(poller, "time", SimpleNamespace(monotonic=lambda: now_s, time_ns=time.time_ns))
     async with scripted("n1", "n2", "n3") as nodes:
         well(nodes)
         nodes[0].answers["GetCounters"] = counting({1_000: 5}, {1_000: 5, 2_000: 98})

@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from cluster.cli.node import drain as node_drain
+from cluster.cli.node import drain
 from cluster.errors import ClusterError, InvalidRequest
 from cluster.tools.dashboard.actions import Actions
 from cluster.tools.dashboard.server import DashboardServer
@@ -33,7 +33,7 @@ NOWHERE = Way(["127.0.0.1:9"], lambda who: {"principal": "olga@staff"})
 def test_each_action_is_a_command_that_can_be_typed(
     action: str, fields: dict[str, str], line: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(node_drain, "ASK_TIMEOUT_S", 0.1)
+    monkeypatch.setattr(drain, "ASK_TIMEOUT_S", 0.1)
     told = Actions(["--address", "127.0.0.1:9"]).line(action, {**DOCUMENT, **fields})
     assert told == f"moot {line} --address 127.0.0.1:9"
     tried = called(*shlex.split(told)[1:], "--json", cwd=tmp_path)

@@ -11,7 +11,7 @@ from urllib.parse import unquote
 import pytest
 
 from chaos.live.processes import LiveCluster
-from cluster.tools.dashboard import readings
+from cluster.tools.dashboard import poller
 from cluster.tools.dashboard.actions import Actions
 from cluster.tools.local.connections import way_of_local
 from cluster.tools.local.examples import example
@@ -88,8 +88,8 @@ async def test_a_page_says_that_it_is_late_until_the_next_status_comes(tmp_path:
         await answering.wait()
         return await overview_data(*arguments)
 
-    monkeypatch.setattr(readings, "overview_data", late)
-    monkeypatch.setattr(readings, "ROUND_S", 0.1)
+    monkeypatch.setattr(poller, "overview_data", late)
+    monkeypatch.setattr(poller, "ROUND_S", 0.1)
     async with scripted("n1") as nodes:
         well(nodes)
         async with dashboard(lambda: places_of(nodes)) as page, browsing(page.url, tmp_path, ready="document.body") as tab:

@@ -6,7 +6,7 @@ from typing import Any
 
 from google.protobuf.json_format import ParseDict
 
-from cluster.tools.status.slowness import slowness_row
+from cluster.tools.status.latency_attribution import slowness_row
 from cluster.v1 import admin_pb2
 from tests.tools.status.facts import cluster_of, findings
 

@@ -2,7 +2,7 @@
 
 It starts with the verdict and any violations, followed by the timeline and the command that repeats the run.
 
-    figures.py   computes message outcomes, response rates and the longest unavailability
+    stats.py     computes message outcomes, response rates and the longest unavailability
     timeline.py  shows faults, leaders, latencies and each actor's messages on one time axis
     bars.py      draws the rows of the timeline
     charts.py    draws the throughput and latency charts
@@ -25,7 +25,7 @@ from xml.etree.ElementTree import Element
 
 from chaos.authored.live.record import LiveRecord, Violated
 from chaos.authored.live.report.elements import document, make
-from chaos.authored.live.report.figures import ANSWERED, ENDS, end_of, longest_pause
+from chaos.authored.live.report.stats import ANSWERED, ENDS, end_of, longest_pause
 from chaos.authored.live.report.timeline import timeline
 from chaos.authored.report import cut, legible
 from cluster.chaos.actor import DONE, UNKNOWN

@@ -13,7 +13,7 @@ from typing import Final
 from xml.etree.ElementTree import Element
 
 from chaos.authored.live.report.elements import make
-from chaos.authored.live.report.figures import FAILED, REFUSED
+from chaos.authored.live.report.stats import FAILED, REFUSED
 from cluster.chaos.actor import DONE, UNKNOWN
 
 HEIGHT: Final = 16

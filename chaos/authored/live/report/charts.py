@@ -11,7 +11,7 @@ from xml.etree.ElementTree import Element
 from chaos.authored.live.record import LiveCall
 from chaos.authored.live.report.bars import beside, placed, plot
 from chaos.authored.live.report.elements import make
-from chaos.authored.live.report.figures import ANSWERED, ENDS, REFUSED, end_of, longest_pause, rates
+from chaos.authored.live.report.stats import ANSWERED, ENDS, REFUSED, end_of, longest_pause, rates
 from cluster.chaos.actor import DONE
 from cluster.foundation.humanize import counted, duration
 

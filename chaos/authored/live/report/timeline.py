@@ -16,7 +16,7 @@ from chaos.authored.live.report import bars
 from chaos.authored.live.report.bars import Bar, Row, drawn, placed
 from chaos.authored.live.report.charts import latency_chart, rate_chart
 from chaos.authored.live.report.elements import data, make
-from chaos.authored.live.report.figures import end_of
+from chaos.authored.live.report.stats import end_of
 from chaos.authored.report import cut, short
 from cluster.chaos.actor import DONE, UNKNOWN, Call
 

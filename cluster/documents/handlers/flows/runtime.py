@@ -9,8 +9,9 @@ rolled back like one.
     resume -> wake -> segment -> suspend, or return     on return, the parent flow resumes, if there is one
 
 If a segment fails, it is rolled back and its input is retained. An alarm retries it with exponential backoff. Any command that
-would cancel a flow with a retained answer first retries the segment, and is refused if it still fails (see kept_answers.py). If
-a flow stops waiting before its code has received an answer, the answer is returned to its worker (see held_answers.py).
+would cancel a flow with a retained answer first retries the segment, and is refused if it still fails (see
+retained_answers.py). If a flow stops waiting before its code has received an answer, the answer is returned to its worker (see
+held_answers.py).
 
 Unlike workflow engines that record a history of results, this one never re-executes code to recover a flow's position: the
 history would grow, and new code would have to repeat the actions of the old code. Interpreter frames are not an option either,
@@ -32,7 +33,15 @@ from cluster.documents.handlers.author_errors import author_line, error_id_of
 from cluster.documents.handlers.context import Command, Maybe
 from cluster.documents.handlers.flow_calls import FLOWS_MAX, VARIABLES_BYTES_MAX, Cancelled, Group, Sent, Wait
 from cluster.documents.handlers.flows.held_answers import HeldAnswers, answer_fields
-from cluster.documents.handlers.flows.kept_answers import blocked, has_priority, holders, holds_answer, is_ask, races, rivals
+from cluster.documents.handlers.flows.retained_answers import (
+    blocked,
+    has_priority,
+    holders,
+    holds_answer,
+    is_ask,
+    races,
+    rivals,
+)
 from cluster.documents.handlers.flows.shared_values import Sharing
 from cluster.documents.handlers.flows.status import retry_of
 from cluster.documents.handlers.flows.values import Packing, Rest, Restoring, with_places

@@ -27,7 +27,7 @@ from cluster.documents.canonical_json import encodable
 from cluster.documents.meter import SEMANTICS
 from cluster.documents.portable import PORTABLE_SINCE
 from cluster.documents.portable.attributes import CHECKED_NAMES, UNLISTED_NAMES
-from cluster.documents.portable.early_annotations import evaluate_early
+from cluster.documents.portable.eager_annotations import evaluate_early
 from cluster.documents.portable.inserted_code import arguments, assign, call, load, place_at, place_below, store
 from cluster.documents.portable.not_implemented import allow_testing
 from cluster.documents.source import COMPREHENSIONS, children, parameters_of, walk

@@ -17,6 +17,7 @@ from cluster.documents.meter import METER, charge_copied, charge_since, charge_v
 from cluster.documents.state.errors import known_as
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
 from cluster.documents.state.large_values import charge_key
+from cluster.documents.state.locations import log, place, release, taken
 from cluster.documents.state.node import (
     Node,
     check_depth,
@@ -28,7 +29,6 @@ from cluster.documents.state.node import (
     stored,
     stored_plain,
 )
-from cluster.documents.state.places import log, place, release, taken
 from cluster.documents.state.types import KeyType, Schema, StateType, expected, kept_for
 from cluster.documents.state.values.local_keys import MAY_BE_LOCAL, in_utc
 

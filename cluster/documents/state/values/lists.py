@@ -18,8 +18,8 @@ from cluster.documents.portable.sorting import sort
 from cluster.documents.state.errors import known_as
 from cluster.documents.state.iterables import affordable_list
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
+from cluster.documents.state.locations import log, log_all, place, release, taken
 from cluster.documents.state.node import Node, check_depth, clone, hand_out, set_slot, snapshot, stored, stored_plain
-from cluster.documents.state.places import log, log_all, place, release, taken
 from cluster.documents.state.types import Schema, StateType, expected, kept_for
 from cluster.documents.state.values.local_keys import in_utc
 

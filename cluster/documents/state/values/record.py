@@ -23,8 +23,8 @@ from cluster.documents.meter import METER, uncounted
 from cluster.documents.state.fields import ABSENT, FieldOptions, default_in
 from cluster.documents.state.journal import REPLACE, Journal
 from cluster.documents.state.load_registry import note_record
+from cluster.documents.state.locations import log, place, release, tables_of, taken
 from cluster.documents.state.node import Node, check_depth, clone, set_lifetime, set_parent, set_slot, snapshot, stored
-from cluster.documents.state.places import log, place, release, tables_of, taken
 from cluster.documents.state.types import MembersType, Schema, StateType, expected, located, of_another_document
 
 Declaration = tuple[Any, FieldOptions, type]

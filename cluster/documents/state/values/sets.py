@@ -13,8 +13,8 @@ from cluster.documents.meter import ITEMS_PER_STEP, METER, charge_copied, check_
 from cluster.documents.state.iterables import metered
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE
 from cluster.documents.state.large_values import FLAT_TYPES, charge_key
+from cluster.documents.state.locations import log
 from cluster.documents.state.node import check_depth, stored, stored_plain
-from cluster.documents.state.places import log
 from cluster.documents.state.types import Schema, StateType, expected, kept_for
 from cluster.documents.state.values.dicts import Keyed
 from cluster.documents.state.values.local_keys import MAY_BE_LOCAL, in_utc

@@ -35,8 +35,8 @@ from cluster.documents.state.errors import StaleHandle
 from cluster.documents.state.fields import ABSENT
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
 from cluster.documents.state.large_values import charge_key
+from cluster.documents.state.locations import depth_of, log, place, taken
 from cluster.documents.state.node import STORED, Node, clone, hand_out, set_lifetime, set_parent, set_slot, stored
-from cluster.documents.state.places import depth_of, log, place, taken
 from cluster.documents.state.quoting import abridged
 from cluster.documents.state.types import KeyType, Schema, StateType, as_key, expected, of_another_document
 from cluster.documents.state.values.dicts import Dict, DictType, Keyed

@@ -15,8 +15,8 @@ from typing import Any
 
 from cluster.documents.meter import METER
 from cluster.documents.state.journal import REPLACE
+from cluster.documents.state.locations import log
 from cluster.documents.state.node import Node
-from cluster.documents.state.places import log
 from cluster.documents.state.types import Schema, StateType, expected, of_another_document
 from cluster.documents.state.values.scalars import INT_MAX, INT_MIN, IntType
 

@@ -24,8 +24,8 @@ from cluster.documents.meter import CHECKED_PER_STEP, METER, charge_checked, cha
 from cluster.documents.state.errors import StaleEdit, StaleHandle
 from cluster.documents.state.iterables import affordable_list
 from cluster.documents.state.journal import SPLICE, Journal
+from cluster.documents.state.locations import log
 from cluster.documents.state.node import Node
-from cluster.documents.state.places import log
 from cluster.documents.state.types import Schema, StateType, check_encodable, expected, of_another_document
 from cluster.documents.state.values.splices import Splice, edit_of, rebase
 

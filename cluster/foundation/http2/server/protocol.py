@@ -13,8 +13,7 @@ from cluster.foundation.http2.frames import PREFACE
 from cluster.foundation.http2.headers import RequestHead
 from cluster.foundation.http2.link import Link
 from cluster.foundation.http2.messages import ENCODINGS, CallFailed, metadata_of, timeout_s
-from cluster.foundation.http2.server import asgi
-from cluster.foundation.http2.server import descriptor_reserve as spare_files
+from cluster.foundation.http2.server import asgi, descriptor_reserve
 from cluster.foundation.http2.server.admission_queue import Line
 from cluster.foundation.http2.server.call import Call, Conversation, Route, Single, refuse
 from cluster.foundation.http2.server.connection import Connection
@@ -56,7 +55,7 @@ class FirstBytes(asyncio.Protocol):
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         """Admit or reject the connection, and switch to HTTP/2 if ALPN selected it."""
         self._transport = transport
-        server = None if spare_files.must_refuse(transport) else self._server.admit()
+        server = None if descriptor_reserve.must_refuse(transport) else self._server.admit()
         if server is None:
             transport.abort()
             return

@@ -18,7 +18,7 @@ from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from cluster.foundation.http2.limits import BACKLOG
-from cluster.foundation.http2.server import descriptor_reserve as spare_files
+from cluster.foundation.http2.server import descriptor_reserve
 from cluster.foundation.http2.server.protocol import FirstBytes
 from cluster.foundation.logs import log_event
 
@@ -105,7 +105,7 @@ class TlsListener:
                     logger.error("cannot accept connections: %(why)s", log_event("accept_failed", why=error.strerror))
                     await asyncio.sleep(PAUSE_S)
                 continue
-            if not spare_files.is_spare(accepted.fileno()) and self._has_room():
+            if not descriptor_reserve.is_spare(accepted.fileno()) and self._has_room():
                 self._silent[self._start(self._open(accepted))] = self._server.loop.time()
             else:
                 accepted.close()

@@ -56,9 +56,9 @@ from cluster.shard.model.settings import given_settings
 from cluster.shard.pending_handlers import pending
 from cluster.shard.removed_fields import PIECE_BYTES, HeldValues
 from cluster.shard.replica import ShardReplica
+from cluster.shard.system.chunked_deploy import PART_BYTES_MAX, PARTS_FORMAT_MIN
 from cluster.shard.system.deletions import check_unused
 from cluster.shard.system.hosts import AssignHosts
-from cluster.shard.system.parts import PART_BYTES_MAX, PARTS_FORMAT_MIN
 from cluster.shard.system.program import bundle_hash
 from cluster.shard.system.spaces import version_stands
 

@@ -46,7 +46,7 @@ from cluster.shard.archive.names import DAY_MS
 from cluster.shard.archive.retention import CLEAR_AFTER_DAYS
 from cluster.shard.model.document import NO_CHAIN_MARK, LiveDocument
 from cluster.shard.model.entries import RULES, CommandKind, HistoryRow, command_seed, decode_row, is_cut
-from cluster.shard.persistence.old_history import first_record
+from cluster.shard.persistence.history_truncation import first_record
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage.history import HistoryStore, StoredCommands
 from cluster.shard.storage.keys import EPOCH_MAX

@@ -27,15 +27,15 @@ from cluster.node.core.archiving.bases import Base, BaseWriter
 from cluster.node.core.archiving.code import CodeShipper
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.archiving.downloads import Downloads
-from cluster.node.core.archiving.fetching import Fetcher
+from cluster.node.core.archiving.file_fetcher import LostFiles
 from cluster.node.core.archiving.files import LATE_MS, FileShipper
 from cluster.node.core.archiving.history import HistoryShipper
 from cluster.node.core.archiving.identity.detection import ArchiveIdentity
 from cluster.node.core.archiving.identity.ownership import Ownership
 from cluster.node.core.archiving.logs import LogObject, LogShipper
-from cluster.node.core.archiving.lost_files import LostFiles
-from cluster.node.core.archiving.lost_packs import LostPacks
 from cluster.node.core.archiving.metadata import NeededMetadata
+from cluster.node.core.archiving.pack_fetcher import Fetcher
+from cluster.node.core.archiving.pack_verifier import LostPacks
 from cluster.node.core.archiving.packing import Packer
 from cluster.node.core.archiving.scrub import Scrubber
 from cluster.node.core.archiving.uploads import Uploads
@@ -43,7 +43,7 @@ from cluster.node.core.context import CoreContext
 from cluster.shard.archive.logs import LogPart
 from cluster.shard.archive.names import node_name
 from cluster.shard.archive.objects import Download, Upload, seal
-from cluster.shard.archived import Archived, Backlog, LogHold, first_to_ship, marked
+from cluster.shard.archive_progress import Archived, Backlog, LogHold, first_to_ship, marked
 from cluster.shard.files.state import Files
 from cluster.shard.messages.ready import ArchivedItem
 from cluster.shard.model.entries import SPLIT_MARK, entry_time_ms

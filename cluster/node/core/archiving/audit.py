@@ -37,7 +37,7 @@ from cluster.node.core.context import CoreContext
 from cluster.shard.archive.bases import BaseEnd, decode_end
 from cluster.shard.archive.names import FILES, BaseName, parse_base_name
 from cluster.shard.archive.objects import Download
-from cluster.shard.archived import Archived
+from cluster.shard.archive_progress import Archived
 from cluster.shard.files.state import Files
 from cluster.shard.replica import ShardReplica
 

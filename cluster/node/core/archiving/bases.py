@@ -21,7 +21,7 @@ from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId, Term
 from cluster.node.core.archiving.base_queue import BaseQueue
 from cluster.node.core.archiving.code import CodeShipper
 from cluster.node.core.archiving.config import ArchiveConfig
-from cluster.node.core.archiving.lost_packs import LostPacks, PackCheck
+from cluster.node.core.archiving.pack_verifier import LostPacks, PackCheck
 from cluster.node.core.archiving.uploads import RETRY_MS, Uploads
 from cluster.node.core.context import CoreContext
 from cluster.node.core.snapshot.rate_limit import TokenBucket

@@ -8,7 +8,7 @@ from functools import partial
 from cluster.documents.runtime import ERASE_CHANNEL
 from cluster.errors import StorageDamaged
 from cluster.ids import DocumentId, LogIndex, ShardId
-from cluster.shard.archive.erased import ErasedName, encode_erased
+from cluster.shard.archive.erasure_markers import ErasedName, encode_erased
 from cluster.shard.archive.logs import Piece
 from cluster.shard.archive.objects import Upload
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, decode_entry

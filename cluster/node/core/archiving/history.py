@@ -18,7 +18,7 @@ from typing import Final
 
 from cluster.ids import DocumentId, NodeId
 from cluster.node.core.archiving.uploads import Uploads
-from cluster.shard.archive.erased import hash_of
+from cluster.shard.archive.erasure_markers import hash_of
 from cluster.shard.archive.history import HistoryName, Place, encode_history
 from cluster.shard.archive.names import day_of
 from cluster.shard.archive.objects import Upload

@@ -25,7 +25,7 @@ from cluster.shard.archive.hints import Abandoned, upload_of
 from cluster.shard.archive.logs import LogPart, Piece, encode_log, part_of
 from cluster.shard.archive.names import DAY_MS, log_name
 from cluster.shard.archive.objects import Upload
-from cluster.shard.archived import first_to_ship
+from cluster.shard.archive_progress import first_to_ship
 from cluster.shard.faults.isolations import logged_in
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, LogCommand, decode_entry
 from cluster.shard.model.metadata_cache import MetadataCache

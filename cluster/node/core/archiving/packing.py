@@ -32,14 +32,14 @@ from cluster.shard.archive.identity import decode_identity, located
 from cluster.shard.archive.names import IDENTITY, pack_name
 from cluster.shard.archive.objects import Download, Store, Upload
 from cluster.shard.archive.packs import Pack, decode_pack, encode_pack
-from cluster.shard.archived import last_before
+from cluster.shard.archive_progress import last_before
 from cluster.shard.map.hashing import Interval
 from cluster.shard.model.document import RECORD_FORMAT, decode_head, decode_record, waiting_of
 from cluster.shard.model.entries import RULES
 from cluster.shard.persistence.last_rows import last_row
 from cluster.shard.replica import ShardReplica
+from cluster.shard.storage.checkpoints import NOT_WAITING
 from cluster.shard.storage.keys import document_of
-from cluster.shard.storage.records import NOT_WAITING
 
 READ_BYTES: Final = 128 * 1024
 """The size of one read of checkpoints, which takes a millisecond or two."""

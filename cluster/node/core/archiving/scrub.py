@@ -18,7 +18,7 @@ from cluster.shard.archive.logs import decode_log
 from cluster.shard.archive.names import BaseName, parse_base_name
 from cluster.shard.archive.objects import Download, Store
 from cluster.shard.archive.packs import decode_pack
-from cluster.shard.archived import Archived
+from cluster.shard.archive_progress import Archived
 from cluster.shard.replica import ShardReplica
 
 

@@ -16,7 +16,7 @@ document_streams.py     the internal streams that carry links and messages betwe
 listings.py             page tokens for listings that span all shards
 aggregates.py           scatter-gather queries for aggregates and index pages
 live_queries.py         keeps watched aggregates and index pages up to date
-live_parts.py           long-polls all shards for their partial results of one live query
+partial_results.py      long-polls all shards for their partial results of one live query
 feeds.py                feed tokens, and merging the changes that follow them
 control.py              queues admin requests that other nodes forward
 """

@@ -31,7 +31,7 @@ from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Delta, Failure, Kind, Operation, Reply, code_name
 from cluster.node.core.clients.aggregates import Aggregates, Question
 from cluster.node.core.clients.inflight import REMOTE_OPERATION_TIMEOUT_MS
-from cluster.node.core.clients.live_parts import LiveParts
+from cluster.node.core.clients.partial_results import LiveParts
 from cluster.node.core.clients.streams import WATCHES_PER_STREAM_MAX, Streams
 from cluster.node.core.context import CoreContext
 from cluster.shard.reads.fanout import CREDIT_DEFAULT_BYTES

@@ -20,7 +20,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from cluster.documents.handlers.additions import ADDERS_MAX, NOT_ASKED, Additions, decode_added, encode_additions
+from cluster.documents.handlers.increments import ADDERS_MAX, NOT_ASKED, Additions, decode_added, encode_additions
 from cluster.documents.runtime import ADDED_CHANNEL, Code
 from cluster.documents.state.values.tally import ADDED_MAX
 from cluster.errors import InvalidPayload, UnknownDocument

@@ -19,9 +19,9 @@ from cluster.shard.map.map import Shard
 from cluster.shard.messages.placement import OrderedMove, OrderedTransfer, OrderItem, ReportItem, ShardState
 from cluster.shard.placement.controller import Controller
 from cluster.shard.placement.move import ConfigurationStatus, Member
+from cluster.shard.placement.move_times import MoveTimes
 from cluster.shard.placement.plan import Move, Order, Plan
 from cluster.shard.placement.rules import PlacementRules
-from cluster.shard.placement.time_left import MoveTimes
 from cluster.shard.placement.view import ClusterView, Liveness, NodeView, ShardReport
 
 LivenessSince = tuple[Liveness, float]

@@ -19,7 +19,7 @@ from cluster.ids import DocumentId, LogIndex, NodeId, ReplicaId, ShardId
 from cluster.node.core.context import CoreContext
 from cluster.node.core.replicas.halts import REPLY_MS
 from cluster.raft.events import Propose
-from cluster.shard import apply_loop as applying
+from cluster.shard import apply_loop
 from cluster.shard.apply.kinds import KINDS, Trait
 from cluster.shard.faults import parking
 from cluster.shard.faults.halted import command_at, isolating_entry, members_since, progress_of
@@ -165,7 +165,7 @@ class Aborts:
         if not parked.retried and (stands or progress_of(replica, inquiry.query) is not Progress.PROMISED):
             parking.retry(replica, parked, turn)
         elif stands:
-            applying.give_up(replica, parked, now_ms, turn)
+            apply_loop.give_up(replica, parked, now_ms, turn)
         elif decides and parked.live is not None and parked.next_index == parked.command.entry:
             self._abort(replica, inquiry, now_ms)
 

@@ -40,7 +40,7 @@ from cluster.shard.recovery.surveys import (
     SurvivingReplica,
 )
 from cluster.shard.replica import ShardReplica
-from cluster.shard.storage.records import RecordStore
+from cluster.shard.storage.checkpoints import RecordStore
 from cluster.shard.storage.refused_heals import RefusedHeal
 
 ReadRecord = Callable[[DocumentId], bytes | None]

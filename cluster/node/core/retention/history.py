@@ -1,6 +1,7 @@
 """Incremental deletion of document history in the background.
 
-It deletes expired commands (`cluster.shard.persistence.old_history`) and the archived history of cold documents (`last_rows`).
+It deletes expired commands (`cluster.shard.persistence.history_truncation`) and the archived history of cold documents
+(`last_rows`).
 """
 
 from __future__ import annotations
@@ -14,8 +15,8 @@ from cluster.errors import StorageDamaged
 from cluster.ids import SYSTEM_SHARD, DocumentId, ShardId
 from cluster.node.core.archiving.history import HistoryShipper
 from cluster.node.core.context import CoreContext
+from cluster.shard.persistence.history_truncation import ANYTHING
 from cluster.shard.persistence.last_rows import drop_packed
-from cluster.shard.persistence.old_history import ANYTHING
 from cluster.shard.replica import ShardReplica
 
 SLICE_MS: Final = 2.0

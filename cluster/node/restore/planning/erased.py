@@ -24,7 +24,7 @@ from cluster.node.restore.planning.layout import Layout
 from cluster.raft.messages import Run
 from cluster.shard.apply.cold_storage import SHELVES
 from cluster.shard.apply.purges import is_purge
-from cluster.shard.archive.erased import ErasedName, decode_erased, hash_of, parse_erased_name
+from cluster.shard.archive.erasure_markers import ErasedName, decode_erased, hash_of, parse_erased_name
 from cluster.shard.archive.names import ERASED
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.map.map import Shard
@@ -42,7 +42,7 @@ class Erased:
     """The set of documents that a restore omits because they were erased after the restore's target time.
 
     lines: for each such document, the newest timeline in which it was erased. Documents are identified by a hash
-    (`cluster.shard.archive.erased`).
+    (`cluster.shard.archive.erasure_markers`).
     owners: the first key hash and the final timeline of each restored shard, in order. If a shard's final timeline is later
     than the timeline of an erasure, the shard keeps the document. In that case, a recovery lost the erasure, and the document
     continued to exist in the cluster.

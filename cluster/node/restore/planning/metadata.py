@@ -41,9 +41,9 @@ from cluster.shard.persistence.budget import CacheBudget
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.storage.bundles import BundleStore, bundle_hash
+from cluster.shard.storage.checkpoints import RecordStore
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.storage.memory import MemoryEngine
-from cluster.shard.storage.records import RecordStore
 from cluster.shard.system.program import SYSTEM_CODE, SystemInstance, SystemProgram
 from cluster.shard.system.recoveries import Recover, Row, decide
 

@@ -7,10 +7,10 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from chaos.authored.code import versions_of
-from chaos.authored.live.afterwards import Afterwards
+from chaos.authored.live.actors import LiveSeat, Stage
+from chaos.authored.live.continuation import Afterwards
 from chaos.authored.live.findings import Findings
 from chaos.authored.live.log import Log
-from chaos.authored.live.seats import LiveSeat, Stage
 from cluster.chaos import Actor, Chaos, Run, invariant, rule, shown
 from cluster.chaos.declaration import read_declaration
 from cluster.errors import HandlerFailed

@@ -11,7 +11,7 @@ import pytest
 
 from chaos.authored.live.record import Fault, Lead, LiveCall, LiveRecord, Ran, Violated
 from chaos.authored.live.report import page
-from chaos.authored.live.report.figures import longest_pause, rates
+from chaos.authored.live.report.stats import longest_pause, rates
 from tests.tools.devserver.browser import CHROMIUM, browsing
 
 MARKUP = "</script><script>alert(1)</script><!-- \"' & \u202e \ud800"

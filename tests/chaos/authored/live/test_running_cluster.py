@@ -10,7 +10,7 @@ import pytest
 from chaos.authored.live import running_cluster
 from chaos.authored.live.running_cluster import FAULTS, RunningCluster
 from chaos.authored.live.schedule import PlannedFault
-from chaos.authored.live.tested import FaultOn
+from chaos.authored.live.tested_cluster import FaultOn
 from cluster.tools.rpc.calls import Way
 
 

@@ -16,7 +16,7 @@ pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
 import wasmtime
 
-from cluster.documents.wasm.engine import instance_cache as kept
+from cluster.documents.wasm.engine import instance_cache
 from cluster.documents.wasm.engine.engine import compile_module
 from cluster.documents.wasm.engine.instance_cache import Instances
 from cluster.documents.wasm.engine.pages import PAGE, PAGES_MAX, Pages, TooManyPages, pages_are_known
@@ -152,8 +152,8 @@ def modules(count: int, handle: str = COUNTING) -> list[Any]:
 def test_an_instance_gives_way_when_it_was_not_used_for_long(monkeypatch: pytest.MonkeyPatch) -> None:
     """Not before that: else modules that take turns would replace each other's instances with each call."""
     gc.collect()
-    monkeypatch.setattr(kept, "KEPT_MAX", 3)
-    monkeypatch.setattr(kept, "UNUSED_CALLS", 10)
+    monkeypatch.setattr(instance_cache, "KEPT_MAX", 3)
+    monkeypatch.setattr(instance_cache, "UNUSED_CALLS", 10)
     guests = modules(5)
     for guest in guests * 3:
         guest.call(b"", FUEL)
@@ -168,7 +168,7 @@ def test_an_instance_gives_way_when_it_was_not_used_for_long(monkeypatch: pytest
 
 def test_all_kept_instances_together_have_a_bound(monkeypatch: pytest.MonkeyPatch) -> None:
     gc.collect()
-    monkeypatch.setattr(kept, "KEPT_PAGES_MAX", 10)
+    monkeypatch.setattr(instance_cache, "KEPT_PAGES_MAX", 10)
     writing = f"(memory.fill (i32.const 0x1000) (i32.const 1) (i32.mul (local.get 1) (i32.const {PAGE})))"
     guests = modules(4, f"{writing} {COUNTING}")
     for guest in guests:
@@ -185,13 +185,13 @@ def test_instances_end_with_their_module() -> None:
     assert all(map(is_kept, guests))
     del guest, guests
     gc.collect()
-    assert not [each for each in kept._keeping if each._kept]
+    assert not [each for each in instance_cache._keeping if each._kept]
 
 
 def test_a_kept_instance_that_ends_otherwise_is_found(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(kept, "COMPARED_EVERY", 4)
+    monkeypatch.setattr(instance_cache, "COMPARED_EVERY", 4)
     guest = module(COUNTING)
     good = guest.call(b"", FUEL)
     monkeypatch.setattr(Pages, "restore", lambda pages: None)
@@ -201,7 +201,7 @@ def test_a_kept_instance_that_ends_otherwise_is_found(
 
 
 def test_an_instance_that_was_compared_is_dropped_like_others(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(kept, "COMPARED_EVERY", 2)
+    monkeypatch.setattr(instance_cache, "COMPARED_EVERY", 2)
     guest = module(COUNTING)
     good = guest.call(b"", FUEL)
     with monkeypatch.context() as patch:

@@ -12,7 +12,7 @@ import pytest
 pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
 from cluster.documents.meter import Exhausted
-from cluster.documents.wasm.engine import instance_cache as kept
+from cluster.documents.wasm.engine import instance_cache
 from cluster.documents.wasm.engine.engine import compile_module, load_native, native_name
 from cluster.documents.wasm.engine.instance_cache import KEPT_MAX
 from cluster.documents.wasm.engine.interpreter import INTERPRETERS, START_STEPS_MAX, JavaScript, interpreter
@@ -186,7 +186,7 @@ def test_an_instance_with_large_packages_is_kept() -> None:
 
 
 def test_calls_are_compared_with_fresh_instances(monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
-    monkeypatch.setattr(kept, "COMPARED_EVERY", 2)
+    monkeypatch.setattr(instance_cache, "COMPARED_EVERY", 2)
     guest, reads = program("() => mootRead('a', '')"), []
 
     def read(field: str, key: str) -> tuple[bytes, int]:

@@ -27,8 +27,8 @@ from cluster.node.core.config import CoreConfig
 from cluster.raft.config import RaftConfig
 from cluster.shard.archive.names import IDENTITY
 from cluster.shard.archive.objects import ObjectGone
+from tests.node.core.alarm_cluster import AnyLoader
 from tests.node.core.tally import session_id
-from tests.node.core.waiting import AnyLoader
 from tests.node.core.world import World
 
 IN_FLIGHT = 256

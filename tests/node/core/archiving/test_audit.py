@@ -15,11 +15,11 @@ from cluster.node.restore.verify import verify
 from cluster.shard.archive.files import parse_file_name
 from cluster.shard.archive.identity import located
 from cluster.shard.archive.names import BASES, CODE, FILES, LOGS, PACKS, day_of
-from tests.node.core import planting
-from tests.node.core.archiving.films import CLUSTER, archived, hung, names
+from tests.node.core import nondeterminism
 from tests.node.core.archiving.identity.test_detection import CHECK_MS, findings, until_complete, used
+from tests.node.core.archiving.large_files import CLUSTER, archived, hung, names
 from tests.node.core.archiving.store import Store, add, ask, leader_of, shard_of, started
-from tests.node.core.archiving.test_shelving import COLD, with_cold
+from tests.node.core.archiving.test_cold_storage import COLD, with_cold
 from tests.node.core.files.album import ALBUM
 from tests.node.core.world import tallies
 from tests.node.restore.restored import record, restored
@@ -268,11 +268,11 @@ def test_a_document_that_is_shelved_into_a_lost_pack_is_reported(monkeypatch: py
 
 @pytest.mark.slow
 def test_a_restore_after_a_heal_has_the_state_of_the_majority() -> None:
-    world, outvoted, _ = planting.with_one_that_differs(core=CoreConfig(archive=ArchiveConfig(every_ms=100)))
+    world, outvoted, _ = nondeterminism.with_one_that_differs(core=CoreConfig(archive=ArchiveConfig(every_ms=100)))
     store = Store(world)
     until_complete(store)
-    planting.claim(world.client(planting.leader_of(world).name), 1, planting.MARKER)
-    world.run_until(lambda: planting.healed(world))
+    nondeterminism.claim(world.client(nondeterminism.leader_of(world).name), 1, nondeterminism.MARKER)
+    world.run_until(lambda: nondeterminism.healed(world))
     store.refuses = lambda name: name.startswith(BASES)
     store.run(300)
     assert "has no current base yet" in findings(world)[-1]

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from cluster.ids import LogIndex, ShardId
 from cluster.node.core.archiving.base_queue import BaseQueue
 from cluster.node.core.clocks import Clocks
-from cluster.shard.archived import Archived, Backlog, LogHold
+from cluster.shard.archive_progress import Archived, Backlog, LogHold
 
 DAY_MS = 86_400_000
 NOW_MS = 10 * DAY_MS

@@ -6,8 +6,8 @@ import pytest
 
 from cluster.foundation.session.operations import Kind, Reply
 from cluster.ids import NodeId
+from cluster.node.core.archiving import file_fetcher
 from cluster.node.core.archiving import files as shipping
-from cluster.node.core.archiving import lost_files
 from cluster.node.core.archiving.audit import Auditor
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.config import CoreConfig
@@ -20,11 +20,11 @@ from cluster.shard.health import HealthEvent
 from cluster.shard.messages.files import FilesQuery, HoldRequest, PartReply
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage.files import PART_BYTES, StoredFile
-from tests.node.core.archiving.films import CLUSTER, EVERY_MS, archived, hung, names
+from tests.node.core.alarm_cluster import AnyLoader
+from tests.node.core.archiving.large_files import CLUSTER, EVERY_MS, archived, hung, names
 from tests.node.core.archiving.store import Store, ask
 from tests.node.core.files.album import ALBUM, film, has, read, uploaded
 from tests.node.core.recoveries import recover
-from tests.node.core.waiting import AnyLoader
 from tests.node.core.world import SimulatedNode, World, failure_of
 from tests.node.restore.restored import restored
 
@@ -125,8 +125,8 @@ def test_a_restored_cluster_serves_documents_first_and_what_is_read_comes_before
 
 def test_a_late_answer_of_the_own_archive_is_not_taken_for_one_of_the_lost_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
     """The file counted as gone then."""
-    monkeypatch.setattr(lost_files, "PATIENCE_MS", 1_000.0)
-    monkeypatch.setattr(lost_files, "RETRY_MS", 100.0)
+    monkeypatch.setattr(file_fetcher, "PATIENCE_MS", 1_000.0)
+    monkeypatch.setattr(file_fetcher, "RETRY_MS", 100.0)
     _, store, client = archived()
     hash, _ = hung(client)
     store.run(1_000)
@@ -223,7 +223,7 @@ def test_a_file_that_is_uploaded_while_others_are_asked_for_it_is_not_missed() -
 
 
 def test_a_restored_cluster_finds_a_file_that_is_copied_to_the_archive_later(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.node.core.archiving.lost_files.RECHECK_MS", 15_000.0)
+    monkeypatch.setattr("cluster.node.core.archiving.file_fetcher.RECHECK_MS", 15_000.0)
     _, store, client = archived()
     hash, _ = hung(client)
     store.run(1_000)

@@ -22,7 +22,7 @@ from cluster.raft.messages import Run
 from cluster.shard.archive.logs import LogPart, decode_log
 from cluster.shard.archive.names import CODE, DAY_MS, LOGS, day_of
 from cluster.shard.archive.objects import semantics_of
-from cluster.shard.archived import Archived
+from cluster.shard.archive_progress import Archived
 from cluster.shard.model.entries import SEMANTICS, Entry, encode_entry
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.keys import log_entry

@@ -13,7 +13,7 @@ from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind, LogCommand
 from cluster.shard.proposals import alarms
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.storage.engine import Batch
-from tests.node.core.waiting import SOURCE, answer, clocks, leader_of, make, send, view, with_clock
+from tests.node.core.alarm_cluster import SOURCE, answer, clocks, leader_of, make, send, view, with_clock
 from tests.node.core.world import failure_of
 
 pytestmark = pytest.mark.slow

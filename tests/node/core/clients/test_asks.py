@@ -9,8 +9,8 @@ from cluster.ids import ShardId
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.persistence import cache
 from cluster.shard.proposals import asks
+from tests.node.core.alarm_cluster import SOURCE, Worker, answer, clocks, leader_of, make, send, view, with_clock
 from tests.node.core.tally import session_id
-from tests.node.core.waiting import SOURCE, Worker, answer, clocks, leader_of, make, send, view, with_clock
 from tests.node.core.world import Client, World, failure_of
 
 

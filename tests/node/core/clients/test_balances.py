@@ -27,8 +27,8 @@ from cluster.ids import ShardId
 from cluster.node.core.clients.balances import NEW_DAY_MS
 from cluster.shard.model.usage import ACCOUNTS, MESSAGE_STEPS, Lease
 from cluster.shard.proposals import alarms
+from tests.node.core.alarm_cluster import AnyLoader, Worker
 from tests.node.core.tally import session_id
-from tests.node.core.waiting import AnyLoader, Worker
 from tests.node.core.world import SimulatedNode, World, failure_of
 
 pytestmark = pytest.mark.slow

@@ -5,12 +5,12 @@ import pytest
 
 from cluster.documents.quarantine import PAUSE_MS
 from cluster.documents.state.patches.patch import apply_patch
-from cluster.documents.views import budget, seen_rows
+from cluster.documents.views import budget, visible_rows
 from cluster.documents.views.evaluator import Evaluator
 from cluster.foundation.session.operations import Consistency, Kind
 from cluster.node.core.node_core import NodeCore
 from tests.documents.interrupts import hosting
-from tests.node.core.waiting import authored
+from tests.node.core.alarm_cluster import authored
 
 host = pytest.fixture(hosting)
 
@@ -108,7 +108,7 @@ def test_a_viewer_whose_policy_was_aborted_shares_its_view_with_nobody(host):
 
 @pytest.mark.parametrize("how", ["linearizable", "stale", "watch"])
 def test_row_policies_run_in_slices(monkeypatch, how):
-    monkeypatch.setattr(seen_rows, "SLICE_STEPS", 10 * seen_rows.CALL_STEPS)
+    monkeypatch.setattr(visible_rows, "SLICE_STEPS", 10 * visible_rows.CALL_STEPS)
     world, client = authored("desk", ROWS, nodes=1, replication_factor=1)
     client.result(Kind.SEND, "a", "fill", {"least": 0}, **DESK)
     number = watch(client, "ann") if how == "watch" else 0
@@ -141,7 +141,7 @@ def test_a_shard_serves_other_documents_while_a_slow_viewer_catches_up(monkeypat
     client.reply_to(number)
     shard_of = client.node.core.router.map.shard_of
     neighbour = next(key for key in map(str, range(100)) if shard_of("desk", key) == shard_of("desk", "a"))
-    monkeypatch.setattr(seen_rows, "SLICE_STEPS", 1)
+    monkeypatch.setattr(visible_rows, "SLICE_STEPS", 1)
     monkeypatch.setattr(budget, "FIELD_STEPS_MAX", 1)
     monkeypatch.setattr(budget, "FIELD_STEPS_PER_ROW", 0)
     ask = Evaluator.evaluate_row_policy

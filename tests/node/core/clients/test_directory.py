@@ -10,7 +10,7 @@ import cluster.examples
 from cluster.documents.deploy import bundle
 from cluster.foundation.session.operations import Kind
 from cluster.node.core.clients.directory import DocumentDirectory
-from tests.node.core.waiting import authored
+from tests.node.core.alarm_cluster import authored
 from tests.node.core.world import tallies
 
 EXAMPLES = Path(cluster.examples.__file__).parent

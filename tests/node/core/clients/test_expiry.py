@@ -19,8 +19,8 @@ from cluster.shard.map.hashing import key_hash
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.reads.viewers import WatchGroupLimits
 from cluster.shard.storage.engine import Family
+from tests.node.core.alarm_cluster import AnyLoader
 from tests.node.core.replicas.test_splits import divided
-from tests.node.core.waiting import AnyLoader
 from tests.node.core.world import Client, World, tallies
 from tests.seeds import stride
 

@@ -21,8 +21,8 @@ from cluster.shard.map.map import Shard
 from cluster.shard.reads import totals
 from cluster.shard.reads.changes import Cursor, NextChanges, cursor_of
 from tests.nesting import TOO_DEEP
+from tests.node.core.alarm_cluster import AnyLoader
 from tests.node.core.recoveries import recover
-from tests.node.core.waiting import AnyLoader
 from tests.node.core.world import Client, World, failure_of, tallies
 
 KEYS = [f"k{number}" for number in range(8)]

@@ -12,7 +12,7 @@ from cluster.errors import PermissionDenied, Unavailable
 from cluster.foundation.session.operations import Consistency, Kind
 from cluster.ids import NodeId, ShardId
 from cluster.shard.model.link_freshness import CHANGES_AT_ONCE, GRACE_MS, Freshness, LinkFreshness
-from tests.node.core.waiting import authored
+from tests.node.core.alarm_cluster import authored
 from tests.node.core.world import Client, World
 
 SPACE = "desk"

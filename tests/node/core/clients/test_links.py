@@ -20,8 +20,8 @@ from cluster.shard.persistence import cache
 from cluster.shard.proposals import links
 from cluster.shard.proposals.links import HOPS_AT_ONCE, PAUSE_MS, PAUSE_MS_MAX, pause_after
 from cluster.shard.storage.history import HistoryStore
+from tests.node.core.alarm_cluster import authored
 from tests.node.core.recoveries import recover
-from tests.node.core.waiting import authored
 from tests.node.core.world import Client, World
 
 SPACE = "mirror"

@@ -9,10 +9,10 @@ import pytest
 
 from cluster.documents.deploy import bundle
 from cluster.foundation.session.operations import Delta, Kind
+from tests.node.core.alarm_cluster import authored
 from tests.node.core.lobby import DEAF, lobbies, send, watch
 from tests.node.core.test_real_documents import EXAMPLES, Viewer
 from tests.node.core.test_storms import Storm
-from tests.node.core.waiting import authored
 from tests.node.core.world import SHORT_LOGS, World
 from tests.seeds import seeds
 

@@ -11,7 +11,7 @@ from cluster.documents.deploy.bundle import from_source
 from cluster.foundation.session.operations import Kind, Reply
 from cluster.shard.reads import totals
 from cluster.shard.system.program import JOIN_CHANNEL
-from tests.node.core.waiting import authored
+from tests.node.core.alarm_cluster import authored
 from tests.node.core.world import Client, World, failure_of
 
 SOURCE = """

@@ -10,8 +10,8 @@ from cluster.shard import request_tracker
 from cluster.shard.model import cluster_metadata
 from cluster.shard.proposals import alarms
 from cluster.shard.scheduling import read_scheduler
+from tests.node.core.alarm_cluster import authored
 from tests.node.core.clients.test_costly_reads import view_of
-from tests.node.core.waiting import authored
 
 STEPS, BUDGET_MS = 2_000, 200
 SOURCE = """

@@ -22,8 +22,8 @@ from cluster.shard.proposals.dedup_gc import DedupGC
 from cluster.shard.proposals.links import HOPS_AT_ONCE
 from cluster.shard.proposals.outbox_relay import OutboxRelay
 from cluster.shard.replica import ShardReplica
+from tests.node.core.alarm_cluster import authored
 from tests.node.core.recoveries import recover
-from tests.node.core.waiting import authored
 from tests.node.core.world import SimulatedNode
 
 SPACE = "purse"

@@ -12,7 +12,7 @@ from cluster.documents.runtime import Settings
 from cluster.documents.state.values.tally import ADDED_MAX
 from cluster.errors import InvalidPayload, PermissionDenied, UnknownChannel
 from cluster.foundation.session.operations import Kind, Reply
-from tests.node.core.waiting import authored
+from tests.node.core.alarm_cluster import authored
 from tests.node.core.world import Client, failure_of
 from tests.seeds import seeds, share
 

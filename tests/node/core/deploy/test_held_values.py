@@ -9,7 +9,7 @@ from cluster.foundation.session.operations import Kind
 from cluster.shard.model.code import deployments
 from cluster.shard.model.code.deployments import Plan
 from cluster.shard.removed_fields import PIECE_BYTES, HeldValues
-from tests.node.core.waiting import authored
+from tests.node.core.alarm_cluster import authored
 
 SOURCE = """
 from decimal import Decimal

@@ -12,7 +12,7 @@ from cluster.ids import NodeId
 from cluster.shard.model.code import deployments
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.system.program import bundle_hash
-from tests.node.core.waiting import authored
+from tests.node.core.alarm_cluster import authored
 from tests.node.core.world import Client, World, tallies
 
 pytestmark = pytest.mark.slow

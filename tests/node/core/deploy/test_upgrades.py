@@ -25,11 +25,11 @@ from cluster.shard.request_tracker import RequestTracker
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.system.program import bundle_hash
+from tests.node.core.alarm_cluster import AnyLoader
 from tests.node.core.divergence.test_thaws import frozen_world, order, thaw
 from tests.node.core.moving import followers, move
-from tests.node.core.planting import BOARD, planted, replica_of
+from tests.node.core.nondeterminism import BOARD, planted, replica_of
 from tests.node.core.tally import BUNDLE, TallyLoader, TallyProgram, session_id
-from tests.node.core.waiting import AnyLoader
 from tests.node.core.world import Client, SimulatedNode, World, failure_of, tallies
 
 pytestmark = pytest.mark.slow

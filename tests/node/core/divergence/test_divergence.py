@@ -31,7 +31,7 @@ from cluster.shard.placement.move import Action
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage.engine import Family
 from cluster.shard.storage.keys import EPOCH_MAX
-from tests.node.core.planting import (
+from tests.node.core.nondeterminism import (
     MARKER,
     claim,
     followers_of,

@@ -25,7 +25,7 @@ from cluster.shard.request_tracker import RequestTracker
 from tests.node.core.archiving.store import Store
 from tests.node.core.clients.test_sends import FULL, Purses
 from tests.node.core.divergence.test_thaws import order, thaw
-from tests.node.core.planting import (
+from tests.node.core.nondeterminism import (
     BOARD,
     MARKER,
     Loader,

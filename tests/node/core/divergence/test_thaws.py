@@ -15,7 +15,7 @@ from cluster.shard.messages.divergence import Remedy
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE
 from cluster.shard.storage.engine import Family
-from tests.node.core.planting import (
+from tests.node.core.nondeterminism import (
     MARKER,
     claim,
     followers_of,

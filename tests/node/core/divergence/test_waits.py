@@ -6,9 +6,9 @@ from cluster.documents.deploy.bundle import Bundle
 from cluster.foundation.session.operations import Kind
 from cluster.node.core.peers.lanes import Lane
 from cluster.shard.messages.divergence import Remedy
-from tests.node.core.divergence.test_doubt import report_on
 from tests.node.core.divergence.test_thaws import erase, frozen_world, order
-from tests.node.core.planting import (
+from tests.node.core.divergence.test_unresolved import report_on
+from tests.node.core.nondeterminism import (
     BOARD,
     MARKER,
     claim,

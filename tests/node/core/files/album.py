@@ -12,7 +12,7 @@ import msgspec
 
 from cluster.foundation.session.operations import Kind, Reply
 from cluster.shard.storage.files import PART_BYTES
-from tests.node.core.waiting import authored
+from tests.node.core.alarm_cluster import authored
 from tests.node.core.world import Client, SimulatedNode, World
 
 SOURCE = textwrap.dedent(

@@ -9,8 +9,8 @@ from cluster.foundation.guests import guest_named
 from cluster.foundation.session.operations import Kind
 from cluster.shard.files import uploads
 from cluster.shard.storage.files import PART_BYTES
+from tests.node.core.alarm_cluster import authored
 from tests.node.core.files.album import SOURCE, film, uploaded
-from tests.node.core.waiting import authored
 
 OPEN = SOURCE.replace("(Document,", "(Document, guests=True,")
 

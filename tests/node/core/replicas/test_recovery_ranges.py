@@ -16,12 +16,12 @@ from cluster.foundation.session.operations import Consistency, Kind
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.config import CoreConfig
-from cluster.shard import apply_loop as applying
+from cluster.shard import apply_loop
 from cluster.shard.archive.logs import decode_log, encode_log
 from cluster.shard.archive.names import LOGS
 from cluster.shard.map.hashing import HASH_SPACE, key_hash
 from cluster.shard.placement.move import Action
-from cluster.shard.recovery import ranges as recovery_ranges
+from cluster.shard.recovery import ranges
 from cluster.shard.recovery.plan import Origin, ShardRecovery
 from cluster.shard.recovery.planner import SHARD_IDS_SKIPPED
 from cluster.tools.admin import recovery
@@ -222,13 +222,13 @@ def test_entries_that_were_never_committed_are_not_read_in_the_old_epoch() -> No
     lose(world, *lost)
     recover(world, *lost, steps=3)
     (order,) = planned(world, *lost).shards
-    apply_some = applying._apply_some
+    apply_some = apply_loop._apply_some
 
     def stop_before_fork(replica, now_ms, turn, expired, bytes_max):
         is_last = replica.id == PARENT and replica.applied == order.last_index
         return not is_last and apply_some(replica, now_ms, turn, lambda: True, bytes_max)
 
-    with mock.patch.object(applying, "_apply_some", stop_before_fork):
+    with mock.patch.object(apply_loop, "_apply_some", stop_before_fork):
         go_on(world, order)
         world.run_until(lambda: survivor.core.replicas[PARENT].applied == order.last_index)
         read = client.submit(Kind.READ, "a", consistency=Consistency.ANY)
@@ -298,7 +298,7 @@ def test_the_plan_names_archived_entries_of_a_child_that_it_cannot_use() -> None
 
 def test_the_last_check_names_a_history_that_the_planner_has_overlooked(monkeypatch: pytest.MonkeyPatch) -> None:
     world, store = missed_split()
-    monkeypatch.setattr(recovery_ranges._Walk, "_until_newer", lambda walk, found, end: end)
+    monkeypatch.setattr(ranges._Walk, "_until_newer", lambda walk, found, end: end)
     _, parent = run_command(command(world, "n2", "n3", store=store).plan(), store.run).shards
     last = max(store.entries(CHILD))
     assert parent.caution == f"the archive has entries of shard {CHILD} in this range, up to {last}: they are lost"

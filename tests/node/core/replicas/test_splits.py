@@ -18,7 +18,7 @@ from cluster.raft.messages import Configuration
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.messages.ready import InviteItem, MetadataReply, RaftItem, SnapshotOpening
 from cluster.shard.model.entries import is_cut
-from cluster.shard.persistence.old_history import OldHistory
+from cluster.shard.persistence.history_truncation import OldHistory
 from cluster.shard.persistence.split_data import NO_HEIR
 from cluster.shard.split import narrow
 from cluster.shard.storage import keys

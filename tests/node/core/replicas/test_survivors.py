@@ -13,7 +13,7 @@ from cluster.node.core.replicas import survivors
 from cluster.node.core.replicas.survivors import Survivors
 from cluster.raft.events import Receive
 from cluster.raft.messages import AppendEntries, Run
-from cluster.shard.archived import Archived
+from cluster.shard.archive_progress import Archived
 from cluster.shard.faults.salvage import Salvage
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.map.map import Split
@@ -31,7 +31,7 @@ from tests.node.core.recoveries import REASON, Bare, command, planned, recover, 
 from tests.node.core.replicas.test_last_copies import HALF, LOST, WHOLE_IN_ARCHIVE, replica, survey
 from tests.node.core.replicas.test_lost_logs import SHARD, rot_entry, rot_vote
 from tests.node.core.replicas.test_quorum_recovery import lose
-from tests.node.core.test_unwell import rot
+from tests.node.core.test_unhealthy_leaders import rot
 from tests.node.core.world import tallies
 
 THREE = ("n1", "n2", "n3")

@@ -26,9 +26,9 @@ from cluster.shard.recovery.planner import plan_recovery
 from cluster.shard.storage.bundles import bundle_hash
 from cluster.shard.storage.engine import Batch, Family
 from cluster.tools.admin.recovery import Recovery, RecoveryInterrupted
-from tests.node.core.archiving import films
+from tests.node.core.archiving import large_files
 from tests.node.core.archiving.store import Store, add, ask, shard_of, started
-from tests.node.core.archiving.test_shelving import COLD, is_shelved
+from tests.node.core.archiving.test_cold_storage import COLD, is_shelved
 from tests.node.core.files import album
 from tests.node.core.recoveries import command, recover
 from tests.node.restore.restored import record, restored
@@ -218,37 +218,37 @@ def test_code_that_arrives_during_planning_is_restored(monkeypatch: pytest.Monke
 
 @pytest.mark.parametrize("base_every_ms", [500.0, DAY_MS], ids=["in a base", "in the log"])
 def test_plans_report_a_damaged_large_file(base_every_ms: float) -> None:
-    world, store, _ = films.archived(base_every_ms=base_every_ms)
+    world, store, _ = large_files.archived(base_every_ms=base_every_ms)
     store.run(500)
     world.cut_off("n1")
     store.run(2_500)
-    films.hung(world.client("n2"))
+    large_files.hung(world.client("n2"))
     store.run(1_500)
     lose_majority(store)
     (name,) = damage(store, FILES)
-    catalog, (work, _) = plan_restore(Archive(store, films.CLUSTER.hex())).catalog, planned(store)
+    catalog, (work, _) = plan_restore(Archive(store, large_files.CLUSTER.hex())).catalog, planned(store)
     in_log = base_every_ms == DAY_MS
     assert (set(catalog.problems), catalog.files_unarchived) == (({name}, 1) if in_log else ({name, FILES}, 0))
     assert (set(work.problems), work.files_unarchived) == ({name}, 1)
 
 
 def test_a_plan_that_only_lists_large_files_notices_a_missing_one_but_reads_none() -> None:
-    world, store, _ = films.archived()
-    films.hung(world.client())
+    world, store, _ = large_files.archived()
+    large_files.hung(world.client())
     store.run(1_500)
     (name,) = damage(store, FILES)
-    catalog = plan_restore(Archive(store, films.CLUSTER.hex()), read_files=False).catalog
+    catalog = plan_restore(Archive(store, large_files.CLUSTER.hex()), read_files=False).catalog
     assert (catalog.problems, catalog.files_unarchived) == ({}, 0)
     del store.objects[name]
-    assert set(plan_restore(Archive(store, films.CLUSTER.hex()), read_files=False).catalog.problems) == {FILES}
+    assert set(plan_restore(Archive(store, large_files.CLUSTER.hex()), read_files=False).catalog.problems) == {FILES}
 
 
 @pytest.mark.parametrize("kind", [Kind.IMPORT, Kind.FORK, Kind.REPAIR], ids=["import", "fork", "restore"])
 def test_a_plan_reports_a_missing_file_of_a_copied_state(kind: Kind) -> None:
     origin, client = album.opened()
-    hash, data = films.hung(client)
+    hash, data = large_files.hung(client)
     original = record(origin, "wall", "album")
-    world, store, client = films.archived(base_every_ms=DAY_MS)
+    world, store, client = large_files.archived(base_every_ms=DAY_MS)
     world.tell_system("require", {"protocol": 5 if kind is Kind.REPAIR else 4})
     store.run(1_000)
     uploads, code = {hash: album.uploaded(client, "wall", data)["upload"]}, original.code_hash.hex()
@@ -261,8 +261,8 @@ def test_a_plan_reports_a_missing_file_of_a_copied_state(kind: Kind) -> None:
     }[kind]
     client.result(kind, "wall", RESTORE_CHANNEL if kind is Kind.REPAIR else "", order, space="album")
     store.run(1_500)
-    assert plan_restore(Archive(store, films.CLUSTER.hex())).catalog.files_unarchived == 0
-    (name,) = films.names(store)
+    assert plan_restore(Archive(store, large_files.CLUSTER.hex())).catalog.files_unarchived == 0
+    (name,) = large_files.names(store)
     del store.objects[name]
-    plan = plan_restore(Archive(store, films.CLUSTER.hex()))
+    plan = plan_restore(Archive(store, large_files.CLUSTER.hex()))
     assert (plan.catalog.files_unarchived, plan.files) == (1, True)

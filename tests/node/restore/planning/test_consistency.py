@@ -23,9 +23,9 @@ from cluster.shard.archive.names import LOGS
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.model.causes import causes_in
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, decode_entry
+from tests.node.core.alarm_cluster import AnyLoader
 from tests.node.core.archiving.store import SMALL, Store
 from tests.node.core.clients.test_sends import BELL, DIARY, FULL, SPACE, Purses
-from tests.node.core.waiting import AnyLoader
 from tests.node.restore.restored import restored
 from tests.node.restore.test_restore import forget_bases
 from tests.seeds import share, tiered

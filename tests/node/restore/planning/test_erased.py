@@ -18,7 +18,7 @@ from cluster.node.restore.planning.layout import Layout
 from cluster.node.restore.restore import plan_restore
 from cluster.node.restore.verify import verify, verify_with_plan
 from cluster.raft.lineage import Lineage
-from cluster.shard.archive.erased import ErasedName, encode_erased
+from cluster.shard.archive.erasure_markers import ErasedName, encode_erased
 from cluster.shard.archive.names import BASES, ERASED, LOGS
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.map.map import MapState, Shard

@@ -10,13 +10,13 @@ from cluster.node.restore.restore import plan_restore
 from cluster.node.restore.verify import verify, verify_with_plan
 from cluster.shard.archive.names import BASES, CODE, ERASED, FILES, HINTS, IDENTITY, NODES, PACKS
 from cluster.shard.archive.objects import Upload
-from cluster.shard.archived import Archived, Backlog, LogHold
+from cluster.shard.archive_progress import Archived, Backlog, LogHold
 from cluster.tools.status.archive_findings import archive_findings
 from cluster.tools.status.status import _archive_row
 from cluster.v1.admin_pb2 import GetStatusResponse
-from tests.node.core.archiving.films import CLUSTER, archived, hung
+from tests.node.core.archiving.large_files import CLUSTER, archived, hung
 from tests.node.core.archiving.store import Store, add, leader_of, shard_of, started
-from tests.node.core.archiving.test_shelving import with_cold
+from tests.node.core.archiving.test_cold_storage import with_cold
 from tests.node.restore.restored import record, restored
 
 CHECK_MS = ArchiveConfig(every_ms=100).check_every_ms

@@ -1,0 +1,410 @@
+"""Tests that idle documents are offloaded to the archive and are loaded again on their next use."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from types import SimpleNamespace
+from typing import Any
+
+import msgspec
+import pytest
+
+from cluster.errors import Unavailable
+from cluster.foundation.session.operations import Consistency, Kind
+from cluster.ids import DocumentId, LogIndex
+from cluster.node.admin.context import EpochsRead
+from cluster.node.admin.spaces import documents
+from cluster.node.core.archiving.config import ArchiveConfig
+from cluster.node.core.archiving.pack_fetcher import PATIENCE_MS
+from cluster.node.core.config import CoreConfig
+from cluster.node.core.retention import history as old_history
+from cluster.router.grpc.admin import to_dict
+from cluster.shard.archive.names import DAY_MS, IDENTITY, PACKS, day_of
+from cluster.shard.archive.objects import Download
+from cluster.shard.archive_progress import Marks, last_before, marked
+from cluster.shard.health import HealthEvent
+from cluster.shard.model.document import STUB_FORMAT, decode_head, decode_record
+from cluster.shard.persistence.last_rows import drop_packed
+from cluster.shard.replica import ShardReplica
+from cluster.v1 import admin_pb2
+from tests.node.core.archiving.store import Store, ask, leader_of, shard_of, started, with_wrong_leader
+from tests.node.core.archiving.test_history import at_once
+from tests.node.core.tally import session_id
+from tests.node.core.world import Client, World, failure_of
+
+pytestmark = pytest.mark.slow
+
+COLD_MS = 1_000.0
+KEEP_MS = 500.0
+COLD = ArchiveConfig(every_ms=100, base_every_ms=300, cold_after_ms=COLD_MS, cold_bytes_min=0)
+
+
+@pytest.fixture(autouse=True)
+def upgraded(monkeypatch: pytest.MonkeyPatch) -> None:
+    """No older release is left in the cluster."""
+    monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
+
+
+def is_shelved(world: World, key: str) -> bool:
+    """Whether no node has the state of a document."""
+    return {decode_head(record).format for record in world.records(key)} == {STUB_FORMAT}
+
+
+def with_cold(key: str = "a", **more: object) -> tuple[World, Store, Client]:
+    """A world in which a document is in the archive: it was created, and 5 was added in a session."""
+    world, store, client = started(COLD, **more)
+    assert client.insist(Kind.SEND, key, "add", {"amount": 5}, session=session_id(1), sequence=1).failure is None
+    for _ in range(100):
+        store.run(100)
+        if is_shelved(world, key):
+            return world, store, client
+    raise AssertionError("it was never shelved")
+
+
+def test_a_document_that_nobody_uses_leaves_all_disks_and_comes_back_as_it_was() -> None:
+    world, store, client = with_cold()
+    assert store.names(PACKS)
+    repeated = ask(store, client, Kind.SEND, "a", "add", {"amount": 5}, session=session_id(1), sequence=1)
+    assert (repeated.failure, repeated.epoch, repeated.index) == (None, 1, 2)
+    added = ask(store, client, Kind.SEND, "a", "add", {"amount": 1}, session=session_id(1), sequence=2)
+    assert (added.failure, added.index) == (None, 3)
+    store.run(100)
+    assert not is_shelved(world, "a")
+    assert len(set(world.records("a"))) == 1
+
+
+def test_a_leader_with_documents_in_the_archive_can_tell_its_shard_the_time() -> None:
+    world, store, client = with_cold()
+    core = world.leader("a").core
+    replica = core.replicas[shard_of(world)]
+    applied = replica.applied
+    replica.request_tracker.propose_time(world.now_ms, world.now_ms, core._turn)
+    store.run(100)
+    assert replica.applied > applied
+    assert ask(store, client, Kind.SEND, "a", "add", {"amount": 1}).failure is None
+
+
+async def test_the_last_command_leaves_the_disks_too_and_comes_back_with_the_record(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(old_history, "EVERY_MS", 300.0)
+    world, store, client = with_cold(history_ms=KEEP_MS)
+    assert ask(store, client, Kind.CREATE, "b").failure is None
+    for _ in range(100):
+        store.run(100)
+        if is_shelved(world, "a") and is_shelved(world, "b") and not any(kept(world, "a") + kept(world, "b")):
+            break
+    assert kept(world, "a") == kept(world, "b") == [[], [], []]
+
+    # Operators read it in the archive, and the document stays there.
+    assert await read(world, store, "a") == ([2], 2)
+    assert await read(world, store, "b") == ([1], None), "this history is whole"
+    store.away = True
+    with pytest.raises(Unavailable, match="the last command of tally/a is in the archive, which cannot be read now: away"):
+        await read(world, store, "a")
+    store.away = False
+    assert is_shelved(world, "a")
+
+    for key in ("a", "b"):
+        assert ask(store, client, Kind.SEND, key, "add", {"amount": 1}).failure is None
+    store.run(100)
+    assert (kept(world, "a"), kept(world, "b")) == ([[2, 3]] * 3, [[1, 2]] * 3)
+    assert await read(world, store, "a") == ([2, 3], 2)
+    assert await read(world, store, "b") == ([1, 2], None)
+
+
+def test_a_node_that_was_away_when_a_document_came_back_gets_its_last_command_from_others(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(old_history, "EVERY_MS", 300.0)
+    world, store, client = with_cold(history_ms=KEEP_MS)
+    assert ask(store, client, Kind.CREATE, "b").failure is None
+    for _ in range(40):
+        assert ask(store, client, Kind.SEND, "b", "add", {"amount": 1}).failure is None
+    store.run(1_000)
+    assert kept(world, "a") == [[], [], []]
+    away = next(node for node in world.nodes.values() if node is not world.leader("a") and node is not client.node)
+    away.crash()
+    monkeypatch.setattr(old_history, "EVERY_MS", 1e9)
+    assert ask(store, client, Kind.SEND, "a", "add", {"amount": 1}).failure is None
+    before = away.core.replicas[shard_of(world)].cache.generation
+    for _ in range(300):  # the logs are cut
+        assert ask(store, client, Kind.SEND, "b", "add", {"amount": 1}).failure is None
+    away.boot()
+    store.run(1_000)
+    assert not away.core.replicas[shard_of(world)].incomplete
+    assert away.core.replicas[shard_of(world)].cache.generation > before, "it got a snapshot"
+    assert kept(world, "a") == [[2, 3]] * 3
+
+
+@pytest.mark.parametrize(("kind", "left"), [(Kind.SEND, [3, 4]), (Kind.READ, [3])], ids=["changed", "read"])
+def test_a_node_that_was_away_for_an_erasure_and_when_the_document_came_back_erases_too(kind: Kind, left: list[int]) -> None:
+    """After its first snapshot only the archive had the erasure. After the second, that was older than what it asked for."""
+    world, store, client = started(COLD)
+    assert ask(store, client, Kind.SEND, "a", "add", {"amount": 5}).failure is None
+    assert ask(store, client, Kind.CREATE, "b").failure is None
+    store.run(100)
+    away = next(node for node in world.nodes.values() if node is not world.leader("a") and node is not client.node)
+
+    def come_back() -> None:
+        before = away.core.replicas[shard_of(world)].cache.generation
+        for _ in range(300):  # the logs are cut
+            assert ask(store, client, Kind.SEND, "b", "add", {"amount": 1}).failure is None
+        away.boot()
+        store.run(1_000)
+        assert not away.core.replicas[shard_of(world)].incomplete
+        assert away.core.replicas[shard_of(world)].cache.generation > before, "it got a snapshot"
+
+    store.run(300)
+    world.cut_off(away.name)  # it hangs. While it is gone, nothing is shelved
+    order = {"reason": "she asked for it", "history": True}
+    assert ask(store, client, Kind.ERASE, "a", "", order, principal="root@acme").failure is None
+    for _ in range(100):
+        store.run(100)
+        if is_shelved(world, "a"):
+            break
+    for node in world.others(away):
+        replica = node.core.replicas[shard_of(world)]
+        assert drop_packed(replica.cache, replica.stored.history, DocumentId("tally", "a"), node.core._turn.batch)
+    away.crash(lose_unsynced=False)
+    world.reconnect()
+    come_back()
+    away.crash(lose_unsynced=False)
+    used = ("add", {"amount": 1}) if kind is Kind.SEND else ()
+    assert ask(store, client, kind, "a", *used).failure is None
+    come_back()
+    assert kept(world, "a") == [left] * 3
+
+
+def kept(world: World, key: str) -> list[list[int]]:
+    """The indexes of a document's commands on each disk."""
+    found, document = [], DocumentId("tally", key)
+    for node in world.nodes.values():
+        history = node.core.replicas[shard_of(world)].stored.history
+        rows = history.read(document, 1, history.earliest_index(document, 1) or 0, 1_000)
+        found.append([first + place for first, count, _ in rows for place in range(count)])
+    return found
+
+
+async def read(world: World, store: Store, key: str) -> tuple[list[int], int | None]:
+    """What an operator is told of a history: the indexes of its commands, and that of the record with which it begins."""
+
+    async def read_archive(question: Callable[[Store], object]) -> object:
+        if store.away:
+            raise Unavailable("away")
+        return question(store)
+
+    node = leader_of(world, shard_of(world))
+    code = SimpleNamespace(run_long=at_once)
+    context: Any = SimpleNamespace(
+        core=node.core, engine=node.engine, cluster_id="", code=code, read_archive=read_archive, histories=EpochsRead()
+    )
+    named = {"space": "tally", "key": key}
+    request = to_dict(admin_pb2.ReadHistoryRequest(document=named, with_record=True))
+    answer = await documents.read_history(context, request)
+    begins = decode_record(answer["record"]).index if answer["record"] else None
+    return [command["position"]["index"] for command in answer["commands"]], begins
+
+
+def test_operations_wait_for_a_record_in_their_order() -> None:
+    _, store, client = with_cold()
+    numbers = [client.submit(Kind.SEND, "a", "add", {"amount": 1}) for _ in range(3)]
+    read = client.submit(Kind.READ, "a", consistency=Consistency.LINEARIZABLE)
+    store.run(300)
+    assert [client.replies[number][0].index for number in numbers] == [3, 4, 5]
+    assert client.replies[read][0].failure is None
+
+
+def test_while_the_archive_is_away_who_waits_is_told_so_and_nothing_changes() -> None:
+    world, store, client = with_cold()
+    store.away = True
+    failure = failure_of(ask(store, client, Kind.SEND, "a", "add", {"amount": 1}))
+    assert (failure.reason, failure.applied, failure.retryable) == ("UNAVAILABLE", "no", True)
+    assert "away" in failure.message
+    assert is_shelved(world, "a")
+    store.away = False
+    assert ask(store, client, Kind.SEND, "a", "add", {"amount": 1}).index == 3
+
+
+def test_a_silent_archive_is_not_waited_for_longer_than_five_seconds() -> None:
+    world, _, client = with_cold()
+    asked_ms = world.now_ms
+    failure = client.call(Kind.READ, "a", consistency=Consistency.LINEARIZABLE).failure  # the store is not asked here
+    assert failure is not None
+    assert (failure.reason, failure.applied) == ("UNAVAILABLE", "no")
+    assert PATIENCE_MS <= world.now_ms - asked_ms < PATIENCE_MS + 500
+
+
+def test_a_request_that_hangs_does_not_hold_up_the_next_one() -> None:
+    world, store, client = with_cold()
+    assert client.call(Kind.SEND, "a", "add", {"amount": 1}).failure is not None
+    hanging = world.leader("a").core.archiver.take_downloads()
+    assert ask(store, client, Kind.SEND, "a", "add", {"amount": 1}).index == 3
+    assert sum(each.name.startswith(PACKS) for each in hanging) == 1
+
+
+def test_a_document_stays_on_the_disks_until_its_pack_can_be_read() -> None:
+    world, store, client = started(COLD)
+    store.unreadable = lambda name: name.startswith(PACKS)
+    store.run(3 * COLD_MS)
+    assert store.names(PACKS)
+    assert not is_shelved(world, "a")
+    assert client.call(Kind.SEND, "a", "add", {"amount": 1}).failure is None
+
+
+@pytest.mark.parametrize("lacks_id", ["before", "after"])
+def test_a_document_stays_on_the_disks_if_the_store_changes_while_its_pack_is_read(
+    lacks_id: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world, store, _ = started(COLD)
+    content = store._content
+
+    def from_changing_store(wanted: Download) -> object:
+        if not wanted.name.startswith(PACKS) or wanted.name not in store.objects:
+            return content(wanted)
+        phase = "before"
+
+        def read(name: str) -> bytes:
+            nonlocal phase
+            if name != IDENTITY:
+                phase = "after"
+            elif phase == lacks_id:
+                raise Unavailable("the store has no id")
+            return store.read(name)
+
+        try:
+            return wanted.read(SimpleNamespace(read=read))
+        except Unavailable as error:
+            return error
+
+    monkeypatch.setattr(store, "_content", from_changing_store)
+    store.run(3 * COLD_MS)
+    assert store.names(PACKS)
+    assert not is_shelved(world, "a")
+    monkeypatch.setattr(store, "_content", content)
+    store.run(2 * COLD_MS)
+    assert is_shelved(world, "a")
+
+
+def test_nothing_is_left_to_the_archive_while_a_node_has_none_and_could_lead() -> None:
+    world, store, client = started(COLD)
+    other = next(node for node in world.nodes.values() if node is not world.leader("a") and node is not client.node)
+    other.crash()
+    world.core = CoreConfig()
+    other.boot()
+    store.run(4 * COLD_MS)
+    assert store.bases()
+    assert not is_shelved(world, "a")
+
+
+def test_a_node_without_an_archive_says_what_it_lacks() -> None:
+    world, _, _ = with_cold()
+    world.core = CoreConfig()
+    world.restart_all()
+    world.run_until(world.settled)
+    failure = failure_of(world.client().call(Kind.SEND, "a", "add", {"amount": 1}))
+    assert (failure.reason, failure.applied) == ("UNAVAILABLE", "no")
+    assert "set the same `archive` on all nodes" in failure.message
+
+
+def test_nodes_that_start_again_and_every_follower_know_where_a_record_is() -> None:
+    world, store, client = with_cold()
+    follower = next(node for node in world.nodes.values() if node is not world.leader("a"))
+    stale = ask(store, world.client(follower.name), Kind.READ, "a", consistency=Consistency.ANY)
+    assert (stale.failure, stale.index) == (None, 2)
+    for _ in range(100):
+        store.run(100)
+        if is_shelved(world, "a"):
+            break
+    listed = client.call(Kind.LIST, "", payload=b"").payload
+    assert msgspec.json.decode(listed)["documents"] == [{"key": "a", "epoch": 1, "index": 2}]
+    world.restart_all()
+    world.run_until(world.settled)
+    world.run_until(lambda: is_shelved(world, "a"))
+    failures = [ask(store, world.client(), Kind.CREATE, "a").failure]
+    store.run(100)
+    failures.append(ask(store, world.client(), Kind.CREATE, "a").failure)
+    assert [failure.reason for failure in failures if failure] == ["UNAVAILABLE", "DOCUMENT_EXISTS"]
+
+
+def test_a_leader_with_a_wrong_clock_names_packs_by_the_day_of_its_shard() -> None:
+    """A pack that looks a year old is deleted at once, unless a base names it. No disk has its documents then."""
+    world, store, client = with_wrong_leader(COLD, -365 * DAY_MS)
+    store.run(3 * COLD_MS)
+    assert world.leader("a") is client.node
+    assert is_shelved(world, "a")
+    assert {name.split("/")[1] for name in store.names(PACKS)} == {day_of(world.wall_ms)}
+
+
+def test_documents_leave_the_disks_after_a_base_was_begun_by_clocks_that_were_ahead() -> None:
+    """The mark of that base took the place of all later ones, until its time had come."""
+    marks: Marks = ()
+    for index, at_ms in enumerate([0, 365 * DAY_MS, *range(DAY_MS, 9 * DAY_MS, DAY_MS)], 1):
+        marks = marked(marks, at_ms, LogIndex(index), 3 * DAY_MS)
+    assert last_before(marks, 5 * DAY_MS) == 7
+
+
+def test_a_watch_whose_document_has_just_come_back_ends_with_its_gateway() -> None:
+    """It waited behind an entry in flight, in a shard that did not count as watched. Then it was opened for nobody."""
+    world, store, _ = with_cold()
+    leader = world.leader("a")
+    replica, gateway = leader.core.replicas[shard_of(world)], world.others(leader)[0]
+    other = next(key for key in "bcdefgh" if world.shard_of(key) == replica.id)
+    world.client(gateway.name).submit(Kind.WATCH, "a")
+    while replica.raft.commit_index == replica.raft.last_index:
+        store.run(1)
+    world.client(leader.name).submit(Kind.CREATE, other)
+    world.run_until(lambda: not replica.request_tracker.cold_storage)
+    gateway.crash()
+    store.run(500)
+    assert len(replica.fanout) == 0
+
+
+def test_who_waits_for_a_document_is_answered_by_a_leader_that_is_unwell_when_it_comes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It left that to the end of its leadership, but nobody took over."""
+    monkeypatch.setattr(ShardReplica, "hand_over", lambda *_: None)
+    world, store, client = with_cold()
+    core = world.leader("a").core
+    replica = core.replicas[shard_of(world)]
+    number = client.submit(Kind.SEND, "a", "add", {"amount": 1})
+    world.run(100)
+    replica.found_diverged("it differs", DocumentId("tally", "b"), core._turn)
+    store.run(100)
+    replica.health = replica.health.after(HealthEvent.DIVERGENCE_HEALED)
+    core.replica_changed(replica, world.now_ms)
+    store.run(PATIENCE_MS)
+    assert number in client.replies
+    assert ask(store, client, Kind.SEND, "a", "add", {"amount": 1}).failure is None
+
+
+@pytest.mark.parametrize("asked_before", [False, True])
+def test_who_waits_for_a_document_is_answered_by_a_leader_with_a_full_disk(asked_before: bool) -> None:
+    """The record could not be logged, so readers heard nothing until there was room."""
+    world, store, client = with_cold()
+    core = world.leader("a").core
+    number = client.submit(Kind.READ, "a")
+    if asked_before:
+        world.run(100)
+    core.set_room("full", world.now_ms)
+    store.run(500)
+    assert number in client.replies
+    assert failure_of(client.replies[number][0]).retryable
+    core.set_room("", world.now_ms)
+    assert ask(store, client, Kind.READ, "a").failure is None
+
+
+@pytest.mark.parametrize("packed_before", [False, True])
+def test_a_cold_document_can_be_read_at_a_leader_whose_disk_is_too_full_to_shelve_it(packed_before: bool) -> None:
+    """It was still on the disks. But it counted as leaving them, and its readers waited until there was room."""
+    world, store, client = started(COLD)
+    core = world.leader("a").core
+    for _ in range(500):
+        store.run(10)
+        if core.replicas[shard_of(world)].archive.archived.marks and (store.names(PACKS) or not packed_before):
+            break
+    assert not is_shelved(world, "a")
+    core.set_room("full", world.now_ms)
+    store.run(2 * COLD_MS)
+    assert ask(store, client, Kind.READ, "a").failure is None
+    core.set_room("", world.now_ms)
+    assert ask(store, client, Kind.SEND, "a", "add", {"amount": 1}).failure is None
+    store.run(3 * COLD_MS)
+    assert is_shelved(world, "a")
