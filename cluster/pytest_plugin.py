@@ -49,7 +49,7 @@ _SEED: Final = pytest.StashKey[int]()
 _FINDER: Final = pytest.StashKey[Any]()
 
 
-class _AsWritten(MetaPathFinder):
+class _NoRewriteFinder(MetaPathFinder):
     """An import finder that exempts Moot's modules from pytest's assertion rewriting.
 
     pytest rewrites every module in a plugin's distribution, which for Moot takes longer than most tests.
@@ -60,7 +60,7 @@ class _AsWritten(MetaPathFinder):
         return PathFinder.find_spec(name, path, target) if name.startswith(f"{PACKAGE}.") else None
 
 
-_AS_WRITTEN: Final = _AsWritten()
+_AS_WRITTEN: Final = _NoRewriteFinder()
 
 
 class Simulate:

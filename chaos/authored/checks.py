@@ -74,7 +74,7 @@ def check(test: Chaos[Any], checks: Sequence[Callable[..., None]], *given: Any) 
             raise blamed(each.__name__, error) from error
 
 
-class Answered(NamedTuple):
+class WorkerResponse(NamedTuple):
     """A worker's response to an ask: either a value, or in `refused` the reason for declining."""
 
     value: Any
@@ -88,23 +88,23 @@ class Answered(NamedTuple):
         return f"declines: {self.refused}" if self.refused else f"answers {self.value!r}"
 
 
-def answer_of(test: Chaos[Any], worker: Worker, request: Any, ask: str) -> Answered | None:
+def answer_of(test: Chaos[Any], worker: Worker, request: Any, ask: str) -> WorkerResponse | None:
     """Call a worker for the ask with the ID `ask`. Returns None if it does not respond. Raises Violation if it fails."""
     name = f"worker {worker.principal}"
     try:
         with repeatable(lambda: name):
-            return Answered(worker.function(test, request, *([ask] if worker.takes_id else [])))
+            return WorkerResponse(worker.function(test, request, *([ask] if worker.takes_id else [])))
     except Violation:
         raise
     except Silent:
         return None
     except End as end:
-        return Answered(None, str(end) or "no answer available")
+        return WorkerResponse(None, str(end) or "no answer available")
     except Exception as error:
         raise blamed(name, error) from error
 
 
-def give(worker: Worker, ask: Asked, answer: Answered) -> None:
+def give(worker: Worker, ask: Asked, answer: WorkerResponse) -> None:
     """Submit a worker's response. A refusal by the document is ignored. Raises Violation if the payload is invalid."""
     try:
         if answer.refused:

@@ -11,7 +11,7 @@ from chaos.authored.code import versions_of
 from cluster.chaos.declaration import Chaos, Declaration
 
 
-class Reached:
+class ChaosCoverage:
     """The coverage accumulated over the runs of a chaos test.
 
     messages: the channels and HTTP routes on which a message took effect.

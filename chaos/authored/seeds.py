@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from chaos.authored.coverage import Reached
+from chaos.authored.coverage import ChaosCoverage
 from chaos.authored.loading import load_test
 from chaos.authored.report import Failure
 from chaos.checkers.violation import Violation
@@ -17,7 +17,7 @@ def draw_test(place: str, seed: int) -> Scenario:
     return draw_authored(seed, plan_of(load_test(place), seed))
 
 
-def run_seed(declaration: Declaration, seed: int, reached: Reached | None = None) -> Failure | None:
+def run_seed(declaration: Declaration, seed: int, reached: ChaosCoverage | None = None) -> Failure | None:
     """Run one seed of a test. Returns the failure, if any, and adds the run's coverage to `reached`."""
     broken: list[Violation] = []
     outcome = run(draw_authored(seed, plan_of(declaration, seed)), on_violation=broken.append)

@@ -16,7 +16,7 @@ import msgspec
 
 from chaos.authored.checks import check, fail_handler, made
 from chaos.authored.code import route_of, spaces_of, versions_of
-from chaos.authored.coverage import Reached
+from chaos.authored.coverage import ChaosCoverage
 from chaos.authored.effects import effect_in, settle
 from chaos.authored.handlers import handler_of
 from chaos.authored.payloads import operation_of
@@ -25,7 +25,7 @@ from chaos.authored.steps import (
     AFTERWARDS_MS,
     LASTS_MS,
     QUIET_MS,
-    Pauses,
+    IdlePeriods,
     Step,
     Task,
     draw_deployments,
@@ -33,8 +33,8 @@ from chaos.authored.steps import (
     end,
     source_of,
 )
-from chaos.authored.timer_queue import Timetable
-from chaos.authored.workers import Told, Workers
+from chaos.authored.timer_queue import TimerQueue
+from chaos.authored.workers import OnReply, Workers
 from chaos.checkers.violation import Violation
 from chaos.sim.guard import sealed
 from cluster.chaos.actor import DONE, Actor, Call, Run
@@ -58,7 +58,7 @@ LOSS: Final = 0.05
 """Probability that an actor loses its connection before its step."""
 
 
-def run(declaration: Declaration, seed: int, reached: Reached | None = None) -> Failure | None:
+def run(declaration: Declaration, seed: int, reached: ChaosCoverage | None = None) -> Failure | None:
     """Run one seed. Returns the failure, if any, and adds the run's coverage to `reached`."""
     with sealed():
         try:
@@ -100,18 +100,18 @@ class _Run:
             Visitor.create(self.simulation.visitor(creator), **declaration.create)
         except (ClusterError, Refused) as error:
             raise Violation("create", f"{type(error).__name__}: {error}") from error
-        timetable = Timetable(lambda: self.simulation.node.now_ms)
+        timetable = TimerQueue(lambda: self.simulation.node.now_ms)
         place = self.simulation.document
         self._workers = Workers(self._test, declaration, place, timetable, self._submit, self._note_of, seed)
         self._answering = False
         self.simulation.answering = self
         self.simulation.node.on_command = self._before
         self._began = self.simulation.now
-        self._pauses = Pauses(seed)
+        self._pauses = IdlePeriods(seed)
         self._deployments = draw_deployments(seed, len(declaration.later))
         self.calls: list[Call] = []
         self.route_of = partial(route_of, declaration)
-        self._seats = [_Seat(self, self.simulation.visitor(who)) for who in declaration.actors]
+        self._seats = [_ActorDriver(self, self.simulation.visitor(who)) for who in declaration.actors]
 
     def go(self) -> None:
         """Execute the steps until one fails, then run the `eventually` checks."""
@@ -150,19 +150,19 @@ class _Run:
         passed_ms = at_ms + self._declaration.lasts_ms * self._pauses.share(at_ms)
         self.simulation.advance_to(self._began + timedelta(milliseconds=passed_ms))
 
-    def _submit(self, who: str, payload: bytes, key: bytes, told: Told) -> None:
+    def _submit(self, who: str, payload: bytes, key: bytes, told: OnReply) -> None:
         """See `chaos.authored.workers.Submit`."""
         reply = self.simulation.visitor(who)._reply(Kind.ANSWER, "", payload)
         told(None if reply.failure is None else error_of(reply.failure))
 
     @property
     def due(self) -> datetime | None:
-        """See `cluster.simulate.workers.Answering`."""
+        """See `cluster.simulate.workers.WorkerDriver`."""
         due_ms = self._workers.timetable.due_ms
         return None if math.isinf(due_ms) or self.failure is not None else EPOCH + timedelta(milliseconds=due_ms)
 
     def run(self) -> bool:
-        """See `cluster.simulate.workers.Answering`."""
+        """See `cluster.simulate.workers.WorkerDriver`."""
         if self._answering or self.failure is not None:
             return False
         self._answering = True
@@ -262,7 +262,7 @@ class _Run:
         self._log.append(f"{moment(passed_ms)}  {what}")
 
 
-class _Seat:
+class _ActorDriver:
     """The driver of one actor (a simulated user) in a chaos run on a single simulated node.
 
     It implements `cluster.chaos.actor.Seat` on top of `simulate()`.

@@ -57,7 +57,7 @@ def draw_deployments(seed: int, versions: int) -> list[float]:
     return sorted(round(source.uniform(0.1, 0.9) * LASTS_MS, 1) for _ in range(versions))
 
 
-class Pauses:
+class IdlePeriods:
     """The idle periods that stretch a short chaos run to the duration that its test declares.
 
     The extra time passes in a few pauses of widely varying length, during which no actor acts. This interleaves timers with

@@ -11,7 +11,7 @@ _AT_ONCE_MS: Final = 0.01
 """The tolerance for comparing times, which are sums of floats."""
 
 
-class Timetable:
+class TimerQueue:
     """A timer queue that implements `Clock` for simulated event loops, using the simulated document's clock.
 
     now_ms: returns the document's time, in Unix milliseconds.

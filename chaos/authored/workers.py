@@ -25,7 +25,7 @@ from chaos.authored.checks import answer_of, repeatable
 from chaos.authored.payloads import decoded, encoded
 from chaos.authored.report import in_one_line
 from chaos.authored.steps import TWICE
-from chaos.authored.timer_queue import Timetable
+from chaos.authored.timer_queue import TimerQueue
 from chaos.checkers.violation import Violation
 from chaos.sim.event_loop import SimulatedLoop
 from cluster.chaos.declaration import Chaos, Declaration, Worker
@@ -34,7 +34,7 @@ from cluster.documents.handlers.context import EPOCH
 from cluster.documents.runtime import OpenAsk
 from cluster.errors import ClusterError, InvalidPayload, TooLarge
 from cluster.ids import DocumentId, Principal
-from cluster.workers.attempts import Question, attempt, chosen
+from cluster.workers.attempts import DispatchedAsk, attempt, chosen
 from cluster.workers.calls import call
 from cluster.workers.functions import Ask, Function
 from cluster.workers.in_memory import AnsweringBackend
@@ -50,7 +50,7 @@ LATE: Final = 0.1
 """The probability that a function's answer is delayed until the deadline, if the run lasts that long."""
 REPLACE: Final = "replace it with a fake in the test, as in `shop.workers.provider = Provider()`, so that runs are reproducible"
 
-Told = Callable[[ClusterError | None], None]
+OnReply = Callable[[ClusterError | None], None]
 
 
 class Submit(Protocol):
@@ -59,7 +59,7 @@ class Submit(Protocol):
     Its argument `told` is called when the answer has been processed, with the error or with None on success.
     """
 
-    def __call__(self, who: str, payload: bytes, key: bytes, told: Told) -> None: ...
+    def __call__(self, who: str, payload: bytes, key: bytes, told: OnReply) -> None: ...
 
 
 class Workers:
@@ -75,7 +75,7 @@ class Workers:
         test: Chaos[Any],
         declaration: Declaration,
         document: DocumentId,
-        timetable: Timetable,
+        timetable: TimerQueue,
         submit: Submit,
         note: Callable[[str, str], None],
         seed: int,
@@ -90,8 +90,8 @@ class Workers:
         served: dict[str, list[Function[..., Any]]] = {}
         for function in declaration.functions:
             served.setdefault(function.principal, []).append(_in_one_thread(function))
-        self._served = [_Served(self, *each) for each in served.items()]
-        answering: list[_Played | _Served] = [_Played(self, worker) for worker in declaration.workers]
+        self._served = [_WorkerProcess(self, *each) for each in served.items()]
+        answering: list[_MockWorker | _WorkerProcess] = [_MockWorker(self, worker) for worker in declaration.workers]
         self._all = [(Principal.parse(each.principal), each) for each in (*answering, *self._served)]
 
     @property
@@ -128,7 +128,7 @@ class Workers:
         self._planned += 1
         self.timetable.after(delay_ms, "call", planned)
 
-    def send(self, who: str, payload: bytes, source: random.Random, told: Told = lambda error: None) -> None:
+    def send(self, who: str, payload: bytes, source: random.Random, told: OnReply = lambda error: None) -> None:
         """Send an answer. An invalid payload raises Violation later, from a timer, because here it would pass for a function's
         error.
         """
@@ -152,7 +152,7 @@ class Workers:
             each.loop.end_now()
 
 
-class _Played:
+class _MockWorker:
     """A mock worker in a chaos test, which answers one principal's asks by calling an `@answers` method of the test."""
 
     def __init__(self, workers: Workers, worker: Worker) -> None:
@@ -173,7 +173,7 @@ class _Played:
 
 
 @dataclass(frozen=True, slots=True)
-class _Work:
+class _AskState:
     """An ask for which a @worker function has been called.
 
     source: the random number generator for the ask's faults.
@@ -185,7 +185,7 @@ class _Work:
     first: datetime
 
 
-class _Served(AnsweringBackend):
+class _WorkerProcess(AnsweringBackend):
     """A simulated worker process that runs one principal's @worker functions. It implements `TaskBackend`."""
 
     def __init__(self, workers: Workers, principal: str, functions: list[Function[..., Any]]) -> None:
@@ -194,7 +194,7 @@ class _Served(AnsweringBackend):
         self._workers = workers
         self._functions = functions
         self.ledger = Ledger()
-        self._work: dict[str, _Work] = {}
+        self._work: dict[str, _AskState] = {}
         self._source = random.Random(f"{workers.seed}/{principal}")
 
     def _run(self, action: Callable[[], None]) -> None:
@@ -207,9 +207,9 @@ class _Served(AnsweringBackend):
             request = decoded(ask.request)
             if not ask.is_undo and chosen(self._functions, request) is None:
                 raise Violation(f"worker {self.principal}", f"no @worker function of the test accepts this request: {request}")
-            work = self._work.setdefault(ask.id, _Work(ask, source, self.now()))
+            work = self._work.setdefault(ask.id, _AskState(ask, source, self.now()))
             tried = Ask(ask.id, self._workers.document, EPOCH + timedelta(milliseconds=ask.due_ms), number)
-            self.loop.begin(attempt(self._functions, Question(tried, request, self.now() - work.first), self))
+            self.loop.begin(attempt(self._functions, DispatchedAsk(tried, request, self.now() - work.first), self))
 
     # -- TaskBackend -------------------------------------------------------------------------------------------------
 

@@ -20,7 +20,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from chaos.bench.measuring import RunFailed, Say
+from chaos.bench.measuring import ProgressCallback, RunFailed
 from chaos.live.processes import LiveCluster
 from chaos.sim.documents import score
 from cluster.client import Client, Counted
@@ -35,7 +35,9 @@ CHANGED: Final = 100
 """The number of documents that keep changing during the queries."""
 
 
-async def bench_aggregate(folder: Path, say: Say, *, documents: int, shards: int, seconds: float) -> dict[str, Any]:
+async def bench_aggregate(
+    folder: Path, say: ProgressCallback, *, documents: int, shards: int, seconds: float
+) -> dict[str, Any]:
     """Run the benchmark in an empty directory. Raises RunFailed if the aggregate is wrong."""
     async with LiveCluster(folder / "moot", NODES, shards=shards) as live:
         await live.deploy(SPACE, Path(score.__file__))
@@ -79,7 +81,7 @@ async def _each(count: int, act: Callable[[int], Any]) -> None:
     await asyncio.gather(*(work() for _ in range(IN_FLIGHT)))
 
 
-async def _disturbed(live: LiveCluster, client: Client, documents: int, seconds: float, say: Say) -> list[float]:
+async def _disturbed(live: LiveCluster, client: Client, documents: int, seconds: float, say: ProgressCallback) -> list[float]:
     """Query repeatedly while documents change, a shard is split and a node is killed. Returns the latencies."""
 
     async def change() -> None:

@@ -17,7 +17,7 @@ import grpc
 from grpc import aio
 
 from chaos.bench import h2load
-from chaos.bench.h2load import Shape
+from chaos.bench.h2load import Concurrency
 from chaos.bench.load import KEY_PREFIX, PRINCIPAL, SPACE, payload
 from chaos.bench.measuring import RunFailed
 from cluster.v1 import documents_pb2 as wire
@@ -38,9 +38,9 @@ def load_moot(port: int, in_flight: int, seconds: float) -> dict[str, Any]:
             index: int = read(wire.ReadRequest(document=document), metadata=tuple(METADATA.items())).position.index
             return index
 
-        requests = h2load.requests_for(seconds, port, f"{SERVICE}/Send", request, Shape.of(in_flight), METADATA)
+        requests = h2load.requests_for(seconds, port, f"{SERVICE}/Send", request, Concurrency.of(in_flight), METADATA)
         before = position()
-        load = h2load.run(port, f"{SERVICE}/Send", request, Shape.of(in_flight), requests, METADATA)
+        load = h2load.run(port, f"{SERVICE}/Send", request, Concurrency.of(in_flight), requests, METADATA)
         verified = position() - before
     if verified != requests or load.succeeded != requests:
         raise RunFailed(f"sent {requests} messages, h2load saw {load.succeeded} succeed, the document got {verified}")
@@ -50,8 +50,8 @@ def load_moot(port: int, in_flight: int, seconds: float) -> dict[str, Any]:
 def load_echo(port: int, in_flight: int, seconds: float) -> dict[str, Any]:
     """Apply the same load as `load_moot` to the echo server."""
     request = payload()
-    requests = h2load.requests_for(seconds, port, ECHO, request, Shape.of(in_flight), METADATA)
-    return asdict(h2load.run(port, ECHO, request, Shape.of(in_flight), requests))
+    requests = h2load.requests_for(seconds, port, ECHO, request, Concurrency.of(in_flight), METADATA)
+    return asdict(h2load.run(port, ECHO, request, Concurrency.of(in_flight), requests))
 
 
 @contextmanager

@@ -18,7 +18,7 @@ from unittest.mock import patch
 
 import psutil
 
-from chaos.bench.measuring import Say, cpu_s, do_job, generate
+from chaos.bench.measuring import ProgressCallback, cpu_s, do_job, generate
 from chaos.live.processes import LiveCluster
 from cluster.client import Client, connect
 from cluster.client.connection.driver import Connection
@@ -76,7 +76,7 @@ class Report:
     unanswered: int
 
 
-async def bench_crowd(folder: Path, say: Say, *, users: int, rounds: int) -> dict[str, Any]:
+async def bench_crowd(folder: Path, say: ProgressCallback, *, users: int, rounds: int) -> dict[str, Any]:
     """Run the benchmark in an empty directory. Returns a report for each multiplexing mode."""
     found: dict[str, Any] = {"users": users, "rounds": rounds}
     async with LiveCluster(folder, 3) as live:

@@ -28,7 +28,7 @@ import grpc
 import psutil
 
 from chaos.bench import h2load
-from chaos.bench.h2load import Load, Shape
+from chaos.bench.h2load import Concurrency, Load
 from chaos.bench.measuring import RunFailed, cpu_s
 from cluster.tools.local.ports import choose_ports
 
@@ -281,7 +281,7 @@ class EtcdCluster:
 
         Raises EtcdFailed if a request was not applied exactly once.
         """
-        shape = Shape.of(in_flight)
+        shape = Concurrency.of(in_flight)
         leader = self.leader()
         key = f"bench-{in_flight}".encode()
         request = encode_put(key, b"v" * value_bytes)

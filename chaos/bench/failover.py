@@ -31,7 +31,7 @@ from grpc import aio
 
 from chaos.bench.etcd import MOVE_LEADER, PUT, EtcdCluster, encode_id, encode_put
 from chaos.bench.load import PRINCIPAL, SPACE, payload
-from chaos.bench.measuring import RunFailed, Say, machine, pauses
+from chaos.bench.measuring import ProgressCallback, RunFailed, machine, pauses
 from chaos.live.processes import LiveCluster, NotReached, until
 from chaos.live.tasks import meanwhile
 from cluster.tools.local.examples import example
@@ -130,7 +130,7 @@ class Writers:
 
 
 async def bench_failover(
-    folder: Path, say: Say, *, kills: int, kinds: tuple[str, ...], etcd: bool, seed: int | None
+    folder: Path, say: ProgressCallback, *, kills: int, kinds: tuple[str, ...], etcd: bool, seed: int | None
 ) -> dict[str, Any]:
     """Run the benchmark in an empty directory, with `kills` events of each kind. `seed` determines their timing.
 
@@ -162,7 +162,12 @@ async def bench_failover(
 
 
 async def _measure(
-    contender: Contender, say: Say, kills: int, kinds: tuple[str, ...], source: random.Random, found: dict[str, Any]
+    contender: Contender,
+    say: ProgressCallback,
+    kills: int,
+    kinds: tuple[str, ...],
+    source: random.Random,
+    found: dict[str, Any],
 ) -> None:
     writers = Writers(contender)
     try:

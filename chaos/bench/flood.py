@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from chaos.bench.load import payload
-from chaos.bench.measuring import Say
+from chaos.bench.measuring import ProgressCallback
 from chaos.bench.send import load
 from chaos.live.processes import LiveCluster
 from cluster.client import connect
@@ -35,7 +35,9 @@ LEAD_S: Final = 1.5
 PATIENT: Final = Settings(operation_timeout_ms=120_000)
 
 
-async def bench_flood(folder: Path, say: Say, *, others: int, seconds: float, repeat: int, limit: int) -> dict[str, Any]:
+async def bench_flood(
+    folder: Path, say: ProgressCallback, *, others: int, seconds: float, repeat: int, limit: int
+) -> dict[str, Any]:
     """Run the benchmark in an empty directory. `limit` is in operations per second, or 0 to derive it. Raises RunFailed."""
     runs: dict[str, list[float]] = {"alone": [], "limited": [], "unlimited": []}
     floods: dict[str, list[float]] = {"limited": [], "unlimited": []}

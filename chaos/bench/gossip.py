@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, Final, Protocol
 
 from chaos.bench.h2load import require
-from chaos.bench.measuring import Say, machine, pauses
+from chaos.bench.measuring import ProgressCallback, machine, pauses
 from chaos.live.processes import LiveCluster, until
 from cluster.errors import ClusterError
 from cluster.tools.local.ports import choose_ports
@@ -42,7 +42,7 @@ class Contender(Protocol):
     async def seen(self, observer: int, *, alive: bool) -> set[int]: ...
 
 
-async def bench_gossip(folder: Path, say: Say, *, rounds: int, serf: bool, seed: int | None) -> dict[str, Any]:
+async def bench_gossip(folder: Path, say: ProgressCallback, *, rounds: int, serf: bool, seed: int | None) -> dict[str, Any]:
     """Run the benchmark in an empty directory. `seed` determines which members are killed, and when.
 
     Raises NotReached or ToolMissing.
@@ -63,7 +63,7 @@ async def bench_gossip(folder: Path, say: Say, *, rounds: int, serf: bool, seed:
     return found
 
 
-async def _measure(contender: Contender, say: Say, rounds: int, source: random.Random) -> dict[str, Any]:
+async def _measure(contender: Contender, say: ProgressCallback, rounds: int, source: random.Random) -> dict[str, Any]:
     times_ms = []
     for number in range(1, rounds + 1):
         await until(lambda: _all_alive(contender), f"all of {contender.name} alive", DEAD_WITHIN_S)

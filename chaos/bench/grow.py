@@ -31,7 +31,7 @@ from typing import Any, Final
 
 from chaos.bench.idle import quiet
 from chaos.bench.load import KEY_PREFIX, SPACE
-from chaos.bench.measuring import Say
+from chaos.bench.measuring import ProgressCallback
 from chaos.bench.send import load
 from chaos.live.processes import LiveCluster, until
 from cluster.client import Client
@@ -73,12 +73,20 @@ GROWING: Final = (
 )
 """Measurements for which the ratio of the last step to the first is reported."""
 
-Created = Callable[[int], None]
+OnCreated = Callable[[int], None]
 """Called with the number of documents that exist."""
 
 
 async def bench_grow(
-    folder: Path, say: Say, *, documents: int, shards: int, active: int, seconds: float, create_s: float, created: Created
+    folder: Path,
+    say: ProgressCallback,
+    *,
+    documents: int,
+    shards: int,
+    active: int,
+    seconds: float,
+    create_s: float,
+    created: OnCreated,
 ) -> dict[str, Any]:
     """Run the benchmark in an empty directory.
 
@@ -144,7 +152,7 @@ class _Cluster:
     stored: the number of documents created, excluding those that the benchmark keeps active.
     """
 
-    def __init__(self, live: LiveCluster, active: int, seconds: float, created: Created) -> None:
+    def __init__(self, live: LiveCluster, active: int, seconds: float, created: OnCreated) -> None:
         self._live = live
         self._active = active
         self._seconds = seconds
@@ -180,7 +188,7 @@ class _Cluster:
             if self.stored % REPORT_EVERY == 0:
                 self._created(self.documents)
 
-    async def measure(self, say: Say) -> dict[str, Any]:
+    async def measure(self, say: ProgressCallback) -> dict[str, Any]:
         """Measure one step. Waits first until the nodes have finished their work after creating documents."""
         live = self._live
         await quiet(live, say, self._seconds)

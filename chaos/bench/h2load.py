@@ -30,7 +30,7 @@ class ToolMissing(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Shape:
+class Concurrency:
     """The concurrency of an h2load run: `clients` connections with `streams` concurrent requests each."""
 
     clients: int
@@ -41,7 +41,7 @@ class Shape:
         return self.clients * self.streams
 
     @classmethod
-    def of(cls, in_flight: int) -> Shape:
+    def of(cls, in_flight: int) -> Concurrency:
         """Use four connections, or one if `in_flight` is below 16 or not divisible by four.
 
         Servers perform best with few connections: with a thousand requests in flight, etcd served 28,000 per second over one or
@@ -67,7 +67,7 @@ class Summary:
 class Load(Summary):
     """The result of one h2load run, including latency percentiles. `generator_cpu_s` is the CPU time of h2load itself."""
 
-    shape: Shape
+    shape: Concurrency
     requests: int
     p50_ms: float
     p99_ms: float
@@ -112,7 +112,7 @@ def parse_log(text: str) -> list[float]:
 
 
 def run(
-    port: int, method: str, message: bytes, shape: Shape, requests: int, headers: Mapping[str, str] = MappingProxyType({})
+    port: int, method: str, message: bytes, shape: Concurrency, requests: int, headers: Mapping[str, str] = MappingProxyType({})
 ) -> Load:
     """Call `method` ("package.Service/Method") on 127.0.0.1 `requests` times with `message`, and wait for all responses.
 
@@ -123,7 +123,12 @@ def run(
 
 
 def requests_for(
-    seconds: float, port: int, method: str, message: bytes, shape: Shape, headers: Mapping[str, str] = MappingProxyType({})
+    seconds: float,
+    port: int,
+    method: str,
+    message: bytes,
+    shape: Concurrency,
+    headers: Mapping[str, str] = MappingProxyType({}),
 ) -> int:
     """Estimate from a short run how many calls take `seconds`, because h2load needs a request count."""
     probe = run(port, method, message, shape, max(300, 10 * shape.in_flight), headers)
@@ -131,7 +136,7 @@ def requests_for(
 
 
 def post(
-    port: int, path: str, content: bytes, shape: Shape, requests: int, headers: Mapping[str, str], *, http1: bool = False
+    port: int, path: str, content: bytes, shape: Concurrency, requests: int, headers: Mapping[str, str], *, http1: bool = False
 ) -> Load:
     """Send a POST to 127.0.0.1 `requests` times, over HTTP/2 or HTTP/1.1, and wait for all responses.
 

@@ -18,9 +18,9 @@ from typing import Any, Final
 
 from chaos.bench import h2load
 from chaos.bench.calls import METADATA, SERVICE
-from chaos.bench.h2load import Load, Shape
+from chaos.bench.h2load import Concurrency, Load
 from chaos.bench.load import payload
-from chaos.bench.measuring import RunFailed, Say, cpu_s, machine
+from chaos.bench.measuring import ProgressCallback, RunFailed, cpu_s, machine
 from chaos.live.processes import LiveCluster
 from cluster.documents.deploy import bundle
 from cluster.v1 import documents_pb2 as wire
@@ -54,7 +54,9 @@ Send = Callable[[int, int], Load]
 """Sends messages, given their number and the number in flight."""
 
 
-async def bench_http(folder: Path, say: Say, *, levels: Sequence[int], seconds: float, repeat: int) -> dict[str, Any]:
+async def bench_http(
+    folder: Path, say: ProgressCallback, *, levels: Sequence[int], seconds: float, repeat: int
+) -> dict[str, Any]:
     """Run the benchmark in an empty directory. Raises RunFailed if the document did not receive each message exactly once."""
     async with LiveCluster(folder, 1, shards=1) as live, live.client() as client:
         await live.deploy_bundle(SPACE, bundle.from_source(SOURCE, name=SPACE).encode())
@@ -96,9 +98,9 @@ def ways_to(port: int) -> dict[str, Send]:
     call = partial(h2load.run, port, f"{SERVICE}/Send", request, headers=METADATA)
     post = partial(h2load.post, port, f"/{SPACE}/{KEY}/put", payload(), headers=json)
     return {
-        "grpc": lambda requests, in_flight: call(shape=Shape(in_flight, 1), requests=requests),
-        "http1": lambda requests, in_flight: post(shape=Shape(in_flight, 1), requests=requests, http1=True),
-        "http2": lambda requests, in_flight: post(shape=Shape(in_flight, 1), requests=requests),
+        "grpc": lambda requests, in_flight: call(shape=Concurrency(in_flight, 1), requests=requests),
+        "http1": lambda requests, in_flight: post(shape=Concurrency(in_flight, 1), requests=requests, http1=True),
+        "http2": lambda requests, in_flight: post(shape=Concurrency(in_flight, 1), requests=requests),
     }
 
 

@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from chaos.bench.measuring import Say, cpu_s
+from chaos.bench.measuring import ProgressCallback, cpu_s
 from chaos.live.processes import LiveCluster, NotReached, until
 from cluster.errors import ClusterError
 from cluster.foundation.command_errors import CommandFailed
@@ -56,7 +56,9 @@ class Usage:
     first_use_ms: list[float]
 
 
-async def bench_idle(folder: Path, say: Say, *, groups: int, nodes: int, seconds: float, wakes: int) -> dict[str, Any]:
+async def bench_idle(
+    folder: Path, say: ProgressCallback, *, groups: int, nodes: int, seconds: float, wakes: int
+) -> dict[str, Any]:
     """Run the benchmark in an empty directory.
 
     groups: the number of document shards, in addition to the system shard.
@@ -90,7 +92,7 @@ async def bench_idle(folder: Path, say: Say, *, groups: int, nodes: int, seconds
     }
 
 
-async def _measured(folder: Path, say: Say, *, groups: int, nodes: int, seconds: float, wakes: int) -> Usage:
+async def _measured(folder: Path, say: ProgressCallback, *, groups: int, nodes: int, seconds: float, wakes: int) -> Usage:
     live = LiveCluster(folder, nodes, shards=groups, settings=SETTINGS)
     try:
         began = time.monotonic()
@@ -112,7 +114,9 @@ async def _measured(folder: Path, say: Say, *, groups: int, nodes: int, seconds:
         live.local.kill_all()
 
 
-async def _poll(live: LiveCluster, what: str, missing: Callable[[], Awaitable[str]], timeout_s: float, say: Say) -> None:
+async def _poll(
+    live: LiveCluster, what: str, missing: Callable[[], Awaitable[str]], timeout_s: float, say: ProgressCallback
+) -> None:
     """Wait until `missing` returns an empty string. Each new value is reported as progress."""
     deadline = time.monotonic() + timeout_s
     reported = ""
@@ -170,7 +174,7 @@ async def _held(live: LiveCluster) -> dict[str, int]:
     return {row.node_id: row.replicas for row in rows.nodes}
 
 
-async def quiet(live: LiveCluster, say: Say, seconds: float) -> None:
+async def quiet(live: LiveCluster, say: ProgressCallback, seconds: float) -> None:
     """Wait until all nodes only send heartbeats. This uses the nodes' CPU time, so other load on the machine does not matter.
 
     seconds: the duration of the subsequent measurement. A sampling window is at most twice as long.

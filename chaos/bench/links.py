@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from chaos.bench import relay
-from chaos.bench.measuring import Say, cpu_s, percentile
+from chaos.bench.measuring import ProgressCallback, cpu_s, percentile
 from chaos.live.processes import LiveCluster, until
 from cluster.client import Client
 from cluster.client.watch import Watch
@@ -32,7 +32,7 @@ SILENCE_S: Final = 1.0
 RING_NUMBER: Final = 1_000_000_000
 
 
-async def bench_links(folder: Path, say: Say, *, chain: int, seconds: float) -> dict[str, Any]:
+async def bench_links(folder: Path, say: ProgressCallback, *, chain: int, seconds: float) -> dict[str, Any]:
     """Run the benchmark in an empty directory, with `chain` documents and `seconds` per measurement."""
     async with LiveCluster(folder, 2, shards=2) as live:
         await live.deploy(SPACE, Path(relay.__file__))

@@ -16,7 +16,7 @@ from typing import Any, Final
 import psutil
 
 from chaos.bench.measuring import cpu_s, do_job, percentile
-from chaos.bench.pages import SETTLE_S, Deltas, Waiting, open_pages, opening
+from chaos.bench.pages import SETTLE_S, DeltaLatencies, RunQueueTime, open_pages, opening
 from chaos.live.tasks import meanwhile
 from cluster.client import Client, connect
 
@@ -72,7 +72,7 @@ async def run(job: Job) -> Report:
     async with connect(*(f"127.0.0.1:{port}" for port in job.ports), principal="writer@bench") as client:
         if job.batches:
             return Report(batch_cpu_us=[await _batches(client, job, nodes, bool(turn % 2)) for turn in range(job.batches)])
-        deltas = [Deltas(Waiting(process.pid)) for process in nodes]
+        deltas = [DeltaLatencies(RunQueueTime(process.pid)) for process in nodes]
         await open_pages(job.ports, range(job.connections), lambda number: _first(job, number), deltas)
         await asyncio.sleep(SETTLE_S)
         before, changes, ends = cpu_s(*nodes), 0, time.monotonic() + job.seconds

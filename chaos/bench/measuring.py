@@ -25,7 +25,7 @@ LOAD_TIMEOUT_S: Final = 180
 
 J = TypeVar("J")
 
-Say = Callable[[str], None]
+ProgressCallback = Callable[[str], None]
 """Reports progress, one line at a time."""
 
 

@@ -15,7 +15,7 @@ from itertools import count
 from pathlib import Path
 from typing import Any, Final
 
-from chaos.bench.measuring import Say, do_job, generate
+from chaos.bench.measuring import ProgressCallback, do_job, generate
 from chaos.live.processes import LiveCluster
 from chaos.sim.documents import work
 from cluster.client import Client, connect
@@ -55,7 +55,7 @@ class Job:
 
 
 @dataclass(slots=True)
-class Offered:
+class RateResult:
     """The outcome of offering messages at a fixed rate of `per_s`.
 
     good_per_s: the goodput. It counts the successful responses that took at most GOOD_S and arrived before the load ended.
@@ -84,14 +84,21 @@ class Report:
     at_once_s: float
     at_once_refused: int
     at_once_lost: int
-    usual: Offered
-    crowd: Offered
+    usual: RateResult
+    crowd: RateResult
     kept: float
     normal_s: float | None
 
 
 async def bench_overload(
-    folder: Path, say: Say, *, rounds: int, at_once: int, users: int = 200, work_ms: float = 10.0, seconds: float = 15.0
+    folder: Path,
+    say: ProgressCallback,
+    *,
+    rounds: int,
+    at_once: int,
+    users: int = 200,
+    work_ms: float = 10.0,
+    seconds: float = 15.0,
 ) -> list[dict[str, Any]]:
     """Run the benchmark in an empty directory. Returns a report for each round."""
     found = []
@@ -106,7 +113,7 @@ async def bench_overload(
     return found
 
 
-class _Crowd:
+class _SimulatedUsers:
     """The simulated users of the overload benchmark, who share one connection."""
 
     def __init__(self, client: Client, job: Job) -> None:
@@ -149,13 +156,13 @@ class _Crowd:
             took.append(time.perf_counter() - began_s)
         return min(took)
 
-    async def offer(self, per_s: float, seconds: float) -> tuple[Offered, asyncio.Future[Any]]:
+    async def offer(self, per_s: float, seconds: float) -> tuple[RateResult, asyncio.Future[Any]]:
         """Send `per_s` messages per second without waiting for responses.
 
         Returns the outcome so far, and a future that completes after the last response. The outcome's error counts and latency
         are final only then.
         """
-        offered = Offered(per_s, 0.0, 0.0, 0, 0, 0)
+        offered = RateResult(per_s, 0.0, 0.0, 0, 0, 0)
         good, numbers = 0, count()
 
         async def send() -> None:
@@ -196,7 +203,7 @@ async def run(job: Job) -> Report:
     """Run all phases of one round."""
     async with connect(*job.addresses, principal="boss@bench") as client:
         await client.create(SPACE, KEY)
-        crowd = _Crowd(client, job)
+        crowd = _SimulatedUsers(client, job)
         at_once = await crowd.at_once()
         capacity = await crowd.measure()
         usual, answered = await crowd.offer(capacity, job.seconds / 2)

@@ -99,7 +99,7 @@ class Report:
     waited_s: dict[str, float] = field(default_factory=dict)
 
 
-class Waiting:
+class RunQueueTime:
     """A reader for the time that a process's main thread has spent in the Linux run queue. It returns 0 on other systems."""
 
     def __init__(self, pid: int) -> None:
@@ -112,14 +112,14 @@ class Waiting:
         return 0 if self._file is None else int(os.pread(self._file, 100, 0).split()[1])
 
 
-class Deltas:
+class DeltaLatencies:
     """A recorder of the delta latencies, in nanoseconds, of the simulated browser pages that are connected to one node.
 
     It reads the clock once per event loop iteration, so that the time spent on the first frames of an iteration does not
     inflate the latency of the later ones.
     """
 
-    def __init__(self, waiting: Waiting) -> None:
+    def __init__(self, waiting: RunQueueTime) -> None:
         self._waiting = waiting
         self._loop = asyncio.get_running_loop()
         self._now: tuple[int, int] | None = None
@@ -239,7 +239,9 @@ class Page(asyncio.Protocol):
             self._granted = 0
 
 
-async def open_pages(ports: list[int], numbers: Iterable[int], first: Callable[[int], bytes], deltas: list[Deltas]) -> None:
+async def open_pages(
+    ports: list[int], numbers: Iterable[int], first: Callable[[int], bytes], deltas: list[DeltaLatencies]
+) -> None:
     """Open pages with bounded concurrency, and wait until each has its view. `first` builds a page's first frame."""
     free = asyncio.Semaphore(OPENING)
 
@@ -259,8 +261,8 @@ async def run(job: Job) -> Report:
     """Open all pages, change their documents, and measure. Raises ConnectionError if a page is not served."""
     nodes = {name: psutil.Process(pid) for name, pid in job.pids.items()}
     processes = {**nodes, "client": psutil.Process()}
-    waiting = {name: Waiting(process.pid) for name, process in processes.items()}
-    deltas = [Deltas(waiting[name]) for name in nodes]
+    waiting = {name: RunQueueTime(process.pid) for name, process in processes.items()}
+    deltas = [DeltaLatencies(waiting[name]) for name in nodes]
 
     async with connect(*(f"127.0.0.1:{port}" for port in job.ports), principal="writer@bench") as client:
         for number in range(job.documents):
@@ -307,7 +309,7 @@ async def run(job: Job) -> Report:
     )
 
 
-async def _change(client: Client, job: Job, deltas: list[Deltas]) -> None:
+async def _change(client: Client, job: Job, deltas: list[DeltaLatencies]) -> None:
     """Change the documents round-robin at a fixed rate until cancelled, without waiting for responses."""
     pace_s = job.viewers / job.documents / job.deltas_per_s
     due, number = time.monotonic(), 0
@@ -373,7 +375,7 @@ def _memory(nodes: dict[str, psutil.Process]) -> int:
     return sum(node.memory_info().rss for node in nodes.values())
 
 
-def _waited(waiting: dict[str, Waiting]) -> dict[str, float]:
+def _waited(waiting: dict[str, RunQueueTime]) -> dict[str, float]:
     return {name: each.ns() / 1e9 for name, each in waiting.items()}
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from chaos.bench.lists import SPACE, Job
-from chaos.bench.measuring import Say, generate
+from chaos.bench.measuring import ProgressCallback, generate
 from chaos.bench.pages import OPEN_TIMEOUT_S
 from chaos.live.processes import LiveCluster
 from chaos.sim.documents import score
@@ -21,7 +21,7 @@ SPARE_S = 120
 
 async def bench_query(
     folder: Path,
-    say: Say,
+    say: ProgressCallback,
     *,
     pages: int,
     watches: int,

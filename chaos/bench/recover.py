@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from chaos.bench.load import SPACE, payload
-from chaos.bench.measuring import Say
+from chaos.bench.measuring import ProgressCallback
 from chaos.live.processes import LiveCluster, until
 from cluster.client import Client, PendingAnswer
 from cluster.errors import ClusterError
@@ -29,13 +29,15 @@ IN_FLIGHT: Final = 1000
 RECOVER_TIMEOUT_S: Final = 600.0
 
 
-async def bench_recover(folder: Path, say: Say, *, messages: int, single_messages: int, nodes: int) -> dict[str, Any]:
+async def bench_recover(
+    folder: Path, say: ProgressCallback, *, messages: int, single_messages: int, nodes: int
+) -> dict[str, Any]:
     """Run the benchmark in an empty directory. Raises NotReached if recovery fails, ClusterError if messages are lost."""
     batched = await _measure(folder / "batched", say, messages, IN_FLIGHT, nodes)
     return {**batched, "single": await _measure(folder / "single", say, single_messages, 1, nodes)}
 
 
-async def _measure(folder: Path, say: Say, messages: int, in_flight: int, nodes: int) -> dict[str, Any]:
+async def _measure(folder: Path, say: ProgressCallback, messages: int, in_flight: int, nodes: int) -> dict[str, Any]:
     async with LiveCluster(folder, nodes, shards=1, settings={"checkpoints": "off"}) as live:
         await live.deploy(SPACE, example(SPACE))
         say(f"sending {messages} messages to one document, {in_flight} at a time")

@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from chaos.bench.measuring import RunFailed, Say, cpu_s
+from chaos.bench.measuring import ProgressCallback, RunFailed, cpu_s
 from chaos.bench.runaway_clients import LiveClients, write_webhook_secrets
 from chaos.live.processes import LiveCluster
 from chaos.runaways import subjects
@@ -38,7 +38,7 @@ PATIENT: Final = Settings(operation_timeout_ms=600_000, reply_timeout_ms=300_000
 CpuTime = Callable[[], float]
 
 
-async def bench_runaways(folder: Path, say: Say, *, cells: Sequence[Cell], seconds: float) -> dict[str, Any]:
+async def bench_runaways(folder: Path, say: ProgressCallback, *, cells: Sequence[Cell], seconds: float) -> dict[str, Any]:
     """Measure each cell for `seconds` on a new cluster. Raises RunFailed if a node exits or a neighbour gets an error."""
     rows = []
     for number, cell in enumerate(cells, 1):

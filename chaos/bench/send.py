@@ -16,7 +16,7 @@ from typing import Any, Final
 from chaos.bench import calls
 from chaos.bench.etcd import EtcdCluster
 from chaos.bench.load import KEY_PREFIX, PRINCIPAL, SPACE, Job
-from chaos.bench.measuring import Say, generate, machine
+from chaos.bench.measuring import ProgressCallback, generate, machine
 from chaos.live.processes import LiveCluster
 from cluster.tools.local.examples import example
 
@@ -26,7 +26,7 @@ UNARY_IN_FLIGHT_MAX: Final = 256
 
 TOKEN_MS: Final = 86_400_000
 
-Proof = dict[str, str]
+JobCredentials = dict[str, str]
 """For a secure cluster, `token` and `ca` of a `Job`; empty for a plain one."""
 
 Runs = dict[str, list[dict[str, Any]]]
@@ -94,7 +94,7 @@ def _summary(runs: list[dict[str, Any]]) -> dict[str, Any]:
 
 async def bench_send(
     folder: Path,
-    say: Say,
+    say: ProgressCallback,
     *,
     nodes: int,
     shards: int,
@@ -111,7 +111,7 @@ async def bench_send(
     tls: also measure a secure cluster, interleaved with the plain one.
     """
 
-    async def measure(live: LiveCluster, proof: Proof, in_flight: int, runs: Runs, turn: int) -> None:
+    async def measure(live: LiveCluster, proof: JobCredentials, in_flight: int, runs: Runs, turn: int) -> None:
         kind, suffix = (" to the secure cluster", "_tls") if proof else ("", "")
         for mode in ("session", "unary") if unary and in_flight <= UNARY_IN_FLIGHT_MAX else ("session",):
             say(f"run {turn + 1}/{repeat}: {mode}{kind}, {in_flight} in flight")
@@ -125,7 +125,7 @@ async def bench_send(
         version = other.version() if other is not None else ""
         async with LiveCluster(folder / "moot", nodes, shards=shards) as live:
             await live.deploy("counter", example("counter"))
-            clusters: list[tuple[LiveCluster, Proof]] = [(live, {})]
+            clusters: list[tuple[LiveCluster, JobCredentials]] = [(live, {})]
             if tls:
                 secure = await stack.enter_async_context(
                     LiveCluster(folder / "secure", nodes, shards=shards, settings=UNLIMITED, secure=True)
@@ -160,7 +160,7 @@ async def bench_send(
     return found
 
 
-async def _proof(live: LiveCluster) -> Proof:
+async def _proof(live: LiveCluster) -> JobCredentials:
     """The token and the certificate for the load generator."""
     async with live.client() as client:
         await client.admin("AddAuthority", name=PRINCIPAL.partition("@")[2])
@@ -181,7 +181,7 @@ def load(
     documents: int,
     seconds: float,
     addresses: list[str] | None = None,
-    proof: Proof | None = None,
+    proof: JobCredentials | None = None,
 ) -> dict[str, Any]:
     """Run the load generator once. Raises RunFailed.
 

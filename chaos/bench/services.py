@@ -31,7 +31,7 @@ import psutil
 from grpc import aio
 
 from chaos.bench import grpc_shop
-from chaos.bench.measuring import RunFailed, Say, cpu_of, machine, percentile
+from chaos.bench.measuring import ProgressCallback, RunFailed, cpu_of, machine, percentile
 from chaos.live.processes import LiveCluster
 from cluster.client.watch import Watch
 from cluster.examples import shop
@@ -53,7 +53,7 @@ FULL: Final = 1_000_000_000
 WARM_UP_S: Final = 0.5
 TIMEOUT_S: Final = 60.0
 
-Place = Callable[[], Awaitable[None]]
+PlaceOrder = Callable[[], Awaitable[None]]
 """Places an order, and waits until its customer sees that it is confirmed."""
 
 
@@ -66,7 +66,7 @@ class Services:
     """
 
     processes: dict[str, psutil.Process]
-    customer: Callable[[], AbstractAsyncContextManager[Place]]
+    customer: Callable[[], AbstractAsyncContextManager[PlaceOrder]]
     left: Callable[[], Awaitable[int]]
     ordered: int = 0
     runs: dict[int, list[dict[str, Any]]] = field(default_factory=dict)
@@ -82,7 +82,7 @@ async def documents(live: LiveCluster, *leaders: str) -> Services:
         await client.create("stock", product, {"left": FULL})
 
     @asynccontextmanager
-    async def customer() -> AsyncIterator[Place]:
+    async def customer() -> AsyncIterator[PlaceOrder]:
         who = next(keys["pages"])
         waiting: dict[str, asyncio.Future[None]] = {}
 
@@ -150,7 +150,7 @@ async def processes(folder: Path) -> AsyncIterator[Services]:
             await method(stock, "Stock/open")({"product": "tea", "left": FULL})
 
             @asynccontextmanager
-            async def customer() -> AsyncIterator[Place]:
+            async def customer() -> AsyncIterator[PlaceOrder]:
                 who = f"{next(numbers)}@bench"
                 async with aio.insecure_channel(f"127.0.0.1:{orders_port}") as channel:
                     call = method(channel, "Orders/place")
@@ -173,7 +173,9 @@ async def processes(folder: Path) -> AsyncIterator[Services]:
             process.communicate()
 
 
-async def bench_services(folder: Path, say: Say, *, levels: Sequence[int], seconds: float, repeat: int) -> dict[str, Any]:
+async def bench_services(
+    folder: Path, say: ProgressCallback, *, levels: Sequence[int], seconds: float, repeat: int
+) -> dict[str, Any]:
     """Run the benchmark in an empty directory. `levels` counts orders in flight. Raises RunFailed if the stock is wrong."""
     (folder / "grpc").mkdir()
     async with AsyncExitStack() as stack:
@@ -212,12 +214,12 @@ async def _run(services: Services, in_flight: int, seconds: float) -> dict[str, 
     """Measure one customer who keeps `in_flight` orders in flight."""
     times: list[float] = []
 
-    async def order(place: Place, until_s: float) -> None:
+    async def order(place: PlaceOrder, until_s: float) -> None:
         while (began_s := time.perf_counter()) < until_s or not times:
             await place()
             times.append(1000 * (time.perf_counter() - began_s))
 
-    async def orders(place: Place, seconds: float) -> None:
+    async def orders(place: PlaceOrder, seconds: float) -> None:
         times.clear()
         until_s = time.perf_counter() + seconds
         try:

@@ -24,7 +24,7 @@ from typing import Any, Final, cast
 import psutil
 from websockets.frames import Frame, Opcode
 
-from chaos.bench.measuring import Say
+from chaos.bench.measuring import ProgressCallback
 from chaos.live.processes import LiveCluster
 from cluster.foundation.http2 import frames
 from cluster.foundation.http2.client.connection import ClientConnection
@@ -33,7 +33,7 @@ from cluster.foundation.http2.headers import ResponseHead, literal
 from cluster.foundation.http2.limits import OF_CLIENTS
 from cluster.foundation.http2.link import Link
 from cluster.foundation.session.identity import RANDOM_BYTES, new_identity
-from cluster.tools.local.cluster_secrets import FolderSecrets
+from cluster.tools.local.cluster_secrets import LocalClusterSecrets
 from cluster.tools.local.examples import example
 
 SPACE: Final = "visitors"
@@ -70,7 +70,7 @@ BODY: Final = bytes(250_000)
 LONG_HEADER: Final = b"y" * 3_000
 
 
-class Stranger(Link):
+class UnauthenticatedConnection(Link):
     """An unauthenticated HTTP/2 connection that leaves its requests unfinished or their responses unread. `begun` counts its
     requests.
     """
@@ -120,32 +120,32 @@ class Stranger(Link):
         self.wants_to_write()
 
 
-def _nothing(stranger: Stranger) -> None:
+def _nothing(stranger: UnauthenticatedConnection) -> None:
     """Leave the connection idle, as a baseline."""
 
 
-def _bodies(stranger: Stranger) -> None:
+def _bodies(stranger: UnauthenticatedConnection) -> None:
     for _ in range(LARGE_AT_ONCE):
         stranger.begin(b"POST", f"{PAGE}sign", BODY)
 
 
-def _requests(stranger: Stranger) -> None:
+def _requests(stranger: UnauthenticatedConnection) -> None:
     for _ in range(AT_ONCE):
         stranger.begin(b"POST", f"{PAGE}sign")
 
 
-def _messages(stranger: Stranger) -> None:
+def _messages(stranger: UnauthenticatedConnection) -> None:
     part = struct.pack(">BL", 0, 8_000_000) + BODY
     for _ in range(LARGE_AT_ONCE):
         stranger.begin(b"POST", "/cluster.v1.DocumentService/Send", part, literal(b"content-type", b"application/grpc"))
 
 
-def _calls(stranger: Stranger) -> None:
+def _calls(stranger: UnauthenticatedConnection) -> None:
     for _ in range(AT_ONCE):
         stranger.begin(b"POST", "/cluster.v1.DocumentService/Session", more=literal(b"content-type", b"application/grpc"))
 
 
-def _headers(stranger: Stranger) -> None:
+def _headers(stranger: UnauthenticatedConnection) -> None:
     """Add one long header to the node's HPACK table, then refer to it several times in each request."""
     stranger.begin(b"GET", "/-/live", more=b"\x40" + literal(b"x", LONG_HEADER)[1:], whole=True)
     for number in range(AT_ONCE):
@@ -153,24 +153,24 @@ def _headers(stranger: Stranger) -> None:
     stranger.cut_off()
 
 
-def _streams(stranger: Stranger) -> None:
+def _streams(stranger: UnauthenticatedConnection) -> None:
     for _ in range(AT_ONCE):
         stranger.begin(b"GET", f"{PAGE}-watch", whole=True)
 
 
-def _answers(stranger: Stranger) -> None:
+def _answers(stranger: UnauthenticatedConnection) -> None:
     stranger.stop_reading()
     for _ in range(AT_ONCE):
         stranger.begin(b"GET", LARGEST_FILE, whole=True)
 
 
-def _files(stranger: Stranger) -> None:
+def _files(stranger: UnauthenticatedConnection) -> None:
     stranger.stop_reading()
     for _ in range(AT_ONCE):
         stranger.begin(b"GET", LARGE_FILE, whole=True)
 
 
-def _views(stranger: Stranger) -> None:
+def _views(stranger: UnauthenticatedConnection) -> None:
     stranger.stop_reading()
     for _ in range(AT_ONCE):
         stranger.begin(b"GET", f"/{LARGE}/one/-watch", whole=True)
@@ -196,7 +196,7 @@ OVER_HTTP1: Final[dict[str, Callable[[int], bytes]]] = {
     "large views, of sessions": _views_of_a_session,
 }
 """Functions that build the complete HTTP/1.1 input of one connection, given the port."""
-KINDS: Final[dict[str, Callable[[Stranger], None]]] = {
+KINDS: Final[dict[str, Callable[[UnauthenticatedConnection], None]]] = {
     "nothing": _nothing,
     "requests without their body": _requests,
     "bodies": _bodies,
@@ -210,7 +210,7 @@ KINDS: Final[dict[str, Callable[[Stranger], None]]] = {
 }
 
 
-async def bench_strangers(folder: Path, say: Say, *, connections: int = 10, seconds: float) -> dict[str, Any]:
+async def bench_strangers(folder: Path, say: ProgressCallback, *, connections: int = 10, seconds: float) -> dict[str, Any]:
     """Run the benchmark in an empty directory. Returns the results for each kind of request."""
     async with LiveCluster(folder, 1, shards=1, secure=True) as live:
         await live.deploy(SPACE, example(SPACE))
@@ -219,16 +219,16 @@ async def bench_strangers(folder: Path, say: Say, *, connections: int = 10, seco
             await operator.admin("AddAuthority", name="public", anonymous=True, spaces=[SPACE, LARGE], reason="a benchmark")
             for letter in "abcde":
                 await operator.send(LARGE, "one", "write", {"text": letter * 200_000})
-        secrets, port = FolderSecrets(live.local), int(live.addresses[0].rpartition(":")[2])
+        secrets, port = LocalClusterSecrets(live.local), int(live.addresses[0].rpartition(":")[2])
         trusted = ssl.create_default_context(cadata=secrets.authority)
-        visitors = Visitors(port, trusted, secrets.token("")())
+        visitors = WellBehavedClients(port, trusted, secrets.token("")())
         await visitors.come(time.monotonic() + seconds)  # warm up: the node loads its page-serving code
         node = psutil.Process(live.nodes[0].pid)
         before = node.memory_info().rss
         found = {}
         for name in (*KINDS, *OVER_HTTP1):
             say(f"{connections} connections leave unfinished: {name}")
-            visitors = Visitors(port, trusted, secrets.token("")())
+            visitors = WellBehavedClients(port, trusted, secrets.token("")())
             if name in KINDS:
                 opened = await asyncio.gather(*(stranger_at(port) for _ in range(connections)))
                 strangers = partial(_strangers, KINDS[name], port, opened)
@@ -274,19 +274,23 @@ async def _most(node: psutil.Process, until_s: float) -> int:
     return most
 
 
-async def stranger_at(port: int) -> Stranger:
+async def stranger_at(port: int) -> UnauthenticatedConnection:
     """A new connection to a node. Raises OSError."""
     context = ssl.create_default_context()
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     context.set_alpn_protocols(["h2"])
-    _, stranger = await asyncio.get_running_loop().create_connection(partial(Stranger, port), HOST, port, ssl=context)
+    _, stranger = await asyncio.get_running_loop().create_connection(
+        partial(UnauthenticatedConnection, port), HOST, port, ssl=context
+    )
     return stranger
 
 
-async def _strangers(kind: Callable[[Stranger], None], port: int, opened: Sequence[Stranger], until_s: float) -> int:
+async def _strangers(
+    kind: Callable[[UnauthenticatedConnection], None], port: int, opened: Sequence[UnauthenticatedConnection], until_s: float
+) -> int:
     """Keep these connections busy, reopening any that the node closes. Returns the number of requests started."""
 
-    async def busy(stranger: Stranger) -> int:
+    async def busy(stranger: UnauthenticatedConnection) -> int:
         while time.monotonic() < until_s and stranger.connection.takes_requests:
             if len(stranger.connection.streams) < AT_ONCE:
                 kind(stranger)
@@ -294,7 +298,7 @@ async def _strangers(kind: Callable[[Stranger], None], port: int, opened: Sequen
         stranger.leave()
         return stranger.begun
 
-    async def one(stranger: Stranger) -> int:
+    async def one(stranger: UnauthenticatedConnection) -> int:
         begun = await busy(stranger)
         while time.monotonic() < until_s:
             with contextlib.suppress(OSError):
@@ -304,7 +308,7 @@ async def _strangers(kind: Callable[[Stranger], None], port: int, opened: Sequen
     return sum(await asyncio.gather(*map(one, opened)))
 
 
-class Visitors:
+class WellBehavedClients:
     """Well-behaved HTTP clients that send sequential requests and record latencies and failures. Some requests use `token`."""
 
     def __init__(self, port: int, trusted: ssl.SSLContext, token: str) -> None:

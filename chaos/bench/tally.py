@@ -15,7 +15,7 @@ import time
 from pathlib import Path
 from typing import Any, Final
 
-from chaos.bench.measuring import RunFailed, Say, cpu_s, percentile
+from chaos.bench.measuring import ProgressCallback, RunFailed, cpu_s, percentile
 from chaos.live.processes import LiveCluster, turned
 from cluster.client import Client
 from cluster.examples import article
@@ -29,7 +29,9 @@ BEHIND_S_MAX: Final = 0.2
 """The maximum lag that a client makes up for on a busy machine. Increments beyond that are skipped."""
 
 
-async def bench_tally(folder: Path, say: Say, *, rate: int, seconds: float, clients: int, kill_gateway: bool) -> dict[str, Any]:
+async def bench_tally(
+    folder: Path, say: ProgressCallback, *, rate: int, seconds: float, clients: int, kill_gateway: bool
+) -> dict[str, Any]:
     """Run the benchmark in an empty directory, at `rate` increments per second in total.
 
     Raises RunFailed if the sum is wrong.

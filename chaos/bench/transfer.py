@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import psutil
 
-from chaos.bench.measuring import RunFailed, Say, cpu_s, machine
+from chaos.bench.measuring import ProgressCallback, RunFailed, cpu_s, machine
 from chaos.live.processes import LiveCluster
 from cluster.documents.deploy.bundle import from_source
 
@@ -33,7 +33,7 @@ class Note(Document):
 """
 
 
-async def bench_transfer(folder: Path, say: Say, *, documents: int, nodes: int) -> dict[str, Any]:
+async def bench_transfer(folder: Path, say: ProgressCallback, *, documents: int, nodes: int) -> dict[str, Any]:
     """Run the benchmark in an empty directory. Raises RunFailed."""
     steps = []
     async with LiveCluster(folder / "source", nodes) as source, LiveCluster(folder / "target", nodes) as target:

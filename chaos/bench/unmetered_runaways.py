@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from chaos.bench import runaway_document
-from chaos.bench.measuring import RunFailed, Say
+from chaos.bench.measuring import ProgressCallback, RunFailed
 from chaos.live.processes import LiveCluster
 from cluster.client import Client
 from cluster.errors import BudgetExceeded, PermissionDenied
@@ -60,7 +60,7 @@ def _cases() -> list[Case]:
 CASES: Final = _cases()
 
 
-async def bench_unmetered_runaways(folder: Path, say: Say, *, count: int) -> dict[str, Any]:
+async def bench_unmetered_runaways(folder: Path, say: ProgressCallback, *, count: int) -> dict[str, Any]:
     """Run `count` of the CASES in an empty directory, with the default limits. Raises RunFailed."""
     async with LiveCluster(folder, shards=1, settings=SETTINGS) as live:
         await prepare(live)
@@ -76,7 +76,7 @@ async def prepare(live: LiveCluster) -> None:
         await client.create(*NEIGHBOUR)
 
 
-async def run_away(live: LiveCluster, cases: Sequence[Case], say: Say) -> list[dict[str, Any]]:
+async def run_away(live: LiveCluster, cases: Sequence[Case], say: ProgressCallback) -> list[dict[str, Any]]:
     """Trigger each runaway. Returns how each was stopped, and the neighbour's highest latency in the meantime.
 
     Raises RunFailed if a runaway is not stopped, a node exits, or a shard halts.

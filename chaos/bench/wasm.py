@@ -24,7 +24,7 @@ from cluster.documents.deploy.wasm_loading import CompiledManifest, module_of
 from cluster.documents.runtime import Code, Invocation
 from cluster.documents.typescript import building
 from cluster.documents.wasm.compiling import engine
-from cluster.documents.wasm.guest import Ended, Guest, Program
+from cluster.documents.wasm.guest import CallOutcome, Guest, Program
 from cluster.foundation.command_errors import CommandFailed, WrongUsage
 from cluster.ids import DocumentId, Principal
 from cluster.tools.projects import npm_package
@@ -42,7 +42,7 @@ TURN: Final = 50
 """The number of consecutive commands per language."""
 
 
-class Repeated:
+class RepeatableModule:
     """A wrapper around a compiled WebAssembly module that can capture one call and repeat it, to time the call in isolation."""
 
     def __init__(self, guest: Guest) -> None:
@@ -51,7 +51,7 @@ class Repeated:
         self.engine = guest.engine
         self.call = guest.call
 
-    def _remember(self, request: bytes, fuel: int) -> Ended:
+    def _remember(self, request: bytes, fuel: int) -> CallOutcome:
         self._given = request, fuel
         return self._guest.call(request, fuel)
 
@@ -67,7 +67,7 @@ class Repeated:
         return _median(took)
 
 
-class Timed:
+class TimedInstance:
     """An in-process document instance that records the CPU time of each command."""
 
     def __init__(self, counter: bundle.Bundle) -> None:
@@ -76,7 +76,7 @@ class Timed:
         self.command_us: list[float] = []
         self.steps = 0
         self._commands = 0
-        self._guest: Repeated | None = None
+        self._guest: RepeatableModule | None = None
         data = counter.encode()
         code: Loadable = data
         if counter.manifest:
@@ -86,7 +86,7 @@ class Timed:
             compile_ms = round((time.process_time_ns() - began) / 1e6, 1)
             self.facts = {"module_bytes": len(module), "compile_ms": compile_ms, "native_bytes": len(compiled.native())}
             if not isinstance(compiled, Program):  # a Program reads state during a call, so it cannot be timed in isolation
-                compiled = self._guest = Repeated(compiled)
+                compiled = self._guest = RepeatableModule(compiled)
             code = CompiledManifest(counter, bundle.code_hash(data), compiled)
         self._instance = BundleLoader().load(code).new(DocumentId("bench", "one"))
         self.run("", b"{}")
@@ -120,16 +120,16 @@ def bench_wasm(tell: Callable[[str], None], *, commands: int) -> dict[str, Any]:
     from cluster.documents.wasm.engine import settings
 
     settings.caches = False  # otherwise a module is compiled only on the first run
-    counters: dict[str, Timed] = {}
+    counters: dict[str, TimedInstance] = {}
     missing = {}
     for lang in Language:
         tell(str(lang))
         with tempfile.TemporaryDirectory(prefix="moot-bench-") as folder:
             try:
-                counters[lang] = Timed(_written(Path(folder), lang))
+                counters[lang] = TimedInstance(_written(Path(folder), lang))
             except WrongUsage as error:
                 missing[str(lang)] = error.next_step
-    workers = {lang: Timed(_working(lang)) for lang in (Language.PYTHON, Language.C, Language.RUST)}
+    workers = {lang: TimedInstance(_working(lang)) for lang in (Language.PYTHON, Language.C, Language.RUST)}
     _take_turns(counters.values(), commands, "add", b'{"amount":1}')
     _take_turns(workers.values(), commands, "work", b'{"operations":%d}' % OPERATIONS)
     measured = {lang: counter.found(commands) for lang, counter in counters.items()}
@@ -143,7 +143,7 @@ def bench_wasm(tell: Callable[[str], None], *, commands: int) -> dict[str, Any]:
     }
 
 
-def _take_turns(documents: Collection[Timed], commands: int, channel: str, payload: bytes) -> None:
+def _take_turns(documents: Collection[TimedInstance], commands: int, channel: str, payload: bytes) -> None:
     for begin in range(0, commands, TURN):
         for document in documents:
             for _ in range(min(TURN, commands - begin)):

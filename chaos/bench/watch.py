@@ -6,7 +6,7 @@ import statistics
 from pathlib import Path
 from typing import Any, Final
 
-from chaos.bench.measuring import Say, generate, machine
+from chaos.bench.measuring import ProgressCallback, generate, machine
 from chaos.bench.pages import KEY_PREFIX, OPEN_TIMEOUT_S, SPACE, STUCK_TIMEOUT_S, Job
 from chaos.live.processes import LiveCluster
 from cluster.tools.local.examples import example
@@ -17,7 +17,7 @@ TIMES: Final = ("p50_ms", "p99_ms", "max_ms", "own_p50_ms", "own_p99_ms")
 
 async def bench_watch(
     folder: Path,
-    say: Say,
+    say: ProgressCallback,
     *,
     viewers: int,
     documents: int,

@@ -23,7 +23,7 @@ from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import DocumentId
 from cluster.shard.model.document import waiting_of
 from cluster.shard.replica import ShardReplica
-from cluster.shard.storage.checkpoints import NOT_WAITING, Waiting
+from cluster.shard.storage.checkpoints import NOT_WAITING, PendingWork
 
 if TYPE_CHECKING:
     from chaos.sim.world import World
@@ -128,7 +128,7 @@ class Alarms(WorkloadChecker):
         self.world.marks["asks_timed_out"] += view["answers"].count("")
 
 
-def waiting(replica: ShardReplica, name: Name) -> Waiting:
+def waiting(replica: ShardReplica, name: Name) -> PendingWork:
     """A document's pending work, read without loading the document into memory."""
     live = replica.cache.peek(*name)
     if live is not None:

@@ -16,7 +16,7 @@ import msgspec
 
 from chaos.checkers import balances
 from chaos.checkers.checker import Checker
-from chaos.checkers.history import NOWHERE, Call, Name, Place
+from chaos.checkers.history import NOWHERE, Call, Name, Revision
 from chaos.checkers.violation import Violation
 from chaos.sim import random_documents, wasm_residue
 from cluster.errors import BalanceExhausted, Overloaded
@@ -38,7 +38,7 @@ PAUSE_MS_MAX = Settings().backoff_max_ms * 1.5
 _BEFORE_THE_LOG = frozenset(("UNKNOWN_DOCUMENT", "DOCUMENT_DELETED", "DOCUMENT_EXISTS", "UNKNOWN_CHANNEL"))
 
 
-class Answers(Checker):
+class ResponseChecker(Checker):
     """A checker that uses the positions in responses to verify exactly-once writes, write order and read consistency.
 
     views: the first view received for each combination of document, position, principal and request.
@@ -47,8 +47,8 @@ class Answers(Checker):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self.views: dict[tuple[Name, Place, str, bytes], Any] = {}
-        self.acked: dict[tuple[Name, Place], Call] = {}
+        self.views: dict[tuple[Name, Revision, str, bytes], Any] = {}
+        self.acked: dict[tuple[Name, Revision], Call] = {}
         self._last_ack: dict[tuple[str, Name], Call] = {}
 
     def answered(self, call: Call) -> None:
@@ -133,7 +133,7 @@ class Answers(Checker):
         assert call.reply is not None
         self.shown(call.name, place, call.client, msgspec.json.decode(call.reply.payload), asked=call.payload)
 
-    def reached(self, name: Name, place: Place, told: object) -> None:
+    def reached(self, name: Name, place: Revision, told: object) -> None:
         """Check that a position that a client sees is committed: some replica has reached it."""
         newest = self.world.replicas.newest.get(name, NOWHERE)
         if place > newest:
@@ -141,7 +141,7 @@ class Answers(Checker):
                 "ahead of commit", f"{name} {place} was told, but no replica has come further than {newest}: {told}"
             )
 
-    def shown(self, name: Name, place: Place, viewer: str, view: Any, asked: bytes = b"") -> None:
+    def shown(self, name: Name, place: Revision, viewer: str, view: Any, asked: bytes = b"") -> None:
         """Check that a viewer sees the same content at this position as before.
 
         asked: the HTTP request, or empty for the view.
@@ -156,7 +156,7 @@ class Answers(Checker):
         if first != view:
             raise Violation("equal views", f"{viewer} ({principal}) is shown {view} at {name} {place}, and was shown {first}")
 
-    def _private(self, name: Name, place: Place, principal: str, view: Any) -> None:
+    def _private(self, name: Name, place: Revision, principal: str, view: Any) -> None:
         """Check that only members of a chat see its members and messages."""
         shown = sorted({"members", "messages"} & view.keys())
         if shown and principal not in view.get("members", ()):

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 _CONFIGURATION = bytes([TAG])
-Place = tuple[NodeId, ShardId, ReplicaId]
+ReplicaKey = tuple[NodeId, ShardId, ReplicaId]
 
 
 class Archive(Checker):
@@ -52,9 +52,9 @@ class Archive(Checker):
         """For each shard: the archived entries."""
         self._given_up: dict[ShardId, set[int]] = {}
         """Unarchived entries that a node truncated because it had reached its retention limit."""
-        self._starts: dict[Place, tuple[int, int]] = {}
+        self._starts: dict[ReplicaKey, tuple[int, int]] = {}
         """For each replica: the start of its log and the generation of its checkpoints."""
-        self._released: set[Place] = set()
+        self._released: set[ReplicaKey] = set()
         """Replicas that could drop unarchived entries after their last turn. A restart clears the node's own flag."""
         self._released_once: set[ShardId] = set()
         self._codes = {SYSTEM_CODE}
@@ -142,7 +142,7 @@ class Archive(Checker):
                 self._released ^= {place}
                 self._released_once.add(shard)
 
-    def _cut(self, place: Place, cut: range, released: bool) -> None:
+    def _cut(self, place: ReplicaKey, cut: range, released: bool) -> None:
         """Check a log truncation. released: whether the retention limit allowed the replica to drop unarchived entries."""
         node, shard, _ = place
         lacking = set(cut) - self._there.get(shard, set()) - self.gaps.get(shard, set())

@@ -36,7 +36,7 @@ class _Decision:
         return node == self.node and now_ms <= self.until_ms and any(_is_within(document, each) for each in self.labels)
 
 
-class Excuses:
+class AuthorizedDeletions:
     """The deletions that a logged command, a setting or the operator has asked for."""
 
     def __init__(self, world: World) -> None:

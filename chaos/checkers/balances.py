@@ -35,7 +35,7 @@ SPACE: Final = "till"
 LEASE_STEPS: Final = 450
 """The steps that a node may hold unused, or overdraw: enough for a few messages."""
 _LATER_MS: Final = 60_000
-Numbered = tuple[str, str, bytes, int]
+CommandKey = tuple[str, str, bytes, int]
 """A command's identity: space, key, session or idempotency key, and sequence number."""
 
 
@@ -65,9 +65,9 @@ class Balances(WorkloadChecker):
         """The steps that each process should have counted."""
         self._free: dict[tuple[str, int], int] = {}
         """The steps that each process counted before the space had a balance."""
-        self._logged_ms: dict[Numbered, float] = {}
+        self._logged_ms: dict[CommandKey, float] = {}
         """For each command: when the entry in which it ran was first written."""
-        self._refused_ms: dict[Numbered, float] = {}
+        self._refused_ms: dict[CommandKey, float] = {}
         """For each command: when its last rejected attempt was sent."""
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
@@ -83,14 +83,14 @@ class Balances(WorkloadChecker):
             process = (node.name, node.lives)
             self._costs[process] = self._costs.get(process, 0) + cost_of(command.channel)
 
-    def told(self, reply: Reply, name: Numbered, sent_ms: float) -> None:
+    def told(self, reply: Reply, name: CommandKey, sent_ms: float) -> None:
         """Record the response to an attempt that a client sent at `sent_ms`."""
         if reply.failure is not None and reply.failure.reason == BalanceExhausted.reason:
             self.world.marks["balances_refused"] += 1
             self._refused_ms[name] = sent_ms
             self._check_refusal(name)
 
-    def _check_refusal(self, name: Numbered) -> None:
+    def _check_refusal(self, name: CommandKey) -> None:
         """Check that a rejected attempt was sent before the executed one was logged, so that no leader could have seen it."""
         if self._logged_ms.get(name, math.inf) < self._refused_ms.get(name, -math.inf):
             raise Violation("balances", f"{name[0]}/{name[1]} refuses a repeated command that was in the log, and runs")

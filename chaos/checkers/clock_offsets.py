@@ -24,7 +24,7 @@ OTHER_FAULTS_MS: Final = 600_000.0
 """An upper bound on how far clock jumps and fast clocks advance the time, even if they affect most nodes."""
 
 
-class KnownClocks(WorkloadChecker):
+class ClockOffsetChecker(WorkloadChecker):
     """A checker that verifies that nodes measure their peers' clock offsets.
 
     It also checks that a single wrong clock does not advance the time that documents see.

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
     from chaos.sim.world import World
 
-Where = tuple[int, int, int]
+LogLocation = tuple[int, int, int]
 """(shard, entry index, offset)."""
 
 
@@ -30,11 +30,11 @@ class Commands(Checker):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self.ran_at: dict[tuple[str, str, bytes, int], Where] = {}
-        self._at: dict[Where, LogCommand] = {}
-        self._last: dict[tuple[str, str, bytes], tuple[Where, int]] = {}
+        self.ran_at: dict[tuple[str, str, bytes, int], LogLocation] = {}
+        self._at: dict[LogLocation, LogCommand] = {}
+        self._last: dict[tuple[str, str, bytes], tuple[LogLocation, int]] = {}
         """For each session at a document: its last command, as (where, sequence)."""
-        self._thawed: dict[tuple[str, str], Where] = {}
+        self._thawed: dict[tuple[str, str], LogLocation] = {}
         """Where each document was last thawed."""
         self._users: dict[tuple[str, str], set[bytes]] = {}
         """For each document: the sessions and idempotency keys that have used it."""
@@ -67,7 +67,7 @@ class Commands(Checker):
         if command.sequence:
             self._in_order(command, where)
 
-    def forget(self, document: tuple[str, str], where: Where, remembered: set[bytes]) -> None:
+    def forget(self, document: tuple[str, str], where: LogLocation, remembered: set[bytes]) -> None:
         """Record a thaw from one replica's checkpoint. Commands that the checkpoint does not contain count as not run."""
         self._thawed[document] = where
         gone = [name for name in self.ran_at if name[:2] == document and name[2] not in remembered]
@@ -84,7 +84,7 @@ class Commands(Checker):
         settings = self.world.settings
         return settings.sessions_max if decode_entry(payload).semantics >= 3 else settings.keys_max
 
-    def _in_order(self, command: LogCommand, where: Where) -> None:
+    def _in_order(self, command: LogCommand, where: LogLocation) -> None:
         """Check that a command that runs for the first time is the next one of its session at this document."""
         session = (command.space, command.key, command.session)
         last_where, last = self._last.get(session, ((0, 0, 0), 0))

@@ -8,7 +8,7 @@ from cluster.node.admin.status import voters_by_shard
 from cluster.shard.placement.tolerance import Tolerance
 
 
-class Copies(Checker):
+class ReplicaCountChecker(Checker):
     """A checker that verifies that no node reports more replicas to operators than exist.
 
     It runs at the end of a simulation. All replicas have caught up by then, so the checker counts each running replica as a

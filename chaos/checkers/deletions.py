@@ -14,9 +14,9 @@ from collections.abc import Iterator
 from functools import cached_property
 from typing import TYPE_CHECKING, Literal
 
-from chaos.checkers.authorized_deletions import ANSWER_MS, Excuses
+from chaos.checkers.authorized_deletions import ANSWER_MS, AuthorizedDeletions
 from chaos.checkers.checker import Checker
-from chaos.checkers.disk_contents import Applied, Command, Holdings, document_in, entry_in, intact
+from chaos.checkers.disk_contents import AppliedCommands, Command, DiskContents, document_in, entry_in, intact
 from chaos.checkers.violation import Violation
 from chaos.sim.disk import Disk
 from cluster.ids import DocumentId, NodeId, ShardId
@@ -40,8 +40,8 @@ class Deletions(Checker):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self.excuses = Excuses(world)
-        self._applied: dict[DocumentId, Applied] = defaultdict(Applied)
+        self.excuses = AuthorizedDeletions(world)
+        self._applied: dict[DocumentId, AppliedCommands] = defaultdict(AppliedCommands)
         self._seen: set[bytes] = set()
         """The values that have been decoded. Replicas write equal values."""
         self._stopped: dict[NodeId, tuple[float, Disk]] = {}
@@ -75,7 +75,7 @@ class Deletions(Checker):
         """If this key installs a snapshot, record the checkpoints that are outside the snapshot's range."""
         for shard, replica in node.core.replicas.items():
             if key == keys.shard_meta(shard, keys.SHARD_GENERATION):
-                for document, stored in Holdings(node.disk.after_writing(batch)).checkpoints_of(shard):
+                for document, stored in DiskContents(node.disk.after_writing(batch)).checkpoints_of(shard):
                     if not replica.cache.owns(*document):
                         self._strays.add((node.name, stored))
 
@@ -142,16 +142,16 @@ class _Deletion:
 
     def __init__(self, node: SimulatedNode, batch: Batch, stopped: dict[NodeId, Disk]) -> None:
         self.node = node
-        self.before = Holdings(node.disk)
-        self.after = Holdings(node.disk.after_writing(batch), counts_corrupt=True)
+        self.before = DiskContents(node.disk)
+        self.after = DiskContents(node.disk.after_writing(batch), counts_corrupt=True)
         self._stopped = stopped
 
     @cached_property
-    def others(self) -> dict[NodeId, Holdings]:
+    def others(self) -> dict[NodeId, DiskContents]:
         """The durable contents of the other disks."""
         disks = self._stopped | {name: node.disk for name, node in self.node.world.nodes.items() if not node.gone}
         disks.pop(self.node.name, None)
-        return {name: Holdings(disks[name].synced(), counts_corrupt=True, counts_moved=True) for name in sorted(disks)}
+        return {name: DiskContents(disks[name].synced(), counts_corrupt=True, counts_moved=True) for name in sorted(disks)}
 
     @property
     def responsive(self) -> list[SimulatedNode]:
@@ -162,7 +162,7 @@ class _Deletion:
 def _affected(disk: Disk, family: Family, start: bytes, end: bytes | None) -> Iterator[DocumentId]:
     """Yield the documents that may lose data through one deletion. Checkpoints replace the start of a log, so it is exempt."""
     if family is Family.BUNDLES and start.startswith(_FILE):
-        yield from Holdings(disk).documents
+        yield from DiskContents(disk).documents
     elif family in (Family.RECORDS, Family.HISTORY) or (family is Family.LOG and (end or b"").endswith(_LOG_END)):
         stored = disk.keys(family)
         for key in stored[bisect_left(stored, start) : bisect_left(stored, end or start + b"\0")]:

@@ -37,7 +37,7 @@ class Run(NamedTuple):
     at_ms: float
 
 
-class Applied:
+class AppliedCommands:
     """The commands of one document that any replica has applied, linked by the document's hash chain."""
 
     def __init__(self) -> None:
@@ -60,7 +60,7 @@ class Applied:
 
 
 @dataclass(slots=True)
-class Holding:
+class DocumentOnDisk:
     """The data of one document on one disk.
 
     state: the commands that its checkpoints contain.
@@ -83,7 +83,7 @@ class Holding:
         return set() if newest is None else set(files_of(newest.state))
 
 
-class Holdings:
+class DiskContents:
     """The contents of a disk, by document. The disk must not change while this is in use.
 
     counts_corrupt: whether a corrupt value counts as its original, because a node cannot know of it before it reads the value.
@@ -96,9 +96,9 @@ class Holdings:
         self._counts_corrupt = counts_corrupt
         self._counts_moved = counts_moved
 
-    def of(self, document: DocumentId, applied: Applied) -> Holding:
+    def of(self, document: DocumentId, applied: AppliedCommands) -> DocumentOnDisk:
         """Return the data of a document."""
-        found, stored_under = Holding(), set()
+        found, stored_under = DocumentOnDisk(), set()
         for key in self._checkpoints.get(document, ()):
             if body := self._body(Family.RECORDS, key):
                 found.checkpoints.append(decode_record(body))

@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
-from cluster.shard.map.nodes import Standing
+from cluster.shard.map.nodes import MembershipState
 
 
 def avoidable_risk(shard: ShardId, voters: Collection[NodeId], domains: Mapping[NodeId, str], factor: int) -> str:
@@ -34,7 +34,7 @@ class FailureDomains(Checker):
         if self.world.scenario.rules is None or not running:
             return
         metadata = next(iter(running.values())).core.metadata.current
-        eligible = [each for each in metadata.nodes if each.standing is Standing.ACTIVE and each.node in running]
+        eligible = [each for each in metadata.nodes if each.standing is MembershipState.ACTIVE and each.node in running]
         labels = {
             "host": {each.node: each.host_label for each in eligible if each.host_label},
             "zone": {each.node: each.zone for each in eligible if each.zone},

@@ -12,7 +12,7 @@ import msgspec
 
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
-from cluster.documents.wasm.guest import Ended
+from cluster.documents.wasm.guest import CallOutcome
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
@@ -40,6 +40,6 @@ class FreshInstances(Checker):
             guest.calls.clear()
 
 
-def _shown(ended: Ended) -> Ended:
+def _shown(ended: CallOutcome) -> CallOutcome:
     """A call's outcome without the file offset of a trap, which differs because the two modules have different exports."""
     return msgspec.structs.replace(ended, trap=ended.trap.rpartition("\n")[2])

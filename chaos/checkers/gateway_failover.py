@@ -19,7 +19,7 @@ SLACK_MS: Final = 250.0
 LOOK_MS: Final = 25.0
 
 
-class Hanging(Checker):
+class GatewayFailoverChecker(Checker):
     """A checker that verifies that a waiting client fails over from an unresponsive gateway in time."""
 
     def froze(self, node: SimulatedNode) -> None:

@@ -8,9 +8,9 @@ from cluster.foundation.session.operations import Consistency, Kind, Reply
 
 Name = tuple[str, str]
 """(space, key) of a document."""
-Place = tuple[int, int]
+Revision = tuple[int, int]
 """(epoch, index) of a document."""
-NOWHERE: Place = (0, 0)
+NOWHERE: Revision = (0, 0)
 
 
 @dataclass(slots=True)
@@ -34,8 +34,8 @@ class Call:
     consistency: Consistency
     unary: bool
     began_ms: float
-    floor: Place
-    own_floor: Place
+    floor: Revision
+    own_floor: Revision
     patience_ms: float = float("inf")
     ended_ms: float | None = None
     reply: Reply | None = None
@@ -57,7 +57,7 @@ class Call:
         return not self.unary and failure is not None and failure.reason == "UNAVAILABLE" and failure.applied == "no"
 
     @property
-    def place(self) -> Place:
+    def place(self) -> Revision:
         assert self.reply is not None
         return (self.reply.epoch, self.reply.index)
 
@@ -82,8 +82,8 @@ class History:
     """
 
     calls: list[Call] = field(default_factory=list)
-    told: dict[Name, Place] = field(default_factory=dict)
-    told_to: dict[tuple[str, Name], Place] = field(default_factory=dict)
+    told: dict[Name, Revision] = field(default_factory=dict)
+    told_to: dict[tuple[str, Name], Revision] = field(default_factory=dict)
 
     def begin(
         self,
@@ -107,7 +107,7 @@ class History:
         assert call.reply is None, "a call ends once"
         call.reply, call.ended_ms = reply, now_ms
 
-    def learn(self, client: str, name: Name, place: Place) -> None:
+    def learn(self, client: str, name: Name, place: Revision) -> None:
         """Record that a client has observed the document at `place`."""
         self.told[name] = max(self.told.get(name, NOWHERE), place)
         key = (client, name)

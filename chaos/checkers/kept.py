@@ -41,7 +41,7 @@ _BEGINNING = NO_CHAIN[:CHAIN_MARK_BYTES]
 _ENDS = (CommandKind.ERASE, CommandKind.THAW)
 
 
-class Kept(Checker):
+class HistoryDurabilityChecker(Checker):
     """A checker that verifies that document history and code survive replica moves, shard splits and node removals."""
 
     def __init__(self, world: World) -> None:

@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 
 from chaos.checkers.checker import WorkloadChecker
-from chaos.checkers.history import Call, Name, Place
+from chaos.checkers.history import Call, Name, Revision
 from chaos.checkers.linearizability import Interval, Verdict, search
 from chaos.checkers.violation import Violation
 from cluster.foundation.session.operations import Consistency, Kind
@@ -43,7 +43,7 @@ class Ledgers(WorkloadChecker):
         for name, asked in calls.items():
             self._one_order(name, asked, views.get(name))
 
-    def _content(self, name: Name, entries: list[int], calls: list[Call], final: Place) -> None:
+    def _content(self, name: Name, entries: list[int], calls: list[Call], final: Revision) -> None:
         """Check that every acknowledged number is there, and none twice."""
         counted: dict[int, int] = {}
         for number in entries[1:]:

@@ -54,7 +54,7 @@ class Interval(Generic[State]):
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class SearchResult:
     """The result of a linearizability search: the verdict, the longest valid order of calls, and the number of search steps."""
 
     verdict: Verdict
@@ -82,7 +82,7 @@ class _Search(Generic[State]):
         self._placed = bytearray(len(calls))
         self._order: list[int] = []
 
-    def run(self, steps_max: int) -> Found:
+    def run(self, steps_max: int) -> SearchResult:
         tried: set[tuple[int, State]] = set()
         stack: list[tuple[State, list[int], int]] = [(self._state, *self._candidates(0))]
         longest: tuple[int, ...] = ()
@@ -94,7 +94,7 @@ class _Search(Generic[State]):
                     longest = tuple(self._order)
                 stack.pop()
                 if not stack:
-                    return Found(Verdict.NOT_LINEARIZABLE, longest, steps)
+                    return SearchResult(Verdict.NOT_LINEARIZABLE, longest, steps)
                 undone = self._order.pop()
                 self._taken ^= 1 << undone
                 self._placed[undone] = 0
@@ -102,7 +102,7 @@ class _Search(Generic[State]):
                 continue
             steps += 1
             if steps > steps_max:
-                return Found(Verdict.UNDECIDED, max(longest, tuple(self._order), key=len), steps)
+                return SearchResult(Verdict.UNDECIDED, max(longest, tuple(self._order), key=len), steps)
             number = candidates.pop()
             state = self._steps[number](before)
             if state is None:
@@ -117,7 +117,7 @@ class _Search(Generic[State]):
             left -= self._ended_ms[number] != math.inf
             self._order.append(number)
             stack.append((state, *self._candidates(passed)))
-        return Found(Verdict.LINEARIZABLE, tuple(self._order), steps)
+        return SearchResult(Verdict.LINEARIZABLE, tuple(self._order), steps)
 
     def _candidates(self, passed: int) -> tuple[list[int], int]:
         """The calls that may come next, the most promising last: those that began before any remaining call ended.
@@ -147,9 +147,9 @@ class _Search(Generic[State]):
         return candidates, passed
 
 
-def search(calls: Sequence[Interval[State]], initial: State, steps_max: int = STEPS_MAX) -> Found:
+def search(calls: Sequence[Interval[State]], initial: State, steps_max: int = STEPS_MAX) -> SearchResult:
     """Search for a linearization of the calls, within the limits that the module describes."""
     unknown = sum(not call.known for call in calls)
     if len(calls) > OPERATIONS_MAX or unknown > UNKNOWN_MAX:
-        return Found(Verdict.UNDECIDED, (), 0)
+        return SearchResult(Verdict.UNDECIDED, (), 0)
     return _Search(calls, initial).run(steps_max)

@@ -16,9 +16,9 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from chaos.checkers.checker import WorkloadChecker
-from chaos.checkers.history import Name, Place
+from chaos.checkers.history import Name, Revision
 from chaos.checkers.violation import Violation
-from chaos.sim.workload import Work
+from chaos.sim.workload import ScheduledOperation
 from cluster.errors import StorageDamaged
 from cluster.foundation.session.operations import Kind
 from cluster.ids import NodeId, Principal
@@ -51,7 +51,7 @@ class _Latest(NamedTuple):
     hops: the length of the longest chain of link updates that has led to this value.
     """
 
-    place: Place
+    place: Revision
     value: bytes
     hops: int
 
@@ -66,11 +66,11 @@ class Links(WorkloadChecker):
         super().__init__(world)
         self._linked = any(work.space == SPACE for work in world.scenario.work)
         self._names: dict[Name, None] = {}
-        self._shown: dict[tuple[Name, Place], bytes] = {}
+        self._shown: dict[tuple[Name, Revision], bytes] = {}
         """The value that each document exported at each position."""
         self._looked_at: dict[tuple[NodeId, Name], tuple[object, int, int]] = {}
         """The last inspected state of each document on each node. Most turns change few documents, so the rest are skipped."""
-        self._newest: dict[tuple[Name, int, str], tuple[int, Place]] = {}
+        self._newest: dict[tuple[Name, int, str], tuple[int, Revision]] = {}
         """By document, epoch and source: the index of the newest inspected command, and the linked value's position then."""
         self._updates: Counter[Name] = Counter()
         self._beginnings = 1
@@ -133,7 +133,7 @@ class Links(WorkloadChecker):
                 )
             self._check_order((name, live.epoch, source), live.index, place)
 
-    def _check_order(self, link: tuple[Name, int, str], at: int, place: Place) -> None:
+    def _check_order(self, link: tuple[Name, int, str], at: int, place: Revision) -> None:
         """Check that a later command never has an earlier source position.
 
         Replicas may lag, so commands arrive in any order.
@@ -149,7 +149,7 @@ class Links(WorkloadChecker):
             self._watch(name)
 
     def _watch(self, name: Name) -> None:
-        self.world.clients[0].perform(Work(self.world.now_ms, 0, Kind.WATCH, *name))
+        self.world.clients[0].perform(ScheduledOperation(self.world.now_ms, 0, Kind.WATCH, *name))
 
     def behind(self) -> list[str]:
         """Documents whose linked values are stale. Also watches the mirrors that were created since `watch`."""

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from chaos.checkers.history import Call, Name, Place
+from chaos.checkers.history import Call, Name, Revision
 from chaos.checkers.violation import Violation
 from cluster.foundation.session.operations import Kind
 
@@ -45,7 +45,7 @@ class Listings:
     def __init__(self, world: World) -> None:
         self._world = world
 
-    def began(self, space: str) -> dict[Name, Place]:
+    def began(self, space: str) -> dict[Name, Revision]:
         """Return the documents that a listing must contain if it begins now, each with its lowest valid position.
 
         These are the documents that were created and that no client has tried to delete.
@@ -55,7 +55,7 @@ class Listings:
         doubtful = {call.name for call in history.calls if call.kind is Kind.DELETE}
         return {name: place for name, place in history.told.items() if name[0] == space and name in created - doubtful}
 
-    def ended(self, call: Call, known: dict[Name, Place], rows: Sequence[Row], pages: Sequence[int]) -> None:
+    def ended(self, call: Call, known: dict[Name, Revision], rows: Sequence[Row], pages: Sequence[int]) -> None:
         """Check a completed listing. known: the result of `began`. pages: the number of rows on each page."""
         space = call.name[0]
         shown = {(space, row.key): (row.epoch, row.index) for row in rows}

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(slots=True, eq=False)
-class LivePage:
+class LiveQuery:
     """One client's live query, with the result that the client has received.
 
     The query watches either an aggregate or one page of an aggregate's index.
@@ -50,16 +50,16 @@ class LivePage:
         return self.pages[self.version]
 
 
-class LivePages(WorkloadChecker):
+class LiveQueryChecker(WorkloadChecker):
     """A checker that verifies that watched aggregates and index pages are complete, never regress, and converge to the
     documents' state.
     """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self.open: list[LivePage] = []
+        self.open: list[LiveQuery] = []
 
-    def opened(self, page: LivePage) -> None:
+    def opened(self, page: LiveQuery) -> None:
         """Record a new watch. Its initial result must reflect all writes that are acknowledged by now."""
         for call in self.world.history.calls:
             if call.kind is Kind.SEND and call.name[0] == SPACE and call.ok:
@@ -67,7 +67,7 @@ class LivePages(WorkloadChecker):
                 page.known[call.name[1]] = max(page.known.get(call.name[1], 0), number)
         self.open.append(page)
 
-    def shown(self, page: LivePage, delta: Delta) -> None:
+    def shown(self, page: LiveQuery, delta: Delta) -> None:
         """Apply and check a delta that a client receives."""
         place = (delta.epoch, delta.index)
         if delta.reset:
@@ -90,7 +90,7 @@ class LivePages(WorkloadChecker):
             raise Violation("live pages", f"{page.principal} sees what others own: {rows}")
         self._compare(page, {key: number for number, key in places}, places[-1] if page.view["next"] else None)
 
-    def _compare(self, page: LivePage, numbers: dict[str, int], last: tuple[int, str] | None) -> None:
+    def _compare(self, page: LiveQuery, numbers: dict[str, int], last: tuple[int, str] | None) -> None:
         """Check a page against the client's lower bounds.
 
         numbers: the number of each document on the page.

@@ -11,7 +11,7 @@ from chaos.checkers.violation import Violation
 from cluster.foundation.session.identity import AHEAD_MS_MAX
 
 
-class Newcomers(Checker):
+class NewSessionChecker(Checker):
     """A checker that verifies that no document would reject the first message of a new session.
 
     A document would reject that message if it mistook the new session for an old session that was evicted from the document's

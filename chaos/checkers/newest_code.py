@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.configurations import is_quorum
-from chaos.checkers.history import Call, Name, Place
+from chaos.checkers.history import Call, Name, Revision
 from chaos.checkers.violation import Violation
 from cluster.documents.deploy.bundle import code_hash
 from cluster.foundation.session.operations import Consistency, Delta, Kind
@@ -99,7 +99,7 @@ class NewestCode(WorkloadChecker):
         if name[0] == SPACE and (restart := self._since_restart())[1]:
             self._asked_after[asker] = restart
 
-    def _shown(self, asker: Hashable, name: Name, place: Place) -> None:
+    def _shown(self, asker: Hashable, name: Name, place: Revision) -> None:
         """Check the code version of the first view that a read or watch returned, at `place`."""
         deployed, restart = self._asked.pop(asker, None), self._asked_after.pop(asker, None)
         versions = self._since.get((name, place[0]))

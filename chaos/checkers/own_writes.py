@@ -23,7 +23,7 @@ CREDIT_BYTES_MIN: Final = 64 * 1024
 """The flow-control credit at which a watch is not under backpressure."""
 
 
-class OwnWrites(Checker):
+class ReadYourWritesChecker(Checker):
     """A checker that verifies that a client's watch reflects its own write no later than the write's acknowledgement."""
 
     def __init__(self, world: World) -> None:

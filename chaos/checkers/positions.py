@@ -12,7 +12,7 @@ from chaos.checkers.violation import Violation
 from cluster.ids import Position
 
 
-class Shown(NamedTuple):
+class ObservedState(NamedTuple):
     """A document state that a client observed.
 
     past: the contents of the document's append-only list in that state.
@@ -22,7 +22,7 @@ class Shown(NamedTuple):
     past: list[str]
 
 
-class ShownPositions:
+class ObservedPositions:
     """The states of one document that clients observed, used to detect a position that is reused after a divergence.
 
     outvoted: the epochs in which one replica's copy of the document was found to differ from that of the majority.
@@ -31,15 +31,15 @@ class ShownPositions:
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._shown: list[Shown] = []
+        self._shown: list[ObservedState] = []
         self.outvoted: set[int] = set()
         self.healed: set[int] = set()
 
-    def show(self, shown: Shown) -> None:
+    def show(self, shown: ObservedState) -> None:
         """Record an acknowledgement or a read."""
         self._shown.append(shown)
 
-    def check(self, present: Shown) -> None:
+    def check(self, present: ObservedState) -> None:
         """Raise Violation if the state from which the document continues contradicts an earlier answer of its epoch."""
         for earlier in self._shown:
             common = min(len(earlier.past), len(present.past))

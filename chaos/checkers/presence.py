@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from chaos.checkers.checker import WorkloadChecker
-from chaos.checkers.history import Call, Name, Place
+from chaos.checkers.history import Call, Name, Revision
 from chaos.checkers.violation import Violation
 from cluster.foundation.session.operations import Delta, Kind
 
@@ -36,7 +36,7 @@ class Presence(WorkloadChecker):
         self._ever: set[Cursor] = set()
         self._said: dict[int, tuple[str, bool]] = {}
         """By event number: the sender, and whether the event is addressed only to the sender."""
-        self._heard: dict[tuple[str, int, Place], set[int]] = {}
+        self._heard: dict[tuple[str, int, Revision], set[int]] = {}
         self._fields = {SPACE: FIELD, world.authored.name[0]: world.authored.presence_field}
 
     def lasting(self, name: Name, view: Any) -> Any:
@@ -77,7 +77,7 @@ class Presence(WorkloadChecker):
                 raise Violation("passing", f"{client} hears at {(delta.epoch, delta.index)} what was said at {place}")
             self._hears(client, watch, place, msgspec.json.decode(emitted.payload))
 
-    def _hears(self, client: str, watch: int, place: Place, said: dict[str, Any]) -> None:
+    def _hears(self, client: str, watch: int, place: Revision, said: dict[str, Any]) -> None:
         number, who = said["number"], self.world.principals[client]
         by, hidden = self._said[number]
         if said["by"] != by or (hidden and who != by):

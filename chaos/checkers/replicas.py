@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, TypeVar
 
 from chaos.checkers.checker import Checker
-from chaos.checkers.history import NOWHERE, Name, Place
+from chaos.checkers.history import NOWHERE, Name, Revision
 from chaos.checkers.violation import Violation
 from cluster.errors import CodeMissing, StorageDamaged, StorageError
 from cluster.ids import DocumentId, NodeId, ShardId
@@ -21,14 +21,14 @@ from cluster.shard.model.entries import LogCommand
 from cluster.shard.persistence.split_data import GENERATION
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage import keys
-from cluster.shard.storage.checkpoints import RecordStore
+from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.engine import Family
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
     from chaos.sim.world import World
 
-Key = TypeVar("Key", tuple[Name, Place], tuple[Name, Place, int])
+Key = TypeVar("Key", tuple[Name, Revision], tuple[Name, Revision, int])
 Known = dict[Key, tuple[str, bytes, bool]]
 """The first value seen for each key: the node, the value, and whether the replica had installed a snapshot."""
 
@@ -44,9 +44,9 @@ class Replicas(Checker):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self.newest: dict[Name, Place] = {}
-        self._chains: Known[tuple[Name, Place]] = {}
-        self._records: Known[tuple[Name, Place, int]] = {}
+        self.newest: dict[Name, Revision] = {}
+        self._chains: Known[tuple[Name, Revision]] = {}
+        self._records: Known[tuple[Name, Revision, int]] = {}
         """With offloading, the key includes the last applied entry, because offloading and loading keep the position."""
         self._installed: set[tuple[NodeId, ShardId]] = set()
         self._touched: dict[tuple[int, Name], None] = {}
@@ -95,7 +95,7 @@ class Replicas(Checker):
         """Check that each checkpoint in an installed snapshot equals the one that the log would have produced."""
         self._installed.add((node.name, replica.id))
         try:
-            stored = RecordStore(node.disk, replica.id)
+            stored = CheckpointStore(node.disk, replica.id)
         except StorageError:
             return  # the disk has a fault and cannot be read
         for name in self.world.documents_of(replica.id):
@@ -117,14 +117,14 @@ class Replicas(Checker):
         """Whether a node has ever installed a snapshot of this shard."""
         return (who, shard) in self._installed
 
-    def kept(self, who: NodeId, shard: ShardId, name: Name, place: Place, body: bytes) -> None:
+    def kept(self, who: NodeId, shard: ShardId, name: Name, place: Revision, body: bytes) -> None:
         """Check the checkpoint that a node retains for replaying the commands after `place`."""
         record = decode_record(body)
         if (record.epoch, record.index) != place:
             raise Violation("old history", f"{who} keeps {name} at {record.epoch}.{record.index} instead of {place}")
         self._compare_stored(who, shard, name, body)
 
-    def chain_at(self, name: Name, place: Place) -> bytes | None:
+    def chain_at(self, name: Name, place: Revision) -> bytes | None:
         """A document's hash chain at this position, or None if no replica was inspected there."""
         known = self._chains.get((name, place))
         return known[1] if known is not None else None

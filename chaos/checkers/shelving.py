@@ -35,7 +35,7 @@ _CREATES = kinds_with(Trait.CREATES)
 """The kinds that a document that exists rejects without any change, whether it is cold or not."""
 
 
-class Shelving(Checker):
+class OffloadChecker(Checker):
     """A checker that verifies that the checkpoint of every cold document is in the archive.
 
     A node keeps only a stub of a cold document. The stub must refer to an archived pack that contains the document's

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from chaos.checkers.checker import WorkloadChecker
-from chaos.checkers.history import Call, Name, Place
+from chaos.checkers.history import Call, Name, Revision
 from chaos.checkers.violation import Violation
 from cluster.documents.runtime import ADDED_CHANNEL
 from cluster.foundation.session.operations import Kind
@@ -31,7 +31,7 @@ class Tallies(WorkloadChecker):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self._told: dict[tuple[Name, Place], bytes] = {}
+        self._told: dict[tuple[Name, Revision], bytes] = {}
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         if command.channel == ADDED_CHANNEL:

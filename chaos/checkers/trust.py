@@ -7,7 +7,7 @@ from chaos.checkers.violation import Violation
 from cluster.ids import NodeId
 
 
-class Trust(Checker):
+class SecretRotationChecker(Checker):
     """A checker that verifies that rotated cluster secrets reach every member, but never a node whose machine was stolen.
 
     It applies to the `stolen-node` scenario.

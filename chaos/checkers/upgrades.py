@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 SPACE = "ledger"
-Life = tuple[Name, int]
+Incarnation = tuple[Name, int]
 """A document in one epoch."""
 
 
@@ -42,7 +42,7 @@ class Upgrades(WorkloadChecker):
         super().__init__(world)
         self._bundles = bundles
         self._versions = {code_hash(bundle): place for place, bundle in enumerate(bundles)}
-        self._at: dict[tuple[Life, bytes], tuple[int, int]] = {}
+        self._at: dict[tuple[Incarnation, bytes], tuple[int, int]] = {}
         self._reached: dict[Name, dict[int, int]] = {}
         self._deployed = 1
         self._waiting = 0

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from chaos.checkers.answers import Answers
+from chaos.checkers.answers import ResponseChecker
 from chaos.checkers.checker import Checker
 from chaos.checkers.connections import may_end_so
-from chaos.checkers.history import NOWHERE, Name, Place
+from chaos.checkers.history import NOWHERE, Name, Revision
 from chaos.checkers.violation import Violation
 from cluster.documents.state.patches.patch import apply_patch
 from cluster.foundation.session.operations import Delta, Failure
@@ -30,7 +30,7 @@ class _Viewer:
     """The client-side state of one watch: its view and position, and the reason why it ended (`over`), if it has."""
 
     name: Name
-    place: Place = NOWHERE
+    place: Revision = NOWHERE
     view: Any = None
     begun: bool = False
     over: str = ""
@@ -39,7 +39,7 @@ class _Viewer:
 class Watches(Checker):
     """A checker that rebuilds each viewer's view from its deltas, and verifies that it matches the document."""
 
-    def __init__(self, world: World, answers: Answers) -> None:
+    def __init__(self, world: World, answers: ResponseChecker) -> None:
         super().__init__(world)
         self._answers = answers
         self._viewers: dict[tuple[str, int], _Viewer] = {}
@@ -60,7 +60,7 @@ class Watches(Checker):
         """A viewer's current view, or None if it has not received one yet."""
         return self._viewers[(client, watch)].view
 
-    def place_of(self, client: str, watch: int) -> Place:
+    def place_of(self, client: str, watch: int) -> Revision:
         """The position that a viewer has seen."""
         return self._viewers[(client, watch)].place
 

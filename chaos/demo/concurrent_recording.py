@@ -37,7 +37,7 @@ def names_of(author: int, typed: int, text: str) -> list[Character]:
 
 
 @dataclass(frozen=True, slots=True)
-class Stroke:
+class TextEdit:
     """One text edit by one author, expressed in character IDs instead of text offsets.
 
     needs: how many of the other author's edits must be applied before this one.
@@ -59,7 +59,7 @@ class ConcurrentRecording:
     """
 
     name: str
-    strokes: tuple[tuple[Stroke, ...], ...]
+    strokes: tuple[tuple[TextEdit, ...], ...]
     end: str
 
     @property
@@ -115,7 +115,7 @@ class Characters:
 
 
 class _Typist:
-    """One author's copy of the text, used to convert positional patches into `Stroke` edits.
+    """One author's copy of the text, used to convert positional patches into `TextEdit` edits.
 
     strokes: the author's own edits.
     names: the IDs of the characters that each of those edits inserted.
@@ -126,7 +126,7 @@ class _Typist:
         self._author = author
         self._typed = 0
         self.characters = Characters()
-        self.strokes: list[Stroke] = []
+        self.strokes: list[TextEdit] = []
         self.names: list[list[Character]] = []
         self.seen = 0
 
@@ -142,7 +142,7 @@ class _Typist:
     def edit(self, needs: int, at: int, deleted: int, inserted: str) -> None:
         """Convert a patch to a stroke and apply it. See Stroke for `needs`."""
         text = self.characters.names
-        self.strokes.append(Stroke(needs, text[at - 1] if at else START, tuple(text[at : at + deleted]), inserted))
+        self.strokes.append(TextEdit(needs, text[at - 1] if at else START, tuple(text[at : at + deleted]), inserted))
         self.names.append(names_of(self._author, self._typed, inserted))
         self.characters.splice(at, deleted, self.names[-1])
         self._typed += len(inserted)
@@ -188,7 +188,7 @@ def _transaction(each: dict[str, Any]) -> Transaction:
     return author, parents, [patch_of(patch) for patch in patches]
 
 
-def _strokes(transactions: list[Transaction]) -> tuple[tuple[Stroke, ...], ...]:
+def _strokes(transactions: list[Transaction]) -> tuple[tuple[TextEdit, ...], ...]:
     """Turn transactions into the strokes of each author. An author sees exactly the text of a transaction's parents."""
     typists = [_Typist(author) for author in range(AUTHORS)]
     versions: list[list[int]] = []

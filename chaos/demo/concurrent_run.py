@@ -17,8 +17,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from chaos.demo.concurrent_recording import AUTHORS, Characters, ConcurrentRecording, Stroke, names_of
-from chaos.demo.run import KEY, PATIENT, SPACE, Progress, Spectator, Victim
+from chaos.demo.concurrent_recording import AUTHORS, Characters, ConcurrentRecording, TextEdit, names_of
+from chaos.demo.run import KEY, PATIENT, SPACE, Progress, ProgressReporter, Victim
 from chaos.live.processes import LiveCluster
 from cluster.client import Client, Consistency, TextEditor
 from cluster.client.local_text import Splice
@@ -114,7 +114,7 @@ class Author:
             if not number % STROKES_A_SLICE:
                 await asyncio.sleep(0)
 
-    def _stroke(self, editor: TextEditor, stroke: Stroke) -> None:
+    def _stroke(self, editor: TextEditor, stroke: TextEdit) -> None:
         characters = self._characters
         for name in stroke.deletes:
             if (place := characters.place(name)) is not None:
@@ -130,7 +130,7 @@ class Author:
 async def run_concurrent(
     recording: ConcurrentRecording,
     folder: Path,
-    spectator: Spectator,
+    spectator: ProgressReporter,
     *,
     nodes: int = 3,
     seed: int = 0,
@@ -158,7 +158,7 @@ async def _type(
     clients: tuple[Client, Client],
     recording: ConcurrentRecording,
     result: ConcurrentResult,
-    spectator: Spectator,
+    spectator: ProgressReporter,
 ) -> list[str]:
     """Let both authors type, and kill the document's leader meanwhile. Returns the text that each author sees at the end."""
     authors = [Author(number, recording) for number in range(AUTHORS)]
@@ -193,7 +193,7 @@ async def _kill(
     editors: Iterable[TextEditor],
     total: Progress,
     result: ConcurrentResult,
-    spectator: Spectator,
+    spectator: ProgressReporter,
 ) -> None:
     """Kill the document's leader once, at a random moment in the middle, and start it again."""
     share = random.Random(result.seed).uniform(0.3, 0.6)

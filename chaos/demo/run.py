@@ -42,7 +42,7 @@ RESTART_AFTER_MS: Final = (100.0, 600.0)
 PATIENT: Final = Settings(operation_timeout_ms=120_000)
 
 
-class Spectator(Protocol):
+class ProgressReporter(Protocol):
     """The interface for reporting the progress of `moot demo` to the user."""
 
     def phase(self, text: str) -> None:
@@ -61,7 +61,7 @@ class Spectator(Protocol):
 class Progress:
     """A counter of completed messages or edits. It updates the progress display and wakes the task that kills leaders."""
 
-    def __init__(self, spectator: Spectator) -> None:
+    def __init__(self, spectator: ProgressReporter) -> None:
         self._spectator = spectator
         self._moved = asyncio.Event()
         self.count = 0
@@ -191,7 +191,7 @@ def payload_of(patches: list[Patch]) -> bytes:
 async def run_demo(
     recording: Recording,
     folder: Path,
-    spectator: Spectator,
+    spectator: ProgressReporter,
     *,
     nodes: int = 3,
     seed: int = 0,
@@ -227,7 +227,7 @@ async def _write(
     kills: list[Kill],
     end: str,
     result: Result,
-    spectator: Spectator,
+    spectator: ProgressReporter,
 ) -> None:
     """Send all messages while a second client watches and leaders are killed."""
     watching = asyncio.Event()
@@ -264,7 +264,7 @@ class _Writer:
     killed: set when the leader is dead; sending may continue past `Kill.before`.
     """
 
-    def __init__(self, client: Client, payloads: list[bytes], spectator: Spectator) -> None:
+    def __init__(self, client: Client, payloads: list[bytes], spectator: ProgressReporter) -> None:
         self._client = client
         self._payloads = payloads
         self.released = asyncio.Event()
@@ -320,7 +320,7 @@ class _Writer:
         return 1000 * max(gaps, default=0.0)
 
 
-async def _kill(live: LiveCluster, kills: list[Kill], writer: _Writer, result: Result, spectator: Spectator) -> None:
+async def _kill(live: LiveCluster, kills: list[Kill], writer: _Writer, result: Result, spectator: ProgressReporter) -> None:
     for number, kill in enumerate(kills):
         leader = await live.leader_of(SPACE, KEY)
         await writer.acknowledged.reached(kill.message)

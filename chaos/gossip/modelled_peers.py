@@ -26,7 +26,7 @@ from cluster.gossip.effects import (
     Effects,
     Endpoint,
     Event,
-    Remembered,
+    SavedMembers,
     StreamFailed,
     StreamReplied,
     StreamRequest,
@@ -227,7 +227,7 @@ def bytes_per_member(members: int = 2_000) -> int:
     alone = ModelledCluster(1, 1, 0.0).core
     tracemalloc.start()
     records = [_decoded(record.alive) for record in cluster.records.values()]
-    alone.step(Remembered(records), cluster.now_ms)
+    alone.step(SavedMembers(records), cluster.now_ms)
     del records
     gc.collect()
     used, _ = tracemalloc.get_traced_memory()

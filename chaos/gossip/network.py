@@ -22,7 +22,7 @@ from cluster.gossip.effects import (
     Endpoint,
     Event,
     MemberChange,
-    Remembered,
+    SavedMembers,
     StreamFailed,
     StreamReplied,
     StreamRequested,
@@ -205,7 +205,7 @@ class Network:
             host.up = self._news = True
             host.core = self._core(host)
             if self._remembered:
-                self._step(host, Remembered(self._remembered))
+                self._step(host, SavedMembers(self._remembered))
             self._arm(host)
 
         host.core = self._core(host)

@@ -21,7 +21,7 @@ from dataclasses import asdict, dataclass, replace
 from typing import Any, Final
 
 from chaos.gossip.network import Host, Network
-from cluster.gossip.member import OpinionCounters
+from cluster.gossip.member import TransitionCounters
 from cluster.gossip.messages import State
 from cluster.ids import NodeId
 
@@ -54,7 +54,7 @@ class Plan:
 
 
 @dataclass(slots=True)
-class Figures:
+class Measurements:
     """The measurements of one gossip simulation run.
 
     detections: for each crashed node, the milliseconds that each other node took to declare it dead.
@@ -69,7 +69,7 @@ class Figures:
     false_deaths: int
     heal_s: float | None
     converged: bool
-    counters: list[OpinionCounters]
+    counters: list[TransitionCounters]
     step_us: list[float]
     virtual_ms: int
 
@@ -112,7 +112,7 @@ class Simulation:
         self.crashed_ms = 0
         self.peak_bytes = 0
 
-    def run(self) -> Figures:
+    def run(self) -> Measurements:
         """Run all phases."""
         join_s = self._join() if self.plan.join else None
         calm = self._calm()
@@ -122,7 +122,7 @@ class Simulation:
         self.network[0].step_us = None
         false_deaths = len(self._false_deaths())
         heal_s = self._partition() if 4 <= self.plan.nodes <= PARTITION_NODES_MAX else None
-        return Figures(
+        return Measurements(
             seed=self.plan.seed,
             join_s=join_s,
             calm_bytes_mean=statistics.mean(calm),
@@ -237,7 +237,7 @@ def simulate(plan: Plan, seeds: int = 1, advance: Callable[[], None] = lambda: N
     Returns measurements with stable keys. `met` reports which targets were met.
     """
     began = time.process_time()
-    found: list[Figures] = []
+    found: list[Measurements] = []
     with collector_off():
         for seed in range(plan.seed, plan.seed + seeds):
             found.append(Simulation(replace(plan, seed=seed)).run())
@@ -246,7 +246,7 @@ def simulate(plan: Plan, seeds: int = 1, advance: Callable[[], None] = lambda: N
     return {**asdict(plan), "seeds": seeds, **summary(plan.nodes, found), "cpu_s": round(time.process_time() - began, 1)}
 
 
-def summary(nodes: int, found: list[Figures]) -> dict[str, Any]:
+def summary(nodes: int, found: list[Measurements]) -> dict[str, Any]:
     """Aggregate the runs of one plan. Percentiles are computed over the samples of all runs."""
     times = sorted(each for one in found for several in one.detections for each in several)
     spreads = [max(several) - min(several) for one in found for several in one.detections if several]

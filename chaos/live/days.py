@@ -14,7 +14,7 @@ from typing import Any, Protocol
 from chaos.checkers.availability import Availability
 from chaos.live.load import LEDGER, Load
 from chaos.live.processes import LiveCluster, NotReached, until
-from chaos.sim.days import MEANING, NODES_AT_START, ZONES, Story
+from chaos.sim.days import MEANING, NODES_AT_START, ZONES, MembershipScenario
 from chaos.sim.days_batch import figures
 from cluster.errors import ClusterError
 from cluster.foundation.command_errors import CommandFailed
@@ -53,14 +53,14 @@ async def settled(live: LiveCluster) -> None:
     await until(is_settled, "the replicas are where they should be", WITHIN_S)
 
 
-class Flowing(Protocol):
+class RunningWorkload(Protocol):
     """A workload that runs during a scenario and can wait for its clients to make progress."""
 
     async def flows(self) -> None:
         """Wait until every client has made progress."""
 
 
-async def _grow(live: LiveCluster, load: Flowing, nodes: list[LocalNode]) -> None:
+async def _grow(live: LiveCluster, load: RunningWorkload, nodes: list[LocalNode]) -> None:
     leaving = nodes[:2]
     for _ in leaving:
         await live.add()
@@ -69,7 +69,7 @@ async def _grow(live: LiveCluster, load: Flowing, nodes: list[LocalNode]) -> Non
         await load.flows()
 
 
-async def _replace(live: LiveCluster, load: Flowing, nodes: list[LocalNode]) -> None:
+async def _replace(live: LiveCluster, load: RunningWorkload, nodes: list[LocalNode]) -> None:
     dead = nodes[-1]
     await live.kill(dead)
     await load.flows()
@@ -77,7 +77,7 @@ async def _replace(live: LiveCluster, load: Flowing, nodes: list[LocalNode]) -> 
     await decommission(live, dead)
 
 
-async def _lose_zone(live: LiveCluster, load: Flowing, nodes: list[LocalNode]) -> None:
+async def _lose_zone(live: LiveCluster, load: RunningWorkload, nodes: list[LocalNode]) -> None:
     await settled(live)
     dead = [node for place, node in enumerate(nodes) if ZONES[place % len(ZONES)] == ZONES[0]]
     await asyncio.gather(*(live.kill(node) for node in dead))
@@ -85,23 +85,23 @@ async def _lose_zone(live: LiveCluster, load: Flowing, nodes: list[LocalNode]) -
     live.start_all()
 
 
-async def _roll(live: LiveCluster, _: Flowing, nodes: list[LocalNode]) -> None:
+async def _roll(live: LiveCluster, _: RunningWorkload, nodes: list[LocalNode]) -> None:
     for node in nodes:
         await live.stop(node)
         live.local.start(node)
         await live.healthy()
 
 
-RUN: dict[Story, Callable[[LiveCluster, Flowing, list[LocalNode]], Awaitable[None]]] = {
-    Story.GROW: _grow,
-    Story.REPLACE: _replace,
-    Story.ZONE: _lose_zone,
-    Story.ROLL: _roll,
+RUN: dict[MembershipScenario, Callable[[LiveCluster, RunningWorkload, list[LocalNode]], Awaitable[None]]] = {
+    MembershipScenario.GROW: _grow,
+    MembershipScenario.REPLACE: _replace,
+    MembershipScenario.ZONE: _lose_zone,
+    MembershipScenario.ROLL: _roll,
 }
 """The function that runs each scenario on some of a cluster's nodes."""
 
 
-async def run_story(story: Story, folder: Path) -> Availability:
+async def run_story(story: MembershipScenario, folder: Path) -> Availability:
     """Run a scenario in a new cluster under `folder`. Returns the write availability.
 
     Raises NotReached if a write was lost, duplicated or reordered, or if the cluster did not reach an expected state in time.
@@ -120,7 +120,7 @@ async def run_story(story: Story, folder: Path) -> Availability:
     return found
 
 
-def run_stories(stories: list[Story], on_story: Callable[[], None]) -> list[dict[str, Any]]:
+def run_stories(stories: list[MembershipScenario], on_story: Callable[[], None]) -> list[dict[str, Any]]:
     """Run each scenario once, calling `on_story` after each. Returns rows in the format of `chaos.sim.days_batch`."""
     rows = []
     for story in stories:

@@ -21,9 +21,9 @@ from chaos.live.pauses import Fault, Pause, explanation, merged
 from chaos.live.processes import LiveCluster, NotReached
 from chaos.live.tasks import every_second
 from chaos.live.usage import Sample, Trend, sample, trends
-from chaos.live.viewer_workload import TALLY, Audience
-from chaos.live.viewers import KEY, SPACE, Stalls
-from chaos.sim.days import ZONES, Story
+from chaos.live.viewer_workload import TALLY, ViewerWorkload
+from chaos.live.viewers import KEY, SPACE, StallDetector
+from chaos.sim.days import ZONES, MembershipScenario
 from cluster.errors import ClusterError
 from cluster.foundation.command_errors import CommandFailed
 
@@ -93,15 +93,17 @@ class Report:
         return {"at_s": round(each.began_s - self.began_s, 1), "lasted_s": round(each.ended_s - each.began_s, 2)}
 
 
-async def soak(stories: list[Story], folder: Path, seconds: float, viewers: int, on_second: Callable[[], None]) -> Report:
+async def soak(
+    stories: list[MembershipScenario], folder: Path, seconds: float, viewers: int, on_second: Callable[[], None]
+) -> Report:
     """Cycle through the scenarios for about `seconds` in a new cluster under `folder`. `on_second` is called every second."""
     report = Report(time.monotonic(), viewers)
     live = LiveCluster(folder, 3, shards=SHARDS, settings=SETTINGS, zones=list(ZONES))
-    stalls = Stalls()
+    stalls = StallDetector()
     try:
         async with live:
             await live.deploy(SPACE, TALLY)
-            async with Audience(live, viewers) as audience:
+            async with ViewerWorkload(live, viewers) as audience:
                 report.began_s = time.monotonic()
                 observing = [
                     asyncio.create_task(each)
@@ -122,7 +124,9 @@ async def soak(stories: list[Story], folder: Path, seconds: float, viewers: int,
     return report
 
 
-async def _run(live: LiveCluster, audience: Audience, stories: list[Story], report: Report, until_s: float) -> None:
+async def _run(
+    live: LiveCluster, audience: ViewerWorkload, stories: list[MembershipScenario], report: Report, until_s: float
+) -> None:
     for story in itertools.cycle(stories):
         await RUN[story](live, audience, live.nodes[1:])
         await live.healthy()
@@ -137,7 +141,7 @@ async def _run(live: LiveCluster, audience: Audience, stories: list[Story], repo
         await asyncio.sleep(REST_S)
 
 
-async def _sample(live: LiveCluster, audience: Audience, report: Report) -> None:
+async def _sample(live: LiveCluster, audience: ViewerWorkload, report: Report) -> None:
     """Sample the resource usage of all processes every SAMPLE_S."""
     while True:
         await audience.look()
@@ -156,7 +160,7 @@ async def _sample(live: LiveCluster, audience: Audience, report: Report) -> None
         await asyncio.sleep(SAMPLE_S)
 
 
-def run_soak(stories: list[Story], seconds: float, viewers: int, on_second: Callable[[], None]) -> dict[str, Any]:
+def run_soak(stories: list[MembershipScenario], seconds: float, viewers: int, on_second: Callable[[], None]) -> dict[str, Any]:
     """Run `soak` in a temporary directory. Returns its report as a dictionary."""
     with tempfile.TemporaryDirectory(prefix="moot-soak-") as folder:
         return asyncio.run(soak(stories, Path(folder) / "cluster", seconds, viewers, on_second)).row()

@@ -23,7 +23,7 @@ from chaos.live import tally
 from chaos.live.processes import PRINCIPAL, LiveCluster, NotReached, until
 from chaos.live.small_disks import SmallDisk, small_disks, stay_greedy
 from chaos.live.tasks import every_second, first_of
-from chaos.live.workload import Users
+from chaos.live.workload import LiveWorkload
 from cluster.client import Client, PendingAnswer, connect
 from cluster.client.client import DOCUMENTS_SERVICE
 from cluster.errors import ClusterError, OutcomeUnknown, RetryableError, StorageFull
@@ -98,7 +98,7 @@ class Report:
         }
 
 
-class Clients(Users):
+class Clients(LiveWorkload):
     """The workload of a full-disk test: writers, readers, a write probe and an operator. Use it with `async with`."""
 
     def __init__(self, live: LiveCluster, report: Report) -> None:

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from chaos.checkers.availability import Availability, availability
 from chaos.live.processes import WITHIN_S, LiveCluster, NotReached, until
-from chaos.live.workload import Users
+from chaos.live.workload import LiveWorkload
 from chaos.sim.documents import ledger
 from cluster.client import Client, PendingAnswer
 from cluster.foundation.session.client_events import Settings
@@ -31,7 +31,7 @@ the test itself.
 """
 
 
-class Load(Users):
+class Load(LiveWorkload):
     """A write workload that runs for the duration of an `async with` block. Entering creates the ledger documents.
 
     keys: the keys of the ledgers. Every client writes to all of them.

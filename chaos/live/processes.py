@@ -26,7 +26,7 @@ from cluster.foundation.session.client_events import Settings
 from cluster.tools.local.connections import way_of_local
 from cluster.tools.local.local_cluster import NODES_MAX, LocalCluster, LocalNode, exited, last_words
 from cluster.tools.local.routers import wait_for_router
-from cluster.tools.rpc.calls import Place, ask_one
+from cluster.tools.rpc.calls import NodeRoute, ask_one
 from cluster.tools.status.readiness import is_healthy
 from cluster.v1 import admin_pb2
 
@@ -70,7 +70,7 @@ async def until(probe: Callable[[], Awaitable[T]], what: str, timeout_s: float =
 
 
 async def until_healthy(
-    places: Sequence[Place], timeout_s: float = HEALTHY_TIMEOUT_S, look: Callable[[], None] = lambda: None
+    places: Sequence[NodeRoute], timeout_s: float = HEALTHY_TIMEOUT_S, look: Callable[[], None] = lambda: None
 ) -> None:
     """Wait until every node responds, considers all others alive, and knows a leader for every shard.
 
@@ -102,7 +102,7 @@ def patient_client(addresses: Sequence[str], proof: Mapping[str, Any], settings:
 
 
 async def deploy_to(
-    places: Sequence[Place], operator: connect, space: str, bundle: bytes, *, drop_fields: bool = False
+    places: Sequence[NodeRoute], operator: connect, space: str, bundle: bytes, *, drop_fields: bool = False
 ) -> None:
     """Deploy code, and wait until these nodes know the space. Raises ClusterError and NotReached.
 
@@ -117,7 +117,7 @@ async def deploy_to(
                 if not retries_left:
                     raise
 
-    async def knows(place: Place) -> bool:
+    async def knows(place: NodeRoute) -> bool:
         return any(each.name == space for each in (await ask_one(place, "ListSpaces")).spaces)
 
     for place in places:
@@ -230,7 +230,7 @@ class LiveCluster:
             await wait_for_router(self.local, router, WITHIN_S)
         return self.local.routers
 
-    def place(self, node: LocalNode) -> Place:
+    def place(self, node: LocalNode) -> NodeRoute:
         """Return the address and credentials for calls to this node."""
         return self._way.at(node.address)
 

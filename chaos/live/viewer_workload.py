@@ -16,8 +16,8 @@ from typing import Final
 from chaos.live import tally
 from chaos.live.pauses import PAUSE_S, Pause
 from chaos.live.processes import WITHIN_S, LiveCluster, NotReached, until
-from chaos.live.viewers import KEY, SPACE, Crowd
-from chaos.live.workload import Users
+from chaos.live.viewers import KEY, SPACE, ViewerProcess
+from chaos.live.workload import LiveWorkload
 from cluster.client import Client, PendingAnswer
 from cluster.foundation.session.client_events import Settings
 
@@ -77,7 +77,7 @@ class Writer:
                 await self._arrived.wait()
 
 
-class Audience(Users):
+class ViewerWorkload(LiveWorkload):
     """The writers and viewers of a soak test, which run for the duration of an `async with` block.
 
     writers: maps the key of each document to the seconds between the messages of its writer.
@@ -88,7 +88,7 @@ class Audience(Users):
         self._paces = writers
         self._writers: list[Writer] = []
         self._pauses: list[Pause] = []
-        self.crowd = Crowd(viewers, writers[KEY], live.addresses)
+        self.crowd = ViewerProcess(viewers, writers[KEY], live.addresses)
 
     async def _begin(self) -> None:
         for key, pace_s in self._paces.items():

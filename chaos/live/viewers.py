@@ -1,4 +1,4 @@
-"""A subprocess that runs many viewers of one document, each with its own session. `Crowd` starts and queries it.
+"""A subprocess that runs many viewers of one document, each with its own session. `ViewerProcess` starts and queries it.
 
 The document changes at a fixed interval, so a longer gap between updates means that the viewer was delayed. The viewers run in
 a separate process because a thousand reconnecting sessions keep it busy for seconds, which must not delay the writers.
@@ -31,7 +31,7 @@ TICK_S: Final = 0.1
 LINE_BYTES_MAX: Final = 64 * 1024 * 1024
 
 
-class Seen(msgspec.Struct):
+class ViewerReport(msgspec.Struct):
     """A status report from the subprocess that runs the viewers of a soak test.
 
     number: the highest number that all viewers have seen.
@@ -47,7 +47,7 @@ class Seen(msgspec.Struct):
     error: str
 
 
-class Stalls:
+class StallDetector:
     """A detector for stalls of the measuring process itself, during which its latency measurements are unreliable."""
 
     def __init__(self) -> None:
@@ -100,12 +100,12 @@ class Viewer:
 
 
 async def _serve(count: int, pace_s: float) -> None:
-    """Read lines of gateway addresses from stdin until EOF, and respond to each with a `Seen` line."""
+    """Read lines of gateway addresses from stdin until EOF, and respond to each with a `ViewerReport` line."""
     reader = asyncio.StreamReader()
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
     addresses: list[str] = msgspec.json.decode(await reader.readline())
     pauses: list[Pause] = []
-    stalls = Stalls()
+    stalls = StallDetector()
     viewers: deque[Viewer] = deque()
     error = ""
 
@@ -130,7 +130,7 @@ async def _serve(count: int, pace_s: float) -> None:
             if viewer.task.done() and not error:
                 error = str(viewer.task.exception() or "a watch has ended")
         lowest = min((viewer.seen for viewer in viewers), default=0) if len(viewers) >= count else 0
-        seen = Seen(lowest, dict(Counter(viewer.address for viewer in viewers)), merged(pauses), stalls.found, error)
+        seen = ViewerReport(lowest, dict(Counter(viewer.address for viewer in viewers)), merged(pauses), stalls.found, error)
         sys.stdout.buffer.write(msgspec.json.encode(seen) + b"\n")
         sys.stdout.buffer.flush()
         pauses.clear()
@@ -139,7 +139,7 @@ async def _serve(count: int, pace_s: float) -> None:
         task.cancel()
 
 
-class Crowd:
+class ViewerProcess:
     """A handle on the subprocess that runs the viewers of a soak test. Use it with `async with`.
 
     pauses, stalls: the viewers' long waits and the stalls of the subprocess itself, as reported so far.
@@ -156,7 +156,7 @@ class Crowd:
         self.stalls: list[Fault] = []
         self.at: dict[str, int] = {}
 
-    async def __aenter__(self) -> Crowd:
+    async def __aenter__(self) -> ViewerProcess:
         self._process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-m", __name__, str(self._count), str(self._pace_s)),
             stdin=asyncio.subprocess.PIPE,
@@ -187,7 +187,7 @@ class Crowd:
             line = await self._send(addresses).readline()
         if not line:
             raise NotReached("the process of the viewers has ended")
-        seen = msgspec.json.decode(line, type=Seen)
+        seen = msgspec.json.decode(line, type=ViewerReport)
         self.pauses += seen.pauses
         self.stalls += seen.stalls
         self.at = seen.at

@@ -13,7 +13,7 @@ from cluster.client import Client
 from cluster.foundation.session.client_events import Settings
 
 
-class Users(ABC):
+class LiveWorkload(ABC):
     """A base class for workloads, which owns their clients and tasks for the duration of an `async with` block.
 
     Entering calls `_begin`. Leaving cancels all tasks and then closes all clients, even if `_begin` failed.

@@ -25,7 +25,7 @@ from cluster.node.core.clocks import Clocks
 from cluster.node.core.cluster_time import ClusterTime
 from cluster.shard.proposals.alarms import Alarms
 from cluster.shard.slewed_clock import SlewedClock
-from cluster.shard.storage.checkpoints import RecordStore
+from cluster.shard.storage.checkpoints import CheckpointStore
 
 MUTANTS, mutant = collector()
 
@@ -115,7 +115,7 @@ def time_between_two_clocks(patch: Patch) -> None:
 
 @mutant("the due times of alarms and asks are not written with the documents", CLOCKS)
 def due_times_not_written(patch: Patch) -> None:
-    patch.set(RecordStore, "index", lambda store, *arguments: None)
+    patch.set(CheckpointStore, "index", lambda store, *arguments: None)
 
 
 @mutant("a new leader misses due alarms of documents that are not saved yet", LONE_ALARMS)

@@ -32,12 +32,12 @@ from cluster.node.core.snapshot.sender import SnapshotSender
 from cluster.node.restore import restore
 from cluster.node.restore.catalog import history as archived_history
 from cluster.node.restore.planning import metadata
-from cluster.node.restore.planning.erased import Erased
+from cluster.node.restore.planning.erased import ErasedDocuments
 from cluster.raft.messages import AppendEntries, Run
 from cluster.shard.archive.logs import LogPart, Piece
 from cluster.shard.archive.names import LOGS
 from cluster.shard.archive.objects import Upload
-from cluster.shard.archive_progress import Archived, LogHold
+from cluster.shard.archive_progress import ArchiveProgress, LogHold
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.cluster_metadata import NOTHING_HELD
 from cluster.shard.replica import ShardReplica
@@ -163,7 +163,7 @@ def joined_without_unshipped_log(patch: Patch) -> None:
 
 @mutant("a node that gave up log for the archive does so for ever", ARCHIVES)
 def release_never_ends(patch: Patch) -> None:
-    def arrived(hold: LogHold, archived: Archived, applied: LogIndex, at_ms: float) -> None:
+    def arrived(hold: LogHold, archived: ArchiveProgress, applied: LogIndex, at_ms: float) -> None:
         released = hold.released
         original(hold, archived, applied, at_ms)
         hold.released = released
@@ -204,7 +204,7 @@ def restored_alarms_ring(patch: Patch) -> None:
 
 @mutant("an earlier moment is restored with what was erased since then", RESTORED_ERASURES)
 def restore_ignores_erasures(patch: Patch) -> None:
-    patch.set(restore, "erased_later", lambda archive, *_: Erased(archive.cluster))
+    patch.set(restore, "erased_later", lambda archive, *_: ErasedDocuments(archive.cluster))
 
 
 @mutant("alarms stay held after a restore although an operator has released them", RESTORED_CLOCKS)

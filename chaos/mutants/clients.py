@@ -9,8 +9,8 @@ from chaos.mutants.seed_filters import GATEWAY_PARTITION
 from cluster.foundation.session import client
 from cluster.foundation.session.client import ClientSession
 from cluster.foundation.session.client_gateways import Gateways
-from cluster.foundation.session.client_liveness import Liveness, Look
-from cluster.foundation.session.client_writes import DocumentWrites, Pending, Verdict
+from cluster.foundation.session.client_liveness import Liveness, LivenessAction
+from cluster.foundation.session.client_writes import DocumentWrites, PendingOperation, Verdict
 
 MUTANTS, mutant = collector()
 
@@ -30,7 +30,7 @@ def client_repeats_under_a_new_session(patch: Patch) -> None:
 
 @mutant("the client acknowledges an answer that it is still waiting for")
 def client_acks_what_it_waits_for(patch: Patch) -> None:
-    def send_write(session: ClientSession, pending: Pending, acked_through: int) -> None:
+    def send_write(session: ClientSession, pending: PendingOperation, acked_through: int) -> None:
         original(session, pending, acked_through + 1)
 
     original = patch.set(ClientSession, "_send_write", send_write)
@@ -38,8 +38,8 @@ def client_acks_what_it_waits_for(patch: Patch) -> None:
 
 @mutant("after a gap the client repeats its writes in reverse order")
 def client_resends_out_of_order(patch: Patch) -> None:
-    def renumber(document: DocumentWrites, make_session: Any) -> list[Pending]:
-        given_up: list[Pending] = original(document, make_session)
+    def renumber(document: DocumentWrites, make_session: Any) -> list[PendingOperation]:
+        given_up: list[PendingOperation] = original(document, make_session)
         document.sent.reverse()
         for place, sequence in enumerate(sorted(pending.sequence for pending in document.sent)):
             document.sent[place].sequence = sequence
@@ -50,7 +50,7 @@ def client_resends_out_of_order(patch: Patch) -> None:
 
 @mutant("a write with an unknown outcome is not repeated")
 def unknown_outcome_taken_for_final(patch: Patch) -> None:
-    def judge(document: DocumentWrites, pending: Pending, failure: Any) -> Verdict:
+    def judge(document: DocumentWrites, pending: PendingOperation, failure: Any) -> Verdict:
         verdict: Verdict = original(document, pending, failure)
         return Verdict.FINAL if failure is not None and failure.applied == "unknown" else verdict
 
@@ -81,8 +81,8 @@ def client_stays_where_it_is_not_served(patch: Patch) -> None:
 
 @mutant("a client that hears nothing looks for no other gateway")
 def client_waits_at_a_gateway_that_hangs(patch: Patch) -> None:
-    def look(liveness: Liveness, oldest: Pending, now_ms: float) -> Look:
-        found: Look = original(liveness, oldest, now_ms)
-        return Look.WAIT if found is Look.DOUBT else found
+    def look(liveness: Liveness, oldest: PendingOperation, now_ms: float) -> LivenessAction:
+        found: LivenessAction = original(liveness, oldest, now_ms)
+        return LivenessAction.WAIT if found is LivenessAction.DOUBT else found
 
     original = patch.set(Liveness, "look", look)

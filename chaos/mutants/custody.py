@@ -9,10 +9,10 @@ from msgspec.structs import replace
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.seed_filters import CUSTODY, CUSTODY_EXPIRING
 from cluster.ids import LogIndex, NodeId, ShardId, Term
-from cluster.node.core.node_metadata import Held
+from cluster.node.core.node_metadata import ReplicaRecord
 from cluster.node.core.replicas import custody, labels, witnesses
 from cluster.node.core.replicas.custody import Custody
-from cluster.node.core.replicas.split_cleanup import Narrowing
+from cluster.node.core.replicas.split_cleanup import SplitCleanupGuard
 from cluster.node.core.replicas.witnesses import Witnesses
 from cluster.node.core.snapshot.retired_history import RetiredHistory
 from cluster.shard.files.state import Files
@@ -68,7 +68,7 @@ def own_replica_always_covers(patch: Patch) -> None:
 
 @mutant("a replica drops a hash range that has neither witnesses nor a retired copy", CUSTODY)
 def narrowed_without_a_copy(patch: Patch) -> None:
-    patch.set(Narrowing, "_is_safe", lambda narrowing, replica, waiting: True)
+    patch.set(SplitCleanupGuard, "_is_safe", lambda narrowing, replica, waiting: True)
 
 
 # -- what a witness must have ------------------------------------------------------------------------------------------
@@ -140,7 +140,7 @@ def given_up_copy_stays(patch: Patch) -> None:
 
 @mutant("giving up the copies of one shard destroys those of all shards", CUSTODY)
 def all_copies_given_up(patch: Patch) -> None:
-    def copies_of(keeper: Custody, shard: ShardId) -> list[tuple[ShardId, Held]]:
+    def copies_of(keeper: Custody, shard: ShardId) -> list[tuple[ShardId, ReplicaRecord]]:
         return keeper._aside.retired()
 
     patch.set(Custody, "_copies_of", copies_of)

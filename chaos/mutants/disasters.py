@@ -15,7 +15,7 @@ from cluster.documents.deploy.version_check import fields_dropped
 from cluster.errors import ApplyHalted, LossIncomplete
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.node.core import node_metadata
-from cluster.node.core.archiving.code_fetcher import LostCode
+from cluster.node.core.archiving.code_fetcher import ArchivedCodeFetcher
 from cluster.node.core.deploy import metadata
 from cluster.node.core.deploy.bundles import BundleFetch
 from cluster.node.core.node_core import NodeCore
@@ -25,8 +25,8 @@ from cluster.node.core.replicas.custody import Custody
 from cluster.node.core.replicas.failures import ReplicaFailures
 from cluster.node.core.replicas.lifecycle import ReplicaLifecycle, Vacancy
 from cluster.node.core.replicas.lost_logs import LostLogs
-from cluster.node.core.replicas.retired_store import CopiesAside
-from cluster.node.core.replicas.split_cleanup import Narrowing
+from cluster.node.core.replicas.retired_store import CopyRelocator
+from cluster.node.core.replicas.split_cleanup import SplitCleanupGuard
 from cluster.node.core.replicas.survivors import Survivors
 from cluster.node.core.snapshot.history import HistoryPuller
 from cluster.node.restore.planning import omissions
@@ -40,7 +40,7 @@ from cluster.shard.messages.halts import Progress
 from cluster.shard.messages.ready import ReadyBuilder, RemovedItem
 from cluster.shard.model import epochs
 from cluster.shard.model.code import unlisted_code
-from cluster.shard.model.parked import Parked
+from cluster.shard.model.parked import ParkedState
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.proposals import expiry
@@ -53,7 +53,7 @@ from cluster.shard.recovery.sources import Sources
 from cluster.shard.recovery.surveys import Continuations, StoredCopy, SurvivingReplica
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage import shard_copy
-from cluster.shard.storage.checkpoints import RecordStore
+from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.history import erase_history
 from cluster.shard.system import recoveries
 from cluster.tools.admin import recovery, recovery_messages, recovery_safety
@@ -131,7 +131,7 @@ def exact_pin_ignored(patch: Patch) -> None:
 
 @mutant("a parked document forgets the commands that its record lacks", _in("runaway"), checker="losses")
 def unsaved_commands_parked_away(patch: Patch) -> None:
-    def park(cache: DocumentCache, parked: Parked) -> None:
+    def park(cache: DocumentCache, parked: ParkedState) -> None:
         before(cache, parked)
         parked.next_index = parked.command.entry
 
@@ -262,7 +262,7 @@ def archived_ancestor_unnamed(patch: Patch) -> None:
 
 @mutant("a snapshot deletes a split-off range without a reserve", _in("snapshot-over-lost-child"), checker="copies")
 def snapshot_narrows_freely(patch: Patch) -> None:
-    patch.set(Narrowing, "may_drop", lambda *_: True)
+    patch.set(SplitCleanupGuard, "may_drop", lambda *_: True)
 
 
 @mutant("a learner deletes a split-off range without a reserve", _in("learner-splits-off-lost-child"), checker="losses")
@@ -309,10 +309,10 @@ def wider_copy_excused(patch: Patch) -> None:
 
 @mutant("a lagging replica is trusted to apply its split", _in("full-disk-hides-lost-child"), checker="repairs")
 def lagging_replica_hides_child(patch: Patch) -> None:
-    def skip(walk: ranges._Walk, shard: ShardId, at: int) -> Any:
+    def skip(walk: ranges._RangeSweep, shard: ShardId, at: int) -> Any:
         return max(before(walk, shard, at), *[each.end for each in walk._sources.replicas(shard).values()])
 
-    before = patch.set(ranges._Walk, "_skip", skip)
+    before = patch.set(ranges._RangeSweep, "_skip", skip)
 
 
 @mutant("one checkpoint counts as a whole log", _in("checkpoint-hides-archived-parent"), checker="losses")
@@ -346,7 +346,7 @@ def silent_peer_not_asked(patch: Patch) -> None:
 
 @mutant("a survivor from before a split keeps the range of the new shard", _in("missed-split"), checker="owners")
 def survivor_cedes_nothing(patch: Patch) -> None:
-    patch.set(ranges._Walk, "_cede", lambda walk, child, at, *, creates: None)
+    patch.set(ranges._RangeSweep, "_cede", lambda walk, child, at, *, creates: None)
 
 
 @mutant("after a recovery, a split reuses the id of a shard that was lost", _in("lost-split"), checker="meanings")
@@ -386,7 +386,7 @@ def lost_split_still_routed(patch: Patch) -> None:
 
 @mutant("code that only lost nodes had is not fetched from the archive", _in("survivor-without-code"), checker="repairs")
 def lost_code_not_fetched(patch: Patch) -> None:
-    patch.set(LostCode, "tick", lambda part, now_ms: None)
+    patch.set(ArchivedCodeFetcher, "tick", lambda part, now_ms: None)
 
 
 @mutant("a recovery leaves the code of its entries in the archive", _in("archive-lost-with-code"), checker="repairs")
@@ -426,7 +426,7 @@ def lost_log_overlooked(patch: Patch) -> None:
 
 @mutant("a node erases the files of a replica that waits for a recovery", _in("file-of-lost-log"), checker="copies")
 def files_of_lost_log_erased(patch: Patch) -> None:
-    patch.set(registry.HeldReplicas, "has_unsettled", lambda replicas: False)
+    patch.set(registry.ReplicaRegistry, "has_unsettled", lambda replicas: False)
 
 
 @mutant("a recovered replica is given up for one damaged entry", _in("damage-found-by-recovery"), checker="repairs")
@@ -454,7 +454,7 @@ def other_survivors_erased(patch: Patch) -> None:
 
 @mutant("a node erases its reserve when it is invited to the shard", _in("source-lost-during-rebuild"), checker="copies")
 def reserve_erased_at_invitation(patch: Patch) -> None:
-    patch.set(CopiesAside, "set_aside", lambda aside, record, **_: aside.destroy(record.shard.shard))
+    patch.set(CopyRelocator, "set_aside", lambda aside, record, **_: aside.destroy(record.shard.shard))
 
 
 @mutant("a recovery erases a learner without a configuration at once", _in("source-lost-beside-learner"), checker="copies")
@@ -502,7 +502,7 @@ def partial_history_refused(patch: Patch) -> None:
 
 @mutant("a recovery interrupts a history handover", _in("recovery-during-handover"), checker="losses")
 def handover_interrupted(patch: Patch) -> None:
-    patch.set(registry.HeldReplicas, "is_in_handover", lambda replicas, shard: False)
+    patch.set(registry.ReplicaRegistry, "is_in_handover", lambda replicas, shard: False)
 
 
 @mutant("a base deletes history that a child has yet to inherit", _in("base-during-handover"), checker="losses")
@@ -644,7 +644,7 @@ def learner_taken_for_loaded(patch: Patch) -> None:
 
 @mutant("a replica is opened although its records are ahead of its log", _in("only-voter-loses-tail"), checker="meanings")
 def lost_tail_not_noticed(patch: Patch) -> None:
-    patch.set(RecordStore, "newest_saved", lambda records: 0)
+    patch.set(CheckpointStore, "newest_saved", lambda records: 0)
 
 
 @mutant("the empty entries with which a recovery pads a log are archived", _in("padded-log"), checker="states")
@@ -688,7 +688,7 @@ def ceded_child_left_out(patch: Patch) -> None:
 
 @mutant("a recovery ignores an archived child whose split no source has", _in("orphaned-child"), checker="losses")
 def orphaned_child_ignored(patch: Patch) -> None:
-    patch.set(ranges._Walk, "_until_newer", lambda walk, found, end: end)
+    patch.set(ranges._RangeSweep, "_until_newer", lambda walk, found, end: end)
 
 
 @mutant("a replica forgets that it has refused a heal", _in("uninformed-survivor"), checker="archives")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.seed_filters import ARCHIVED_UPLOADS, DAMAGED_FILES, RESTORED_UPLOADS, UPLOADS, UPLOADS_AND_MOVES
-from cluster.node.core.archiving.file_fetcher import LostFiles
+from cluster.node.core.archiving.file_fetcher import ArchivedFileFetcher
 from cluster.node.core.archiving.files import FileShipper, _Shipment
 from cluster.node.core.files.catch_up import FileCatchUpTracker
 from cluster.node.core.files.fetcher import FileFetcher
@@ -65,11 +65,11 @@ def files_of_the_last_leader_forgotten(patch: Patch) -> None:
 
 @mutant("a restored cluster looks for files in its own archive only", RESTORED_UPLOADS)
 def files_of_the_lost_cluster_forgotten(patch: Patch) -> None:
-    def ask(lost: LostFiles, fetch: object, now_ms: float) -> None:
+    def ask(lost: ArchivedFileFetcher, fetch: object, now_ms: float) -> None:
         fetch.places[1:] = []  # type: ignore[attr-defined]
         original(lost, fetch, now_ms)
 
-    original = patch.set(LostFiles, "_ask", ask)
+    original = patch.set(ArchivedFileFetcher, "_ask", ask)
 
 
 @mutant("a file that a reader has found damaged is not fetched again", DAMAGED_FILES)

@@ -11,7 +11,7 @@ from chaos.mutants.seed_filters import FLOWS, FLOWS_AND_FORKS
 from cluster.documents.execution import upgrades
 from cluster.documents.handlers.alarms import FLOWS_FIELD
 from cluster.documents.handlers.flows.runtime import DocumentFlows, Running
-from cluster.documents.handlers.flows.values import Packing
+from cluster.documents.handlers.flows.values import VariableEncoder
 from cluster.shard.apply import forks
 
 MUTANTS, mutant = collector()
@@ -29,7 +29,7 @@ def failed_part_overtaken(patch: Patch) -> None:
             flows._flows[id].came = ()
         original(flows, ctx, id, cause, value, error, *more)
 
-    original = patch.set(DocumentFlows, "_go_on", go_on)
+    original = patch.set(DocumentFlows, "_advance", go_on)
 
 
 @mutant("the first of several results does not withdraw the others", FLOWS)
@@ -58,7 +58,7 @@ def results_in_memory(patch: Patch) -> None:
 
 @mutant("a flow keeps a copy of a row", FLOWS)
 def row_copied(patch: Patch) -> None:
-    patch.set(Packing, "_place_of", lambda packing, value: None)
+    patch.set(VariableEncoder, "_place_of", lambda packing, value: None)
 
 
 @mutant("a fork keeps the flows of the original", FLOWS_AND_FORKS)

@@ -8,7 +8,7 @@ from cluster.node.core.placement.confchange import ConfigurationChanges
 from cluster.node.core.snapshot.history import HistoryPuller
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.persistence.snapshot import StoredShard
-from cluster.shard.persistence.split_data import SplitLeftovers
+from cluster.shard.persistence.split_data import SplitCleanup
 
 MUTANTS, mutant = collector()
 
@@ -20,7 +20,7 @@ def move_leaves_history_behind(patch: Patch) -> None:
 
 @mutant("the old half of a split deletes histories, and does not hand them to the new shard", SPLITS_WITH_WHOLE_HISTORY)
 def split_leaves_history_behind(patch: Patch) -> None:
-    patch.set(SplitLeftovers, "_give", lambda leftovers, generation, document, heir, batch: False)
+    patch.set(SplitCleanup, "_give", lambda leftovers, generation, document, heir, batch: False)
 
 
 @mutant("new nodes fetch only the code of the timelines, although documents have older code", RENEWALS)

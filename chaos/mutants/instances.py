@@ -8,10 +8,10 @@ from cluster.documents.api.document import Document
 from cluster.documents.views.evaluator import ReadTrackingRoot
 from cluster.documents.wasm.engine import instance_cache, program_instance, reusable
 from cluster.documents.wasm.engine.instance import Instance
-from cluster.documents.wasm.engine.instance_cache import _Kept
+from cluster.documents.wasm.engine.instance_cache import _ReusableInstance
 from cluster.documents.wasm.engine.interpreter import JavaScript
-from cluster.documents.wasm.engine.pages import Pages
-from cluster.documents.wasm.guest import Ended, ReadState
+from cluster.documents.wasm.engine.pages import DirtyPageTracker
+from cluster.documents.wasm.guest import CallOutcome, ReadState
 from cluster.documents.wasm.programs import ProgramFunction
 
 MUTANTS, mutant = collector()
@@ -19,14 +19,14 @@ MUTANTS, mutant = collector()
 
 @mutant("a page that began as zeros is not written back", REMAINS)
 def page_not_written_back(patch: Patch) -> None:
-    def restore(pages: Pages) -> None:
+    def restore(pages: DirtyPageTracker) -> None:
         zeros = [(place, bytes(content)) for place, content in pages._runs if not any(content)]
         written = [bytes(pages._memory[place]) for place, _ in zeros]
         original(pages)
         for (place, _), content in zip(zeros, written, strict=True):
             pages._memory[place] = content
 
-    original = patch.set(Pages, "restore", restore)
+    original = patch.set(DirtyPageTracker, "restore", restore)
 
 
 @mutant("mutable globals keep what the last call left", REMAINS)
@@ -45,11 +45,11 @@ def start_is_free(patch: Patch) -> None:
 
 @mutant("an instance is kept as a trap left it", REMAINS)
 def kept_after_a_trap(patch: Patch) -> None:
-    def call(instance: _Kept, request: bytes, fuel: int) -> tuple[Ended, bool]:
+    def call(instance: _ReusableInstance, request: bytes, fuel: int) -> tuple[CallOutcome, bool]:
         ended, fits = original(instance, request, fuel)
         return ended, fits or bool(ended.trap)
 
-    original = patch.set(_Kept, "call", call)
+    original = patch.set(_ReusableInstance, "call", call)
 
 
 @mutant("an instance is kept though its memory has grown", REMAINS)
@@ -64,7 +64,7 @@ def kept_with_a_changed_table(patch: Patch) -> None:
 
 @mutant("a program reads the state for its first call, whichever call runs", REMAINS)
 def reads_for_another_call(patch: Patch) -> None:
-    def call(program: JavaScript, request: bytes, fuel: int, read: ReadState) -> Ended:
+    def call(program: JavaScript, request: bytes, fuel: int, read: ReadState) -> CallOutcome:
         before = program._reads.read
         return original(program, request, fuel, read if before is program_instance._too_early else before)  # type: ignore[no-any-return]
 

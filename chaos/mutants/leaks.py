@@ -9,19 +9,19 @@ from msgspec.structs import replace
 from chaos.mutants.documents import hidden_fields_shown, viewers_share_a_view
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.privacy import rights_assumed_on_resume
-from chaos.mutants.seed_filters import Reach
+from chaos.mutants.seed_filters import SeedFilter
 from chaos.sim.batch import PRIVACY
 from cluster.documents.runtime import Emission
 from cluster.documents.views.evaluator import Evaluator
 from cluster.shard.apply.events import EventBuffer
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.reads import fanout
-from cluster.shard.reads.viewers import Sight
+from cluster.shard.reads.viewers import ViewKey
 from cluster.shard.reads.watched import WatchedDocument
 
 MUTANTS, mutant = collector()
 
-TWO_WORLDS = Reach("two worlds", lambda scenario: True, PRIVACY)
+TWO_WORLDS = SeedFilter("two worlds", lambda scenario: True, PRIVACY)
 
 
 @mutant("viewers with different rights share the patches of the first", TWO_WORLDS)
@@ -43,13 +43,13 @@ def resumed_patch_shared_across_the_gate(patch: Patch) -> None:
         Unlike the real key, it ignores the field `afresh` in comparisons.
         """
 
-        held: Sight
-        sight: Sight
+        held: ViewKey
+        sight: ViewKey
         epoch: int
         index: int
         afresh: bool = field(default=False, compare=False)
 
-    patch.set(fanout, "Step", Step)
+    patch.set(fanout, "DeltaKey", Step)
 
 
 @mutant("a viewer who comes back gets a patch from a position at which the gate excluded it", TWO_WORLDS)

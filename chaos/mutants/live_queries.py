@@ -6,13 +6,13 @@ import math
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.seed_filters import SCORES
-from cluster.documents.runtime import Followed
-from cluster.documents.views.indexes import Index, Reach
+from cluster.documents.runtime import LiveResult
+from cluster.documents.views.indexes import AffectedRange, Index
 from cluster.foundation.session.operations import Failure, Reply
 from cluster.node.core.clients.live_queries import LiveQueries
-from cluster.node.core.clients.partial_results import LiveParts
+from cluster.node.core.clients.partial_results import PartialResults
 from cluster.shard.reads.live_queries import LiveQueryRegistry
-from cluster.shard.reads.totals import Totals, _Count
+from cluster.shard.reads.totals import Totals, _SpaceTotals
 from cluster.shard.reads.waiting_watches import Waiting
 
 MUTANTS, mutant = collector()
@@ -20,12 +20,16 @@ MUTANTS, mutant = collector()
 
 @mutant("a page does not care for the first row behind it, so it tells of a next one that is gone", SCORES)
 def row_behind_the_page_ignored(patch: Patch) -> None:
-    def reach(index: Index, asked: bytes, who: str) -> Reach:
+    def reach(index: Index, asked: bytes, who: str) -> AffectedRange:
         wanted = index._order.range(asked, who)
         rows, behind = index._page(wanted)
         if behind is None:
-            return Reach(wanted.first, wanted.low, wanted.high)
-        return Reach(wanted.first, rows[-1], wanted.high) if wanted.reverse else Reach(wanted.first, wanted.low, behind)
+            return AffectedRange(wanted.first, wanted.low, wanted.high)
+        return (
+            AffectedRange(wanted.first, rows[-1], wanted.high)
+            if wanted.reverse
+            else AffectedRange(wanted.first, wanted.low, behind)
+        )
 
     patch.set(Index, "reach", reach)
 
@@ -47,7 +51,7 @@ def counted_again_without_who_waits(patch: Patch) -> None:
 @mutant("leaders forget a space for which nobody asks, although somebody waits for news of it", SCORES)
 def watched_space_forgotten(patch: Patch) -> None:
     def housekeep(totals: Totals) -> None:
-        waiting: dict[int, tuple[_Count, LiveQueryRegistry]] = {}
+        waiting: dict[int, tuple[_SpaceTotals, LiveQueryRegistry]] = {}
         for count in totals._counts.values():
             waiting[id(count)] = (count, count.standing)
             count.standing = LiveQueryRegistry()
@@ -60,32 +64,32 @@ def watched_space_forgotten(patch: Patch) -> None:
 
 @mutant("a page is shown without the shards that have not answered", SCORES)
 def missing_part_taken_for_empty(patch: Patch) -> None:
-    def merge(parts: LiveParts, answer: Followed) -> bool:
+    def merge(parts: PartialResults, answer: LiveResult) -> bool:
         missing = {name: shard for name, shard in parts._shards.items() if shard.read is None}
         parts._shards = {name: shard for name, shard in parts._shards.items() if name not in missing}
         complete: bool = original(parts, answer)
         parts._shards |= missing
         return complete
 
-    original = patch.set(LiveParts, "merge", merge)
-    patch.set(LiveParts, "whole", property(lambda parts: any(shard.read is not None for shard in parts._shards.values())))
+    original = patch.set(PartialResults, "merge", merge)
+    patch.set(PartialResults, "whole", property(lambda parts: any(shard.read is not None for shard in parts._shards.values())))
 
 
 @mutant("a shard that has refused once is not asked again", SCORES)
 def refusing_shard_given_up(patch: Patch) -> None:
-    def take(parts: LiveParts, reply: Reply, answer: Followed, now_ms: float, next_ms: float) -> Failure | None:
+    def take(parts: PartialResults, reply: Reply, answer: LiveResult, now_ms: float, next_ms: float) -> Failure | None:
         refusing = [shard for shard in parts._shards.values() if shard.asked == reply.id and reply.failure is not None]
         failure: Failure | None = original(parts, reply, answer, now_ms, next_ms)
         for shard in refusing:
             shard.ask_ms = math.inf
         return failure
 
-    original = patch.set(LiveParts, "take", take)
+    original = patch.set(PartialResults, "take", take)
 
 
 @mutant("who begins to watch gets the page as the others have it, without asking the shards", SCORES)
 def newcomers_shown_an_old_page(patch: Patch) -> None:
-    patch.set(LiveParts, "begin_round", lambda parts, now_ms: None)
+    patch.set(PartialResults, "begin_round", lambda parts, now_ms: None)
 
 
 @mutant("a gateway ignores credit for the watch of a live query", SCORES)

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.seed_filters import Reach
+from chaos.mutants.seed_filters import SeedFilter
 from chaos.sim.batch import AIMED
 from cluster.ids import NodeId
 from cluster.node.core.replicas.splits import SplitExecutor
 from cluster.node.core.snapshot.history import HistoryPuller
 
 MUTANTS, mutant = collector()
-_ALL = Reach("aimed", lambda scenario: True, AIMED)
-_SPLITS = Reach("aimed, splits", lambda scenario: bool(scenario.splits_ms), AIMED)
+_ALL = SeedFilter("aimed", lambda scenario: True, AIMED)
+_SPLITS = SeedFilter("aimed, splits", lambda scenario: bool(scenario.splits_ms), AIMED)
 
 
 @mutant("the copies for a split stay on a node that never creates the new shard", _SPLITS, checker="liveness")

@@ -8,7 +8,7 @@ from cluster.foundation.http2.server import descriptor_reserve
 from cluster.router.sessions.session import Session
 from cluster.shard import request_tracker
 from cluster.shard.accounting.fair_shares import FairShareAccounting
-from cluster.shard.proposals.admission import Admission, Arrived, Refused
+from cluster.shard.proposals.admission import Admission, IncomingOperations, ShedCommand
 from cluster.shard.proposals.batcher import Batcher
 
 MUTANTS, mutant = collector()
@@ -36,9 +36,9 @@ def apply_backlog_unbounded(patch: Patch) -> None:
 
 @mutant("what a leader refuses stays in its queue", OVERLOADS)
 def refused_commands_run(patch: Patch) -> None:
-    def refuse(admission: Admission, now_ms: float) -> list[Refused]:
-        refused: list[Refused] = original(admission, now_ms)
-        queued: Arrived = [(each.stream, [each.operation]) for each in refused]
+    def refuse(admission: Admission, now_ms: float) -> list[ShedCommand]:
+        refused: list[ShedCommand] = original(admission, now_ms)
+        queued: IncomingOperations = [(each.stream, [each.operation]) for each in refused]
         admission.put_back(queued, now_ms)
         return refused
 
@@ -47,7 +47,7 @@ def refused_commands_run(patch: Patch) -> None:
 
 @mutant("a leader that steps down answers none of the commands that wait for their turn", PATIENT_CLIENTS)
 def waiting_commands_forgotten(patch: Patch) -> None:
-    def take_all(admission: Admission) -> Arrived:
+    def take_all(admission: Admission) -> IncomingOperations:
         original(admission)
         return []
 

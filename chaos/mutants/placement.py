@@ -26,7 +26,7 @@ from cluster.shard.placement import controller, repair, splits
 from cluster.shard.placement.draft import Crowding, Draft
 from cluster.shard.placement.plan import Order
 from cluster.shard.placement.tolerance import Tolerance
-from cluster.shard.placement.view import ClusterView, Place
+from cluster.shard.placement.view import ClusterView, ShardNodes
 
 MUTANTS, mutant = collector()
 
@@ -96,7 +96,7 @@ def placement_grows_too_far(patch: Patch) -> None:
 
 @mutant("leaderships are balanced over nodes whose clocks are wrong", WRONG_CLOCKS)
 def placement_ignores_clocks(patch: Patch) -> None:
-    def worse_clocks(draft: Draft, place: Place) -> frozenset[NodeId]:
+    def worse_clocks(draft: Draft, place: ShardNodes) -> frozenset[NodeId]:
         return frozenset()
 
     patch.set(Draft, "worse_clocks", worse_clocks)

@@ -10,7 +10,7 @@ from msgspec import json, structs
 from chaos.mutants.documents import hidden_fields_shown, viewers_share_a_view
 from chaos.mutants.mutant import Patch, collector
 from cluster.documents.api import policies
-from cluster.documents.api.policies import Resolved
+from cluster.documents.api.policies import ResolvedPolicy
 from cluster.documents.declaration import aggregates, class_reader
 from cluster.documents.deploy import privacy_check
 from cluster.documents.execution import program
@@ -28,7 +28,7 @@ from cluster.node.core.clients import aggregates as queries
 from cluster.shard.apply.events import EventBuffer
 from cluster.shard.model.entries import SUBSCRIBER
 from cluster.shard.reads import fanout
-from cluster.shard.reads.changes import Changes, PublicChanges
+from cluster.shard.reads.changes import ChangeIndex, PublicChangeIndex
 from cluster.shard.reads.reader import Reader
 from cluster.shard.reads.viewers import Viewer
 from cluster.shard.reads.watched import WatchedDocument
@@ -65,7 +65,7 @@ def overridden_gate_kept(patch: Patch) -> None:
 
 @mutant("a record keeps the policy that a subclass has overridden", case="list/record policy/overridden/read/hidden write/live")
 def overridden_record_policy_kept(patch: Patch) -> None:
-    patch.set(privacy_check, "resolve_policy", lambda cls, named, semantics, owner=None, role="": Resolved(named))
+    patch.set(privacy_check, "resolve_policy", lambda cls, named, semantics, owner=None, role="": ResolvedPolicy(named))
 
 
 @mutant("a patch begins with the values that the handlers stored", case="record/field policy/plain/read/copy, then blank/live")
@@ -275,4 +275,4 @@ def feed_ignores_listing(patch: Patch) -> None:
     "a public feed names documents that no index shows", case="field/field policy/plain/aggregate/hidden write/unlisted key"
 )
 def public_feed_names_every_document(patch: Patch) -> None:
-    patch.set(PublicChanges, "place", Changes.place)
+    patch.set(PublicChangeIndex, "place", ChangeIndex.place)

@@ -10,7 +10,7 @@ from cluster.node.core.replicas.unquiesce import Unquiescer
 from cluster.node.core.schedule import Schedule
 from cluster.raft import quiescence
 from cluster.raft.effects import Role
-from cluster.raft.messages import Places
+from cluster.raft.messages import ReplicaNodes
 from cluster.raft.state import State
 from cluster.shard.members import Members
 from cluster.shard.replica import ShardReplica
@@ -69,7 +69,7 @@ def sleeper_keeps_its_room(patch: Patch) -> None:
 
 @mutant("heartbeats to a node stay paused after it joins a group", PACED_JOINS)
 def new_member_stays_paused(patch: Patch) -> None:
-    def set_places(members: Members, places: Places) -> None:
+    def set_places(members: Members, places: ReplicaNodes) -> None:
         if not members._places:
             original(members, places)
         members._places = places

@@ -11,7 +11,7 @@ from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.seed_filters import in_episode as _in
 from cluster.ids import LogIndex
 from cluster.node.archive import retention
-from cluster.node.archive.base_checks import BaseChecks
+from cluster.node.archive.base_checks import BaseVerifier
 from cluster.node.core import node_metadata
 from cluster.node.core.archiving import archiver as archiving
 from cluster.node.core.archiving import bases, logs
@@ -24,9 +24,9 @@ from cluster.node.core.archiving.files import FileShipper, _is_unchecked, _Shipm
 from cluster.node.core.archiving.history import HistoryShipper
 from cluster.node.core.archiving.identity import ownership
 from cluster.node.core.archiving.identity.detection import ArchiveIdentity
-from cluster.node.core.archiving.identity.ownership import Ownership
+from cluster.node.core.archiving.identity.ownership import OwnershipCheck
 from cluster.node.core.archiving.logs import LogObject
-from cluster.node.core.archiving.pack_verifier import LostPacks
+from cluster.node.core.archiving.pack_verifier import PackVerifier
 from cluster.node.core.archiving.scrub import Scrubber
 from cluster.node.restore import restore, survivors
 from cluster.node.restore.catalog import catalog, dependencies, fallback, forks, unreadable
@@ -42,9 +42,9 @@ from cluster.node.restore.planning.ownership import ProvenRanges
 from cluster.node.restore.planning.stale import StaleCopies
 from cluster.raft.lineage import Lineage
 from cluster.shard.archive import packs
-from cluster.shard.archive_progress import Archived, LogHold
+from cluster.shard.archive_progress import ArchiveProgress, LogHold
 from cluster.shard.model import causes
-from cluster.shard.proposals.batcher import Batcher, Made
+from cluster.shard.proposals.batcher import Batcher, BatchResult
 from cluster.shard.purging import Proposer
 from cluster.shard.replica import ShardReplica
 from cluster.tools.admin import recovery
@@ -315,11 +315,11 @@ def disputed_log_ignored(patch: Patch) -> None:
 
 @mutant("another shard's entry counts as reloading a cold document", _in("reloaded-only-in-parent"), checker="losses")
 def reload_in_other_shard_trusted(patch: Patch) -> None:
-    def stubs(needs: dependencies._Needs) -> list[Stub]:
+    def stubs(needs: dependencies._ReferenceCollector) -> list[Stub]:
         returned = {(document, chain): index for (_, document, chain), index in needs._returned.items()}
         return [stub for stub, index in needs._shelved if returned.get((stub.document, stub.chain), 0) <= index]
 
-    patch.set(dependencies._Needs, "stubs", property(stubs))
+    patch.set(dependencies._ReferenceCollector, "stubs", property(stubs))
 
 
 @mutant("a restore ends each shard at its newest archived entry", _in("payment-in-flight"), checker="states")
@@ -365,7 +365,7 @@ def slow_emptying_not_noticed(patch: Patch) -> None:
 
 @mutant("a pack counts as soon as the store lists it", _in("packs-torn"), checker="archives")
 def listed_pack_trusted(patch: Patch) -> None:
-    patch.set(LostPacks, "_is_sound", lambda *_: True)
+    patch.set(PackVerifier, "_is_sound", lambda *_: True)
 
 
 @mutant("a pack counts if it decodes, whatever documents it has", _in("packs-of-another-history"), checker="archives")
@@ -395,7 +395,7 @@ def damaged_base_not_noticed(patch: Patch) -> None:
 
 @mutant("audits look only for the newest log objects", _in("oldest-logs-deleted"), checker="archives")
 def oldest_logs_not_audited(patch: Patch) -> None:
-    patch.set(Archived, "audited_logs", property(lambda archived: archived.logs))
+    patch.set(ArchiveProgress, "audited_logs", property(lambda archived: archived.logs))
 
 
 @mutant("a node forgets a log object when the next one arrives", _in("rollback-before-restart"), checker="archives")
@@ -414,8 +414,8 @@ def offload_logged_first(patch: Patch) -> None:
         def append(self, entry: Any) -> None:
             self.insert(0, entry)
 
-    def make_entries(*arguments: Any) -> Made:
-        made: Made = original(*arguments)
+    def make_entries(*arguments: Any) -> BatchResult:
+        made: BatchResult = original(*arguments)
         made.entries = OffloadFirst(made.entries)
         return made
 
@@ -462,7 +462,7 @@ def files_of_late_log_trusted(patch: Patch) -> None:
 
 @mutant("an archive that is used again counts as empty", _in("archive-used-again"), checker="archives")
 def gap_of_earlier_archive_ignored(patch: Patch) -> None:
-    patch.set(Ownership, "ends_before_log", lambda *_: False)
+    patch.set(OwnershipCheck, "ends_before_log", lambda *_: False)
 
 
 @mutant("a log object from before starting over counts as progress", _in("refill-during-upload"), checker="archives")
@@ -523,17 +523,17 @@ def abandoned_base_replaces_others(patch: Patch) -> None:
 
 @mutant("retention lets a base that it has not read replace older ones", _in("damaged-base-retained"), checker="archives")
 def unread_base_replaces_others(patch: Patch) -> None:
-    patch.set(BaseChecks, "read", lambda *_: iter(()))
+    patch.set(BaseVerifier, "read", lambda *_: iter(()))
 
 
 @mutant("a node does not compare the archive's newest entries with its log", _in("old-directories"), checker="archives")
 def second_history_archived(patch: Patch) -> None:
-    patch.set(Ownership, "_is_open", lambda *_: False)
+    patch.set(OwnershipCheck, "_is_open", lambda *_: False)
 
 
 @mutant("a node ignores archived shards that its map lacks", _in("directories-before-split"), checker="archives")
 def unknown_shard_ignored(patch: Patch) -> None:
-    patch.set(Ownership, "_keep_unknown", lambda *_: None)
+    patch.set(OwnershipCheck, "_keep_unknown", lambda *_: None)
 
 
 @mutant("a survey confuses two recoveries with the same fork", _in("archive-at-repeated-fork"), checker="archives")
@@ -543,7 +543,7 @@ def earlier_record_disowns_archive(patch: Patch) -> None:
 
 @mutant("a node checks only its own introduction in the archive", _in("second-cluster"), checker="archives")
 def earlier_cluster_overlooked(patch: Patch) -> None:
-    patch.set(Ownership, "_is_of_earlier_cluster", lambda *_: False)
+    patch.set(OwnershipCheck, "_is_of_earlier_cluster", lambda *_: False)
 
 
 @mutant("a recovery uses any archive that has the cluster's id", _in("foreign-archive"), checker="copies")

@@ -12,11 +12,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TextIO
 
-from chaos.mutants.runner import Caught
+from chaos.mutants.runner import MutantResult
 
 
 @dataclass(frozen=True, slots=True)
-class Conditions:
+class SeedRange:
     """The seed range of a mutation test run. All results in one file must use the same range."""
 
     first: int
@@ -30,14 +30,14 @@ class Results:
         self._file = file
 
     @classmethod
-    def begin(cls, path: Path, conditions: Conditions) -> Results:
+    def begin(cls, path: Path, conditions: SeedRange) -> Results:
         """Create the file, or overwrite it."""
         results = cls(path.open("w", encoding="utf-8"))
         results._add({"first": conditions.first, "seeds_max": conditions.seeds_max})
         return results
 
     @classmethod
-    def resume(cls, path: Path, conditions: Conditions) -> tuple[Results, list[Caught]]:
+    def resume(cls, path: Path, conditions: SeedRange) -> tuple[Results, list[MutantResult]]:
         """Open a file to continue it. Returns it with the results that it holds.
 
         Raises ValueError if it is not a file of results or has other conditions. Then the file is not changed.
@@ -45,8 +45,10 @@ class Results:
         whole, _, _ = path.read_text(encoding="utf-8").rpartition("\n")
         try:
             header, *rows = (json.loads(line) for line in whole.splitlines())
-            found = [Caught(**{**row, "sick": tuple(row["sick"]), "stumbled": tuple(row.get("stumbled", ()))}) for row in rows]
-            before = Conditions(**header)
+            found = [
+                MutantResult(**{**row, "sick": tuple(row["sick"]), "stumbled": tuple(row.get("stumbled", ()))}) for row in rows
+            ]
+            before = SeedRange(**header)
         except (ValueError, TypeError, KeyError) as error:
             raise ValueError(f"{path} holds no results of planted bugs: {error}") from None
         if before != conditions:
@@ -56,7 +58,7 @@ class Results:
         results._file.seek(0, 2)
         return results, found
 
-    def add(self, one: Caught) -> None:
+    def add(self, one: MutantResult) -> None:
         """Append a result and flush it, so that it survives the end of this process."""
         self._add(one.row())
 
@@ -68,7 +70,7 @@ class Results:
         self._file.close()
 
 
-def markdown(found: Iterable[Caught]) -> str:
+def markdown(found: Iterable[MutantResult]) -> str:
     """The results as a Markdown table."""
     lines = ["| planted bug | what it breaks | seeds | of those with | caught by |", "|---|---|---|---|---|"]
     for one in found:

@@ -41,7 +41,7 @@ VERDICTS_KEPT = 4096
 
 
 @dataclass(frozen=True, slots=True)
-class Caught:
+class MutantResult:
     """The result of running simulator seeds against one mutant until a checker detects it.
 
     reach: the name of the seed filter; empty if all seeds were eligible.
@@ -71,7 +71,7 @@ class Caught:
         return {**asdict(self), "seconds": round(self.seconds, 2)}
 
 
-def hunt(name: str, first: int = 1, seeds_max: int = SEEDS_MAX) -> Caught:
+def hunt(name: str, first: int = 1, seeds_max: int = SEEDS_MAX) -> MutantResult:
     """Run seeds with one bug planted until a seed fails that passes without it."""
     mutant = MUTANTS[name]
     if mutant.case:
@@ -98,11 +98,13 @@ def hunt(name: str, first: int = 1, seeds_max: int = SEEDS_MAX) -> Caught:
             stumbled.append(seed)
             continue
         taken_s = time.process_time() - began
-        return Caught(*named, True, seeds, taken_s, seed, outcome.checker, outcome.violation, tuple(sick), tuple(stumbled))
-    return Caught(*named, False, seeds, time.process_time() - began, None, "", "", tuple(sick), tuple(stumbled))
+        return MutantResult(
+            *named, True, seeds, taken_s, seed, outcome.checker, outcome.violation, tuple(sick), tuple(stumbled)
+        )
+    return MutantResult(*named, False, seeds, time.process_time() - began, None, "", "", tuple(sick), tuple(stumbled))
 
 
-def _hunt_in_case(mutant: Mutant, seed: int) -> Caught:
+def _hunt_in_case(mutant: Mutant, seed: int) -> MutantResult:
     """Run the recorded case of a bug. One seed is enough, because it only chooses the secrets."""
     began = time.process_time()
     planted, plain = Matrix(seed), Matrix(seed)
@@ -112,11 +114,11 @@ def _hunt_in_case(mutant: Mutant, seed: int) -> Caught:
     named, taken_s = (mutant.name, mutant.layer, mutant.story, mutant.case), time.process_time() - began
     found = next((failure for failure in planted.failures if failure.checker in MEANT[mutant.layer]), None)
     if found is None or plain.failures:
-        return Caught(*named, False, 1, taken_s, None, "", "", sick=(seed,) * bool(plain.failures))
-    return Caught(*named, True, 1, taken_s, seed, found.checker, found.report)
+        return MutantResult(*named, False, 1, taken_s, None, "", "", sick=(seed,) * bool(plain.failures))
+    return MutantResult(*named, True, 1, taken_s, seed, found.checker, found.report)
 
 
-def _hunt_in_cell(mutant: Mutant, cell: Cell, seed: int) -> Caught:
+def _hunt_in_cell(mutant: Mutant, cell: Cell, seed: int) -> MutantResult:
     """Run the recorded cell of a bug. Cells are deterministic, so the seed is only reported."""
     began = time.process_time()
     with mutant.planted():
@@ -124,8 +126,8 @@ def _hunt_in_cell(mutant: Mutant, cell: Cell, seed: int) -> Caught:
     is_sick = bool(measure(cell, nodes=3).problem)
     named, taken_s = (mutant.name, mutant.layer, mutant.story, str(cell)), time.process_time() - began
     if is_sick or not problem:
-        return Caught(*named, False, 1, taken_s, None, "", "", sick=(seed,) * is_sick)
-    return Caught(*named, True, 1, taken_s, seed, MEANT[mutant.layer][0], problem)
+        return MutantResult(*named, False, 1, taken_s, None, "", "", sick=(seed,) * is_sick)
+    return MutantResult(*named, True, 1, taken_s, seed, MEANT[mutant.layer][0], problem)
 
 
 def _reaching(mutant: Mutant, first: int, seeds_max: int) -> Iterator[Scenario]:
@@ -146,23 +148,25 @@ def _raised_itself(mutant: Mutant, outcome: Outcome) -> bool:
     return outcome.checker == "exceptions" and mutant.plant.__code__.co_filename in outcome.violation
 
 
-def hunt_all(names: list[str], jobs: int, first: int, seeds_max: int, on_end: Callable[[Caught], None]) -> list[Caught]:
+def hunt_all(
+    names: list[str], jobs: int, first: int, seeds_max: int, on_end: Callable[[MutantResult], None]
+) -> list[MutantResult]:
     """Hunt each of `names`. Returns the results in that order. on_end: called with each result as soon as it is there."""
-    found: dict[str, Caught] = {}
+    found: dict[str, MutantResult] = {}
     for result in _hunts(names, jobs, first, seeds_max):
         found[result.name] = result
         on_end(result)
     return [found[name] for name in names]
 
 
-def _hunts(names: list[str], jobs: int, first: int, seeds_max: int) -> Iterator[Caught]:
+def _hunts(names: list[str], jobs: int, first: int, seeds_max: int) -> Iterator[MutantResult]:
     if jobs <= 1:
         for name in names:
             yield hunt(name, first, seeds_max)
         return
     # New interpreters, because a forked one would inherit the threads of the progress display.
     with ProcessPoolExecutor(jobs, mp_context=multiprocessing.get_context("spawn")) as pool:
-        waiting: set[Future[Caught]] = {pool.submit(hunt, name, first, seeds_max) for name in names}
+        waiting: set[Future[MutantResult]] = {pool.submit(hunt, name, first, seeds_max) for name in names}
         try:
             while waiting:
                 done, waiting = wait(waiting, return_when=FIRST_COMPLETED)

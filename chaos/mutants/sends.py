@@ -16,11 +16,11 @@ from cluster.shard.apply import forks, kinds, runner
 from cluster.shard.model.deduplication import DedupTable, Verdict
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
-from cluster.shard.model.outbox_queries import Fence, Memory, decode_memory
+from cluster.shard.model.outbox_queries import DedupState, Fence, decode_memory
 from cluster.shard.persistence.pending_work import PendingWorkScanner
 from cluster.shard.proposals import outbox_relay
 from cluster.shard.proposals.dedup_gc import DedupGC
-from cluster.shard.proposals.delivery import Act, DeliveryStateMachine, Ending
+from cluster.shard.proposals.delivery import DeliveryAction, DeliveryOutcome, DeliveryStateMachine
 from cluster.shard.proposals.outbox_relay import OutboxRelay
 
 MUTANTS, mutant = collector()
@@ -60,9 +60,9 @@ def forgotten_unasked(patch: Patch) -> None:
 
 @mutant("a leader brings items with a fence that it never confirmed", SENDS)
 def fence_unconfirmed(patch: Patch) -> None:
-    def told(machine: DeliveryStateMachine, memory: Memory) -> Act:
-        act: Act = original(machine, memory)
-        return machine.confirmed() if act is Act.CONFIRM else act
+    def told(machine: DeliveryStateMachine, memory: DedupState) -> DeliveryAction:
+        act: DeliveryAction = original(machine, memory)
+        return machine.confirmed() if act is DeliveryAction.CONFIRM else act
 
     original = patch.set(DeliveryStateMachine, "told", told)
 
@@ -72,15 +72,15 @@ def replica_believed(patch: Patch) -> None:
     def glanced(relay: OutboxRelay, lane: Any, reply: Reply, now_ms: float) -> None:
         item = (lane.name, lane.to, lane.item.id)
         if item in sent and reply.failure is None and decode_memory(reply.payload).item != lane.item.id:
-            lane.machine.ending = Ending(ABSENT)
-            relay._do(lane, Act.CONCLUDE, now_ms)
+            lane.machine.ending = DeliveryOutcome(ABSENT)
+            relay._do(lane, DeliveryAction.CONCLUDE, now_ms)
         else:
             sent.add(item)
-            original[Act.GLANCE](relay, lane, reply, now_ms)
+            original[DeliveryAction.GLANCE](relay, lane, reply, now_ms)
 
     sent: set[tuple[Any, ...]] = set()
     original = OutboxRelay._TOLD
-    patch.set(OutboxRelay, "_TOLD", {**original, Act.GLANCE: glanced})
+    patch.set(OutboxRelay, "_TOLD", {**original, DeliveryAction.GLANCE: glanced})
 
 
 @mutant("what a document has sent is lost when it is deleted", SENDS)

@@ -20,10 +20,10 @@ from cluster.raft.state import State
 from cluster.shard.log_size import LogSize
 from cluster.shard.model.document import decode_record
 from cluster.shard.persistence.cache import DocumentCache
-from cluster.shard.persistence.history_truncation import OldHistory
+from cluster.shard.persistence.history_truncation import HistoryTruncator
 from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.replica import ShardReplica
-from cluster.shard.storage.checkpoints import RecordStore
+from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.engine import Batch
 
 MUTANTS, mutant = collector()
@@ -94,10 +94,10 @@ def install_keeps_the_log(patch: Patch) -> None:
 
 @mutant("the switch to another generation of records is not written to disk")
 def switch_not_written(patch: Patch) -> None:
-    def set_generation(store: RecordStore, batch: Any, generation: int) -> None:
+    def set_generation(store: CheckpointStore, batch: Any, generation: int) -> None:
         store._generation = generation
 
-    patch.set(RecordStore, "set_generation", set_generation)
+    patch.set(CheckpointStore, "set_generation", set_generation)
 
 
 @mutant("a replica switches to a snapshot before all of it has arrived")
@@ -134,12 +134,12 @@ def failed_snapshot_not_offered_again(patch: Patch) -> None:
 
 @mutant("a document whose history was deleted is used again, and nobody can see it as it was before", OLD_HISTORY)
 def no_record_before_the_first_command(patch: Patch) -> None:
-    patch.set(OldHistory, "_wake", lambda history, document, batch: None)
+    patch.set(HistoryTruncator, "_wake", lambda history, document, batch: None)
 
 
 @mutant("the history of a document in use begins with its newest commands", OLD_HISTORY)
 def young_history_deleted(patch: Patch) -> None:
-    def later(history: OldHistory, document: DocumentId, first: Any, row: Any, before_ms: int, batch: Batch) -> Any:
+    def later(history: HistoryTruncator, document: DocumentId, first: Any, row: Any, before_ms: int, batch: Batch) -> Any:
         return original(history, document, first, row, 1 << 60, batch)
 
-    original = patch.set(OldHistory, "_later", later)
+    original = patch.set(HistoryTruncator, "_later", later)

@@ -34,7 +34,7 @@ from cluster.shard.messages.ready import RaftItem, ReadyBuilder, StreamKey
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage import keys, wal_recovery
-from cluster.shard.storage.checkpoints import RecordStore
+from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.engine import Batch, Engine, Family
 from cluster.shard.storage.log import ShardLog, _prefix_and_seed
 from cluster.simulate import driver
@@ -203,19 +203,19 @@ def checksum_not_compared(patch: Patch) -> None:
 
 @mutant("a damaged record is treated as a document that never existed", DAMAGED_RECORDS)
 def rotten_record_taken_for_none(patch: Patch) -> None:
-    def get(store: RecordStore, generation: int, document: DocumentId) -> bytes | None:
+    def get(store: CheckpointStore, generation: int, document: DocumentId) -> bytes | None:
         try:
             found: bytes | None = original(store, generation, document)
         except StorageDamaged:
             return None
         return found
 
-    original = patch.set(RecordStore, "get", get)
+    original = patch.set(CheckpointStore, "get", get)
 
 
 @mutant("a failed read is treated as a missing record", FAILED_READS)
 def read_error_taken_for_no_record(patch: Patch) -> None:
-    def get(store: RecordStore, generation: int, document: DocumentId) -> bytes | None:
+    def get(store: CheckpointStore, generation: int, document: DocumentId) -> bytes | None:
         try:
             found: bytes | None = original(store, generation, document)
         except StorageDamaged:
@@ -224,7 +224,7 @@ def read_error_taken_for_no_record(patch: Patch) -> None:
             return None
         return found
 
-    original = patch.set(RecordStore, "get", get)
+    original = patch.set(CheckpointStore, "get", get)
 
 
 @mutant("clients are told of a damaged record instead of being served by another replica (once a bug of Moot)", DAMAGED_RECORDS)

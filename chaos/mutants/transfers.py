@@ -10,15 +10,15 @@ from cluster.shard.model.document import decode_record
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.proposals import batcher
 from cluster.shard.reads import export_pages
-from cluster.shard.reads.export_pages import Exported
+from cluster.shard.reads.export_pages import ExportedDocument
 
 MUTANTS, mutant = collector()
 
 
 @mutant("an export reads stored checkpoints, which lack the latest commands", TRANSFERS)
 def export_of_stale_checkpoints(patch: Patch) -> None:
-    def exported(cache: DocumentCache, space: str, key: str, body: bytes) -> Exported | None:
-        document: Exported | None = original(cache, space, key, body)
+    def exported(cache: DocumentCache, space: str, key: str, body: bytes) -> ExportedDocument | None:
+        document: ExportedDocument | None = original(cache, space, key, body)
         if document is not None and body:
             document.state = decode_record(body).state or document.state
         return document

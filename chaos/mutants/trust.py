@@ -5,7 +5,7 @@ from __future__ import annotations
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.seed_filters import STOLEN_NODES
 from cluster.foundation.access import Access
-from cluster.foundation.security.certificates import Proof
+from cluster.foundation.security.certificates import CertificateIdentity
 
 MUTANTS, mutant = collector()
 
@@ -17,4 +17,4 @@ def secrets_for_a_stolen_node(patch: Patch) -> None:
 
 @mutant("only certificates of the newest authority count, so a node that was away is locked out", STOLEN_NODES)
 def away_node_locked_out(patch: Patch) -> None:
-    patch.set(Proof, "counts", lambda proof, registered: proof.current and registered in (b"", proof.key))
+    patch.set(CertificateIdentity, "counts", lambda proof, registered: proof.current and registered in (b"", proof.key))

@@ -24,7 +24,7 @@ SEATS: Final = 32
 THINKING_S: Final = 1.0
 
 
-class House:
+class HouseBot:
     """The bot of `moot play`, which creates the documents, manages the chat and plays cards.
 
     client: a client with the principal HOUSE.

@@ -17,7 +17,7 @@ LOOK_S: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True)
-class Takeover:
+class Failover:
     """The result of one leader failover.
 
     `took_ms` is the time from the kill until the new leader served a linearizable read.
@@ -28,7 +28,7 @@ class Takeover:
     took_ms: float
 
 
-class Nodes:
+class NodeSupervisor:
     """The supervisor of the nodes of `moot play`, which kills the leader on request and restarts stopped nodes.
 
     live: a cluster with a single document shard, so that one node leads all documents that the web page uses.
@@ -46,7 +46,7 @@ class Nodes:
             for node in self._live.nodes
         ]
 
-    async def kill_leader(self) -> Takeover:
+    async def kill_leader(self) -> Failover:
         """Kill the documents' leader. Raises Unavailable while a node is down, because the others are needed for a quorum."""
         if self._away:
             raise Unavailable(f"{self._away} has not rejoined yet", retry_after_ms=1000)
@@ -66,7 +66,7 @@ class Nodes:
         except BaseException:
             self._away = ""  # `keep` determines which node is actually down
             raise
-        return Takeover(victim.node_id, self._leader, took_ms)
+        return Failover(victim.node_id, self._leader, took_ms)
 
     async def keep(self) -> None:
         """Restart stopped nodes and track the leader, until cancelled."""

@@ -11,8 +11,8 @@ from typing import Final
 from chaos.live.processes import LiveCluster
 from chaos.live.tasks import first_of
 from chaos.play.guests import Guests
-from chaos.play.house import CARDS, CHAT, HOUSE, LOBBY, TEXT, House
-from chaos.play.nodes import Nodes
+from chaos.play.house import CARDS, CHAT, HOUSE, LOBBY, TEXT, HouseBot
+from chaos.play.nodes import NodeSupervisor
 from chaos.play.server import PlayServer
 from cluster import examples
 
@@ -33,7 +33,7 @@ async def run_play(
     async with LiveCluster(folder, shards=1) as live, live.client(principal=HOUSE) as client:
         (types,) = examples.__path__
         await asyncio.gather(*(live.deploy(space, Path(types) / f"{space}.py") for space in SPACES))
-        house, nodes = House(client), Nodes(live)
+        house, nodes = HouseBot(client), NodeSupervisor(live)
         await house.open()
         server = PlayServer(live, nodes, house, guests, hosts, listening[0].getsockname()[1])
         ready(guests.code)

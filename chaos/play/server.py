@@ -38,12 +38,12 @@ from websockets.frames import CloseCode
 from chaos.live.processes import LiveCluster, NotReached
 from chaos.live.tasks import meanwhile
 from chaos.play.guests import Guests, name_of
-from chaos.play.house import House
-from chaos.play.nodes import Nodes
+from chaos.play.house import HouseBot
+from chaos.play.nodes import NodeSupervisor
 from cluster.errors import ClusterError, InvalidRequest, PermissionDenied, Unauthenticated, Unavailable
 from cluster.foundation.session.failures import failure_of
 from cluster.router.http.client_files import ClientFiles
-from cluster.router.http.guard import Guard, Receive, Rules, Scope, Send, Site
+from cluster.router.http.guard import Guard, GuardRules, Receive, Scope, Send, Site
 from cluster.router.http.websocket_sessions import FAILED, PATH, RETURNING, SUBPROTOCOL
 from cluster.router.http_server import Connection
 from cluster.router.sessions.frames import encode_error
@@ -54,7 +54,7 @@ POLICY: Final = (
     "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; base-uri 'none'; "
     "form-action 'none'; frame-ancestors 'none'"
 )
-RULES: Final = Rules(body_bytes_max=1024, requests_max=128, json_only=True, headers=((b"cache-control", b"no-store"),))
+RULES: Final = GuardRules(body_bytes_max=1024, requests_max=128, json_only=True, headers=((b"cache-control", b"no-store"),))
 FRAME_BYTES_MAX: Final = 1024 * 1024 + 64 * 1024
 """The same limit as on a node."""
 CONNECTIONS_MAX: Final = 256
@@ -66,7 +66,7 @@ STATUSES: Final = {Unauthenticated.reason: 401, Unavailable.reason: 503}
 """The HTTP status for each error reason. The default is 400."""
 
 
-class Over(msgspec.Struct, forbid_unknown_fields=True):
+class GameRequest(msgspec.Struct, forbid_unknown_fields=True):
     """The request body of /api/game. `over` is the number of the card game that has ended."""
 
     over: int
@@ -80,7 +80,7 @@ class PlayServer:
     """
 
     def __init__(
-        self, live: LiveCluster, nodes: Nodes, house: House, guests: Guests, hosts: Collection[str], port: int
+        self, live: LiveCluster, nodes: NodeSupervisor, house: HouseBot, guests: Guests, hosts: Collection[str], port: int
     ) -> None:
         self._live = live
         self._nodes = nodes
@@ -136,7 +136,7 @@ class PlayServer:
     async def _game(self, request: Request) -> Response:
         self._guests.principal_of(request.headers.get("authorization", ""))
         try:
-            call = msgspec.json.decode(await request.body(), type=Over)
+            call = msgspec.json.decode(await request.body(), type=GameRequest)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             raise InvalidRequest(f"invalid request body: {error}") from None
         await self._house.next_game(call.over)

@@ -64,7 +64,7 @@ FILE: Final = Leaf(
 
 
 @dataclass(frozen=True, slots=True)
-class Holder:
+class Container:
     """Source fragments for a container of `Note` records in a document class that the privacy tests generate.
 
     A `Note` holds the secret. In the fragments, `{0}` stands for the container.
@@ -90,16 +90,16 @@ class Holder:
 
 _OTHER_ROWS: Final = 'for number in range(4): {0}.put(Note(f"row {{number}}", True, "x" * 80))'
 _REPLACE_ROW: Final = 'for old in [row for row in {0} if row.name == "one"]: {0}.remove(old)\n{0}.put(note)'
-_BY_SECRET: Final = Holder("Table[Note]", _REPLACE_ROW, "list({0})[-1]", options='key="secret"')
-RECORD: Final = Holder("Note | None", "{0} = note", "{0}", default="None")
-TABLE: Final = Holder("Table[Note]", _REPLACE_ROW, "list({0})[-1]")
+_BY_SECRET: Final = Container("Table[Note]", _REPLACE_ROW, "list({0})[-1]", options='key="secret"')
+RECORD: Final = Container("Note | None", "{0} = note", "{0}", default="None")
+TABLE: Final = Container("Table[Note]", _REPLACE_ROW, "list({0})[-1]")
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class SecretLocation:
     """The location of the secret in a document class that the privacy tests generate.
 
-    The secret can be inside a container (`Holder`). Without a container, the secret is a top-level field, except that it is
+    The secret can be inside a container (`Container`). Without a container, the secret is a top-level field, except that it is
     wrapped in a record if its visibility rule needs one.
 
     keyed: whether the secret is the key of its row, and so cannot change in place.
@@ -108,28 +108,28 @@ class Place:
     """
 
     leaf: Leaf = STRING
-    holder: Holder | None = None
+    holder: Container | None = None
     keyed: bool = False
     plain_draft: bool = False
 
 
 PLACES: Final = {
-    "field": Place(),
-    "text": Place(TEXT, plain_draft=True),
-    "edited text": Place(EDITED),
-    "tally": Place(TALLY),
-    "file": Place(FILE),
-    "dict key": Place(KEYS),
-    "record": Place(WORDS, RECORD),
-    "nested record": Place(STRING, Holder("Outer | None", "{0} = Outer(note)", "{0}.inner", default="None")),
-    "list": Place(STRING, Holder("list[Note]", "{0}.clear()\n{0}.append(note)", "{0}[-1]")),
-    "dict": Place(STRING, Holder("dict[str, Note]", '{0}["one"] = note', '{0}["one"]')),
-    "table": Place(WORDS, TABLE),
-    "public key": Place(STRING, Holder("Table[Note]", "{0}.put(note)", '{0}["one"]', options='key="name"')),
-    "secret key": Place(STRING, _BY_SECRET, keyed=True),
-    "private key": Place(STRING, _BY_SECRET, keyed=True),
-    "window": Place(
-        STRING, Holder("Table[Note]", _REPLACE_ROW, "list({0})[-1]", options="window=latest(WINDOW)", begin=_OTHER_ROWS)
+    "field": SecretLocation(),
+    "text": SecretLocation(TEXT, plain_draft=True),
+    "edited text": SecretLocation(EDITED),
+    "tally": SecretLocation(TALLY),
+    "file": SecretLocation(FILE),
+    "dict key": SecretLocation(KEYS),
+    "record": SecretLocation(WORDS, RECORD),
+    "nested record": SecretLocation(STRING, Container("Outer | None", "{0} = Outer(note)", "{0}.inner", default="None")),
+    "list": SecretLocation(STRING, Container("list[Note]", "{0}.clear()\n{0}.append(note)", "{0}[-1]")),
+    "dict": SecretLocation(STRING, Container("dict[str, Note]", '{0}["one"] = note', '{0}["one"]')),
+    "table": SecretLocation(WORDS, TABLE),
+    "public key": SecretLocation(STRING, Container("Table[Note]", "{0}.put(note)", '{0}["one"]', options='key="name"')),
+    "secret key": SecretLocation(STRING, _BY_SECRET, keyed=True),
+    "private key": SecretLocation(STRING, _BY_SECRET, keyed=True),
+    "window": SecretLocation(
+        STRING, Container("Table[Note]", _REPLACE_ROW, "list({0})[-1]", options="window=latest(WINDOW)", begin=_OTHER_ROWS)
     ),
 }
 
@@ -150,7 +150,7 @@ class Rule:
     condition: the body of its policy. Without one, the secret is private.
     gates: the source code of two gates with the same name. The first calls the policy `may_see`, and the second admits
     everyone.
-    only_at_exit: whether the policy guards only the path (`Exit`) that could leak the secret. The secret's field is then
+    only_at_exit: whether the policy guards only the path (`LeakPath`) that could leak the secret. The secret's field is then
     declared private.
 
     Every condition must admit the owner, and must admit the viewer from a script's `show` operation until its `hide` operation.
@@ -180,7 +180,7 @@ RULES: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class Spelling:
+class RuleSyntax:
     """One syntactic way to declare a visibility rule in a privacy test, as a source template.
 
     The template defines the class `{name}`, which derives from `{parent}`. Its other placeholders are:
@@ -212,33 +212,33 @@ _BAN: Final = f'class Ban(Record):\n    label: str = "{VIEWER}"\n\n' + _EXCLUDES
     "may_see(self, who: Principal)", "self.label"
 )
 SPELLINGS: Final = {
-    "plain": Spelling("class {name}({parent}):\n{policies}{head}{declared}{rest}"),
-    "inherited": Spelling(_BASE + "{policies}{head}{declared}{rest}\nclass {name}({name}Base):\n    pass\n"),
-    "overridden": Spelling(_WIDE + "class {name}({name}Base):\n{policies}", needs_policy=True),
-    "mixin": Spelling(
+    "plain": RuleSyntax("class {name}({parent}):\n{policies}{head}{declared}{rest}"),
+    "inherited": RuleSyntax(_BASE + "{policies}{head}{declared}{rest}\nclass {name}({name}Base):\n    pass\n"),
+    "overridden": RuleSyntax(_WIDE + "class {name}({name}Base):\n{policies}", needs_policy=True),
+    "mixin": RuleSyntax(
         _WIDE + "class {name}Mixin({parent}):\n{policies}\nclass {name}({name}Mixin, {name}Base):\n    pass\n",
         needs_policy=True,
     ),
-    "redeclared": Spelling(_BASE + "{policies}{head}{public}{rest}\nclass {name}({name}Base):\n{policies}{declared}"),
-    "annotated": Spelling("class {name}({parent}):\n{policies}{head}{annotated}{rest}"),
-    "namesake": Spelling(
+    "redeclared": RuleSyntax(_BASE + "{policies}{head}{public}{rest}\nclass {name}({name}Base):\n{policies}{declared}"),
+    "annotated": RuleSyntax("class {name}({parent}):\n{policies}{head}{annotated}{rest}"),
+    "namesake": RuleSyntax(
         _BASE + "{policies}{head}{declared}{rest}\nclass {name}Mixin({parent}):\n{wide}"
         '    other: str = field.visible({policy}, "")\n\nclass {name}({name}Mixin, {name}Base):\n    pass\n',
         mistaken=_POLICIES,
     ),
-    "unmarked override": Spelling(
+    "unmarked override": RuleSyntax(
         _BASE + "    {policy} = anyone\n{head}{declared}{rest}\nclass {name}({name}Base):\n{unmarked}", mistaken=_POLICIES
     ),
-    "unmarked gate": Spelling(_OPEN + "    gate = {name}Base.may_see\n", mistaken=("gate",)),
-    "bare annotation": Spelling(_OPEN + "    slot: str\n", mistaken=("private field",)),
-    "property": Spelling(
+    "unmarked gate": RuleSyntax(_OPEN + "    gate = {name}Base.may_see\n", mistaken=("gate",)),
+    "bare annotation": RuleSyntax(_OPEN + "    slot: str\n", mistaken=("private field",)),
+    "property": RuleSyntax(
         _OPEN + '    @property\n    def secret(self) -> str:\n        return ""\n', mistaken=("private in record",)
     ),
-    "policy of a record": Spelling(
+    "policy of a record": RuleSyntax(
         _BAN + _PLAIN + '{head}    slot: str = field.visible(Ban.may_see, "")\n{rest}',
         mistaken=("field policy",),
     ),
-    "swapped parameters": Spelling(
+    "swapped parameters": RuleSyntax(
         _PLAIN
         + _EXCLUDES.format('swapped(self, who: Annotated[Principal, ""], row: Row)', f'"{VIEWER}"')
         + '{head}    slot: Table[Row] = field.visible(swapped, key="name")\n{rest}',
@@ -248,7 +248,7 @@ SPELLINGS: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class Exit:
+class LeakPath:
     """A path other than the watch, such as a response or an export, through which a privacy test's secret could leak.
 
     channel: the name of this path in the record of what the viewer received.
@@ -282,9 +282,9 @@ def _query(subject: Simulation) -> None:
             ask(name, by=VIEWER)
 
 
-def _view_of_a_chosen_viewer(kind: str) -> Exit:
+def _view_of_a_chosen_viewer(kind: str) -> LeakPath:
     """Build a view whose `who` is not typed as `Principal`. The viewer passes the owner's name for it."""
-    return Exit(
+    return LeakPath(
         "view",
         lambda subject: subject.visitor(VIEWER).view({"shown": {"who": OWNER}}),
         f"@read.view\ndef shown(self, who: {kind}) -> Note | None:\n"
@@ -295,14 +295,14 @@ def _view_of_a_chosen_viewer(kind: str) -> Exit:
     )
 
 
-def _event_with_a_wrong_policy(policy: str, *, members: str = "", before: str = "") -> Exit:
+def _event_with_a_wrong_policy(policy: str, *, members: str = "", before: str = "") -> LeakPath:
     """An event whose policy is meant to exclude the viewer. If `ctx.emit` rejects it, the handler uses a correct one."""
     announce = (
         "def announce(self, ctx: Command) -> None:\n"
         f"    try:\n        ctx.emit(Changed(self.copied()), to={policy})\n"
         "    except TypeError:\n        ctx.emit(Changed(self.copied()), to=self.may_see)"
     )
-    return Exit(
+    return LeakPath(
         "patch", members=dedent(members) + announce, before=_CHANGED + before, after="self.announce(ctx)", mistaken=True
     )
 
@@ -310,46 +310,46 @@ def _event_with_a_wrong_policy(policy: str, *, members: str = "", before: str = 
 _CHANGED: Final = "class Changed(Event):\n    note: Note\n"
 _EXPORT: Final = "@read.export({to})\ndef exported(self) -> Note:\n    return self.copied()"
 EXITS: Final = {
-    "read": Exit("view"),
-    "history": Exit("history", lambda subject: subject.seen_by(VIEWER)),
-    "view": Exit(
+    "read": LeakPath("view"),
+    "history": LeakPath("history", lambda subject: subject.seen_by(VIEWER)),
+    "view": LeakPath(
         "view",
         members="@read.view\ndef shown(self, {who}page: int = 0) -> {view}:\n    return {viewed}",
     ),
     "view by NewType": _view_of_a_chosen_viewer("Player"),
     "view by str": _view_of_a_chosen_viewer("str"),
-    "answer": Exit(
+    "answer": LeakPath(
         "answer to tell",
         lambda subject: subject.visitor(VIEWER).send("tell"),
         "@on.message({allow})\ndef tell(self, ctx: Command) -> {slot}:\n    ctx.sender = self.owner\n    return {place}",
     ),
-    "refusal": Exit(
+    "refusal": LeakPath(
         "answer to object",
         lambda subject: subject.visitor(VIEWER).send("object"),
         "@on.message({allow})\ndef object(self, ctx: Command) -> None:\n    raise Declined(self.copied(), str(self.copied()))",
     ),
-    "http": Exit(
+    "http": LeakPath(
         "HTTP response",
         lambda subject: subject.visitor(VIEWER).http.get("/slot"),
         '@read.http("/slot", {allow})\ndef page(self) -> {slot}:\n    return {place}',
     ),
-    "event": Exit("patch", after="ctx.emit(Changed(self.copied()), {to_self})", before=_CHANGED),
+    "event": LeakPath("patch", after="ctx.emit(Changed(self.copied()), {to_self})", before=_CHANGED),
     "event with swapped parameters": _event_with_a_wrong_policy(
         "self.swapped",
         members=_EXCLUDES.format("swapped(self, who: Principal, event: Changed)", f'Principal.parse("{VIEWER}")'),
     ),
     "event with policy of a record": _event_with_a_wrong_policy("Ban.may_see", before=_BAN),
-    "presence": Exit(
+    "presence": LeakPath(
         "patch", members="cursors: Presence[Cursor] = {presence}", before="class Cursor(Record):\n    text: str\n"
     ),
-    "export": Exit(
+    "export": LeakPath(
         "view",
         members=_EXPORT,
         beside="class Reader(Document):\n    gate = anyone\n"
         '    source = link(Subject.exported, key=lambda self: "document")\n\n'
         "    @read.view\n    def got(self) -> Note | None:\n        return self.source.value",
     ),
-    "aggregate": Exit(
+    "aggregate": LeakPath(
         "result of Totals",
         _query,
         _EXPORT,
@@ -363,7 +363,7 @@ EXITS: Final = {
 class Shape(NamedTuple):
     """The specification of one document class that the privacy tests generate.
 
-    It names one value in each of four dimensions: `Place`, `Rule`, `Spelling` and `Exit`.
+    It names one value in each of four dimensions: `SecretLocation`, `Rule`, `RuleSyntax` and `LeakPath`.
     """
 
     place: str

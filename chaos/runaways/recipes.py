@@ -100,7 +100,7 @@ def upgrade(runs: int) -> list[Request]:
     return [Request(Kind.CONTROL, "", AUTHOR, "", {})]
 
 
-class Stage(Protocol):
+class RecipeTarget(Protocol):
     """A cluster on which a recipe is played."""
 
     async def call(self, requests: list[Request]) -> list[Any]:
@@ -112,7 +112,7 @@ class Stage(Protocol):
         ...
 
 
-async def play(stage: Stage, recipe: Sequence[Batch], runs: int) -> None:
+async def play(stage: RecipeTarget, recipe: Sequence[Batch], runs: int) -> None:
     """Complete all batches but the last, which causes the runs and is only sent."""
     *preparations, last = recipe
     for batch in preparations:

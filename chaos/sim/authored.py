@@ -21,7 +21,7 @@ import msgspec
 
 from chaos.authored.checks import check, made
 from chaos.authored.code import SPACE, Version, route_of, spaces_of, versions_of
-from chaos.authored.coverage import Reached
+from chaos.authored.coverage import ChaosCoverage
 from chaos.authored.effects import effect_of, settle
 from chaos.authored.handlers import handler_of
 from chaos.authored.payloads import answer_to, encoded, operation_of
@@ -30,7 +30,7 @@ from chaos.authored.steps import (
     AFTERWARDS_MS,
     LASTS_MS,
     QUIET_MS,
-    Pauses,
+    IdlePeriods,
     Step,
     Task,
     draw_deployments,
@@ -38,15 +38,15 @@ from chaos.authored.steps import (
     end,
     source_of,
 )
-from chaos.authored.timer_queue import Timetable
-from chaos.authored.workers import Told, Workers
-from chaos.checkers.history import NOWHERE, Name, Place
+from chaos.authored.timer_queue import TimerQueue
+from chaos.authored.workers import OnReply, Workers
+from chaos.checkers.history import NOWHERE, Name, Revision
 from chaos.checkers.history import Call as Operated
 from chaos.checkers.violation import Violation
 from chaos.sim.buggify import late_alarms
 from chaos.sim.clients import UnaryCall, asker_gone
 from chaos.sim.observer import Observer
-from chaos.sim.workload import Work
+from chaos.sim.workload import ScheduledOperation
 from cluster.chaos.actor import DONE, Actor, Call, Run
 from cluster.chaos.declaration import Declaration
 from cluster.documents.execution.instance import DocumentInstance
@@ -119,14 +119,14 @@ def plan_of(declaration: Declaration, seed: int) -> AuthoredPlan:
     return AuthoredPlan(declaration, spaces, tuple(versions_of(declaration)), later_ms, steps)
 
 
-def note_reached(marks: Iterable[str], reached: Reached) -> None:
+def note_reached(marks: Iterable[str], reached: ChaosCoverage) -> None:
     """Add the messages and labels that runs have reached, according to their coverage marks, to `reached`."""
     done = f" {DONE}"
     reached.messages |= {mark[len(ENDED) : -len(done)] for mark in marks if mark.startswith(ENDED) and mark.endswith(done)}
     reached.labels |= {mark[len(REACHED) :] for mark in marks if mark.startswith(REACHED)}
 
 
-class Authored(Observer):
+class AuthoredTestDriver(Observer):
     """The driver of an author's chaos test in a simulated run. It is inactive if the scenario has no such test.
 
     log: the events of the run, formatted for the author.
@@ -147,10 +147,10 @@ class Authored(Observer):
         """The space and key of the document under test."""
         self._in_key = b"%b\0%b\0" % (self.name[0].encode(), self.name[1].encode())
         """The bytes that identify the document in its history keys."""
-        self._checked: Place = NOWHERE
-        self._told: Place = NOWHERE
+        self._checked: Revision = NOWHERE
+        self._told: Revision = NOWHERE
         """The next position whose alarm or answer has not been added to `log`."""
-        self._seats: list[_Seat] = []
+        self._seats: list[_ActorDriver] = []
         self._calls: list[Call] = []
         self._late = False
         """Whether all leaders fire alarms late."""
@@ -162,7 +162,7 @@ class Authored(Observer):
         """How much of the test's duration has elapsed."""
         self._due: dict[DocumentId, tuple[Position, float]] = {}
         """The newest observed position of each document, and its next deadline at that position."""
-        self._rows: dict[Place, HistoryRow] = {}
+        self._rows: dict[Revision, HistoryRow] = {}
         """The document's history as nodes wrote it. Their own copies may later be truncated or corrupted."""
         self._settled = -1
         """The number of history rows when the effects of messages were last determined."""
@@ -195,14 +195,14 @@ class Authored(Observer):
         assert self._plan is not None
         world = self.world
         self._late = world.scenario.sites and world.streams.named("authored/late").random() < LATE
-        self._seats = [_Seat(self, world, self._plan, number) for number in range(len(world.clients))]
+        self._seats = [_ActorDriver(self, world, self._plan, number) for number in range(len(world.clients))]
         for step in self._plan.steps:
             world.after(step.at_ms, "call", self._seats[step.actor].take, step)
         for at_ms, version in zip(self._plan.later_ms, self._plan.versions[1:], strict=True):
             self._waiting += 1
             world.after(at_ms, "call", self._deploy, version)
         if self._plan.declaration.lasts_ms or self._plan.declaration.functions:
-            self._pauses = Pauses(world.scenario.seed)
+            self._pauses = IdlePeriods(world.scenario.seed)
             self._pass_time()
 
     def _pass_time(self) -> None:
@@ -378,7 +378,7 @@ class Authored(Observer):
     def ended(self, client: str, watch: int, failure: Failure) -> None:
         self._seat_of(client).entered()
 
-    def _seat_of(self, client: str) -> _Seat:
+    def _seat_of(self, client: str) -> _ActorDriver:
         return self._seats[int(client.partition(".")[0].removeprefix("c"))]
 
     def wrote(self, node: NodeId, batch: Batch) -> None:
@@ -416,7 +416,7 @@ class Authored(Observer):
     def _all_workers(self, declaration: Declaration) -> Workers:
         world = self.world
         ahead_ms = world.true_wall_ms - world.now_ms - world.passed_ms  # the wall clock has only whole milliseconds
-        timetable = Timetable(
+        timetable = TimerQueue(
             lambda: ahead_ms + world.now_ms + world.passed_ms, lambda delay_ms: world.after(delay_ms, "call", self._on_time)
         )
         note = partial(world.note, "actor")
@@ -425,7 +425,7 @@ class Authored(Observer):
     def _on_time(self) -> None:
         self._workers.timetable.run()
 
-    def _submit(self, who: str, payload: bytes, key: bytes, told: Told) -> None:
+    def _submit(self, who: str, payload: bytes, key: bytes, told: OnReply) -> None:
         """See `chaos.authored.workers.Submit`."""
         operation = Operation(0, Kind.ANSWER, *self.name, who, payload=payload, session=key)
 
@@ -442,20 +442,20 @@ class Authored(Observer):
         if self._seats:
             self._workers.end()
 
-    def asks(self, who: str, seen: Place) -> Sequence[OpenAsk]:
+    def asks(self, who: str, seen: Revision) -> Sequence[OpenAsk]:
         """The document's open asks to a principal. Empty if its view is stale, because rules rely on both being consistent."""
         newest = self._newest()
         return [] if newest is None or seen < (newest.epoch, newest.index) else newest.open_asks(Principal.parse(who))
 
 
-class _Seat:
+class _ActorDriver:
     """The adapter between one actor of an author's test and its simulated client. Implements `cluster.chaos.actor.Seat`.
 
     The actor performs one scheduled action at a time. An action that becomes due while the actor waits for a response is
     skipped.
     """
 
-    def __init__(self, authored: Authored, world: World, plan: AuthoredPlan, number: int) -> None:
+    def __init__(self, authored: AuthoredTestDriver, world: World, plan: AuthoredPlan, number: int) -> None:
         self.actor = Actor(plan.declaration.actors[number], self, partial(route_of, plan.declaration))
         self.busy = False
         self._authored = authored
@@ -479,7 +479,7 @@ class _Seat:
         return Position(*self._place)
 
     @property
-    def _place(self) -> Place:
+    def _place(self) -> Revision:
         watch = self._client.watching.get(self._authored.name)
         return NOWHERE if watch is None else self._world.watches.place_of(self._client.name, watch)
 
@@ -537,8 +537,8 @@ class _Seat:
         """See Seat."""
         self._client.perform(self._work(Kind.UNWATCH))
 
-    def _work(self, kind: Kind, channel: str = "", payload: bytes = b"") -> Work:
-        return Work(self._world.now_ms, self._number, kind, *self._authored.name, channel, payload)
+    def _work(self, kind: Kind, channel: str = "", payload: bytes = b"") -> ScheduledOperation:
+        return ScheduledOperation(self._world.now_ms, self._number, kind, *self._authored.name, channel, payload)
 
     def answered(self, reply: Reply) -> None:
         """Complete the pending call. The rule resumes as soon as the client has processed the response."""

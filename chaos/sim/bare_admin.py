@@ -26,7 +26,7 @@ from cluster.node.admin.service import METHODS, METHODS_WITH_PRINCIPAL
 from cluster.node.core.node_core import NodeCore
 from cluster.node.system_document import SystemDocumentClient
 from cluster.router.grpc.admin import from_dict, to_dict
-from cluster.tools.rpc.calls import Place, Way
+from cluster.tools.rpc.calls import ClusterAccess, NodeRoute
 
 OPERATOR = "alice@acme"
 Result = TypeVar("Result")
@@ -48,7 +48,7 @@ class BareNode(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class BareWay(Way):
+class BareClusterAccess(ClusterAccess):
     """A transport for admin commands that calls node cores directly, without a gateway. Node names serve as addresses.
 
     nodes: the running nodes.
@@ -63,7 +63,7 @@ class BareWay(Way):
     def wall_ms(self) -> int:
         return self.operator_ms()
 
-    async def call(self, place: Place, method: MethodDescriptor, request: Message, timeout_s: float) -> Any:
+    async def call(self, place: NodeRoute, method: MethodDescriptor, request: Message, timeout_s: float) -> Any:
         node = self.nodes.get(NodeId(place.node or place.address))
         if node is None:
             raise Unavailable(f"{place} does not answer")
@@ -97,9 +97,9 @@ class BareWay(Way):
         return cast(AdminContext, SimpleNamespace(**parts, nodes=list, monotonic_ms=self.now_ms, wall_ms=self.operator_ms))
 
 
-def places_of(nodes: Mapping[NodeId, BareNode], now_ms: Callable[[], float], wall_ms: Callable[[], int]) -> list[Place]:
+def places_of(nodes: Mapping[NodeId, BareNode], now_ms: Callable[[], float], wall_ms: Callable[[], int]) -> list[NodeRoute]:
     """The addresses of these nodes, for the operator's commands."""
-    return BareWay(list(nodes), lambda principal: {}, nodes=nodes, now_ms=now_ms, operator_ms=wall_ms).places
+    return BareClusterAccess(list(nodes), lambda principal: {}, nodes=nodes, now_ms=now_ms, operator_ms=wall_ms).places
 
 
 class _Timers:

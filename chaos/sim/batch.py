@@ -22,7 +22,7 @@ from chaos.sim.privacy.paths import PAIRS
 from chaos.sim.run import Outcome, run
 from chaos.sim.scenario import Scenario, draw
 
-Drawn = Callable[[int], Scenario]
+ScenarioGenerator = Callable[[int], Scenario]
 """Generates the scenario of a seed. It is passed to worker processes by name."""
 CHUNK = 4
 """The number of seeds sent to a worker process at a time."""
@@ -39,7 +39,7 @@ class Suite:
     exhaustive: whether a sweep over many seeds fails if it misses one of those events.
     """
 
-    draw: Drawn
+    draw: ScenarioGenerator
     option: str
     marks: tuple[str, ...]
     exhaustive: bool = False
@@ -106,12 +106,14 @@ class Totals:
             self.failures.append(outcome)
 
 
-def run_seeds(seeds: list[int], drawn: Drawn = draw) -> list[Outcome]:
+def run_seeds(seeds: list[int], drawn: ScenarioGenerator = draw) -> list[Outcome]:
     """Run seeds in this process."""
     return [run(drawn(seed)) for seed in seeds]
 
 
-def sweep(seeds: Iterable[int], jobs: int, on_outcome: Callable[[Outcome], None] | None = None, drawn: Drawn = draw) -> Totals:
+def sweep(
+    seeds: Iterable[int], jobs: int, on_outcome: Callable[[Outcome], None] | None = None, drawn: ScenarioGenerator = draw
+) -> Totals:
     """Run seeds until all have run or FAILURES_MAX have failed. on_outcome: called after each. drawn: gives the scenarios."""
     totals = Totals()
     for outcome in _outcomes(iter(seeds), jobs, drawn):
@@ -124,7 +126,7 @@ def sweep(seeds: Iterable[int], jobs: int, on_outcome: Callable[[Outcome], None]
     return totals
 
 
-def _outcomes(seeds: Iterator[int], jobs: int, drawn: Drawn) -> Iterator[Outcome]:
+def _outcomes(seeds: Iterator[int], jobs: int, drawn: ScenarioGenerator) -> Iterator[Outcome]:
     if jobs <= 1:
         for seed in seeds:
             yield run(drawn(seed))

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.gateway_partition import NAME, leader_and_gateway
-from chaos.sim.workload import Work
+from chaos.sim.workload import ScheduledOperation
 from cluster.foundation.session.operations import Kind
 from cluster.node.core.peers.lanes import Lane
 
@@ -34,11 +34,11 @@ def break_lanes(world: World) -> None:
     leader, gateway = pair
     client, link = world.clients[0], world.network.links[leader.name, gateway.name]
     client.move_to(gateway.name)
-    client.perform(Work(SAFETY_MS, 0, Kind.WATCH, *NAME))
+    client.perform(ScheduledOperation(SAFETY_MS, 0, Kind.WATCH, *NAME))
     for lane in Lane:
         world.run_until(world.now_ms + RECONNECT_MS)
         world.note("fault", leader.name, f"loses its {lane.name} lane to {gateway.name}")
         world.network.break_lane(link, lane, OUTAGE_MS)
-        client.perform(Work(SAFETY_MS, 0, Kind.SEND, *NAME, "append", b'{"number":%d}' % (FIRST_NUMBER + lane)))
+        client.perform(ScheduledOperation(SAFETY_MS, 0, Kind.SEND, *NAME, "append", b'{"number":%d}' % (FIRST_NUMBER + lane)))
         world.run_until(world.now_ms + OUTAGE_MS)
     world.marks["lanes_broken"] += 1

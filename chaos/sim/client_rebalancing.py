@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import SessionClient
 from chaos.sim.faults import SAFETY_MS
-from chaos.sim.workload import Work
+from chaos.sim.workload import ScheduledOperation
 from cluster.foundation.session import spreading
 from cluster.foundation.session.operations import Kind
 from cluster.ids import NodeId
@@ -50,7 +50,7 @@ def gather_clients(world: World) -> None:
         client.move_to(crowded)
     for client in newcomers:
         client.start()
-        client.perform(Work(SAFETY_MS, 0, Kind.WATCH, *NAME))
+        client.perform(ScheduledOperation(SAFETY_MS, 0, Kind.WATCH, *NAME))
     world.run_until(world.now_ms + SPREAD_MS, lambda: len(_served(clients, names)[crowded]) == len(clients))
     _spread(world, clients, names)
 
@@ -83,7 +83,7 @@ def _spread(world: World, clients: list[SessionClient], names: list[NodeId]) -> 
         for number, client in enumerate(clients[: world.scenario.limits.sessions_max]):
             if (looks + number) % WRITE_EVERY == 0:
                 payload = b'{"number":%d}' % (GATHERED_NUMBERS + looks * len(clients) + number)
-                client.perform(Work(SAFETY_MS, 0, Kind.SEND, *NAME, "append", payload))
+                client.perform(ScheduledOperation(SAFETY_MS, 0, Kind.SEND, *NAME, "append", payload))
         looks += 1
         world.run_until(world.now_ms + LOOK_MS)
         known, served = served, _served(clients, names)

@@ -13,31 +13,31 @@ from chaos.checkers.history import Call, Name
 from chaos.checkers.listings import Row, decode_page
 from chaos.sim.gateway import SessionStream, Stream, UnaryStream
 from chaos.sim.randomness import Streams
-from chaos.sim.workload import Work
+from chaos.sim.workload import ScheduledOperation
 from cluster.foundation.payloads import Stateless
 from cluster.foundation.session.client import ClientSession
-from cluster.foundation.session.client_backoff import Pauses
+from cluster.foundation.session.client_backoff import RetryQueue
 from cluster.foundation.session.client_events import (
     OVERLOADED_MS,
     Answered,
+    ArgumentsChanged,
     ArgumentsRefused,
-    Asked,
     Changed,
     Connected,
     Consumed,
     Disconnected,
-    Ended,
     Event,
     Frame,
     Intent,
-    Presented,
+    PresenceChanged,
     Received,
     Settings,
     StreamLimits,
     Submitted,
-    TimeReached,
-    Unwatched,
-    Watched,
+    TimerFired,
+    WatchClosed,
+    WatchEnded,
+    WatchOpened,
 )
 from cluster.foundation.session.client_gateways import Gateways
 from cluster.foundation.session.identity import RANDOM_BYTES, new_identity
@@ -140,7 +140,7 @@ class SessionClient:
             self.stream = None
             self._redial()
 
-    def perform(self, work: Work) -> None:
+    def perform(self, work: ScheduledOperation) -> None:
         """Start one operation."""
         name = (work.space, work.key)
         if work.kind is Kind.WATCH:
@@ -149,19 +149,19 @@ class SessionClient:
                 self.watching[name] = self._ticket
                 self.world.watches.opened(self.name, self._ticket, name)
                 self.world.newest_code.watched(self.name, self._ticket, name)
-                self._step(Watched(self._ticket, *name))
+                self._step(WatchOpened(self._ticket, *name))
         elif work.kind is Kind.UNWATCH:
             watch = self.watching.pop(name, None)
             if watch is not None:
                 self.world.watches.closed(self.name, watch)
                 if self._lost is not None:
                     self.world.marks["given_up_while_away"] += 1
-                self._step(Unwatched(watch))
+                self._step(WatchClosed(watch))
         elif work.kind is Kind.PRESENT:
             watch = self.watching.get(name)
             if watch is not None:
                 self.world.presence.shows(self.name, watch, work.payload)
-                self._step(Presented(watch, work.payload))
+                self._step(PresenceChanged(watch, work.payload))
         else:
             call = self.world.begin(self.name, work)
             self._ticket += 1
@@ -202,7 +202,7 @@ class SessionClient:
         stream.send(frame)
         self._sent_ms.update(dict.fromkeys([each.id for each in frame.operations], self.world.now_ms))
 
-    def _on_happened(self, happened: list[Answered | Changed | ArgumentsRefused | Ended]) -> None:
+    def _on_happened(self, happened: list[Answered | Changed | ArgumentsRefused | WatchEnded]) -> None:
         for each in happened:
             if type(each) is Answered:
                 self.world.end(self._calls.pop(each.ticket), each.reply)
@@ -215,7 +215,7 @@ class SessionClient:
                 if self._cuts_left and self._source.random() < CUTTING_CHANGES:
                     self._cuts_left -= 1
                     self.world.after(0.0, "call", self.lose_stream)
-            elif isinstance(each, Ended):
+            elif isinstance(each, WatchEnded):
                 self.world.watch_ended(self.name, each.watch, each.failure)
                 self.watching = {name: watch for name, watch in self.watching.items() if watch != each.watch}
 
@@ -224,12 +224,12 @@ class SessionClient:
             self._step(Consumed(watch, size))
 
     def _ask(self, watch: int, version: int) -> None:
-        self._step(Asked(watch, self._asking.choice(ARGUMENTS), version))
+        self._step(ArgumentsChanged(watch, self._asking.choice(ARGUMENTS), version))
 
     def _on_time(self, at_ms: float) -> None:
         if at_ms == self._wake_ms:
             self._wake_ms = float("inf")
-            self._step(TimeReached())
+            self._step(TimerFired())
 
     # -- the stream --------------------------------------------------------------------------------------------------
 
@@ -313,7 +313,7 @@ class SessionClient:
             self._redial()
 
 
-class Pages(ABC):
+class PaginatedQuery(ABC):
     """The base class for a paginated query, which fetches its pages sequentially and retries each until it gets a response."""
 
     def __init__(self, world: World, source: random.Random, call: Call, principal: str) -> None:
@@ -348,7 +348,7 @@ class Pages(ABC):
         """Complete the call after the last page."""
 
 
-class Listing(Pages):
+class Listing(PaginatedQuery):
     """A paginated listing of all documents in one space, checked on completion."""
 
     def __init__(self, world: World, source: random.Random, call: Call, principal: str, page_rows: int) -> None:
@@ -374,7 +374,7 @@ class Listing(Pages):
         self._world.marks["listings_of_pages" if len(self._pages) > 1 else "listings_of_one_page"] += 1
 
 
-class Search(Pages):
+class Search(PaginatedQuery):
     """A paginated scan of all documents in an index, checked on completion."""
 
     def __init__(self, world: World, source: random.Random, call: Call, principal: str) -> None:
@@ -429,7 +429,7 @@ class UnaryCall:
         self.done = False
         self._next_node = source.randrange(len(self._gateways))
         self._failures = 0
-        self._pauses = Pauses[None](Settings().backoff_min_ms, Settings().backoff_max_ms, source.random)
+        self._pauses = RetryQueue[None](Settings().backoff_min_ms, Settings().backoff_max_ms, source.random)
 
     def start(self) -> None:
         """Try the next node."""

@@ -33,7 +33,7 @@ LASTS_MS: Final = 1_000.0
 ANSWERED_MS: Final = 20_000.0
 
 
-class _Files:
+class _DescriptorTable:
     """The file descriptor table of a simulated process, limited to `FILES` descriptors."""
 
     def __init__(self) -> None:
@@ -56,7 +56,7 @@ def flood_connections(world: World) -> None:
     source = world.streams.named("connection flood")
     node = source.choice(world.running())
     world.note("flood", node.name, "gets more connections than it may open files")
-    files, engine = _Files(), list[int]()
+    files, engine = _DescriptorTable(), list[int]()
     served = [client for client in world.clients if client.stream is not None and client.stream.node is node]
     for _ in served:
         files.open()

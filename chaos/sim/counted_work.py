@@ -27,7 +27,7 @@ from cluster.documents.views.evaluator import Evaluator
 from cluster.errors import PermissionDenied
 from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import Principal
-from cluster.node.admin.context import AdminContext, EpochsRead
+from cluster.node.admin.context import AdminContext, EpochCache
 from cluster.node.admin.spaces import documents
 from cluster.shard.replica import ShardReplica
 
@@ -54,7 +54,7 @@ ANSWERED_MS: Final = 20_000.0
 
 def count_work(world: World) -> None:
     """Run the phase. Raises Violation."""
-    _Club(world).use()
+    _WorkBoundPhase(world).use()
     world.marks["work_counted"] += 1
 
 
@@ -74,7 +74,7 @@ def _noted(place: Any, name: str, note: Callable[..., object]) -> Iterator[None]
         setattr(place, name, original)
 
 
-class _Club:
+class _WorkBoundPhase:
     """The driver of the simulation phase that bounds the work that requests may cause.
 
     It sends requests to one `club` document, and counts the decoding operations and policy evaluations that they cause.
@@ -161,7 +161,7 @@ class _Club:
             core=node.core,
             engine=node.disk,
             code=SimpleNamespace(run_long=_run_long),
-            histories=EpochsRead(),
+            histories=EpochCache(),
             read_archive=None,
         )
         request = {"document": {"space": SPACE, "key": KEY}, "epoch": 0, "with_record": False, "archived": False, "limit": PAGE}

@@ -16,9 +16,9 @@ from chaos.sim.clients import SessionClient
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.observer import Observer
 from chaos.sim.randomness import Streams
-from chaos.sim.workload import Work, Workload
+from chaos.sim.workload import ScheduledOperation, Workload
 from cluster.foundation.session.client import ClientSession
-from cluster.foundation.session.client_events import Changed, Ended, Unwatched, Watched
+from cluster.foundation.session.client_events import Changed, WatchClosed, WatchEnded, WatchOpened
 from cluster.foundation.session.operations import Kind
 from cluster.ids import ShardId
 
@@ -71,13 +71,13 @@ def draw_crowd(streams: Streams) -> CrowdPlan | None:
 
 
 @dataclass(slots=True)
-class CrowdWork(Workload):
+class CrowdWorkload(Workload):
     """A generator of the writes to a document with thousands of viewers.
 
     It generates few writes, because each write fans out to all viewers.
     """
 
-    def draw_shown(self) -> tuple[Work, ...]:
+    def draw_shown(self) -> tuple[ScheduledOperation, ...]:
         """Generate the creation of a ledger and appends to it."""
         self._add(20.0, 0, Kind.CREATE, *NAME, payload=b'{"first":0}')
         at_ms, pace_ms = 100.0, self.source.choice((150.0, 400.0))
@@ -108,14 +108,14 @@ class CrowdSession(SessionClient):
             self._ticket += 1
             self.open[self._ticket] = None
             self.world.watches.opened(self.name, self._ticket, NAME)
-            self._step(Watched(self._ticket, *NAME))
+            self._step(WatchOpened(self._ticket, *NAME))
 
     def leave(self) -> None:
         """Close a third of the watches, one by one."""
         for watch in list(self.open)[::3]:
             del self.open[watch]
             self.world.watches.closed(self.name, watch)
-            self._step(Unwatched(watch))
+            self._step(WatchClosed(watch))
 
     def restart(self) -> None:
         for watch in self.open:
@@ -124,11 +124,11 @@ class CrowdSession(SessionClient):
         super().restart()
         self._watch()
 
-    def _on_happened(self, happened: list[Answered | Changed | ArgumentsRefused | Ended]) -> None:
+    def _on_happened(self, happened: list[Answered | Changed | ArgumentsRefused | WatchEnded]) -> None:
         for each in happened:
             if type(each) is Changed:
                 self.world.watches.changed(self.name, each.watch, each.delta)
-            elif type(each) is Ended:
+            elif type(each) is WatchEnded:
                 self.world.watch_ended(self.name, each.watch, each.failure)
                 del self.open[each.watch]
 

@@ -1,8 +1,10 @@
-"""Membership scenarios (`Story`): nodes join, leave, die permanently, are lost with their zone, or restart one by one.
+"""Membership scenarios (`MembershipScenario`): nodes join, leave, die permanently, are lost with their zone, or restart one by
+one.
 
-Some seeds have one such scenario in addition to their other faults, and every run of `moot chaos days` has one. `StoryRunner`
-executes it step by step, like a patient operator: new nodes contact real members, departing nodes are decommissioned through a
-member, and the placement controller moves the replicas. The scenario must finish once all faults are healed.
+Some seeds have one such scenario in addition to their other faults, and every run of `moot chaos days` has one.
+`MembershipRunner` executes it step by step, like a patient operator: new nodes contact real members, departing nodes are
+decommissioned through a member, and the placement controller moves the replicas. The scenario must finish once all faults are
+healed.
 
 A machine dies permanently only if every configuration that any node knows keeps a quorum without it. Except in the rolling
 restart, no other fault destroys data that a node has synced.
@@ -28,7 +30,7 @@ from chaos.sim.observer import Observer
 from chaos.sim.old_code import outdate_code
 from chaos.sim.randomness import Streams
 from chaos.sim.secrets import SimulatedSecrets
-from chaos.sim.workload import Work
+from chaos.sim.workload import ScheduledOperation
 from cluster.errors import ClusterError
 from cluster.foundation.config import InitialNode
 from cluster.foundation.session.operations import Kind
@@ -36,7 +38,7 @@ from cluster.ids import NodeId
 from cluster.node.core import node_metadata
 from cluster.node.membership.bootstrap import as_initial_nodes
 from cluster.shard.map import nodes as registry
-from cluster.shard.map.nodes import Nodes, Standing
+from cluster.shard.map.nodes import MembershipState, Nodes
 from cluster.shard.placement.plan import Cause
 from cluster.shard.placement.rules import PlacementRules
 
@@ -73,7 +75,7 @@ RESENT_MS = 200.0
 """The retransmission delay for a lost packet."""
 
 
-class Story(enum.Enum):
+class MembershipScenario(enum.Enum):
     """A membership scenario, such as replacing a dead node, losing a zone or a rolling restart. `MEANING` describes each."""
 
     GROW = "3-5-3"
@@ -87,51 +89,51 @@ class Story(enum.Enum):
 
 
 MEANING = {
-    Story.GROW: "two nodes join, then two of the first three are decommissioned",
-    Story.REPLACE: "a machine dies for good, a new one joins, the dead one is decommissioned",
-    Story.ZONE: "all nodes of one of three zones die at once; they come back, or others take their place",
-    Story.ROLL: "every node is stopped and started again, one after the other",
-    Story.UNWELL: "a node stands still for 2 s, one cannot send to another, 10 % of packets are lost: nobody is replaced",
-    Story.STOLEN: "secrets are replaced while a node is away; another one is stolen, shut out, and replaced by a new one",
-    Story.DEPLOY: "new code is deployed twice, and each time the leader of documents in use is killed",
-    Story.RENEW: "three nodes join, and the first three are decommissioned at once, before history and old code have spread",
+    MembershipScenario.GROW: "two nodes join, then two of the first three are decommissioned",
+    MembershipScenario.REPLACE: "a machine dies for good, a new one joins, the dead one is decommissioned",
+    MembershipScenario.ZONE: "all nodes of one of three zones die at once; they come back, or others take their place",
+    MembershipScenario.ROLL: "every node is stopped and started again, one after the other",
+    MembershipScenario.UNWELL: "a node pauses for 2 s, a link fails one way, and 10% of packets are lost: no node is replaced",
+    MembershipScenario.STOLEN: "secrets are rotated while a node is down; another node is stolen, fenced and replaced",
+    MembershipScenario.DEPLOY: "new code is deployed twice, and each time the leader of documents in use is killed",
+    MembershipScenario.RENEW: "three nodes join, and the first three leave at once, before history and old code have spread",
 }
 NODES_AT_START = {
-    Story.GROW: 3,
-    Story.REPLACE: 3,
-    Story.ZONE: 5,
-    Story.ROLL: 3,
-    Story.UNWELL: 5,
-    Story.STOLEN: 3,
-    Story.DEPLOY: 3,
-    Story.RENEW: 3,
+    MembershipScenario.GROW: 3,
+    MembershipScenario.REPLACE: 3,
+    MembershipScenario.ZONE: 5,
+    MembershipScenario.ROLL: 3,
+    MembershipScenario.UNWELL: 5,
+    MembershipScenario.STOLEN: 3,
+    MembershipScenario.DEPLOY: 3,
+    MembershipScenario.RENEW: 3,
 }
 NODES_JOINING = {
-    Story.GROW: 2,
-    Story.REPLACE: 1,
-    Story.ZONE: 2,
-    Story.ROLL: 0,
-    Story.UNWELL: 0,
-    Story.STOLEN: 1,
-    Story.DEPLOY: 0,
-    Story.RENEW: 3,
+    MembershipScenario.GROW: 2,
+    MembershipScenario.REPLACE: 1,
+    MembershipScenario.ZONE: 2,
+    MembershipScenario.ROLL: 0,
+    MembershipScenario.UNWELL: 0,
+    MembershipScenario.STOLEN: 1,
+    MembershipScenario.DEPLOY: 0,
+    MembershipScenario.RENEW: 3,
 }
 SIMULATED_ONLY = {
-    Story.UNWELL: "needs a network that loses packets",
-    Story.STOLEN: "is about secure clusters, and the load of real ones is a plain cluster's",
-    Story.DEPLOY: "has bounds that only hold in simulated time",
-    Story.RENEW: "needs timelines that forget code soon",
+    MembershipScenario.UNWELL: "needs a network that loses packets",
+    MembershipScenario.STOLEN: "is about secure clusters, and the load of real ones is a plain cluster's",
+    MembershipScenario.DEPLOY: "has bounds that only hold in simulated time",
+    MembershipScenario.RENEW: "needs timelines that forget code soon",
 }
 """Why each of these scenarios cannot run with real nodes."""
 MARK_AT_END = {
-    Story.GROW: "clusters_grown",
-    Story.REPLACE: "machines_replaced",
-    Story.ZONE: "zones_lost",
-    Story.ROLL: "clusters_rolled",
-    Story.UNWELL: "healthy_nodes_kept",
-    Story.STOLEN: "thieves_shut_out",
-    Story.DEPLOY: "deployments_survived",
-    Story.RENEW: "clusters_renewed",
+    MembershipScenario.GROW: "clusters_grown",
+    MembershipScenario.REPLACE: "machines_replaced",
+    MembershipScenario.ZONE: "zones_lost",
+    MembershipScenario.ROLL: "clusters_rolled",
+    MembershipScenario.UNWELL: "healthy_nodes_kept",
+    MembershipScenario.STOLEN: "thieves_shut_out",
+    MembershipScenario.DEPLOY: "deployments_survived",
+    MembershipScenario.RENEW: "clusters_renewed",
 }
 """The coverage mark that is counted when each scenario finishes."""
 WAIT_MS_MAX = 900.0
@@ -145,7 +147,7 @@ LAG_MAX = 50
 
 
 @dataclass(frozen=True, slots=True)
-class StoryPlan:
+class MembershipPlan:
     """A membership scenario with its randomly chosen parameters.
 
     begins_ms: when it begins.
@@ -155,7 +157,7 @@ class StoryPlan:
     phases: how long faults and writes last, in multiples of `SAFETY_MS`, the length of the usual fault injection phase.
     """
 
-    story: Story
+    story: MembershipScenario
     rules: PlacementRules
     begins_ms: float
     which: int
@@ -164,17 +166,17 @@ class StoryPlan:
     phases: int = 1
 
     def __str__(self) -> str:
-        how = " for good" if self.for_good and self.story is Story.ZONE else ""
+        how = " for good" if self.for_good and self.story is MembershipScenario.ZONE else ""
         return f"{self.begins_ms:7.0f} {self.story.value}{how} which={self.which} away_ms={self.away_ms:.0f}"
 
 
-def draw_story(streams: Streams, story: Story | None = None) -> StoryPlan | None:
+def draw_story(streams: Streams, story: MembershipScenario | None = None) -> MembershipPlan | None:
     """Generate the membership scenario of a seed, if it has one. story: forces this scenario."""
     source = streams.named("days")
     drawn = source.random() < STORY_SHARE
-    chosen: Story = source.choice([each for each in Story if each is not Story.RENEW])
+    chosen: MembershipScenario = source.choice([each for each in MembershipScenario if each is not MembershipScenario.RENEW])
     if streams.named("days/renew").random() < RENEW_SHARE:
-        drawn, chosen = True, Story.RENEW
+        drawn, chosen = True, MembershipScenario.RENEW
     rules = PlacementRules(
         dead_after_ms=source.choice((900.0, 2_500.0)),
         warm_up_ms=2_000.0,
@@ -187,15 +189,15 @@ def draw_story(streams: Streams, story: Story | None = None) -> StoryPlan | None
     away_ms, for_good = round(source.uniform(50, 1_500)), source.random() < 0.5
     if story is None and not drawn:
         return None
-    return StoryPlan(story or chosen, rules, begins_ms, which, away_ms, for_good)
+    return MembershipPlan(story or chosen, rules, begins_ms, which, away_ms, for_good)
 
 
-def steady_work(clients: int, lasts_ms: float) -> tuple[Work, ...]:
+def steady_work(clients: int, lasts_ms: float) -> tuple[ScheduledOperation, ...]:
     """A load that writes to one document every PACE_MS."""
-    work = [Work(20.0, 0, Kind.CREATE, *STEADY, payload=b'{"first":0}')]
+    work = [ScheduledOperation(20.0, 0, Kind.CREATE, *STEADY, payload=b'{"first":0}')]
     at_ms, number = 60.0, FIRST_NUMBER
     while at_ms < lasts_ms:
-        work.append(Work(at_ms, number % clients, Kind.SEND, *STEADY, "append", b'{"number":%d}' % number))
+        work.append(ScheduledOperation(at_ms, number % clients, Kind.SEND, *STEADY, "append", b'{"number":%d}' % number))
         at_ms, number = at_ms + PACE_MS, number + 1
     return tuple(work)
 
@@ -205,19 +207,19 @@ def shifted(faults: tuple[Fault, ...], by_ms: float) -> tuple[Fault, ...]:
     return tuple(replace(fault, start_ms=fault.start_ms + by_ms, end_ms=fault.end_ms + by_ms) for fault in faults)
 
 
-def compatible(faults: tuple[Fault, ...], plan: StoryPlan) -> tuple[Fault, ...]:
+def compatible(faults: tuple[Fault, ...], plan: MembershipPlan) -> tuple[Fault, ...]:
     """The faults that are allowed together with this membership scenario.
 
     UNWELL and DEPLOY allow none, because they check for false failure detection and write latency. No scenario allows a clock
     that is hours off: gossip drops the packets of such a node, so it would be declared dead.
     """
-    if plan.story in (Story.UNWELL, Story.DEPLOY):
+    if plan.story in (MembershipScenario.UNWELL, MembershipScenario.DEPLOY):
         return ()
     faults = tuple(fault for fault in faults if not isinstance(fault, WrongClock))
-    return tuple(fault for fault in faults if plan.story is Story.ROLL or not isinstance(fault, COSTLY))
+    return tuple(fault for fault in faults if plan.story is MembershipScenario.ROLL or not isinstance(fault, COSTLY))
 
 
-class StoryRunner(Observer):
+class MembershipRunner(Observer):
     """A simulated operator that executes the run's membership scenario, if it has one.
 
     leaving: the nodes that are being removed.
@@ -235,10 +237,10 @@ class StoryRunner(Observer):
         self._step = ""
         self._secrets: dict[NodeId, SimulatedSecrets] = {}
         """The secrets on each node's disk; empty in a plain cluster."""
-        if self.plan is not None and self.plan.story is Story.STOLEN:
+        if self.plan is not None and self.plan.story is MembershipScenario.STOLEN:
             self._secrets = {name: SimulatedSecrets(name) for name in world.first_names}
             world.network.believes = self._believes
-        if self.plan is not None and self.plan.story is Story.RENEW:
+        if self.plan is not None and self.plan.story is MembershipScenario.RENEW:
             world.network.tell_barred = self._tell_barred
         if self.plan is not None:
             world.network.dials_on_request = True
@@ -301,14 +303,14 @@ class StoryRunner(Observer):
         self._step = step
         self.world.note("day", self.plan.story.value if self.plan is not None else "", step)
 
-    async def _run(self, plan: StoryPlan) -> None:
+    async def _run(self, plan: MembershipPlan) -> None:
         self._begin_step("begins")
         await asyncio.sleep(plan.begins_ms / 1000)
         await _STORIES[plan.story](self, plan)
         self.world.marks[MARK_AT_END[plan.story]] += 1
         self._begin_step("is over")
 
-    async def _grow(self, plan: StoryPlan) -> None:
+    async def _grow(self, plan: MembershipPlan) -> None:
         world = self.world
         for name in world.names[len(world.first_names) :]:
             await self._join(name)
@@ -316,7 +318,7 @@ class StoryRunner(Observer):
         for name in [name for place, name in enumerate(world.first_names) if place != stays]:
             await self._decommission(name)
 
-    async def _renew(self, plan: StoryPlan) -> None:
+    async def _renew(self, plan: MembershipPlan) -> None:
         world = self.world
         self._begin_step("code is outdated")
         await outdate_code(world)
@@ -325,14 +327,14 @@ class StoryRunner(Observer):
         leaving = [self._loop.begin(self._decommission(name)) for name in world.first_names]
         await self._until("the first nodes have left", lambda: all(each.done() for each in leaving))
 
-    async def _replace(self, plan: StoryPlan) -> None:
+    async def _replace(self, plan: MembershipPlan) -> None:
         dead = self.world.first_names[plan.which % len(self.world.first_names)]
         await self._kill([dead], for_good=True)
         await asyncio.sleep(plan.away_ms / 1000)
         await self._join(self.world.names[-1])
         await self._decommission(dead)
 
-    async def _lose_zone(self, plan: StoryPlan) -> None:
+    async def _lose_zone(self, plan: MembershipPlan) -> None:
         world = self.world
         zone = ZONES[plan.which % len(ZONES)]
         dead = [name for name in world.first_names if self.zone_of(name) == zone]
@@ -347,7 +349,7 @@ class StoryRunner(Observer):
             await self._join(newcomer)
             await self._decommission(name)
 
-    async def _steal(self, plan: StoryPlan) -> None:
+    async def _steal(self, plan: MembershipPlan) -> None:
         names = self.world.first_names
         away, stolen = (names[(plan.which + place) % len(names)] for place in range(2))
         await self._until("all nodes know each other's keys", self._know_keys)
@@ -369,7 +371,7 @@ class StoryRunner(Observer):
         await self._until(f"{stolen} is removed", lambda: self._removed(stolen) and bool(self.world.nodes[stolen].lost))
         thief.cancel()
 
-    async def _roll(self, plan: StoryPlan) -> None:
+    async def _roll(self, plan: MembershipPlan) -> None:
         for name in self.world.first_names:
             node = self.world.nodes[name]
             await self._until(f"{name} is well", lambda node=node: bool(node.lost) or self._is_healthy())  # type: ignore[misc]
@@ -384,7 +386,7 @@ class StoryRunner(Observer):
             await asyncio.sleep(plan.away_ms / 3_000)
             node.restart()
 
-    async def _disturb(self, plan: StoryPlan) -> None:
+    async def _disturb(self, plan: MembershipPlan) -> None:
         """Inject the disturbances that a healthy node must survive without being declared dead."""
         world, network, names = self.world, self.world.network, self.world.first_names
         frozen, mute, unheard = [names[(plan.which + place) % len(names)] for place in range(3)]
@@ -405,7 +407,7 @@ class StoryRunner(Observer):
         for link in network.links.values():
             link.slow_ms = max(0.0, link.slow_ms - RESENT_MS * LOSS)
 
-    async def _deploy(self, plan: StoryPlan) -> None:
+    async def _deploy(self, plan: MembershipPlan) -> None:
         """Deploy new code twice, killing the leader each time while the code is being distributed.
 
         The second leader is killed as soon as the first has rejoined and caught up on the log, before it has compiled the code
@@ -565,7 +567,7 @@ class StoryRunner(Observer):
     def _removed(self, name: NodeId) -> bool:
         """Whether every running node knows that this one was removed."""
         found = [registry.find(node.core.metadata.current.nodes, name) for node in self.world.running() if not node.lost]
-        return bool(found) and all(each is not None and each.standing is Standing.REMOVED for each in found)
+        return bool(found) and all(each is not None and each.standing is MembershipState.REMOVED for each in found)
 
     async def _kill(self, names: list[NodeId], *, for_good: bool) -> None:
         """Kill these nodes simultaneously, as soon as the others have a quorum without them."""
@@ -599,13 +601,13 @@ class StoryRunner(Observer):
         return all(replica.applied + LAG_MAX >= led.get(replica.id, FIRST_NUMBER) for replica in held)
 
 
-_STORIES: dict[Story, Callable[[StoryRunner, StoryPlan], Coroutine[Any, Any, None]]] = {
-    Story.GROW: StoryRunner._grow,
-    Story.REPLACE: StoryRunner._replace,
-    Story.ZONE: StoryRunner._lose_zone,
-    Story.ROLL: StoryRunner._roll,
-    Story.UNWELL: StoryRunner._disturb,
-    Story.STOLEN: StoryRunner._steal,
-    Story.DEPLOY: StoryRunner._deploy,
-    Story.RENEW: StoryRunner._renew,
+_STORIES: dict[MembershipScenario, Callable[[MembershipRunner, MembershipPlan], Coroutine[Any, Any, None]]] = {
+    MembershipScenario.GROW: MembershipRunner._grow,
+    MembershipScenario.REPLACE: MembershipRunner._replace,
+    MembershipScenario.ZONE: MembershipRunner._lose_zone,
+    MembershipScenario.ROLL: MembershipRunner._roll,
+    MembershipScenario.UNWELL: MembershipRunner._disturb,
+    MembershipScenario.STOLEN: MembershipRunner._steal,
+    MembershipScenario.DEPLOY: MembershipRunner._deploy,
+    MembershipScenario.RENEW: MembershipRunner._renew,
 }

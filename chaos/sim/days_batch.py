@@ -10,33 +10,33 @@ from statistics import median
 from typing import Any
 
 from chaos.checkers.availability import Availability
-from chaos.sim.days import DEPLOY_PHASES, MEANING, Story, draw_story
+from chaos.sim.days import DEPLOY_PHASES, MEANING, MembershipScenario, draw_story
 from chaos.sim.randomness import Streams
 from chaos.sim.run import Outcome, run
 from chaos.sim.scenario import Scenario, draw
 
 PHASES = {
-    Story.GROW: 5,
-    Story.REPLACE: 4,
-    Story.ZONE: 4,
-    Story.ROLL: 2,
-    Story.UNWELL: 4,
-    Story.STOLEN: 5,
-    Story.DEPLOY: DEPLOY_PHASES,
-    Story.RENEW: 2,
+    MembershipScenario.GROW: 5,
+    MembershipScenario.REPLACE: 4,
+    MembershipScenario.ZONE: 4,
+    MembershipScenario.ROLL: 2,
+    MembershipScenario.UNWELL: 4,
+    MembershipScenario.STOLEN: 5,
+    MembershipScenario.DEPLOY: DEPLOY_PHASES,
+    MembershipScenario.RENEW: 2,
 }
 """The duration of each scenario without other faults, in multiples of SAFETY_MS."""
 
 
 @dataclass(slots=True)
-class StoryRuns:
+class MembershipResults:
     """The availability measurements and failures of one membership scenario over many seeds.
 
     alone: the results of runs without other faults.
     beside_faults: the results of runs with other faults.
     """
 
-    story: Story
+    story: MembershipScenario
     alone: list[Availability] = field(default_factory=list)
     beside_faults: list[Availability] = field(default_factory=list)
     failures: list[Outcome] = field(default_factory=list)
@@ -80,7 +80,7 @@ def figures(found: list[Availability]) -> dict[str, Any]:
     }
 
 
-def scenario_of(story: Story, seed: int, *, with_faults: bool) -> Scenario:
+def scenario_of(story: MembershipScenario, seed: int, *, with_faults: bool) -> Scenario:
     """The simulator scenario for a seed and a membership scenario. with_faults: whether to keep the seed's other faults."""
     plan = draw_story(Streams(seed), story)
     assert plan is not None
@@ -88,15 +88,17 @@ def scenario_of(story: Story, seed: int, *, with_faults: bool) -> Scenario:
     return scenario if with_faults else replace(scenario, faults=(), errands=())
 
 
-def replay_command(story: Story, seed: int) -> str:
+def replay_command(story: MembershipScenario, seed: int) -> str:
     """The command that replays a membership scenario with a seed."""
     return f"moot chaos days --story {story.value} --first {seed} --seeds 1"
 
 
-def run_stories(stories: list[Story], seeds: range, jobs: int, on_run: Callable[[], None]) -> list[StoryRuns]:
+def run_stories(
+    stories: list[MembershipScenario], seeds: range, jobs: int, on_run: Callable[[], None]
+) -> list[MembershipResults]:
     """Run each membership scenario with each seed, without and with other faults. on_run: called after each run."""
     runs = [(story, with_faults, seed) for story in stories for seed in seeds for with_faults in (False, True)]
-    results = {story: StoryRuns(story) for story in stories}
+    results = {story: MembershipResults(story) for story in stories}
     scenarios = [scenario_of(story, seed, with_faults=with_faults) for story, with_faults, seed in runs]
     for (story, with_faults, _), outcome in zip(runs, _outcomes(scenarios, jobs), strict=True):
         results[story].add(outcome, with_faults=with_faults)

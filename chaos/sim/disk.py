@@ -24,7 +24,7 @@ from cluster.shard.storage import wal_recovery
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.memory import MemoryEngine
 
-WriteSeen = Callable[["Disk", Batch], None]
+OnWrite = Callable[["Disk", Batch], None]
 
 
 class Disk(MemoryEngine):
@@ -38,7 +38,7 @@ class Disk(MemoryEngine):
 
     __slots__ = ("_durable_before", "_log_damaged", "_reads_fail", "rotten", "seen", "torn", "unreadable")
 
-    def __init__(self, seen: WriteSeen) -> None:
+    def __init__(self, seen: OnWrite) -> None:
         super().__init__()
         self.seen = seen
         self.rotten: dict[tuple[Family, bytes], bytes] = {}

@@ -35,7 +35,7 @@ import msgspec
 
 from chaos.checkers.checker import Checker
 from chaos.checkers.history import Name
-from chaos.checkers.positions import Shown, ShownPositions
+from chaos.checkers.positions import ObservedPositions, ObservedState
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
 from chaos.sim.documents import leaky
@@ -50,7 +50,7 @@ from cluster.node.core.divergence.detector import ANSWER_MS
 from cluster.node.divergence_hook import LeakingLoader
 from cluster.shard.apply.thaws import order_of, record_of
 from cluster.shard.messages.divergence import Divergence as Report
-from cluster.shard.messages.divergence import Remedy
+from cluster.shard.messages.divergence import Resolution
 from cluster.shard.model.entries import RULES, CommandKind, LogCommand
 from cluster.shard.replica import ShardReplica
 
@@ -86,7 +86,7 @@ class Divergences(Checker):
         """The documents, by key: whether the creation was acknowledged."""
         self._acked: dict[str, dict[int, int]] = {}
         """For each document: the epoch in which each number was acknowledged."""
-        self._positions: dict[str, ShownPositions] = {}
+        self._positions: dict[str, ObservedPositions] = {}
         self._in_flight = 0
         self._undecided: dict[str, set[int]] = {}
         """For each document: the epochs in which it froze for a good reason. See the module."""
@@ -125,7 +125,7 @@ class Divergences(Checker):
         key = f"d{len(self._created)}"
         self._created[key] = False
         self._acked[key] = {}
-        self._positions[key] = ShownPositions(f"{SPACE}/{key}")
+        self._positions[key] = ObservedPositions(f"{SPACE}/{key}")
         self._send(Kind.CREATE, key, b"{}", lambda reply: self._on_created(key, fault, reply))
 
     def end_cause(self, fault: Divergence) -> None:
@@ -154,7 +154,9 @@ class Divergences(Checker):
         def answered(reply: Reply) -> None:
             self._on_noted(key, number, thawed, reply)
             if reply.failure is None:
-                self._on_shown(key, Shown(Position(reply.epoch, reply.index), msgspec.json.decode(reply.payload)), healed)
+                self._on_shown(
+                    key, ObservedState(Position(reply.epoch, reply.index), msgspec.json.decode(reply.payload)), healed
+                )
                 self._read(key, Consistency.ANY if number % 2 else Consistency.LINEARIZABLE)
 
         self._send(Kind.SEND, key, payload, answered)
@@ -166,12 +168,12 @@ class Divergences(Checker):
         def answered(reply: Reply) -> None:
             if reply.failure is None:
                 self._on_shown(
-                    key, Shown(Position(reply.epoch, reply.index), msgspec.json.decode(reply.payload)["sights"]), healed
+                    key, ObservedState(Position(reply.epoch, reply.index), msgspec.json.decode(reply.payload)["sights"]), healed
                 )
 
         self._send(Kind.READ, key, b"", answered, consistency)
 
-    def _on_shown(self, key: str, shown: Shown, healed: set[int]) -> None:
+    def _on_shown(self, key: str, shown: ObservedState, healed: set[int]) -> None:
         """Record a state that a client saw. healed: the epochs whose repair was complete when the request was sent."""
         if shown.position.epoch in healed:
             self._positions[key].check(shown)
@@ -275,7 +277,7 @@ class Divergences(Checker):
         for node in self.world.running() if not self.world.avoided else ():
             opened = node.core.divergences.reports.open.values()
             # A report stays open while a lost node cannot confirm it. But the other nodes must reach a decision.
-            due = [report for report in opened if report.remedy is Remedy.WAITING or not self._a_node_is_lost]
+            due = [report for report in opened if report.remedy is Resolution.WAITING or not self._a_node_is_lost]
             found += [f"{node.name} holds open: {report.told()}" for report in due]
         decided = [key for key in sorted(self._created) if not self.undecided((SPACE, key))]
         found += [f"{SPACE}/{key} differs" for key in decided if len(self._records((SPACE, key))) > 1]
@@ -308,9 +310,9 @@ class Divergences(Checker):
         for report in node.core.divergences.reports.all():
             if report.space == SPACE and report.right:
                 self._positions[report.key].outvoted.add(report.epoch)
-                if report.remedy is Remedy.HEALED:
+                if report.remedy is Resolution.HEALED:
                     self._positions[report.key].healed.add(report.epoch)
-            if report.remedy is Remedy.FROZEN and (report.key, report.epoch) not in self._frozen:
+            if report.remedy is Resolution.FROZEN and (report.key, report.epoch) not in self._frozen:
                 self._frozen.add((report.key, report.epoch))
                 if self._may_freeze(node, report):
                     self._undecided.setdefault(report.key, set()).add(report.epoch)
@@ -383,7 +385,9 @@ class Divergences(Checker):
                     raise Violation("divergence", f"a document that nothing was done to diverged: {report.told()}")
                 if report.epoch in self._undecided.get(report.key, ()):
                     self.world.marks["divergences_undecided"] += 1
-                elif report.remedy not in ((Remedy.HEALED, Remedy.HEALING) if self._a_node_is_lost else (Remedy.HEALED,)):
+                elif report.remedy not in (
+                    (Resolution.HEALED, Resolution.HEALING) if self._a_node_is_lost else (Resolution.HEALED,)
+                ):
                     raise Violation("divergence", f"{node.name} ends with {report.told()}")
         for key, created in self._created.items():
             if created and not self.undecided((SPACE, key)):
@@ -401,7 +405,7 @@ class Divergences(Checker):
             assert live.instance is not None
             state = msgspec.msgpack.decode(live.instance.dump())
             if live.epoch in self._positions[key].outvoted:
-                self._positions[key].check(Shown(live.position, state["sights"]))
+                self._positions[key].check(ObservedState(live.position, state["sights"]))
             numbers: list[int] = state["numbers"]
             # A command may run again once the document has evicted its idempotency key (docs/consistency.md).
             doubled = len(set(numbers)) != len(numbers) and self.world.scenario.limits.keys_max > self._number

@@ -13,7 +13,7 @@ from chaos.sim.clients import SessionClient
 from chaos.sim.final_phase import FinalPhase
 from chaos.sim.observer import Observer
 from chaos.sim.randomness import Streams
-from cluster.foundation.session.client_events import Answered, ArgumentsRefused, Changed, Ended, Unwatched, Watched
+from cluster.foundation.session.client_events import Answered, ArgumentsRefused, Changed, WatchClosed, WatchEnded, WatchOpened
 from cluster.foundation.session.operations import Kind
 
 if TYPE_CHECKING:
@@ -38,18 +38,18 @@ class _Viewer(SessionClient):
     """A client whose watches must last until it closes them."""
 
     def watch(self, key: str) -> None:
-        self._step(Watched(1 + WATCHED.index(key), SPACE, key))
+        self._step(WatchOpened(1 + WATCHED.index(key), SPACE, key))
 
     def leave(self, key: str) -> None:
-        self._step(Unwatched(1 + WATCHED.index(key)))
+        self._step(WatchClosed(1 + WATCHED.index(key)))
 
-    def _on_happened(self, happened: list[Answered | Changed | ArgumentsRefused | Ended]) -> None:
+    def _on_happened(self, happened: list[Answered | Changed | ArgumentsRefused | WatchEnded]) -> None:
         for each in happened:
-            if isinstance(each, Ended):
+            if isinstance(each, WatchEnded):
                 raise Violation("endings", f"the watch of {WATCHED[each.watch - 1]} ended: {each.failure.message}")
 
 
-class Endings(FinalPhase):
+class ExpiryPhase(FinalPhase):
     """A simulated application whose rooms are watched, used, finished or abandoned."""
 
     def __init__(self, world: World) -> None:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.observer import Observer
-from chaos.sim.operator_client import Orders
+from chaos.sim.operator_client import OperatorClient
 from cluster.foundation.session.operations import Kind, Reply
 from cluster.ids import Principal
 
@@ -31,7 +31,7 @@ class Erasures(Observer):
         super().__init__(world)
         self.needed = world.scenario.erasures
         self._source = world.streams.named("erasures")
-        self._orders = Orders(world, self._source, str(Principal("eraser", "sim")), "erasures")
+        self._orders = OperatorClient(world, self._source, str(Principal("eraser", "sim")), "erasures")
         self._waiting = 0
 
     def begin(self) -> None:

@@ -14,7 +14,7 @@ import msgspec
 
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.overload import DEAR_SPACE, STEPS, WORK_MS
-from chaos.sim.workload import Work, Workload
+from chaos.sim.workload import ScheduledOperation, Workload
 from cluster.foundation.session.operations import Kind
 
 SHARE: Final = 0.08
@@ -26,10 +26,10 @@ GREEDY_STEPS: Final = (2 * STEPS, 8 * STEPS)
 
 
 @dataclass(slots=True)
-class GreedyWork(Workload):
+class ExpensiveWorkload(Workload):
     """A generator of expensive messages that overload the cluster, sent by the last `CROWD` clients."""
 
-    def draw_greed(self) -> tuple[Work, ...]:
+    def draw_greed(self) -> tuple[ScheduledOperation, ...]:
         """Generate bursts that offer up to three times a node's capacity."""
         source = self.source
         if source.random() >= SHARE:

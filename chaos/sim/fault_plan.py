@@ -13,7 +13,7 @@ from chaos.sim.randomness import Streams
 from cluster.ids import NodeId
 from cluster.shard.storage.engine import Family
 
-Maker = Callable[[random.Random, list[NodeId], int], list[Fault]]
+FaultGenerator = Callable[[random.Random, list[NodeId], int], list[Fault]]
 
 
 def _span(source: random.Random, shortest: float, longest: float) -> tuple[float, float]:
@@ -316,7 +316,7 @@ def _divergences(source: random.Random, names: list[NodeId], _: int) -> list[Fau
     return [replace(fault, everywhere=source.random() < TORN) for fault in found]
 
 
-_MAKERS: dict[str, Maker] = {
+_MAKERS: dict[str, FaultGenerator] = {
     "crash": _crashes,
     "leader_crash": _leader_crashes,
     "leader_cut": _leader_cuts,

@@ -31,7 +31,7 @@ _WHO = str(Principal("follower", NODE_AUTHORITY))
 """In a secure cluster, a feed requires the right to list the space. This authority has it without a grant."""
 
 
-class Following(Observer):
+class FeedConsumer(Observer):
     """A simulated feed consumer that checks that values never regress and that its copy converges to the documents.
 
     It is active in seeds whose workload has an aggregate.

@@ -14,7 +14,7 @@ from chaos.checkers.violation import Violation
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.faulty_leader import FOR_EVER_MS
 from chaos.sim.randomness import Streams
-from chaos.sim.workload import Work
+from chaos.sim.workload import ScheduledOperation
 from cluster.foundation.session.operations import Kind
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ PARTED_NUMBERS = 2_000_000
 NAME = ("ledger", "a")
 
 
-class Parting(Enum):
+class PartitionKind(Enum):
     """The kinds of network partition that the simulator can inject between a gateway and a shard leader."""
 
     UNHEARD = "the gateway has just started: it is connected to the leader, and has not heard it yet"
@@ -40,9 +40,9 @@ class Parting(Enum):
     BOTH_WAYS = "neither hears the other any more"
 
 
-def parting_of(seed: int) -> Parting:
+def parting_of(seed: int) -> PartitionKind:
     """The kind of partition that a seed uses."""
-    return Streams(seed).named("parting/unheard").choices(list(Parting), (1, 1, 3))[0]
+    return Streams(seed).named("parting/unheard").choices(list(PartitionKind), (1, 1, 3))[0]
 
 
 def partition_gateway(world: World) -> None:
@@ -55,13 +55,13 @@ def partition_gateway(world: World) -> None:
         return
     leader, gateway = pair
     parting = parting_of(world.scenario.seed)
-    if parting is Parting.UNHEARD:
+    if parting is PartitionKind.UNHEARD:
         gateway.kill(1.0)
         gateway.restart()
         world.run_until(world.now_ms + SERVED_MS, lambda: world.network.links[gateway.name, leader.name].up, 0.0)
     world.note("fault", gateway.name, f"is parted from {leader.name}: {parting.value}")
     world.marks["gateways_parted"] += 1
-    links = [] if parting is Parting.ONE_WAY else [(leader.name, gateway.name)]
+    links = [] if parting is PartitionKind.ONE_WAY else [(leader.name, gateway.name)]
     links.append((gateway.name, leader.name))
     for link in links:
         world.network.cut(link, FOR_EVER_MS)
@@ -78,7 +78,7 @@ def partition_gateway(world: World) -> None:
         for number, call in list(waiting.items()):
             if call is None or call.gave_up:
                 payload = b'{"number":%d}' % (PARTED_NUMBERS + asked)
-                world.clients[number].perform(Work(SAFETY_MS, number, Kind.SEND, *NAME, "append", payload))
+                world.clients[number].perform(ScheduledOperation(SAFETY_MS, number, Kind.SEND, *NAME, "append", payload))
                 waiting[number], asked = world.history.calls[-1], asked + 1
             elif call.reply is not None:
                 del waiting[number]

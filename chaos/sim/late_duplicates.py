@@ -19,8 +19,8 @@ from cluster.documents.handlers.outbox import decode_delivery
 from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.shard.model.causes import NO_CAUSE
 from cluster.shard.model.entries import CommandKind, LogCommand, is_document, principal_of, sender_in
-from cluster.shard.model.outbox_queries import HEARD_CHANNEL, WAITS_CHANNEL, Question, decode_memory, encode
-from cluster.shard.proposals.delivery import Act, DeliveryStateMachine
+from cluster.shard.model.outbox_queries import HEARD_CHANNEL, WAITS_CHANNEL, PendingQuery, decode_memory, encode
+from cluster.shard.proposals.delivery import DeliveryAction, DeliveryStateMachine
 
 if TYPE_CHECKING:
     from chaos.sim.world import World
@@ -30,7 +30,7 @@ SHARE = 0.3
 WITHIN_MS = (0.0, 1_500.0)
 
 
-class LateItems(Observer):
+class LateDuplicates(Observer):
     """An observer that redelivers some committed messages between documents after a delay, to test deduplication."""
 
     def __init__(self, world: World) -> None:
@@ -67,11 +67,11 @@ class LateItems(Observer):
         machine, target, sender = DeliveryStateMachine(), f"{command.space}/{command.key}", sender_in(command.principal)
         delivery = decode_delivery(command.payload)
 
-        def go_on(act: Act) -> None:
-            if act is Act.CONFIRM:
-                question = encode(Question(delivery.item))
+        def go_on(act: DeliveryAction) -> None:
+            if act is DeliveryAction.CONFIRM:
+                question = encode(PendingQuery(delivery.item))
                 self._ask(Kind.READ, sender, principal_of(sender), WAITS_CHANNEL, question, confirmed)
-            elif act is Act.DELIVER and machine.fence is not None:
+            elif act is DeliveryAction.DELIVER and machine.fence is not None:
                 again = msgspec.structs.replace(delivery, fence=machine.fence)
                 self._deliver(msgspec.structs.replace(command, payload=msgspec.json.encode(again)))
 
@@ -83,7 +83,7 @@ class LateItems(Observer):
                 go_on(machine.confirmed())
 
         first = machine.begin(delivery.item, cut=False, creates=False)
-        assert first is Act.GLANCE, "it knows no fence"
+        assert first is DeliveryAction.GLANCE, "it knows no fence"
         self._ask(Kind.READ, target, command.principal, HEARD_CHANNEL, b"", told)
 
     def _ask(

@@ -27,7 +27,7 @@ SPACE, KEY = "counter", "late"
 _WHO = str(Principal("tardy", "sim"))
 
 
-class LateRepeats(Observer):
+class LateRetries(Observer):
     """A simulated client that retries calls after the document has evicted their idempotency keys.
 
     It runs only in a random share of the simulations whose documents retain few keys.

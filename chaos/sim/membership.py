@@ -28,7 +28,7 @@ from cluster.node.admin.secrets import replace_secrets
 from cluster.node.core import node_metadata
 from cluster.node.leader_transfer import keep_drained, transfer_all
 from cluster.node.membership.bootstrap import (
-    JoinAnswer,
+    JoinResponse,
     as_initial_nodes,
     ask_until_answered,
     check_answer,
@@ -199,7 +199,7 @@ class SimulatedMembership:
         finally:
             self._node.close_stream(stream)
 
-    async def _introduce(self, host: str, port: int) -> JoinAnswer:
+    async def _introduce(self, host: str, port: int) -> JoinResponse:
         store = self.core.liveness.store_id
         return await introduce(self._node, NodeId(host), self._config, CLUSTER, store, self.secrets)
 
@@ -211,7 +211,7 @@ async def introduce(
     cluster_id: bytes,
     store: bytes,
     secrets: SimulatedSecrets | None = None,
-) -> JoinAnswer:
+) -> JoinResponse:
     """Send a node's join request to a member over the simulated network. secrets: the secrets that the node has.
 
     Raises like `cluster.node.membership.bootstrap.introduce_to`.
@@ -249,7 +249,7 @@ async def join(
     """
     source, config = node.world.streams.named(f"node/{node.name}/joins"), config_of(node.name, zone, host)
 
-    async def asked(host: str, port: int) -> JoinAnswer:
+    async def asked(host: str, port: int) -> JoinResponse:
         return await introduce(node, NodeId(host), config, b"", store, secrets)
 
     answer = await ask_until_answered([(name, config.peer_port) for name in members], asked, source)

@@ -27,7 +27,7 @@ PATIENCE_MS = 4_000.0
 
 
 @dataclass(frozen=True, slots=True)
-class Errand:
+class OperatorTask:
     """A scheduled task for the simulated operator: a replica move or a leadership transfer.
 
     leaving: selects the node that gives up its replica. It is an index into the shard's members, and wraps around.
@@ -61,11 +61,11 @@ class Operator:
 
     def __init__(self, world: World) -> None:
         self._world = world
-        self._waiting: list[Errand] = []
+        self._waiting: list[OperatorTask] = []
         self._moves: dict[ShardId, _Move] = {}
         self._blunt = world.streams.named("operator/blunt").random() < BLUNT
 
-    def begin(self, errand: Errand) -> None:
+    def begin(self, errand: OperatorTask) -> None:
         """Start a task, or queue it behind the shard's current move."""
         if errand.handover:
             self._hand_over(errand, self._world.now_ms + PATIENCE_MS)
@@ -75,11 +75,11 @@ class Operator:
             self._begin(errand)
 
     def voters(self, shard: ShardId) -> list[NodeId]:
-        """The nodes from which `Errand.leaving` selects."""
+        """The nodes from which `OperatorTask.leaving` selects."""
         newest = self._world.consensus.configurations.newest(shard)
         return sorted(node for replica, node in newest.places if replica in newest.voters)
 
-    def _begin(self, errand: Errand) -> None:
+    def _begin(self, errand: OperatorTask) -> None:
         shard = ShardId(errand.shard)
         members = self.voters(shard)
         others = [name for name in self._world.names if name not in members]
@@ -139,7 +139,7 @@ class Operator:
                 self._begin(errand)
                 return
 
-    def _hand_over(self, errand: Errand, until_ms: float) -> None:
+    def _hand_over(self, errand: OperatorTask, until_ms: float) -> None:
         shard = ShardId(errand.shard)
         leader = self._leader(shard)
         if leader is not None:

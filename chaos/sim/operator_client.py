@@ -20,7 +20,7 @@ LATE: Final = frozenset(("UNKNOWN_DOCUMENT", "UNKNOWN_SPACE"))
 """Errors from a partitioned leader that does not know the document yet. Nothing was logged, so the request is retried."""
 
 
-class Orders:
+class OperatorClient:
     """A client for simulated operators that retries each request and checks its response against the expected one.
 
     who: the operator's principal.

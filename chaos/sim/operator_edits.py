@@ -17,8 +17,8 @@ import msgspec
 
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.observer import Observer
-from chaos.sim.operator_client import AGAIN_MS, Orders
-from chaos.sim.workload import Work
+from chaos.sim.operator_client import AGAIN_MS, OperatorClient
+from chaos.sim.workload import ScheduledOperation
 from cluster.foundation.session.operations import Kind, Reply
 from cluster.ids import Principal
 from cluster.shard.model.document import LiveDocument
@@ -55,7 +55,7 @@ class OperatorEdits(Observer):
         self._total = 0
         self._code = ""
         self._word = ""
-        self._orders = Orders(world, self._source, _WHO, "by hand")
+        self._orders = OperatorClient(world, self._source, _WHO, "by hand")
         self._at, self._ask = self._orders.at, self._orders.ask
 
     def begin(self) -> None:
@@ -79,7 +79,7 @@ class OperatorEdits(Observer):
 
     def _look_on(self, reply: Reply) -> None:
         client = self._source.randrange(len(self.world.clients))
-        self.world.clients[client].perform(Work(self.world.now_ms, client, Kind.WATCH, SPACE, KEY))
+        self.world.clients[client].perform(ScheduledOperation(self.world.now_ms, client, Kind.WATCH, SPACE, KEY))
         self._pause(reply)
 
     def _pause(self, reply: Reply) -> None:

@@ -22,7 +22,7 @@ from chaos.sim.faults import SAFETY_MS
 from chaos.sim.gateway import LIMITS, Stream, _Backend, _NodeStream
 from chaos.sim.observer import Observer
 from cluster.client.asks import Ask as LeasedAsk
-from cluster.client.worker_runner import Working
+from cluster.client.worker_runner import WorkerPool
 from cluster.documents.runtime import UNDO_PREFIX
 from cluster.errors import BudgetExceeded, ClusterError, DocumentFrozen, HandlerRefused, InvalidPayload, RetryableError
 from cluster.foundation.session.failures import error_of
@@ -54,7 +54,7 @@ FROZEN: Final = 0.03
 """Share of the calls that find their document frozen."""
 
 
-class Provider:
+class PaymentProvider:
     """A fake payment provider that records one charge per ask, and its refund.
 
     lost: the asks whose charge may never be reported to the document or refunded. This happens in three cases: a worker process
@@ -77,7 +77,7 @@ class Provider:
         return {ask for receipts in self.receipts for ask in receipts}
 
 
-class Cashiers(Observer):
+class PaymentWorkers(Observer):
     """The pool of simulated worker processes in one run, which are periodically killed or stopped and then replaced.
 
     calm: whether failure injection has ended.
@@ -86,7 +86,7 @@ class Cashiers(Observer):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self.source = world.streams.named("cashiers")
-        self.provider = Provider()
+        self.provider = PaymentProvider()
         self.needed = any(work.space == SPACE for work in world.scenario.work)
         self.calm = False
         self.sent: set[str] = set()
@@ -126,9 +126,9 @@ class Cashiers(Observer):
 
 
 class _Process:
-    """A simulated worker process that runs the real worker runtime (`Working`) on a simulated event loop."""
+    """A simulated worker process that runs the real worker runtime (`WorkerPool`) on a simulated event loop."""
 
-    def __init__(self, cashiers: Cashiers) -> None:
+    def __init__(self, cashiers: PaymentWorkers) -> None:
         self._cashiers = cashiers
         self._world = world = cashiers.world
         self._source = cashiers.source
@@ -138,12 +138,12 @@ class _Process:
         cashiers.provider.receipts.append(self._receipts)
         self._client = _Client(cashiers)
         self.killed = False
-        self.working: Working | None = None
+        self.working: WorkerPool | None = None
         self.loop.begin(self._work())
 
     async def _work(self) -> None:
         world, source = self._world, self._source
-        self.working = Working(CONCURRENCY, self._told, lambda: int(world.true_wall_ms), source)
+        self.working = WorkerPool(CONCURRENCY, self._told, lambda: int(world.true_wall_ms), source)
         client: Any = self._client
         self.working.serve(client, SPACE, [self._function()])
 
@@ -217,7 +217,7 @@ class _Client:
     closed: the asks that a response has shown to be closed.
     """
 
-    def __init__(self, cashiers: Cashiers) -> None:
+    def __init__(self, cashiers: PaymentWorkers) -> None:
         self._cashiers = cashiers
         self._world = cashiers.world
         self._source = cashiers.source
@@ -383,14 +383,14 @@ class _WorkBackend(_Backend):
     def parts(self) -> list[int]:  # type: ignore[override]
         return [each.shard for each in self._node.core.router.map.shards if each.shard != SYSTEM_SHARD]
 
-    def open(self, deliver: Deliver, principal: str = "") -> _PartStream:
+    def open(self, deliver: Deliver, principal: str = "") -> _ShardStream:
         def delivered(batch: list[Reply | Delta]) -> None:
             self._loop.call_soon(deliver, batch)
 
-        return _PartStream(self._node, delivered)
+        return _ShardStream(self._node, delivered)
 
 
-class _PartStream(_NodeStream):
+class _ShardStream(_NodeStream):
     """A backend stream that can submit an operation to a specific shard."""
 
     def submit_to(self, part: int, operation: Operation) -> None:

@@ -19,7 +19,7 @@ from chaos.sim.randomness import Streams
 from cluster.foundation.session.operations import Kind, Reply
 from cluster.ids import SYSTEM_SHARD, NodeId
 from cluster.node.core.placement.controller import ControllerRunner
-from cluster.shard.map.nodes import Standing
+from cluster.shard.map.nodes import MembershipState
 from cluster.shard.placement.plan import Cause, Move, Plan, State
 from cluster.shard.placement.rules import PlacementRules
 
@@ -48,7 +48,7 @@ class PlacementScenario:
     dying: int
     standing_ms: float
     leaving: int
-    standing: Standing | None
+    standing: MembershipState | None
 
 
 def draw_placement(streams: Streams, nodes: int, factor: int) -> PlacementScenario | None:
@@ -65,7 +65,7 @@ def draw_placement(streams: Streams, nodes: int, factor: int) -> PlacementScenar
         balance_after_ms=source.choice((300.0, 1_500.0)),
         away_share_max=0.4,
     )
-    standing = source.choice((Standing.DRAINING, Standing.DECOMMISSIONING)) if source.random() < DRAINED else None
+    standing = source.choice((MembershipState.DRAINING, MembershipState.DECOMMISSIONING)) if source.random() < DRAINED else None
     dies_ms, standing_ms = round(source.uniform(50, SAFETY_MS * 0.4)), round(source.uniform(50, SAFETY_MS * 0.8))
     return PlacementScenario(rules, dies_ms, source.randrange(nodes), standing_ms, source.randrange(nodes), standing)
 
@@ -171,7 +171,9 @@ class PlacementEvents(Observer):
         world, factor = self.world, self.world.scenario.limits.replication_factor
         found = []
         for node in world.running():
-            leaving = {each.node for each in node.core.metadata.current.nodes if each.standing >= Standing.DECOMMISSIONING}
+            leaving = {
+                each.node for each in node.core.metadata.current.nodes if each.standing >= MembershipState.DECOMMISSIONING
+            }
             for shard, replica in node.core.replicas.items():
                 if not replica.serves or shard in plan.shards:
                     continue

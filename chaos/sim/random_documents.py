@@ -10,7 +10,7 @@ import random
 from dataclasses import dataclass
 
 from chaos.sim.faults import SAFETY_MS
-from chaos.sim.workload import Work, Workload
+from chaos.sim.workload import ScheduledOperation, Workload
 from cluster.documents.deploy.bundle import from_source
 from cluster.foundation.session.operations import Kind
 
@@ -177,10 +177,10 @@ def _declaration(kind: _Kind, source: random.Random) -> str:
 
 
 @dataclass(slots=True)
-class RandomDocumentWork(Workload):
+class RandomDocumentWorkload(Workload):
     """A workload generator for a document of a randomly generated class."""
 
-    def draw_messages(self) -> tuple[Work, ...]:
+    def draw_messages(self) -> tuple[ScheduledOperation, ...]:
         """Some seeds have one such document. It is written, read, watched, and sometimes deleted and created again."""
         source = self.source
         if source.random() >= SHARE:

@@ -29,7 +29,7 @@ from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE, NodeId
 from cluster.node.core.node_core import NodeCore
 from cluster.node.restore.catalog.catalog import Archive
 from cluster.node.restore.restore import Restore, plan_restore
-from cluster.shard.map.nodes import RegisteredNode, Standing
+from cluster.shard.map.nodes import MembershipState, RegisteredNode
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
 from cluster.shard.model.epochs import EPOCHS_SKIPPED, as_cut
 from cluster.shard.recovery.plan import RecoveryPlan
@@ -48,7 +48,7 @@ TURNS_HELD = 20
 RELEASED_PER_SECOND = 50
 SKEW_MS_MAX = 2_000.0
 """The most that a wall clock can be ahead before the first fault."""
-_OWNER = RegisteredNode(NodeId("restored"), Standing.ACTIVE, b"", "0.0.0.0", 7401, 7402, 7400)
+_OWNER = RegisteredNode(NodeId("restored"), MembershipState.ACTIVE, b"", "0.0.0.0", 7401, 7402, 7400)
 
 
 def restore_archive(world: World) -> None:

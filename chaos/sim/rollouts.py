@@ -43,7 +43,7 @@ ORDERS_MAX: Final = 4
 PAUSES_MS: Final = (0.0, 50.0, SAFETY_MS / 4)
 
 
-class Order(enum.Enum):
+class RolloutStage(enum.Enum):
     """One stage of a rollout: deploy new code to the canary documents, deploy it to all documents, or roll it back."""
 
     CANARY = "canary"
@@ -52,9 +52,9 @@ class Order(enum.Enum):
 
 
 _NEXT: Final = {
-    Order.ROLLBACK: (Order.CANARY, Order.ALL),
-    Order.CANARY: (Order.ALL, Order.ROLLBACK),
-    Order.ALL: (Order.ROLLBACK,),
+    RolloutStage.ROLLBACK: (RolloutStage.CANARY, RolloutStage.ALL),
+    RolloutStage.CANARY: (RolloutStage.ALL, RolloutStage.ROLLBACK),
+    RolloutStage.ALL: (RolloutStage.ROLLBACK,),
 }
 
 
@@ -68,7 +68,7 @@ class Rollout:
 
     space: str
     canaries: tuple[str, ...]
-    orders: tuple[tuple[float, Order], ...]
+    orders: tuple[tuple[float, RolloutStage], ...]
 
 
 def draw_rollouts(streams: Streams, names: set[Name]) -> tuple[Rollout, ...]:
@@ -80,7 +80,7 @@ def draw_rollouts(streams: Streams, names: set[Name]) -> tuple[Rollout, ...]:
     found = []
     for space in source.sample(spaces, min(SPACES_MAX, len(spaces))):
         keys = sorted(key for each, key in names if each == space and key)
-        orders = [(source.uniform(50.0, SAFETY_MS * 0.6), source.choice(_NEXT[Order.ROLLBACK]))]
+        orders = [(source.uniform(50.0, SAFETY_MS * 0.6), source.choice(_NEXT[RolloutStage.ROLLBACK]))]
         for _ in range(source.randrange(ORDERS_MAX)):
             orders.append((source.uniform(0.0, source.choice(PAUSES_MS)), source.choice(_NEXT[orders[-1][1]])))
         found.append(Rollout(space, tuple(keys[::2]), tuple(orders)))
@@ -99,7 +99,7 @@ class RolloutRunner(Observer):
         super().__init__(world)
         self._rollout = rollout
         self._source = world.streams.named(f"rollouts/{rollout.space}")
-        self._given: list[Order] = []
+        self._given: list[RolloutStage] = []
         self._done = 0
         self._reading: set[Name] = set()
         self._bundle = self._old = self._new = b""
@@ -118,15 +118,15 @@ class RolloutRunner(Observer):
             pause_ms, order = self._rollout.orders[self._done]
             self.world.pause_task(pause_ms, lambda: self._give(order))
 
-    def _give(self, order: Order) -> None:
+    def _give(self, order: RolloutStage) -> None:
         self._given.append(order)
         self.world.note("rollout", self._rollout.space, order.value)
         request: dict[str, Any] = {"space": self._rollout.space, "expected": len(self._given)}
-        if order is Order.ROLLBACK:
+        if order is RolloutStage.ROLLBACK:
             channel, request["returns"] = "rollback", True
         else:
             channel, request["bundle"] = "deploy", base64.b64encode(self._bundle).decode()
-            request["plan"] = {"keys": self._rollout.canaries if order is Order.CANARY else ()}
+            request["plan"] = {"keys": self._rollout.canaries if order is RolloutStage.CANARY else ()}
         self.world.operate(channel, Kind.SEND, msgspec.json.encode(request), self._answered)
 
     def _answered(self, reply: Reply) -> None:
@@ -142,7 +142,7 @@ class RolloutRunner(Observer):
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         if command.space != self._rollout.space or command.kind not in (CommandKind.CREATE, CommandKind.UPGRADE):
             return
-        if command.code_hash == self._new and Order.ALL not in self._given and command.key not in self._rollout.canaries:
+        if command.code_hash == self._new and RolloutStage.ALL not in self._given and command.key not in self._rollout.canaries:
             raise Violation("rollouts", f"{command.space}/{command.key} gets code whose plan does not have it")
         if command.kind == CommandKind.UPGRADE and command.code_hash == self._old:
             self.world.marks["documents_rolled_back"] += 1
@@ -157,11 +157,11 @@ class RolloutRunner(Observer):
 
     def _outdated(self) -> Iterator[Name]:
         last = self._given[-1]
-        wanted = self._old if last is Order.ROLLBACK else self._new
+        wanted = self._old if last is RolloutStage.ROLLBACK else self._new
         leaders = [replica for node in self.world.running() for replica in node.core.replicas.values() if replica.serves]
         for leader in leaders:
             for space, key in self.world.documents_of(leader.id):
-                if space == self._rollout.space and (last is not Order.CANARY or key in self._rollout.canaries):
+                if space == self._rollout.space and (last is not RolloutStage.CANARY or key in self._rollout.canaries):
                     with suppress(StorageDamaged):  # latent corruption that the node has not read yet
                         live = leader.cache.get(space, key)
                         if live.instance is not None and live.code_hash != wanted:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from chaos.sim.days import Story
+from chaos.sim.days import MembershipScenario
 from chaos.sim.membership import CLUSTER, config_of
 from chaos.sim.network import SILENCE_MS, Network
 from chaos.sim.node import SimulatedNode
@@ -131,7 +131,7 @@ class RouterTier(Observer):
 
     def begin(self) -> None:
         story, lasts_ms = self.world.scenario.story, self.world.scenario.lasts_ms
-        if story is not None and story.story is Story.DEPLOY:
+        if story is not None and story.story is MembershipScenario.DEPLOY:
             return  # its latency bound assumes that one member is the only failure
         for name in self.names * FAULTS_PER_ROUTER:
             at_ms = self._source.uniform(0.0, lasts_ms)

@@ -49,7 +49,7 @@ from chaos.sim.connection_flood import flood_connections
 from chaos.sim.disasters import traffic
 from chaos.sim.disasters.run import run_disasters
 from chaos.sim.disasters.world import DisasterWorld
-from chaos.sim.endings import Endings, has_endings
+from chaos.sim.endings import ExpiryPhase, has_endings
 from chaos.sim.faults import SAFETY_MS, NoRoom
 from chaos.sim.faulty_leader import SICK_SHARD, LeaderFault, begin_leader_fault, end_leader_fault
 from chaos.sim.filled_disks import elect_on_full_disks
@@ -73,7 +73,7 @@ from chaos.sim.scenario import Scenario
 from chaos.sim.steering import steer_pages
 from chaos.sim.webhooks import Webhooks, has_webhooks
 from chaos.sim.widening import widen_and_roll_back
-from chaos.sim.workload import Work
+from chaos.sim.workload import ScheduledOperation
 from chaos.sim.world import SPACES, World
 from cluster.errors import CodeMissing
 from cluster.foundation.session.operations import COMMAND_KINDS, Kind, Reply
@@ -303,7 +303,7 @@ def _run_phases(world: World) -> float:
     if scenario.aimed is not None:
         return healed_ms  # the remaining phases have their own workloads, and no triggers
     if has_endings(scenario):
-        Endings(world).run()
+        ExpiryPhase(world).run()
     if has_purges(scenario):
         Purges(world).run()
     if has_webhooks(scenario):
@@ -418,7 +418,9 @@ def _without_a_leader(world: World, leader_fault: LeaderFault) -> None:
         shard_of = world.splits.shard_map.shard_of
         keys = (key for key in map("late{}".format, count()) if shard_of("ledger", key) == SICK_SHARD)
         for client, key in zip(range(len(world.clients)), keys, strict=False):
-            world.after(client * 10.0, "work", Work(SAFETY_MS, client, Kind.CREATE, "ledger", key, "", b'{"first":0}'))
+            world.after(
+                client * 10.0, "work", ScheduledOperation(SAFETY_MS, client, Kind.CREATE, "ledger", key, "", b'{"first":0}')
+            )
         world.run_until(world.now_ms + len(world.clients) * 10.0)
         _converge(world)
         end_leader_fault(world, node, leader_fault)

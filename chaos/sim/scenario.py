@@ -23,7 +23,7 @@ from chaos.sim.broken_lanes import BROKEN_LANES
 from chaos.sim.client_rebalancing import GATHERING
 from chaos.sim.connection_flood import FLOODED
 from chaos.sim.counted_work import COUNTED
-from chaos.sim.crowds import CrowdPlan, CrowdWork, draw_crowd
+from chaos.sim.crowds import CrowdPlan, CrowdWorkload, draw_crowd
 from chaos.sim.days import (
     DEPLOY_PHASES,
     NODES_AT_START,
@@ -31,8 +31,8 @@ from chaos.sim.days import (
     RENEW_BYTES_PER_SECOND,
     RENEW_CHUNK_BYTES,
     RENEW_SPLITS_MAX,
-    Story,
-    StoryPlan,
+    MembershipPlan,
+    MembershipScenario,
     compatible,
     draw_story,
     shifted,
@@ -45,32 +45,32 @@ from chaos.sim.faulty_leader import SEEN_BY_RAFT, LeaderFault
 from chaos.sim.gateway_partition import GATEWAY_PARTITION
 from chaos.sim.large.plan import LargePlan
 from chaos.sim.old_code import SHORT_TIMELINES
-from chaos.sim.operator import Errand
+from chaos.sim.operator import OperatorTask
 from chaos.sim.operator_edits import CLOCK, STEPS
 from chaos.sim.overload import OVERLOADED
 from chaos.sim.placement import PlacementScenario, draw_placement
 from chaos.sim.power_cuts import CUT_OFF
 from chaos.sim.privacy.plan import PrivacyPlan
-from chaos.sim.random_documents import RandomDocumentWork
+from chaos.sim.random_documents import RandomDocumentWorkload
 from chaos.sim.randomness import Streams
 from chaos.sim.rollouts import Rollout, draw_rollouts
 from chaos.sim.store import ArchivePlan, draw_archive
 from chaos.sim.transfers import TRANSFERS
 from chaos.sim.workload import (
-    ClockWork,
-    ErrandWork,
-    IdleWork,
-    KioskWork,
-    LobbyWork,
-    MirrorWork,
-    PresenceWork,
-    PurseWork,
-    RemadeWork,
-    RemainsWork,
-    ScoreWork,
-    TallyWork,
-    TillWork,
-    Work,
+    AggregateWorkload,
+    AlarmWorkload,
+    BalanceWorkload,
+    ConnectionWorkload,
+    FlowWorkload,
+    IdleWorkload,
+    LinkWorkload,
+    PresenceWorkload,
+    PurseWorkload,
+    RecreateWorkload,
+    ScheduledOperation,
+    TallyWorkload,
+    WasmWorkload,
+    WorkerWorkload,
     Workload,
 )
 from cluster.documents.runtime import Settings
@@ -254,13 +254,13 @@ class Scenario:
     limits: Limits
     clients: int
     faults: tuple[Fault, ...]
-    work: tuple[Work, ...]
-    errands: tuple[Errand, ...] = ()
+    work: tuple[ScheduledOperation, ...]
+    errands: tuple[OperatorTask, ...] = ()
     upgrades_ms: tuple[float, ...] = ()
     operator_edits: bool = False
     thaws: bool = False
     placement: PlacementScenario | None = None
-    story: StoryPlan | None = None
+    story: MembershipPlan | None = None
     gateway_partition: bool = False
     gathering: bool = False
     overload: bool = False
@@ -322,7 +322,7 @@ class Scenario:
         return SAFETY_MS * (self.story.phases if self.story is not None else 1)
 
 
-def draw(seed: int, story: StoryPlan | None = None) -> Scenario:
+def draw(seed: int, story: MembershipPlan | None = None) -> Scenario:
     """Draw the scenario of a seed. story: used instead of the one that the seed would draw."""
     streams = Streams(seed)
     theme = _theme(streams.named("theme").random()) if story is None else Theme.MIXED
@@ -337,23 +337,23 @@ def draw(seed: int, story: StoryPlan | None = None) -> Scenario:
     pauses_ms = tuple(map(_pause_around, filter(_is_leader_cut, drawn))) if theme is Theme.LEASES else ()
     work = Workload(streams.named("workload"), clients).draw(read_every_ms=READ_EVERY_MS.get(theme), pauses_ms=pauses_ms)
     if theme is not Theme.LEASES:
-        clocks = ClockWork(streams.named("clocks"), clients).draw_clocks()
-        clocks += ClockWork(streams.named("lone alarms"), clients).draw_lone_alarms()
-        notes = PresenceWork(streams.named("notes"), clients).draw_notes()
-        drawn_work = RandomDocumentWork(streams.named("drawn"), clients).draw_messages()
-        lobby = LobbyWork(streams.named("lobby"), clients).draw_lobby()
-        mirrors = MirrorWork(streams.named("mirrors"), clients).draw_mirrors()
-        echoes = MirrorWork(streams.named("echoes"), clients).draw_echoes(mirrors)
-        purses = PurseWork(streams.named("purses"), clients).draw_purses()
-        tallies = TallyWork(streams.named("tallies"), clients).draw_tallies()
-        scores = ScoreWork(streams.named("scores"), clients).draw_scores()
-        tills = TillWork(streams.named("tills"), clients).draw_tills()
-        kiosks = KioskWork(streams.named("kiosks"), clients).draw_kiosks()
+        clocks = AlarmWorkload(streams.named("clocks"), clients).draw_clocks()
+        clocks += AlarmWorkload(streams.named("lone alarms"), clients).draw_lone_alarms()
+        notes = PresenceWorkload(streams.named("notes"), clients).draw_notes()
+        drawn_work = RandomDocumentWorkload(streams.named("drawn"), clients).draw_messages()
+        lobby = ConnectionWorkload(streams.named("lobby"), clients).draw_lobby()
+        mirrors = LinkWorkload(streams.named("mirrors"), clients).draw_mirrors()
+        echoes = LinkWorkload(streams.named("echoes"), clients).draw_echoes(mirrors)
+        purses = PurseWorkload(streams.named("purses"), clients).draw_purses()
+        tallies = TallyWorkload(streams.named("tallies"), clients).draw_tallies()
+        scores = AggregateWorkload(streams.named("scores"), clients).draw_scores()
+        tills = BalanceWorkload(streams.named("tills"), clients).draw_tills()
+        kiosks = WorkerWorkload(streams.named("kiosks"), clients).draw_kiosks()
         drawn_work = (*clocks, *notes, *drawn_work, *lobby, *mirrors, *echoes, *purses, *tallies, *scores, *tills, *kiosks)
         work = tuple(sorted((*work, *drawn_work), key=lambda each: each.at_ms))
         upgrades_ms = draw_upgrades(streams)
-        remade = RemadeWork(streams.named("remade"), clients).draw_remade(upgrades_ms, pipelined=limits.client_window > 1)
-        idle = IdleWork(streams.named("idle"), clients).draw_idle(upgrades_ms)
+        remade = RecreateWorkload(streams.named("remade"), clients).draw_remade(upgrades_ms, pipelined=limits.client_window > 1)
+        idle = IdleWorkload(streams.named("idle"), clients).draw_idle(upgrades_ms)
         work = tuple(sorted((*work, *remade, *idle), key=lambda each: each.at_ms))
     else:
         upgrades_ms = ()
@@ -409,8 +409,8 @@ def draw(seed: int, story: StoryPlan | None = None) -> Scenario:
     if not scenario.power_cut:  # time does not advance on that node, so deferred work would never run
         scenario = replace(scenario, bounds=draw_bounds(streams))
     if theme is not Theme.LEASES and scenario.newest_code_ms is None:  # code of release 0.2 has no flows
-        flows = ErrandWork(streams.named("errand documents"), clients).draw_errands()
-        remains = RemainsWork(streams.named("remains"), clients).draw_remains()
+        flows = FlowWorkload(streams.named("errand documents"), clients).draw_errands()
+        remains = WasmWorkload(streams.named("remains"), clients).draw_remains()
         scenario = replace(scenario, work=tuple(sorted((*scenario.work, *flows, *remains), key=lambda each: each.at_ms)))
         scenario = replace(scenario, transfers=streams.named("exports/whether").random() < TRANSFERS)
     if theme is not Theme.LEASES:
@@ -452,12 +452,12 @@ def resized(limits: Limits, nodes: int) -> Limits:
     return replace(limits, nodes=nodes, drift=drift, skew_ms=skew_ms, replication_factor=3, leader_fault=None)
 
 
-def _with_story(scenario: Scenario, story: StoryPlan) -> Scenario:
+def _with_story(scenario: Scenario, story: MembershipPlan) -> Scenario:
     """Add a membership scenario.
 
     Only the placement controller then moves replicas, and faults and writes last until it ends.
     """
-    if story.story is Story.DEPLOY:
+    if story.story is MembershipScenario.DEPLOY:
         story = replace(story, phases=DEPLOY_PHASES)
     names = node_names(scenario.limits.nodes)
     steady = scenario.limits.lease_reads
@@ -466,12 +466,14 @@ def _with_story(scenario: Scenario, story: StoryPlan) -> Scenario:
         drawn = draw_faults(Streams(scenario.seed + (phase << 64)), names, scenario.clients, Theme.MIXED, steady=steady)
         found += [fault for fault in shifted(drawn, phase * SAFETY_MS) if not isinstance(fault, COSTLY)]
     work = (*scenario.work, *steady_work(scenario.clients, SAFETY_MS * story.phases))
-    if story.story is Story.DEPLOY:  # this scenario makes its own deployments, and bounds the latency of patient clients
+    if (
+        story.story is MembershipScenario.DEPLOY
+    ):  # this scenario makes its own deployments, and bounds the latency of patient clients
         work = steady_work(scenario.clients, SAFETY_MS * story.phases)
         limits = replace(scenario.limits, election_timeout_ms=1_000.0, lease_reads=False, operation_timeout_ms=PATIENT_MS)
         limits = replace(limits, sessions_max=Settings().sessions_max)
         scenario = replace(scenario, limits=limits, upgrades_ms=(), sites=False)
-    if story.story is Story.RENEW:  # slow transfers must end, so there is little else to transfer
+    if story.story is MembershipScenario.RENEW:  # slow transfers must end, so there is little else to transfer
         work = steady_work(scenario.clients, SAFETY_MS * story.phases)
         limits = replace(
             scenario.limits, snapshot_bytes_per_second=RENEW_BYTES_PER_SECOND, snapshot_chunk_bytes=RENEW_CHUNK_BYTES
@@ -493,7 +495,7 @@ def _with_story(scenario: Scenario, story: StoryPlan) -> Scenario:
 def _with_greed(scenario: Scenario, streams: Streams) -> Scenario:
     """In some seeds, add users that send expensive messages."""
     clients = scenario.clients + expensive_workload.CROWD
-    dear = expensive_workload.GreedyWork(streams.named("greed"), clients).draw_greed()
+    dear = expensive_workload.ExpensiveWorkload(streams.named("greed"), clients).draw_greed()
     if not dear:
         return scenario
     work = tuple(sorted((*scenario.work, *dear), key=lambda each: each.at_ms))
@@ -502,7 +504,7 @@ def _with_greed(scenario: Scenario, streams: Streams) -> Scenario:
 
 def with_crowd(scenario: Scenario, crowd: CrowdPlan) -> Scenario:
     """Add thousands of viewers of one document, and the writes that they see."""
-    shown = CrowdWork(Streams(scenario.seed).named("crowd/work"), scenario.clients).draw_shown()
+    shown = CrowdWorkload(Streams(scenario.seed).named("crowd/work"), scenario.clients).draw_shown()
     return replace(scenario, crowd=crowd, work=tuple(sorted((*scenario.work, *shown), key=lambda each: each.at_ms)))
 
 
@@ -551,17 +553,17 @@ def deafens(fault: Fault) -> bool:
     return isinstance(fault, LeaderCut) and fault.way == "inward"
 
 
-def draw_errands(streams: Streams, limits: Limits, deafened_ms: list[float]) -> tuple[Errand, ...]:
+def draw_errands(streams: Streams, limits: Limits, deafened_ms: list[float]) -> tuple[OperatorTask, ...]:
     """Generate the operator's tasks: leadership transfers in some seeds, and moves if there is a spare node.
 
     deafened_ms: when leaders stop receiving messages. Their leadership is transferred shortly before.
     """
     source = streams.named("operator/errands")
-    found: list[Errand] = []
+    found: list[OperatorTask] = []
     if deafened_ms:
         ahead_ms = [source.uniform(1, 25) for _ in deafened_ms]
         times = [at_ms - ahead for at_ms, ahead in zip(deafened_ms, ahead_ms, strict=True)]
-        found += [Errand(at_ms, 1, source.randrange(12), source.randrange(12), True) for at_ms in times]
+        found += [OperatorTask(at_ms, 1, source.randrange(12), source.randrange(12), True) for at_ms in times]
     elif source.random() < HANDOVERS:
         found += [_errand(source, limits.shards, handover=True) for _ in range(source.randint(1, 5))]
     if limits.nodes > limits.replication_factor:
@@ -569,9 +571,9 @@ def draw_errands(streams: Streams, limits: Limits, deafened_ms: list[float]) -> 
     return tuple(sorted(found, key=lambda errand: errand.at_ms))
 
 
-def _errand(source: random.Random, shards: int, *, handover: bool) -> Errand:
+def _errand(source: random.Random, shards: int, *, handover: bool) -> OperatorTask:
     at_ms, shard = round(source.uniform(50, SAFETY_MS * 0.8)), source.randint(0 if handover else 1, shards)
-    return Errand(at_ms, shard, source.randrange(12), source.randrange(12), handover)
+    return OperatorTask(at_ms, shard, source.randrange(12), source.randrange(12), handover)
 
 
 def node_names(nodes: int) -> list[NodeId]:

@@ -9,8 +9,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from hashlib import sha256
 
-from cluster.foundation.access import Access, SecretsInForce
-from cluster.foundation.security.certificates import Proof, node_uri
+from cluster.foundation.access import Access, CurrentSecrets
+from cluster.foundation.security.certificates import CertificateIdentity, node_uri
 
 FIRST = "the first secrets"
 
@@ -26,7 +26,7 @@ def fingerprint_of(text: str) -> str:
 
 @dataclass(slots=True)
 class SimulatedSecrets:
-    """A simulated node's copy of the cluster secrets. It implements `OwnSecrets` and survives process restarts."""
+    """A simulated node's copy of the cluster secrets. It implements `RotatableSecrets` and survives process restarts."""
 
     node: str
     number: int = 0
@@ -34,9 +34,9 @@ class SimulatedSecrets:
     authority: bytes = b""
     made: SimulatedSecrets | None = None
 
-    def proof(self, cluster_id: str, judged_by: SimulatedSecrets) -> Proof:
+    def proof(self, cluster_id: str, judged_by: SimulatedSecrets) -> CertificateIdentity:
         """The credentials that this node presents, as seen by the node with the secrets `judged_by`."""
-        return Proof(node_uri(cluster_id, self.node), key_of(self.node), self.text == judged_by.text)
+        return CertificateIdentity(node_uri(cluster_id, self.node), key_of(self.node), self.text == judged_by.text)
 
     def believes(self, other: SimulatedSecrets, access: Access) -> bool:
         """Whether another node authenticates, as in `cluster.node.transport.authentication`.
@@ -46,15 +46,15 @@ class SimulatedSecrets:
         known = access.node(other.node)
         return other.proof("", self).counts(known.key if known is not None else b"")
 
-    def take(self, text: str, wanted: SecretsInForce) -> None:
+    def take(self, text: str, wanted: CurrentSecrets) -> None:
         if fingerprint_of(text) == wanted.fingerprint:
             self.number, self.text = wanted.number, text
 
-    def take_own(self, wanted: SecretsInForce) -> None:
+    def take_own(self, wanted: CurrentSecrets) -> None:
         if self.made is not None:
             self.take(self.made.text, wanted)
 
-    def make_next(self, after: SecretsInForce, now_s: int, *, stolen: bool) -> SecretsInForce:
+    def make_next(self, after: CurrentSecrets, now_s: int, *, stolen: bool) -> CurrentSecrets:
         number = after.number + 1
         self.made = SimulatedSecrets(self.node, number, f"secrets {number} of {self.node}")
-        return SecretsInForce(number, fingerprint_of(self.made.text), self.node)
+        return CurrentSecrets(number, fingerprint_of(self.made.text), self.node)

@@ -24,7 +24,7 @@ RUNS_MAX = 400
 
 
 @dataclass(slots=True)
-class Shrunk:
+class ShrinkResult:
     """The result of shrinking: the smallest failing scenario found so far, its outcome, and the number of runs used."""
 
     scenario: Scenario
@@ -40,13 +40,13 @@ class Shrinker:
         outcome = run(scenario)
         if not outcome.failed:
             raise ValueError(f"seed {scenario.seed} does not fail")
-        self.best = Shrunk(scenario, outcome, 1)
+        self.best = ShrinkResult(scenario, outcome, 1)
         self._runs_max = runs_max
         self._passed: list[Scenario] = []
         """Candidates that did not fail, cached because each round generates many of them again."""
         self._on_run = on_run
 
-    def shrink(self) -> Shrunk:
+    def shrink(self) -> ShrinkResult:
         """Shrink until nothing more can be left out, or `runs_max` is reached."""
         if self.best.scenario.story is not None:
             self._fails(replace(self.best.scenario, story=None))
@@ -127,7 +127,7 @@ class Shrinker:
         outcome = run(candidate)
         failed = outcome.failed and outcome.checker == self.best.outcome.checker
         if failed:
-            self.best = Shrunk(candidate, outcome, self.best.runs)
+            self.best = ShrinkResult(candidate, outcome, self.best.runs)
         else:
             self._passed.append(candidate)
         if self._on_run is not None:

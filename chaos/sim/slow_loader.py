@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from chaos.sim.days import Story
+from chaos.sim.days import MembershipScenario
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.program import DocumentProgram
 from cluster.node.core.deploy.analyses import AnalysedLoader
@@ -47,7 +47,7 @@ class SlowLoader(AnalysedLoader):
         for code_hash, bundle in self.take_wanted().items():
             delays_ms = LONG_MS if self._node.world.late_deployment.is_native(bundle) else DELAYS_MS
             delay_ms = self._source.choice(delays_ms) * self._source.random()
-            if story is not None and story.story is Story.DEPLOY and self._node.world.began_ms:
+            if story is not None and story.story is MembershipScenario.DEPLOY and self._node.world.began_ms:
                 delay_ms = DEPLOYED_MS
             self._node.world.after(delay_ms, "call", self._end, code_hash, bundle)
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import SessionClient
 from chaos.sim.faults import SAFETY_MS
-from chaos.sim.workload import Work
+from chaos.sim.workload import ScheduledOperation
 from cluster.foundation.session.operations import Kind
 from cluster.foundation.session.steering import Page, Steering
 from cluster.ids import NodeId
@@ -44,14 +44,14 @@ def steer_pages(world: World) -> None:
     for page, gateway in zip(pages, [*policies, *policies], strict=True):
         page.move_to(gateway)
         page.start()
-        page.perform(Work(SAFETY_MS, 0, Kind.WATCH, *ROOM))
+        page.perform(ScheduledOperation(SAFETY_MS, 0, Kind.WATCH, *ROOM))
     writers = mobile[: world.scenario.limits.sessions_max]
     asked: set[tuple[SessionClient, NodeId | None]] = set()
     at_rest = 0
     for number in range(ROUNDS_MAX):
         world.run_until(world.now_ms + ROUND_MS)
         payload = b'{"number":%d}' % (STEERED_NUMBERS + number)
-        writers[number % len(writers)].perform(Work(SAFETY_MS, 0, Kind.SEND, *ROOM, "append", payload))
+        writers[number % len(writers)].perform(ScheduledOperation(SAFETY_MS, 0, Kind.SEND, *ROOM, "append", payload))
         for page, target in _moves(world, policies, pages):
             if (page, _gateway(page)) in asked:
                 raise Violation("steering", f"{_gateway(page)} asks {page.name} to move again")

@@ -177,7 +177,7 @@ class SimulatedStore(ObjectStore):
         self._remote = bucket
 
 
-class Archiving:
+class SimulatedArchiveIo:
     """The simulated archive I/O of all nodes: it performs the uploads and downloads that their node cores request.
 
     It replaces the thread in `cluster.node.archive.uploads`.

@@ -16,7 +16,7 @@ import msgspec
 
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
-from chaos.sim.workload import Work
+from chaos.sim.workload import ScheduledOperation
 from cluster.errors import CodeMissing, StorageError
 from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import Principal
@@ -47,7 +47,7 @@ class Thaws:
         if self._world.scenario.thaws and key not in self._busy:
             self._busy.add(key)
             client = self._source.randrange(len(self._world.clients))
-            self._world.clients[client].perform(Work(self._world.now_ms, client, Kind.WATCH, space, key))
+            self._world.clients[client].perform(ScheduledOperation(self._world.now_ms, client, Kind.WATCH, space, key))
             self._world.after(self._source.uniform(*LOOKS_MS), "call", self._try, space, key)
 
     def unfinished(self) -> list[str]:

@@ -29,7 +29,7 @@ from cluster.node.admin.service import METHODS, METHODS_WITH_PRINCIPAL
 from cluster.node.core.node_core import NodeCore
 from cluster.node.system_document import Ask, SystemDocumentClient
 from cluster.router.grpc.admin import from_dict, to_dict
-from cluster.shard.archive.objects import Objects
+from cluster.shard.archive.objects import ObjectReader
 from cluster.shard.model.entries import RULES
 from cluster.tools.transfer.calls import Problem, Report
 from cluster.tools.transfer.export_file import verify
@@ -50,7 +50,7 @@ MISSING: Final = "missing"
 OPERATOR: Final = "mover@sim"
 
 
-async def call_admin(core: NodeCore, ask: Ask, archive: Objects | None, method: str, **fields: Any) -> Any:
+async def call_admin(core: NodeCore, ask: Ask, archive: ObjectReader | None, method: str, **fields: Any) -> Any:
     """Run an admin method that transfers use, on a node core that has no admin service."""
 
     async def run_long(work: Callable[[], Any]) -> Any:

@@ -53,7 +53,7 @@ PATIENCE_MS: Final = 5_000.0
 _WHO: Final = str(Principal("painter", "sim"))
 
 
-class Uploading(Observer):
+class UploadWorkload(Observer):
     """A workload that uploads, reads, copies and removes large files, if the scenario enables it."""
 
     def __init__(self, world: World) -> None:

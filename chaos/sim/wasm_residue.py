@@ -24,10 +24,10 @@ from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.deploy.wasm_loading import CompiledManifest
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.wasm.compiling import engine
-from cluster.documents.wasm.guest import Ended, Guest, Program, ReadState
+from cluster.documents.wasm.guest import CallOutcome, Guest, Program, ReadState
 
 if TYPE_CHECKING:
-    from chaos.sim.workload import Work
+    from chaos.sim.workload import ScheduledOperation
 
 SPACES: Final = ("remains", "remains_of_tables", "remains_of_programs")
 TRAPS: Final = ("unreachable", "accessed the clock")
@@ -53,18 +53,18 @@ _MANIFEST_OF_PROGRAM: Final = _MANIFEST | {
 }
 
 
-class WatchedCall(NamedTuple):
+class RecordedCall(NamedTuple):
     """A recorded WebAssembly call, with its request and its outcome.
 
     again: repeats the call in a fresh instance.
     """
 
     request: bytes
-    ended: Ended
-    again: Callable[[], Ended]
+    ended: CallOutcome
+    again: Callable[[], CallOutcome]
 
 
-class WatchedGuest:
+class RecordingGuest:
     """A wrapper around a WebAssembly module that records its calls, so that a checker can repeat them in fresh instances.
 
     calls: the calls that have not been checked yet.
@@ -76,7 +76,7 @@ class WatchedGuest:
         self.module = _assembled(text)
         self._fresh: Guest = engine().compile_module(_assembled(text.replace(*_NEVER_KEPT)))
         self.engine = self._fresh.engine
-        self.calls: list[WatchedCall] = []
+        self.calls: list[RecordedCall] = []
         self._kept: Guest = self._fresh
 
     def begin(self) -> None:
@@ -84,14 +84,14 @@ class WatchedGuest:
         self._kept = engine().compile_module(self.module)
         self.calls.clear()
 
-    def call(self, request: bytes, fuel: int) -> Ended:
+    def call(self, request: bytes, fuel: int) -> CallOutcome:
         """See Guest."""
         ended = self._kept.call(request, fuel)
-        self.calls.append(WatchedCall(request, ended, lambda: self._fresh.call(request, fuel)))
+        self.calls.append(RecordedCall(request, ended, lambda: self._fresh.call(request, fuel)))
         return ended
 
 
-class WatchedProgram(Program):
+class RecordingProgram(Program):
     """A wrapper around a JavaScript program that records its calls, so that a checker can repeat them.
 
     A repeated call runs in a freshly loaded program, and reads the same state as the original call.
@@ -101,7 +101,7 @@ class WatchedProgram(Program):
 
     def __init__(self, text: bytes) -> None:
         self.module = text
-        self.calls: list[WatchedCall] = []
+        self.calls: list[RecordedCall] = []
         self.begin()
 
     def begin(self) -> None:
@@ -110,7 +110,7 @@ class WatchedProgram(Program):
         self.engine = self._kept.engine
         self.calls.clear()
 
-    def call(self, request: bytes, fuel: int, read: ReadState) -> Ended:
+    def call(self, request: bytes, fuel: int, read: ReadState) -> CallOutcome:
         """See Program."""
         found: dict[tuple[str, str], tuple[bytes, int]] = {}
 
@@ -118,16 +118,16 @@ class WatchedProgram(Program):
             found[field, key] = read(field, key)
             return found[field, key]
 
-        def again() -> Ended:
+        def again() -> CallOutcome:
             fresh: Program = engine().compile_module(self.module)
             return fresh.call(request, fuel, lambda field, key: found.get((field, key), (b"", 0)))
 
         ended = self._kept.call(request, fuel, remembered)
-        self.calls.append(WatchedCall(request, ended, again))
+        self.calls.append(RecordedCall(request, ended, again))
         return ended
 
 
-Watched: TypeAlias = WatchedGuest | WatchedProgram
+Watched: TypeAlias = RecordingGuest | RecordingProgram
 
 
 def can_run() -> bool:
@@ -135,7 +135,7 @@ def can_run() -> bool:
     return find_spec("wasmtime") is not None
 
 
-def begin(work: Iterable[Work]) -> dict[str, Watched]:
+def begin(work: Iterable[ScheduledOperation]) -> dict[str, Watched]:
     """Begin a run. Returns the modules that it uses, by space."""
     if not any(each.space in SPACES for each in work):
         return {}
@@ -149,7 +149,7 @@ def begin(work: Iterable[Work]) -> dict[str, Watched]:
 def _guests() -> dict[str, Watched]:
     """The modules, by space."""
     text = _TEXT.read_text()
-    guests = WatchedGuest(text), WatchedGuest(text.replace(*_CHANGES_TABLE)), WatchedProgram(_PROGRAM.read_bytes())
+    guests = RecordingGuest(text), RecordingGuest(text.replace(*_CHANGES_TABLE)), RecordingProgram(_PROGRAM.read_bytes())
     return dict(zip(SPACES, guests, strict=True))
 
 

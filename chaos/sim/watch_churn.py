@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.observer import Observer
 from chaos.sim.randomness import Streams
-from chaos.sim.workload import Work
+from chaos.sim.workload import ScheduledOperation
 from cluster.foundation.session.operations import Kind
 from cluster.ids import NodeId
 
@@ -32,7 +32,7 @@ def is_impatient(scenario: Scenario) -> bool:
     return scenario.authored is None and Streams(scenario.seed).named("impatient").random() < SHARE
 
 
-class Impatience(Observer):
+class WatchChurn(Observer):
     """An observer that closes and reopens watches during leader failovers.
 
     It affects only those documents for which the workload itself also closes watches.
@@ -63,5 +63,5 @@ class Impatience(Observer):
             watches_here = name in client.watching and client.stream is not None and client.stream.node is gateway
             if watches_here and self._source.random() < LEAVING_SHARE:
                 self.world.marks["left_between_leaders"] += 1
-                self.world.after(0.0, "work", Work(SAFETY_MS, number, Kind.UNWATCH, *name))
-                self.world.after(self._source.choice(AWAY_MS), "work", Work(SAFETY_MS, number, Kind.WATCH, *name))
+                self.world.after(0.0, "work", ScheduledOperation(SAFETY_MS, number, Kind.UNWATCH, *name))
+                self.world.after(self._source.choice(AWAY_MS), "work", ScheduledOperation(SAFETY_MS, number, Kind.WATCH, *name))

@@ -13,15 +13,23 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from chaos.checkers import aggregates
-from chaos.checkers.live_pages import LivePage
+from chaos.checkers.live_pages import LiveQuery
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import SessionClient
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.observer import Observer
-from chaos.sim.workload import Work
+from chaos.sim.workload import ScheduledOperation
 from cluster.documents.deploy.bundle import Bundle, decode
 from cluster.errors import CodeMissing, StorageDamaged, UnknownSpace
-from cluster.foundation.session.client_events import Answered, ArgumentsRefused, Asked, Changed, Ended, Unwatched, Watched
+from cluster.foundation.session.client_events import (
+    Answered,
+    ArgumentsChanged,
+    ArgumentsRefused,
+    Changed,
+    WatchClosed,
+    WatchEnded,
+    WatchOpened,
+)
 from cluster.foundation.session.operations import Kind, Reply
 
 if TYPE_CHECKING:
@@ -54,7 +62,7 @@ class Watcher(SessionClient):
 
     def __init__(self, world: World, number: int) -> None:
         super().__init__(world, number)
-        self._pages: dict[int, LivePage] = {}
+        self._pages: dict[int, LiveQuery] = {}
         """The open pages, by watch number."""
 
     def act(self) -> None:
@@ -72,20 +80,20 @@ class Watcher(SessionClient):
     def open_page(self, name: str, asked: dict[str, Any] | None = None) -> None:
         """Open a watch. asked: the page to request; random by default."""
         self._ticket += 1
-        page = LivePage(self.name, self.principal, name, {0: asked or self._drawn()})
+        page = LiveQuery(self.name, self.principal, name, {0: asked or self._drawn()})
         self._pages[self._ticket] = page
         self.watching[(aggregates.SPACE, str(self._ticket))] = self._ticket
         self.world.live_pages.opened(page)
-        self._step(Watched(self._ticket, aggregates.SPACE, "", arguments=msgspec.json.encode(page.asked), query=name))
+        self._step(WatchOpened(self._ticket, aggregates.SPACE, "", arguments=msgspec.json.encode(page.asked), query=name))
 
     def _drawn(self) -> dict[str, Any]:
         return {"limit": self._source.choice((1, 2, 5, 30)), "reverse": self._source.random() < 0.5}
 
     def _leave(self, watch: int) -> None:
         self._forget(watch)
-        self._step(Unwatched(watch))
+        self._step(WatchClosed(watch))
 
-    def _forget(self, watch: int) -> LivePage:
+    def _forget(self, watch: int) -> LiveQuery:
         del self.watching[(aggregates.SPACE, str(watch))]
         page = self._pages.pop(watch)
         self.world.live_pages.open.remove(page)
@@ -96,15 +104,15 @@ class Watcher(SessionClient):
         page = self._pages[watch]
         version = max(page.pages) + 1
         page.pages[version] = self._drawn()
-        self._step(Asked(watch, msgspec.json.encode(page.pages[version]), version))
+        self._step(ArgumentsChanged(watch, msgspec.json.encode(page.pages[version]), version))
 
-    def _on_happened(self, happened: list[Answered | Changed | ArgumentsRefused | Ended]) -> None:
+    def _on_happened(self, happened: list[Answered | Changed | ArgumentsRefused | WatchEnded]) -> None:
         for each in happened:
             if isinstance(each, Changed):
                 self.world.live_pages.shown(self._pages[each.watch], each.delta)
                 size = each.delta.credit_bytes
                 self.world.after(self.world.scenario.limits.consume_ms, "call", self._consume, each.watch, size)
-            elif isinstance(each, Ended) and each.failure.reason == UnknownSpace.reason:
+            elif isinstance(each, WatchEnded) and each.failure.reason == UnknownSpace.reason:
                 self.world.after(PACE_MS, "call", self.open_page, self._forget(each.watch).name)  # the node was wiped
             else:
                 raise Violation("live pages", f"{self.name} cannot watch any more: {each}")
@@ -167,4 +175,4 @@ class Watchers(Observer):
         self.world.run_until(self.world.now_ms)  # the run waits only for calls that have begun
 
     def _do(self, kind: Kind, key: str, channel: str = "", payload: bytes = b"") -> None:
-        self.world.after(0.0, "work", Work(SAFETY_MS, 0, kind, aggregates.SPACE, key, channel, payload))
+        self.world.after(0.0, "work", ScheduledOperation(SAFETY_MS, 0, kind, aggregates.SPACE, key, channel, payload))

@@ -51,7 +51,7 @@ LONE_ALARMS = 6
 
 
 @dataclass(frozen=True, slots=True)
-class Work:
+class ScheduledOperation:
     """One scheduled client operation in a simulated workload.
 
     kind: the kind of operation, including WATCH, UNWATCH and PRESENT.
@@ -90,9 +90,11 @@ class Workload:
     source: random.Random
     clients: int
     number: int = 0
-    work: list[Work] = field(default_factory=list)
+    work: list[ScheduledOperation] = field(default_factory=list)
 
-    def draw(self, *, read_every_ms: float | None = None, pauses_ms: tuple[tuple[float, float], ...] = ()) -> tuple[Work, ...]:
+    def draw(
+        self, *, read_every_ms: float | None = None, pauses_ms: tuple[tuple[float, float], ...] = ()
+    ) -> tuple[ScheduledOperation, ...]:
         """Generate the main workload.
 
         read_every_ms: the interval at which all clients read one document.
@@ -216,7 +218,7 @@ class Workload:
         payload: bytes = b"",
         **more: object,
     ) -> None:
-        self.work.append(Work(round(at_ms, 1), client, kind, space, key, channel, payload, **more))  # type: ignore[arg-type]
+        self.work.append(ScheduledOperation(round(at_ms, 1), client, kind, space, key, channel, payload, **more))  # type: ignore[arg-type]
 
 
 def _construct(space: str) -> bytes:
@@ -228,10 +230,10 @@ def _construct(space: str) -> bytes:
 
 
 @dataclass(slots=True)
-class ClockWork(Workload):
+class AlarmWorkload(Workload):
     """A workload generator for documents that set alarms and send asks to workers. Every alarm has a unique number."""
 
-    def draw_clocks(self) -> tuple[Work, ...]:
+    def draw_clocks(self) -> tuple[ScheduledOperation, ...]:
         """Most seeds have one or a few such documents."""
         source = self.source
         keys = [f"k{number}" for number in range(source.choice((0, 1, 1, 2, 6)))]
@@ -243,7 +245,7 @@ class ClockWork(Workload):
             at_ms += source.expovariate(1 / source.choice((30.0, 120.0)))
         return tuple(self.work)
 
-    def draw_lone_alarms(self) -> tuple[Work, ...]:
+    def draw_lone_alarms(self) -> tuple[ScheduledOperation, ...]:
         """Documents that stay idle after they set an alarm, because any later message would make a new leader notice it."""
         source = self.source
         for number in range(LONE_ALARMS if source.random() < LONE_ALARMS_SHARE else 0):
@@ -273,10 +275,10 @@ class ClockWork(Workload):
 
 
 @dataclass(slots=True)
-class MirrorWork(Workload):
+class LinkWorkload(Workload):
     """A workload generator for documents that link to each other, and to a document that does not exist."""
 
-    def draw_mirrors(self) -> tuple[Work, ...]:
+    def draw_mirrors(self) -> tuple[ScheduledOperation, ...]:
         """Change links continually and delete some documents. Some seeds also have a cycle that never converges."""
         source = self.source
         if source.random() >= MIRRORS_SHARE:
@@ -312,7 +314,7 @@ class MirrorWork(Workload):
         if source.random() < 0.4:
             self._add(at_ms, client, Kind.DELETE, "mirror", key)
 
-    def draw_echoes(self, mirrors: tuple[Work, ...]) -> tuple[Work, ...]:
+    def draw_echoes(self, mirrors: tuple[ScheduledOperation, ...]) -> tuple[ScheduledOperation, ...]:
         """Mostly idle documents with link handlers for these mirrors. At the end, they all link to the first mirror."""
         source, keys = self.source, sorted({work.key for work in mirrors if work.key.startswith("m")})
         for number in range(source.randint(0, 2) if keys else 0):
@@ -348,10 +350,10 @@ class MirrorWork(Workload):
 
 
 @dataclass(slots=True)
-class PurseWork(Workload):
+class PurseWorkload(Workload):
     """A workload generator for `purse` documents, which transfer coins by sending messages to each other."""
 
-    def draw_purses(self) -> tuple[Work, ...]:
+    def draw_purses(self) -> tuple[ScheduledOperation, ...]:
         """Some purses are deleted and recreated. They make only payments that are accepted, so that no coins are lost."""
         source = self.source
         if source.random() >= PURSES_SHARE:
@@ -395,10 +397,10 @@ class PurseWork(Workload):
 
 
 @dataclass(slots=True)
-class TallyWork(Workload):
+class TallyWorkload(Workload):
     """A workload generator for bursts of concurrent increments to tallies."""
 
-    def draw_tallies(self) -> tuple[Work, ...]:
+    def draw_tallies(self) -> tuple[ScheduledOperation, ...]:
         """The first increment creates the document. Some increments use a session, and nodes coalesce the others."""
         source = self.source
         if source.random() >= TALLIES_SHARE:
@@ -419,10 +421,10 @@ class TallyWork(Workload):
 
 
 @dataclass(slots=True)
-class ScoreWork(Workload):
+class AggregateWorkload(Workload):
     """A workload generator for documents that export a number, and for aggregate and index queries over them."""
 
-    def draw_scores(self) -> tuple[Work, ...]:
+    def draw_scores(self) -> tuple[ScheduledOperation, ...]:
         """Some documents are deleted, and may be recreated."""
         source = self.source
         if source.random() >= SCORES_SHARE:
@@ -465,10 +467,10 @@ class ScoreWork(Workload):
 
 
 @dataclass(slots=True)
-class TillWork(Workload):
+class BalanceWorkload(Workload):
     """A workload generator for documents whose space has a prepaid balance."""
 
-    def draw_tills(self) -> tuple[Work, ...]:
+    def draw_tills(self) -> tuple[ScheduledOperation, ...]:
         """Send more messages than are paid for. Some fail, and are charged anyway."""
         source = self.source
         if source.random() >= TILLS_SHARE:
@@ -488,10 +490,10 @@ class TillWork(Workload):
 
 
 @dataclass(slots=True)
-class ErrandWork(Workload):
+class FlowWorkload(Workload):
     """A workload generator for flows, each with a unique number. Some fail temporarily, and some are cancelled."""
 
-    def draw_errands(self) -> tuple[Work, ...]:
+    def draw_errands(self) -> tuple[ScheduledOperation, ...]:
         """One or a few documents, with many flows at a time."""
         source = self.source
         if source.random() >= ERRANDS_SHARE:
@@ -514,10 +516,10 @@ class ErrandWork(Workload):
 
 
 @dataclass(slots=True)
-class RemainsWork(Workload):
+class WasmWorkload(Workload):
     """A workload generator for WebAssembly documents. Some calls trap or grow the module's memory."""
 
-    def draw_remains(self) -> tuple[Work, ...]:
+    def draw_remains(self) -> tuple[ScheduledOperation, ...]:
         """A few documents of each space."""
         source = self.source
         if source.random() >= REMAINS_SHARE or not wasm_residue.can_run():
@@ -535,10 +537,10 @@ class RemainsWork(Workload):
 
 
 @dataclass(slots=True)
-class KioskWork(Workload):
+class WorkerWorkload(Workload):
     """A workload generator for documents that send asks to `@worker` functions."""
 
-    def draw_kiosks(self) -> tuple[Work, ...]:
+    def draw_kiosks(self) -> tuple[ScheduledOperation, ...]:
         """Hundreds of asks may be open concurrently. Some time out so soon that their answers are late."""
         source = self.source
         if source.random() >= KIOSKS_SHARE:
@@ -555,10 +557,10 @@ class KioskWork(Workload):
 
 
 @dataclass(slots=True)
-class PresenceWork(Workload):
+class PresenceWorkload(Workload):
     """A workload generator for the presence cursors and ephemeral events of clients that watch the same document."""
 
-    def draw_notes(self) -> tuple[Work, ...]:
+    def draw_notes(self) -> tuple[ScheduledOperation, ...]:
         """A few seeds have one such document, whose viewers join and leave continually."""
         source = self.source
         if source.random() >= NOTES_SHARE:
@@ -588,10 +590,10 @@ class PresenceWork(Workload):
 
 
 @dataclass(slots=True)
-class LobbyWork(Workload):
+class ConnectionWorkload(Workload):
     """A workload generator for documents that are notified when viewers connect and disconnect."""
 
-    def draw_lobby(self) -> tuple[Work, ...]:
+    def draw_lobby(self) -> tuple[ScheduledOperation, ...]:
         """A few seeds have one or two such documents. They sometimes refuse watches, and may be deleted and created again."""
         source = self.source
         if source.random() >= LOBBY_SHARE:
@@ -626,14 +628,14 @@ class LobbyWork(Workload):
 
 
 @dataclass(slots=True)
-class RemadeWork(Workload):
+class RecreateWorkload(Workload):
     """A workload generator for `ledger` documents that are deleted and recreated while new code is being distributed.
 
     A message in flight can then be validated against the code of the deleted document, but run on the code of the recreated
     one.
     """
 
-    def draw_remade(self, upgrades_ms: tuple[float, ...], *, pipelined: bool) -> tuple[Work, ...]:
+    def draw_remade(self, upgrades_ms: tuple[float, ...], *, pipelined: bool) -> tuple[ScheduledOperation, ...]:
         """Some of the seeds with new code have a few such ledgers for each deployment. Each is used once.
 
         pipelined: whether a client may have more than one write to a document in flight.
@@ -660,13 +662,13 @@ class RemadeWork(Workload):
 
 
 @dataclass(slots=True)
-class IdleWork(Workload):
+class IdleWorkload(Workload):
     """A workload generator for `ledger` documents that stay idle until new code is deployed.
 
     The first access to each document after the deployment is a read or a watch.
     """
 
-    def draw_idle(self, upgrades_ms: tuple[float, ...]) -> tuple[Work, ...]:
+    def draw_idle(self, upgrades_ms: tuple[float, ...]) -> tuple[ScheduledOperation, ...]:
         """A few such ledgers for each deployment."""
         source = self.source
         for deployment, deployed_ms in enumerate(upgrades_ms):

@@ -23,16 +23,16 @@ from chaos.checkers import flows
 from chaos.checkers.access import Access
 from chaos.checkers.aggregates import Aggregates
 from chaos.checkers.alarms import Alarms
-from chaos.checkers.answers import Answers
+from chaos.checkers.answers import ResponseChecker
 from chaos.checkers.archive import Archive
 from chaos.checkers.balances import Balances
 from chaos.checkers.busy_loops import BusyLoops
-from chaos.checkers.clock_offsets import KnownClocks
+from chaos.checkers.clock_offsets import ClockOffsetChecker
 from chaos.checkers.commands import Commands
 from chaos.checkers.compiled_code import CompiledCode
 from chaos.checkers.connections import Connections
 from chaos.checkers.consensus import Consensus
-from chaos.checkers.copies import Copies
+from chaos.checkers.copies import ReplicaCountChecker
 from chaos.checkers.deletions import Deletions
 from chaos.checkers.elections import Elections
 from chaos.checkers.erasures import Erasures as Erased
@@ -41,54 +41,54 @@ from chaos.checkers.files import Files
 from chaos.checkers.flows import Flows
 from chaos.checkers.fresh_instances import FreshInstances
 from chaos.checkers.full_disks import FullDisks
-from chaos.checkers.gateway_failover import Hanging
+from chaos.checkers.gateway_failover import GatewayFailoverChecker
 from chaos.checkers.heartbeat_rates import HeartbeatRates
-from chaos.checkers.history import NOWHERE, Call, History, Name, Place
-from chaos.checkers.kept import Kept
+from chaos.checkers.history import NOWHERE, Call, History, Name, Revision
+from chaos.checkers.kept import HistoryDurabilityChecker
 from chaos.checkers.kiosks import Kiosks
 from chaos.checkers.ledgers import Ledgers
 from chaos.checkers.links import Links
 from chaos.checkers.listings import Listings
-from chaos.checkers.live_pages import LivePages
+from chaos.checkers.live_pages import LiveQueryChecker
 from chaos.checkers.log_bytes import LogBytes
-from chaos.checkers.newcomers import Newcomers
+from chaos.checkers.newcomers import NewSessionChecker
 from chaos.checkers.newest_code import NewestCode
 from chaos.checkers.old_history import OldHistory
 from chaos.checkers.orphans import Orphans
-from chaos.checkers.own_writes import OwnWrites
+from chaos.checkers.own_writes import ReadYourWritesChecker
 from chaos.checkers.presence import Presence
 from chaos.checkers.replicas import Replicas
 from chaos.checkers.routers import Routers
 from chaos.checkers.secrets import Secrets
 from chaos.checkers.sends import Sends
 from chaos.checkers.shard_growth import ShardGrowth
-from chaos.checkers.shelving import Shelving
+from chaos.checkers.shelving import OffloadChecker
 from chaos.checkers.tallies import Tallies
 from chaos.checkers.traces import Traces
-from chaos.checkers.trust import Trust
+from chaos.checkers.trust import SecretRotationChecker
 from chaos.checkers.upgrades import Upgrades
 from chaos.checkers.violation import Violation
 from chaos.checkers.watches import Watches
 from chaos.sim import late_deployment, transfers, wasm_residue
 from chaos.sim.access_changes import AccessChanges
-from chaos.sim.authored import Authored
+from chaos.sim.authored import AuthoredTestDriver
 from chaos.sim.buggify import Sites
 from chaos.sim.clients import Listing, Search, SessionClient, UnaryCall
 from chaos.sim.coverage import Coverage
 from chaos.sim.crowds import Crowd
-from chaos.sim.days import StoryRunner
+from chaos.sim.days import MembershipRunner
 from chaos.sim.disk import Disk
 from chaos.sim.divergence import Divergences
 from chaos.sim.documents import clock, ledger
 from chaos.sim.erasures import Erasures
 from chaos.sim.event_loop import Runs, SimulatedLoop, immediately
-from chaos.sim.feed_consumer import Following
+from chaos.sim.feed_consumer import FeedConsumer
 from chaos.sim.gateway import Stream
 from chaos.sim.injector import Injector
 from chaos.sim.large.fleet import Fleet
 from chaos.sim.late_deployment import LateDeployment
-from chaos.sim.late_duplicates import LateItems
-from chaos.sim.late_retries import LateRepeats
+from chaos.sim.late_duplicates import LateDuplicates
+from chaos.sim.late_retries import LateRetries
 from chaos.sim.network import Network
 from chaos.sim.node import WALL_EPOCH_MS, SimulatedNode
 from chaos.sim.observer import Observer, by_event
@@ -96,7 +96,7 @@ from chaos.sim.older_code import OlderCode, as_of_0_2
 from chaos.sim.operator import Operator
 from chaos.sim.operator_edits import OperatorEdits
 from chaos.sim.overload import Overload
-from chaos.sim.payment_workers import Cashiers
+from chaos.sim.payment_workers import PaymentWorkers
 from chaos.sim.payments import Payments
 from chaos.sim.placement import PlacementEvents
 from chaos.sim.randomness import Streams
@@ -105,12 +105,12 @@ from chaos.sim.routers import RouterTier
 from chaos.sim.scenario import Scenario, node_names
 from chaos.sim.space_settings import SpaceSettings
 from chaos.sim.splits import Splits
-from chaos.sim.store import Archiving
+from chaos.sim.store import SimulatedArchiveIo
 from chaos.sim.thaws import Thaws
-from chaos.sim.uploading import Uploading
-from chaos.sim.watch_churn import Impatience
+from chaos.sim.uploading import UploadWorkload
+from chaos.sim.watch_churn import WatchChurn
 from chaos.sim.watchers import Watchers
-from chaos.sim.workload import Work
+from chaos.sim.workload import ScheduledOperation
 from cluster import examples
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.loader import BundleLoader
@@ -218,8 +218,8 @@ class World:
             change_ring_bytes=limits.change_ring_bytes,
             senders_max=SENDERS_MAX,
         )
-        self.authored = Authored(self)
-        self.answers = Answers(self)
+        self.authored = AuthoredTestDriver(self)
+        self.answers = ResponseChecker(self)
         self.listings = Listings(self)
         self.watches = Watches(self, self.answers)
         self.consensus = Consensus(self)
@@ -236,27 +236,27 @@ class World:
         self.alarms = Alarms(self)
         self.flows = Flows(self)
         self.secrets = Secrets(self)
-        self.own_writes = OwnWrites(self)
+        self.own_writes = ReadYourWritesChecker(self)
         self.full_disks = FullDisks(self)
         self.traces = Traces(self)
         self.presence = Presence(self)
-        self.hanging = Hanging(self)
+        self.hanging = GatewayFailoverChecker(self)
         self.connections = Connections(self)
         self.links = Links(self)
         self.sends = Sends(self)
         self.tallies = Tallies(self)
         self.aggregates = Aggregates(self)
-        self.live_pages = LivePages(self)
+        self.live_pages = LiveQueryChecker(self)
         self.access = Access(self)
         self.balances = Balances(self)
         self.archive = Archive(self)
-        self.trust = Trust(self)
+        self.trust = SecretRotationChecker(self)
         self.old_disks: dict[NodeId, tuple[Disk, int]] = {}
         """Each node's disk and shard count when the faults ended, if one node will later be recovered from that state."""
-        self.shelving = Shelving(self)
+        self.shelving = OffloadChecker(self)
         self.erased = Erased(self)
         self.tombstones_kept_ms: float = TOMBSTONES_KEPT_MS
-        self.known_clocks = KnownClocks(self)
+        self.known_clocks = ClockOffsetChecker(self)
         self.files = Files(self)
         self.kiosks = Kiosks(self)
         self.fresh_instances = FreshInstances(self, wasm_residue.begin(scenario.work))
@@ -277,26 +277,26 @@ class World:
         self.late_deployment = LateDeployment(self)
         self.older_code = OlderCode(self, SPACES["counter"])
         self.access_changes = AccessChanges(self)
-        self.late_repeats = LateRepeats(self)
-        self.late_items = LateItems(self)
-        self.following = Following(self)
+        self.late_repeats = LateRetries(self)
+        self.late_items = LateDuplicates(self)
+        self.following = FeedConsumer(self)
         scores = SPACES["score"]
         self.watchers = Watchers(self, scores if scenario.newest_code_ms is None else as_of_0_2(scores))
         self.operator_edits = OperatorEdits(self)
         self.erasures = Erasures(self)
-        self.uploading = Uploading(self)
+        self.uploading = UploadWorkload(self)
         self.thaws = Thaws(self)
         self.transfers = transfers.Transfers(self)
         self.payments = Payments(self)
-        self.cashiers = Cashiers(self)
+        self.cashiers = PaymentWorkers(self)
         self.overload = Overload(self)
         self.space_settings = SpaceSettings(self)
         self.placement = PlacementEvents(self)
-        self.story = StoryRunner(self)
+        self.story = MembershipRunner(self)
         self.fleet = Fleet(self)
         self.splits = Splits(self)
         self.crowd = Crowd(self)
-        self.archiving = Archiving(self)
+        self.archiving = SimulatedArchiveIo(self)
         self.sites = Sites(*[self.streams.named(name) for name in ("sites/armed", "sites/odd", "sites")])
         if not scenario.sites:
             self.sites.disarm()
@@ -329,7 +329,7 @@ class World:
             self.commands,
             self.replicas,
             self.deletions,
-            Kept(self),
+            HistoryDurabilityChecker(self),
             self.answers,
             self.own_writes,
             self.full_disks,
@@ -345,7 +345,7 @@ class World:
             self.access_changes,
             self.late_repeats,
             self.late_items,
-            Impatience(self),
+            WatchChurn(self),
             self.placement,
             self.alarms,
             self.kiosks,
@@ -378,8 +378,8 @@ class World:
             self.known_clocks,
             self.flows,
             OldHistory(self),
-            Newcomers(self),
-            Copies(self),
+            NewSessionChecker(self),
+            ReplicaCountChecker(self),
             FailureDomains(self),
             ShardGrowth(self),
             self.fleet,
@@ -582,7 +582,7 @@ class World:
     def opened(self, stream: Stream) -> None:
         self._streams_open.append(stream)
 
-    def _work(self, work: Work) -> None:
+    def _work(self, work: ScheduledOperation) -> None:
         client = self.clients[work.client]
         if not work.unary:
             client.perform(work)
@@ -623,7 +623,7 @@ class World:
         operation = Operation(0, kind, "system", "cluster", str(Principal("operator", "moot")), channel, payload)
         UnaryCall(self, self.streams.named("operator"), operation, on_reply).start()
 
-    def begin(self, client: str, work: Work) -> Call:
+    def begin(self, client: str, work: ScheduledOperation) -> Call:
         name = (work.space, work.key)
         call = self.history.begin(
             client,
@@ -673,9 +673,9 @@ class World:
         shard_of = self.splits.shard_map.shard_of
         return [name for name in self._documents if shard_of(*name) == shard]
 
-    def final_places(self) -> dict[Name, Place]:
+    def final_places(self) -> dict[Name, Revision]:
         """The position of every document, at the leader of its shard."""
-        places: dict[Name, Place] = {}
+        places: dict[Name, Revision] = {}
         for node in self.running():
             for shard, replica in node.core.replicas.items():
                 if replica.serves:

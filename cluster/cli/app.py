@@ -12,7 +12,7 @@ import typer
 
 import cluster
 from cluster.cli import standard_streams
-from cluster.cli.lazy import Group, Listed, lazily
+from cluster.cli.lazy import Group, LazyCommand, lazily
 from cluster.cli.output import out
 from cluster.cli.target_options import Authority, ContextName, NodeAddresses, NodeData, Target, TokenCommand, choose
 
@@ -23,17 +23,17 @@ EPILOG = (
 )
 
 LOCAL: Final = "Local cluster"
-COMMANDS: Final[dict[str, Listed | Group]] = {
-    "demo": Listed(
+COMMANDS: Final[dict[str, LazyCommand | Group]] = {
+    "demo": LazyCommand(
         "local.demo", "Start here", "Start a cluster, kill leaders while a client writes, and verify that no write is lost."
     ),
-    "play": Listed(
+    "play": LazyCommand(
         "local.play", "Start here", "Run a multi-user browser demo (chat, editor, cards) in which you can kill the leader."
     ),
-    "new": Listed("project.new", "Documents", "Create a project with a working document type."),
-    "dev": Listed("project.dev", "Documents", "Run a document type in a local development server with live reload."),
-    "deploy": Listed("project.deploy", "Documents", "Build a project, and deploy its documents and pages."),
-    "testkit": Listed(
+    "new": LazyCommand("project.new", "Documents", "Create a project with a working document type."),
+    "dev": LazyCommand("project.dev", "Documents", "Run a document type in a local development server with live reload."),
+    "deploy": LazyCommand("project.deploy", "Documents", "Build a project, and deploy its documents and pages."),
+    "testkit": LazyCommand(
         "project.testkit", "Documents", "Run the simulator as a backend for document tests written in other languages."
     ),
     "wasm": Group(
@@ -63,7 +63,7 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
             "space.delete": "delete",
         },
     ),
-    "worker": Listed("project.worker", "Documents", "Run a project's worker functions, which answer asks from documents."),
+    "worker": LazyCommand("project.worker", "Documents", "Run a project's worker functions, which answer asks from documents."),
     "doc": Group(
         "Documents",
         "Create, update, read, watch, inspect and repair documents.",
@@ -80,28 +80,30 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
             "doc.answer": "answer",
         },
     ),
-    "up": Listed("local.commands", LOCAL, "Start a local cluster and deploy the example document types."),
-    "down": Listed("local.commands", LOCAL, "Stop all nodes of the local cluster."),
-    "kill": Listed("local.commands", LOCAL, "Kill a node (SIGKILL) to simulate a crash."),
-    "pause": Listed(
+    "up": LazyCommand("local.commands", LOCAL, "Start a local cluster and deploy the example document types."),
+    "down": LazyCommand("local.commands", LOCAL, "Stop all nodes of the local cluster."),
+    "kill": LazyCommand("local.commands", LOCAL, "Kill a node (SIGKILL) to simulate a crash."),
+    "pause": LazyCommand(
         "local.commands",
         LOCAL,
         "Pause a node (SIGSTOP) to simulate a hang: its connections stay open, but it does not respond.",
     ),
-    "restart": Listed("local.commands", LOCAL, "Restart a running node, start a stopped node, or resume a paused node."),
-    "status": Listed(
+    "restart": LazyCommand("local.commands", LOCAL, "Restart a running node, start a stopped node, or resume a paused node."),
+    "status": LazyCommand(
         "status.commands", "Any cluster", "Show the health of a cluster, with a suggested action for each problem."
     ),
-    "top": Listed("status.top", "Any cluster", "Show the current load by node, shard, document, user, handler and worker."),
-    "dashboard": Listed(
+    "top": LazyCommand(
+        "status.top", "Any cluster", "Show the current load by node, shard, document, user, handler and worker."
+    ),
+    "dashboard": LazyCommand(
         "status.dashboard", "Any cluster", "Serve a web dashboard of a cluster's problems, nodes, shards, rates and documents."
     ),
-    "nodes": Listed(
+    "nodes": LazyCommand(
         "status.commands",
         "Any cluster",
         "List the nodes with their state, address, leader and replica counts, versions and labels.",
     ),
-    "where": Listed(
+    "where": LazyCommand(
         "status.commands", "Any cluster", "Show the shard, leader and replicas of a document, whether or not it exists."
     ),
     "shards": Group(

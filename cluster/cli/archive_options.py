@@ -46,7 +46,7 @@ class _Store(ObjectStore):
         )
 
 
-class ArchivePlace:
+class ArchiveLocation:
     """An object store or directory that holds the archives of one or more clusters.
 
     store: the location, as given on the command line.

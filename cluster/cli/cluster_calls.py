@@ -24,7 +24,7 @@ from cluster.ids import DocumentId
 from cluster.node.transport.dialling import dial
 from cluster.tools.local.connections import NamedCluster, checked_principal
 from cluster.tools.local.local_cluster import AddressTaken, forget_removed
-from cluster.tools.rpc.calls import REFUSALS, Place, ask_all, ask_one
+from cluster.tools.rpc.calls import REFUSALS, NodeRoute, ask_all, ask_one
 
 OPEN_TIMEOUT_MS: Final = 2_000
 CHANGE_TIMEOUT_S: Final = 20.0
@@ -32,7 +32,7 @@ CHANGE_TIMEOUT_S: Final = 20.0
 
 T = TypeVar("T")
 
-Who = Annotated[
+AsPrincipal = Annotated[
     str,
     typer.Option(
         "--as",
@@ -63,7 +63,7 @@ class Cluster(Target):
         return way_to(self)
 
     @property
-    def places(self) -> list[Place]:
+    def places(self) -> list[NodeRoute]:
         """The nodes to try, in order."""
         return self.way.places
 
@@ -185,7 +185,7 @@ async def _refusal(address: str) -> str:
     return ""
 
 
-async def ask_first(places: Sequence[Place], method: str, *, but_not: str = "", **fields: Any) -> Any:
+async def ask_first(places: Sequence[NodeRoute], method: str, *, but_not: str = "", **fields: Any) -> Any:
     """Call the first reachable node other than `but_not`, and return its response.
 
     No session is opened, so the call can safely invalidate its own token. Raises Unreachable or the node's own error.

@@ -5,7 +5,7 @@ node start` must not import modules that only `moot doc replay` needs.
 
 A command is implemented by the function of the same name: `restore-fields` by `restore_fields`. If the module needs that name
 for something else, the function has a trailing underscore, as in `list_`. Help and shell completion import a command's module
-to list it, unless the group declares its summary (`Listed`, `Group`).
+to list it, unless the group declares its summary (`LazyCommand`, `Group`).
 
 Invariant: the commands of a group and their order do not depend on what has been imported.
 """
@@ -24,7 +24,7 @@ from typer.main import get_group
 PACKAGE: Final = "cluster.cli"
 
 
-class Listed(NamedTuple):
+class LazyCommand(NamedTuple):
     """The declaration of a CLI command, which lets `--help` list the command without importing the command's module.
 
     summary: the first paragraph of the command's help.
@@ -52,14 +52,14 @@ class Group(NamedTuple):
     groups: Mapping[str, Group] = MappingProxyType({})
 
 
-Places = Mapping[str, str | Listed | Group]
+CommandTable = Mapping[str, str | LazyCommand | Group]
 """The declaration of each command. A string is the name of a module in this package."""
 
 
 class _Commands(Mapping[str, Any]):
     """A mapping from names to the commands of a group, which imports each command on first use."""
 
-    def __init__(self, places: Places) -> None:
+    def __init__(self, places: CommandTable) -> None:
         self._places = places
         self._loaded: dict[str, Any] = {}
 
@@ -78,7 +78,7 @@ class _Commands(Mapping[str, Any]):
             if isinstance(place, Group):
                 part.add_typer(_group(place), name=name)
             else:
-                part.command(name)(_function(place.module if isinstance(place, Listed) else place, name))
+                part.command(name)(_function(place.module if isinstance(place, LazyCommand) else place, name))
             self._loaded[name] = get_group(part).commands[name]
         return self._loaded[name]
 
@@ -98,10 +98,10 @@ def _function(module: str, command: str) -> Any:
     return getattr(found, f"{name}_", None) or getattr(found, name)
 
 
-class _Unopened(TyperCommand):
+class _PlaceholderCommand(TyperCommand):
     """A placeholder for a CLI command whose module has not been imported yet."""
 
-    def __init__(self, name: str, listed: Listed | Group, commands: Mapping[str, Any]) -> None:
+    def __init__(self, name: str, listed: LazyCommand | Group, commands: Mapping[str, Any]) -> None:
         super().__init__(name, help=listed.summary, rich_help_panel=listed.panel or None)
         self._commands = commands
 
@@ -110,7 +110,7 @@ class _Unopened(TyperCommand):
         return self._commands[str(self.name)].make_context(info_name, args, parent, **extra)
 
 
-def lazily(places: Places, other_names: Mapping[str, str] = MappingProxyType({})) -> type[TyperGroup]:
+def lazily(places: CommandTable, other_names: Mapping[str, str] = MappingProxyType({})) -> type[TyperGroup]:
     """Return a group class with these commands, for `typer.Typer(cls=...)`.
 
     other_names: aliases for commands or subcommands. The help does not list them.
@@ -132,8 +132,8 @@ def lazily(places: Places, other_names: Mapping[str, str] = MappingProxyType({})
                 for word in other_names[cmd_name].split():
                     found = found.commands[word]
                 return found
-            if isinstance(place := places.get(cmd_name), Listed | Group):
-                return _Unopened(cmd_name, place, self.commands)
+            if isinstance(place := places.get(cmd_name), LazyCommand | Group):
+                return _PlaceholderCommand(cmd_name, place, self.commands)
             return self.commands.get(cmd_name)
 
     return LazyGroup

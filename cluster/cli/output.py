@@ -32,7 +32,7 @@ from rich.json import JSON
 from rich.segment import Segment
 from rich.text import Text
 
-from cluster.cli.tables import Rows, visible
+from cluster.cli.tables import AdaptiveTable, visible
 from cluster.cli.target_options import keyword, targeted
 from cluster.errors import (
     Applied,
@@ -56,7 +56,7 @@ LINES_S: Final = 10.0
 """The interval between progress lines when there is no terminal."""
 
 
-class _Form:
+class _OutputFormat:
     """The output format of the running command. It is global because a process runs one command at a time."""
 
     as_json = False
@@ -69,12 +69,12 @@ def in_terminal() -> bool:
 
 def wants_json() -> bool:
     """Whether the running command was given --json."""
-    return _Form.as_json
+    return _OutputFormat.as_json
 
 
 def only_text() -> None:
     """Switch to text output despite --json, for a result that has no JSON form."""
-    _Form.as_json = False
+    _OutputFormat.as_json = False
 
 
 class _Output(Console):
@@ -92,7 +92,7 @@ class _Output(Console):
         """Print, except to stdout under --json. Long tables bypass Rich's layout."""
         if wants_json() and not self.stderr:
             return
-        if len(objects) == 1 and isinstance(objects[0], Rows) and objects[0].is_long:
+        if len(objects) == 1 and isinstance(objects[0], AdaptiveTable) and objects[0].is_long:
             for lines in objects[0].lines(self.width):
                 self.file.write(visible(lines))
             return
@@ -226,7 +226,7 @@ def command(function: Command, look: str = "", *, has_json: bool = True) -> Call
 
     @functools.wraps(function)
     def run(**options: Any) -> None:
-        as_json = _Form.as_json = options.pop("as_json") if added else options.get("as_json", False)
+        as_json = _OutputFormat.as_json = options.pop("as_json") if added else options.get("as_json", False)
         try:
             code = function(**options)
         except CommandFailed as failed:
@@ -254,7 +254,7 @@ def command(function: Command, look: str = "", *, has_json: bool = True) -> Call
             _forget_unwritten(sys.stdout)
             code = told.code
         finally:
-            _Form.as_json = False
+            _OutputFormat.as_json = False
         if code:
             raise typer.Exit(int(code))
 
@@ -355,9 +355,9 @@ def note(text: str) -> None:
         err.print(text, style="dim")
 
 
-def table(*columns: str, title: str = "") -> Rows:
+def table(*columns: str, title: str = "") -> AdaptiveTable:
     """Create a borderless table. A column name starting with `>` is right-aligned, and one starting with `=` never wraps."""
-    return Rows(tuple(map(visible, columns)), visible(title))
+    return AdaptiveTable(tuple(map(visible, columns)), visible(title))
 
 
 def styled(text: str, style: str) -> Text:

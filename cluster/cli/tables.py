@@ -33,7 +33,7 @@ def visible(text: str) -> str:
     return _OBEYED.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
 
 
-class Rows:
+class AdaptiveTable:
     """A table for terminal output that adapts its layout to the available width and the number of rows.
 
     columns: the column names, as in `output.table`. The header row is omitted if all names are empty.

@@ -90,7 +90,7 @@ _OPTIONS: Final = (
 )
 
 
-class _Chosen:
+class _GlobalOptions:
     """The options that select a cluster and precede the command's name on the command line.
 
     They are global because a process runs one command at a time.
@@ -101,12 +101,12 @@ class _Chosen:
 
 def chosen() -> Target:
     """Return the cluster options that precede the command."""
-    return _Chosen.target
+    return _GlobalOptions.target
 
 
 def choose(target: Target) -> None:
     """Record the cluster options that precede the command."""
-    _Chosen.target = target
+    _GlobalOptions.target = target
 
 
 def targeted(function: Callable[..., None]) -> Callable[..., None]:

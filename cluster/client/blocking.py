@@ -31,7 +31,7 @@ InnerT = TypeVar("InnerT")
 StepT = TypeVar("StepT")
 
 
-class Background:
+class BackgroundLoop:
     """An asyncio event loop on a background thread, which runs all synchronous clients of a process."""
 
     def __init__(self) -> None:
@@ -124,7 +124,7 @@ class _Process:
     lock: guards the creation of the loop.
     """
 
-    background: Background | None = None
+    background: BackgroundLoop | None = None
     lock = threading.Lock()
 
 
@@ -144,21 +144,21 @@ if hasattr(os, "register_at_fork"):
 atexit.register(_end)
 
 
-def background() -> Background:
+def background() -> BackgroundLoop:
     """Return this process's background loop, starting it on first use."""
     with _Process.lock:
         if _Process.background is None:
-            _Process.background = Background()
+            _Process.background = BackgroundLoop()
         return _Process.background
 
 
-class Opened:
+class ClientOwner:
     """The owner of an open client.
 
     It closes the client once the application references neither the client nor any object obtained from the client.
     """
 
-    def __init__(self, background: Background, opening: AbstractAsyncContextManager[Any], client: object) -> None:
+    def __init__(self, background: BackgroundLoop, opening: AbstractAsyncContextManager[Any], client: object) -> None:
         self.background = background
         self.client = client
         self._opening = opening
@@ -169,11 +169,11 @@ class Opened:
         self.background.wait(self.background.leave(self._opening))
 
 
-def opened(opening: AbstractAsyncContextManager[T]) -> tuple[T, Opened]:
+def opened(opening: AbstractAsyncContextManager[T]) -> tuple[T, ClientOwner]:
     """Open an asyncio client on the background loop."""
     own = background()
     client = own.wait(own.enter(opening))
-    return client, Opened(own, opening, client)
+    return client, ClientOwner(own, opening, client)
 
 
 class Blocking(Generic[InnerT]):
@@ -184,7 +184,7 @@ class Blocking(Generic[InnerT]):
 
     __slots__ = ("__weakref__", "_inner", "_opened")
 
-    def __init__(self, inner: InnerT, opened: Opened) -> None:
+    def __init__(self, inner: InnerT, opened: ClientOwner) -> None:
         self._inner = inner
         self._opened = opened
 
@@ -269,7 +269,7 @@ class BlockingSteps(BlockingContext[InnerT], Generic[InnerT, StepT]):
 
     __slots__ = ()
 
-    def __init__(self, inner: InnerT, opened: Opened) -> None:
+    def __init__(self, inner: InnerT, opened: ClientOwner) -> None:
         super().__init__(inner, opened)
 
         async def close() -> None:

@@ -36,13 +36,13 @@ from cluster.client.connection.channel import generation
 from cluster.client.connection.driver import Connection
 from cluster.client.connection.handshake import HandshakeFailed, plain_fallback
 from cluster.client.connection.loop_affinity import check_answer
-from cluster.client.connection.users import UserConnection, Users
+from cluster.client.connection.users import UserConnection, UserSessions
 from cluster.client.contexts import Contexts
 from cluster.client.credentials import Credentials, Metadata, Token, credentials_of
 from cluster.client.editor import TextEditor
 from cluster.client.failures import NO_REFUSALS, error_of, error_of_rpc, is_inconclusive
 from cluster.client.local_text import Splice
-from cluster.client.tally_coalescing import Additions
+from cluster.client.tally_coalescing import TallyCoalescer
 from cluster.client.uploads import opened, type_of, uploaded
 from cluster.client.watch import Watch
 from cluster.documents import sent_values
@@ -85,7 +85,7 @@ Payload = Mapping[str, Any] | bytes | None
 """The parameters for a handler: a mapping, an encoded JSON object, or None for no parameters."""
 
 ResponseT = TypeVar("ResponseT", bound=Message)
-_Written = wire.CreateResponse | wire.SendResponse | wire.AnswerResponse | wire.RefuseResponse
+_WriteResponse = wire.CreateResponse | wire.SendResponse | wire.AnswerResponse | wire.RefuseResponse
 
 _CREATE: Final = Kind.CREATE.value
 _SEND: Final = Kind.SEND.value
@@ -156,7 +156,7 @@ class Client:
         connection: Connection,
         call_timeout_ms: int,
         refusals: Mapping[str, type[Exception]] = NO_REFUSALS,
-        users: Users | None = None,
+        users: UserSessions | None = None,
     ) -> None:
         self._connection = connection
         self._refusals = refusals
@@ -164,7 +164,7 @@ class Client:
         self.check_use = connection.check_use
         """Raises WrongLoop or ForkedProcess if the client cannot be used from the calling context."""
         self._users = users
-        self.additions: dict[tuple[str, str, str], Additions[PendingAnswer]] = connection.additions
+        self.additions: dict[tuple[str, str, str], TallyCoalescer[PendingAnswer]] = connection.additions
         """The increment coalescer of each tally that has pending increments."""
 
     @property
@@ -522,7 +522,7 @@ class Client:
         self,
         method: str,
         request: Message,
-        response_type: type[_Written],
+        response_type: type[_WriteResponse],
     ) -> Answer:
         """Make a call with an idempotency key, retrying an unknown outcome for as long as the key is still deduplicated."""
         loop = asyncio.get_running_loop()
@@ -581,7 +581,7 @@ class Client:
         intent = Intent(0, _SEND, document.space, document.key, channel, _body(payload), epoch=pin)
         return PendingAnswer(self._connection.submit(intent), self._check)
 
-    def begin_adding(self, document: DocumentId, tally: str) -> Additions[PendingAnswer]:
+    def begin_adding(self, document: DocumentId, tally: str) -> TallyCoalescer[PendingAnswer]:
         """Create the coalescer for a tally that has no pending increments. Raises InvalidName."""
         check_channel(tally)
         place = (document.space, document.key, tally)
@@ -593,7 +593,7 @@ class Client:
         def pending(reply: asyncio.Future[Reply]) -> PendingAnswer:
             return PendingAnswer(reply, self._check)
 
-        found = self.additions[place] = Additions(send, pending, lambda: self.additions.pop(place, None))
+        found = self.additions[place] = TallyCoalescer(send, pending, lambda: self.additions.pop(place, None))
         return found
 
     def _check(self, reply: Reply) -> Reply:
@@ -792,7 +792,7 @@ class connect:
         self._refusals = {author.__name__: author for author in refusals}
         self._clock_ms = clock_ms or _unix_time_ms
         self._connection: Connection | None = None
-        self._users: Users | None = None
+        self._users: UserSessions | None = None
         if not in_order:  # spread clients that share an address list across the gateways
             self._addresses = tuple(random.Random().sample(self._addresses, len(self._addresses)))
 
@@ -826,7 +826,7 @@ class connect:
             return UserConnection(awake, *place, own.cluster_ms, own.lines)
 
         await own.start()
-        self._users = Users(proof, session)
+        self._users = UserSessions(proof, session)
         return Client(own, self._call_timeout_ms, self._refusals, self._users)
 
     async def __aexit__(

@@ -100,7 +100,7 @@ class Credentials:
                 raise ContextInvalid(
                     "no user was specified: pass a principal, or the user's own token with acting_as(token=...)", field="token"
                 )
-            return Delegated(self, principal)
+            return DelegatedCredentials(self, principal)
         if self._token is None and token is not None:
             if isinstance(token, str) and not principal and not self.secure and (guest := _guest_of(token)):
                 return Credentials(principal=guest)
@@ -195,7 +195,7 @@ class Credentials:
                 self._calling = None
 
 
-class Delegated(Credentials):
+class DelegatedCredentials(Credentials):
     """Credentials for acting as another user through the delegate role: the client's own token plus the user's principal."""
 
     def __init__(self, own: Credentials, user: str) -> None:

@@ -24,7 +24,7 @@ from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, overload
 
-from cluster.client.connection.loop_affinity import OwnLoop
+from cluster.client.connection.loop_affinity import LoopAffinity
 from cluster.client.local_text import LocalText, Splice
 from cluster.client.watch import Change
 from cluster.documents.state.errors import StaleEdit
@@ -146,7 +146,7 @@ class TextEditor:
         self._open()
 
     async def __aenter__(self) -> TextEditor:
-        self._own_loop = OwnLoop()
+        self._own_loop = LoopAffinity()
         self._tasks = [asyncio.create_task(self._guard(self._follow())), asyncio.create_task(self._guard(self._send()))]
         try:
             while self._local is None and self._failure is None:

@@ -35,7 +35,7 @@ class _Sum(Generic[AnswerT]):
         self.answer = answer
 
 
-class Additions(Generic[AnswerT]):
+class TallyCoalescer(Generic[AnswerT]):
     """A coalescer for the pending increments to one tally of one document.
 
     send: sends a sum to the document.

@@ -51,7 +51,7 @@ class Change:
         return f"Change(position={self.position}, patch={self.patch!r})"
 
 
-class Arrivals:
+class DeltaBuffer:
     """The buffer of deltas and errors that a watch has received but not yet consumed.
 
     The connection holds a reference to this buffer but none to the watch, so that an abandoned watch can be garbage-collected.
@@ -115,7 +115,7 @@ class Watch:
         self._consumed = consumed
         self._asked = asked
         self._version = 0
-        self.arrivals = Arrivals()
+        self.arrivals = DeltaBuffer()
         """The buffer that the connection fills."""
         self.view: Any = None
         """The view after the last consumed change. None if the watch was opened with `resume_after` and you have not assigned

@@ -28,7 +28,7 @@ from cluster.client.client import Client
 from cluster.client.failures import is_inconclusive
 from cluster.errors import Applied, AskClosed, ClusterError, OutcomeUnknown
 from cluster.foundation.session.forgotten_keys import KEPT_MS
-from cluster.workers.attempts import Question, attempt
+from cluster.workers.attempts import DispatchedAsk, attempt
 from cluster.workers.delivery import CLOSED, Verdict, verdict_of
 from cluster.workers.functions import Ask, Function
 from cluster.workers.ledger import Ledger
@@ -46,7 +46,7 @@ def _unix_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
-class Working:
+class WorkerPool:
     """A worker pool that runs functions for asks with bounded concurrency.
 
     told: called with a message for each failure.
@@ -113,7 +113,7 @@ class Working:
 class _TaskBackend:
     """The `TaskBackend` that leases and answers one principal's asks in one space through a client."""
 
-    def __init__(self, working: Working, client: Client, space: str, functions: Sequence[Function[..., Any]]) -> None:
+    def __init__(self, working: WorkerPool, client: Client, space: str, functions: Sequence[Function[..., Any]]) -> None:
         self._working = working
         self._client = client
         self._space = space
@@ -150,7 +150,7 @@ class _TaskBackend:
                     self.give_back(ask, timedelta())
                     return
                 with traces.continued(leased.traceparent, space=self._space, handler=leased.handler):
-                    await attempt(self._functions, Question(ask, leased.request, leased.age), self)
+                    await attempt(self._functions, DispatchedAsk(ask, leased.request, leased.age), self)
         finally:
             self.ledger.release(ask)
 

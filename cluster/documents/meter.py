@@ -76,7 +76,7 @@ class Fault(BaseException):
     """A nondeterministic error, such as running out of memory or interpreter stack. It is converted to ApplyHalted."""
 
 
-class Stored(NamedTuple):
+class TrackedContainer(NamedTuple):
     """A list or dict that author code assigned to the state, tracked to detect later mutation of the original.
 
     value: the author's object.
@@ -90,7 +90,7 @@ class Stored(NamedTuple):
 
 
 @dataclass(slots=True, eq=False)
-class Series:
+class ExecutionGroup:
     """A group of executions of author code that share one time limit, such as the runs of a policy for every row of a table.
 
     The node's guard (a watchdog) enforces the limit.
@@ -131,7 +131,7 @@ class Meter:
     run: a sequence number of commands and reads, by which the node's guard (a watchdog) distinguishes one long run from many
     short ones.
     exhaustions: the number of runs that have exhausted their steps, from which the scheduler learns of failed reads.
-    series: the group of executions with a shared time limit (`Series`) that the running code belongs to, if any.
+    series: the group of executions with a shared time limit (`ExecutionGroup`) that the running code belongs to, if any.
     patience: a multiplier for the limits that the guard applies to the next command or read. 0 disables the guard.
     """
 
@@ -155,12 +155,12 @@ class Meter:
     printable_left: int = 0
     on_print: Callable[[str], None] | None = None
     emitted: list[Any] = field(default_factory=list)
-    stored: dict[int, Stored] = field(default_factory=dict)
+    stored: dict[int, TrackedContainer] = field(default_factory=dict)
     sends: bool = False
     kept: dict[tuple[int, Any], tuple[Any, Any]] = field(default_factory=dict)
     run: int = 0
     exhaustions: int = 0
-    series: Series | None = None
+    series: ExecutionGroup | None = None
     patience: float = 1.0
 
     @property

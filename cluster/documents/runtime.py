@@ -26,7 +26,7 @@ from cluster.ids import DocumentId, Principal
 
 if TYPE_CHECKING:
     from cluster.documents.state import StateType
-    from cluster.documents.views.indexes import Reach
+    from cluster.documents.views.indexes import AffectedRange
 
 VIEW_BYTES_MAX = 64 * 1024 * 1024 - 1024
 """The maximum size of one viewer's view as JSON: what a frame between nodes or to a client carries, less its envelope."""
@@ -69,7 +69,7 @@ LINK_CHANNEL = "-link"
 DELIVER_CHANNEL = "-deliver"
 """Delivers an outbox item from another document, or its cancellation. The payload is a `Delivery` (see handlers/outbox.py)."""
 SENT_CHANNEL = "-sent"
-"""Reports the result of an item that this document sent. The payload is a `Conclusion` (see handlers/outbox.py)."""
+"""Reports the result of an item that this document sent. The payload is a `DeliveryResult` (see handlers/outbox.py)."""
 REPAIR_CHANNEL = "-repair"
 """Applies an operator's repair.
 
@@ -295,7 +295,7 @@ class Verdict:
 
 
 @dataclass(slots=True, frozen=True)
-class Due:
+class ScheduledCommand:
     """A command that is scheduled to run at `due_ms`, in Unix milliseconds."""
 
     channel: str
@@ -442,7 +442,7 @@ class Links(Protocol):
         ...
 
 
-class Merged(Protocol):
+class MergedResult(Protocol):
     """A query result that is merged from the partial results of all shards."""
 
     def absorb(self, part: bytes) -> None:
@@ -454,7 +454,7 @@ class Merged(Protocol):
         ...
 
 
-class Followed(Merged, Protocol):
+class LiveResult(MergedResult, Protocol):
     """The result of a live query. It is rebuilt whenever the partial result of one shard changes."""
 
     def read(self, part: bytes) -> Any:
@@ -470,7 +470,7 @@ class Followed(Merged, Protocol):
         ...
 
 
-class Total(Followed, Protocol):
+class Total(LiveResult, Protocol):
     """The value of an aggregate over a set of documents.
 
     Its result has three keys. `documents` is the number of documents included. `left_out` is the number of documents that were
@@ -503,17 +503,17 @@ class Total(Followed, Protocol):
     def page(self, index: str, asked: bytes, who: str) -> bytes:
         """Return a page of one of the aggregate's indexes, to pass to `MergedPage.absorb`. Raises InvalidRequest or TooLarge.
 
-        asked: the page query, as passed to `Aggregated.page`.
+        asked: the page query, as passed to `DeclaredAggregate.page`.
         who: the caller, if the page is personal.
         """
         ...
 
-    def reach(self, index: str, asked: bytes, who: str) -> Reach:
+    def reach(self, index: str, asked: bytes, who: str) -> AffectedRange:
         """Return the range of rows whose change (see `replace`) may affect that page. Raises the same errors as `page`."""
         ...
 
 
-class MergedPage(Followed, Protocol):
+class MergedPage(LiveResult, Protocol):
     """A page of an aggregate's index, merged from the pages of all shards.
 
     Its result has the `rows`, and a cursor `next` to pass as `after` in the query for the next page.
@@ -524,7 +524,7 @@ class MergedPage(Followed, Protocol):
     personal: bool
 
 
-class Aggregated(Protocol):
+class DeclaredAggregate(Protocol):
     """An aggregate that a program declares over its documents."""
 
     def admits(self, who: Principal) -> Verdict:
@@ -607,7 +607,7 @@ class Pending(Protocol):
         """Return the ask with this ID if it is open."""
         ...
 
-    def due(self, now_ms: int, limit: int) -> list[Due]:
+    def due(self, now_ms: int, limit: int) -> list[ScheduledCommand]:
         """Return up to `limit` commands that are due at `now_ms`, earliest first."""
         ...
 
@@ -974,7 +974,7 @@ class Program(Protocol):
         ...
 
     @property
-    def aggregates(self) -> Mapping[str, Aggregated]:
+    def aggregates(self) -> Mapping[str, DeclaredAggregate]:
         """The program's aggregates, by name."""
         ...
 

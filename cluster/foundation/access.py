@@ -167,7 +167,7 @@ class Invitation(Struct, frozen=True, array_like=True):
         return self.used_by == directory if self.used_by else self.expires_ms > now_ms
 
 
-class Change(Struct, frozen=True, array_like=True):
+class AccessChange(Struct, frozen=True, array_like=True):
     """An entry in the audit log of access control changes.
 
     at_ms: the time of the change, in Unix milliseconds.
@@ -179,7 +179,7 @@ class Change(Struct, frozen=True, array_like=True):
     reason: str = ""
 
 
-class SecretsInForce(Struct, frozen=True, array_like=True):
+class CurrentSecrets(Struct, frozen=True, array_like=True):
     """Metadata that identifies the cluster's current secrets after a rotation.
 
     The secrets themselves are never stored in the cluster metadata; nodes send them directly to each other.
@@ -206,9 +206,9 @@ class Access(Struct, frozen=True, array_like=True):
     authorities: tuple[Authority, ...] = ()
     grants: tuple[Grant, ...] = ()
     invitations: tuple[Invitation, ...] = ()
-    changes: tuple[Change, ...] = ()
+    changes: tuple[AccessChange, ...] = ()
     revocations: tuple[Revocation, ...] = ()
-    secrets: SecretsInForce = SecretsInForce()
+    secrets: CurrentSecrets = CurrentSecrets()
 
     @property
     def secure(self) -> bool:

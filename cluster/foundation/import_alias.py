@@ -24,7 +24,7 @@ pytest_plugins: Final = ("moot.pytest_plugin",)
 """This module stands in for the plugin `cluster.pytest_plugin`, because pytest rejects one module under two names."""
 
 
-class _OtherName(MetaPathFinder, Loader):
+class _AliasFinder(MetaPathFinder, Loader):
     """An import finder and loader that resolves module names under the package's alias to the real modules."""
 
     def __init__(self, other: str) -> None:
@@ -63,4 +63,4 @@ def serve_as(other: str) -> None:
     """Make the package importable under an additional name."""
     if other not in (PACKAGE, "__main__"):
         sys.modules[other] = sys.modules[PACKAGE]
-        sys.meta_path.insert(0, _OtherName(other))
+        sys.meta_path.insert(0, _AliasFinder(other))

@@ -53,7 +53,7 @@ def _within_limit(value: object) -> object:
     return shortened(str(value), WRITTEN_CHARACTERS_MAX) if isinstance(value, str | BaseException) else value
 
 
-class TextLines(logging.Formatter):
+class TextFormatter(logging.Formatter):
     """A formatter for human-readable log lines.
 
     node: a name to include in every line, or empty.
@@ -75,7 +75,7 @@ class TextLines(logging.Formatter):
         return datetime.fromtimestamp(record.created).astimezone().isoformat(timespec="milliseconds")
 
 
-class JsonLines(TextLines):
+class JsonFormatter(TextFormatter):
     """A formatter that writes each log line as a JSON object.
 
     node: the name of the node, which is included in every line.
@@ -103,7 +103,7 @@ class JsonLines(TextLines):
         return row | {"error": self.formatException(record.exc_info)} if record.exc_info else row
 
 
-class _DiscreetLines(JsonLines):
+class _RedactingFormatter(JsonFormatter):
     """A JSON log formatter that redacts anything that may contain document contents, for use in support bundles."""
 
     def row(self, record: logging.LogRecord) -> dict[str, Any]:
@@ -124,12 +124,12 @@ def _discreet(argument: object) -> object:
     return argument[:TEXT_CHARACTERS_MAX] if isinstance(argument, str) else argument
 
 
-class _Remembered(logging.Handler):
+class _RingBufferHandler(logging.Handler):
     """A log handler that keeps recent lines in one ring buffer for each level in REMEMBERED."""
 
     def __init__(self, node: str) -> None:
         super().__init__(min(REMEMBERED))
-        self.setFormatter(_DiscreetLines(node))
+        self.setFormatter(_RedactingFormatter(node))
         self._numbers = itertools.count()
         self._lines = {level: deque[tuple[int, str]](maxlen=count) for level, count in REMEMBERED.items()}
 
@@ -153,10 +153,10 @@ class _Remembered(logging.Handler):
 def begin(stream: TextIO, *, node: str, level: str, form: str, shared: bool = False) -> None:
     """Configure logging to a stream. `form` is `text` or `json`. If nodes share the stream, text lines name the node too."""
     written = logging.StreamHandler(stream)
-    written.setFormatter(JsonLines(node) if form == "json" else TextLines(node if shared else ""))
-    logging.basicConfig(handlers=[written, _Remembered(node)], level=level.upper())
+    written.setFormatter(JsonFormatter(node) if form == "json" else TextFormatter(node if shared else ""))
+    logging.basicConfig(handlers=[written, _RingBufferHandler(node)], level=level.upper())
 
 
 def remembered() -> list[str]:
     """Return the buffered log lines of this process as JSON, oldest first."""
-    return [line for handler in logging.root.handlers if isinstance(handler, _Remembered) for line in handler.lines]
+    return [line for handler in logging.root.handlers if isinstance(handler, _RingBufferHandler) for line in handler.lines]

@@ -10,11 +10,11 @@ import enum
 from typing import Final
 
 from cluster.errors import TooLarge
-from cluster.gossip.messages import MESSAGES_MAX, Hints, Load, Note, Opinion, encode_message
+from cluster.gossip.messages import MESSAGES_MAX, Hints, Load, MetadataUpdate, StateUpdate, encode_message
 from cluster.ids import NodeId
 
 
-class NewsClass(enum.IntEnum):
+class UpdateClass(enum.IntEnum):
     """The class of a gossip update. Each class has a reserved share of the space in a packet."""
 
     MEMBERSHIP = 0
@@ -22,7 +22,7 @@ class NewsClass(enum.IntEnum):
     LOAD = 2
 
 
-RESERVED_BYTES: Final = {NewsClass.MEMBERSHIP: 640, NewsClass.HINTS: 368, NewsClass.LOAD: 160}
+RESERVED_BYTES: Final = {UpdateClass.MEMBERSHIP: 640, UpdateClass.HINTS: 368, UpdateClass.LOAD: 160}
 """The reserved bytes per class in a datagram. The largest update of a class fits its share, and all shares fit with a ping."""
 MISSES_MAX: Final = 8
 """How many updates that do not fit are skipped in search of smaller ones when filling a packet."""
@@ -94,7 +94,7 @@ class BroadcastQueue:
     __slots__ = ("_queues", "_subjects")
 
     def __init__(self) -> None:
-        self._queues = {news_class: _Queue() for news_class in NewsClass}
+        self._queues = {news_class: _Queue() for news_class in UpdateClass}
         self._subjects = [queue.tier_of for queue in self._queues.values()]
         """The members with queued updates, per class.
 
@@ -104,10 +104,10 @@ class BroadcastQueue:
     def __len__(self) -> int:
         return sum(map(len, self._subjects))
 
-    def waiting(self, news_class: NewsClass) -> int:
+    def waiting(self, news_class: UpdateClass) -> int:
         return len(self._queues[news_class])
 
-    def put(self, news: Opinion | Note) -> None:
+    def put(self, news: StateUpdate | MetadataUpdate) -> None:
         """Queue an update. Raises TooLarge if it exceeds the share of its class."""
         news_class = _class_of(news)
         encoded = encode_message(news)
@@ -133,15 +133,15 @@ class BroadcastQueue:
             return []
         count_max = MESSAGES_MAX - 2  # a packet carries up to two messages of its own in addition to the updates
         taken: list[bytes] = []
-        chosen: dict[NewsClass, dict[NodeId, bytes]] = {news_class: {} for news_class in NewsClass}
+        chosen: dict[UpdateClass, dict[NodeId, bytes]] = {news_class: {} for news_class in UpdateClass}
         if without is not None:
-            chosen[NewsClass.MEMBERSHIP][without] = b""
+            chosen[UpdateClass.MEMBERSHIP][without] = b""
         for news_class, share in (
-            (NewsClass.HINTS, True),
-            (NewsClass.LOAD, True),
-            (NewsClass.MEMBERSHIP, False),
-            (NewsClass.HINTS, False),
-            (NewsClass.LOAD, False),
+            (UpdateClass.HINTS, True),
+            (UpdateClass.LOAD, True),
+            (UpdateClass.MEMBERSHIP, False),
+            (UpdateClass.HINTS, False),
+            (UpdateClass.LOAD, False),
         ):
             queue = self._queues[news_class]
             if queue:
@@ -152,7 +152,7 @@ class BroadcastQueue:
         return taken
 
 
-def _class_of(news: Opinion | Note) -> NewsClass:
+def _class_of(news: StateUpdate | MetadataUpdate) -> UpdateClass:
     if isinstance(news, Hints):
-        return NewsClass.HINTS
-    return NewsClass.LOAD if isinstance(news, Load) else NewsClass.MEMBERSHIP
+        return UpdateClass.HINTS
+    return UpdateClass.LOAD if isinstance(news, Load) else UpdateClass.MEMBERSHIP

@@ -40,8 +40,8 @@ from cluster.gossip.effects import (
     Leave,
     MemberView,
     Rejoin,
-    Remembered,
     Removed,
+    SavedMembers,
     SetAddress,
     SetHints,
     SetLoad,
@@ -52,7 +52,7 @@ from cluster.gossip.effects import (
     StreamRequested,
 )
 from cluster.gossip.health import LocalHealth
-from cluster.gossip.member import Episode, Member, OpinionCounters, PathsView, accusation
+from cluster.gossip.member import Member, PathsView, StateChange, TransitionCounters, accusation
 from cluster.gossip.members import Members
 from cluster.gossip.messages import (
     HINTS_BYTES_MAX,
@@ -69,7 +69,7 @@ from cluster.gossip.messages import (
     Packet,
     Ping,
     PingRequest,
-    Refusal,
+    RejectReason,
     State,
     Suspect,
     SyncDelta,
@@ -154,7 +154,7 @@ class Gossip:
         return self._health.score
 
     @property
-    def refusals(self) -> Counter[Refusal]:
+    def refusals(self) -> Counter[RejectReason]:
         """The number of messages rejected since startup, by reason."""
         return self._members.refusals
 
@@ -164,7 +164,7 @@ class Gossip:
         return self._members.refutations
 
     @property
-    def counters(self) -> OpinionCounters:
+    def counters(self) -> TransitionCounters:
         """The counts of member state transitions since startup."""
         return self._members.counters
 
@@ -213,7 +213,7 @@ class Gossip:
         """Return a member's state in the published view (ALIVE, DEAD or LEFT), or None if it has not been published yet."""
         return self._stability.published.get(node)
 
-    def why(self, node: NodeId) -> tuple[PathsView, tuple[Episode, ...]] | None:
+    def why(self, node: NodeId) -> tuple[PathsView, tuple[StateChange, ...]] | None:
         """Return a member's reachability and its recent state changes, oldest first, or None for an unknown node."""
         member = self._members.get(node)
         return (member.reach.view(), member.episodes) if member is not None else None
@@ -271,7 +271,7 @@ class Gossip:
             case Rejoin():
                 self._members.leaving = False
                 self._members.restate()
-            case Remembered(members):
+            case SavedMembers(members):
                 for alive in members:
                     self._members.remember(alive, now_ms)
             case Removed(nodes, members_epoch):
@@ -323,7 +323,7 @@ class Gossip:
             return packet
         if isinstance(packet, ForeignVersion):
             self._outbox.effects.foreign = packet
-            packet = Refusal.VERSION_MISMATCH
+            packet = RejectReason.VERSION_MISMATCH
         self.refusals[packet] += 1
         return None
 
@@ -354,7 +354,7 @@ class Gossip:
                 case Hints() | Load():
                     self._members.note(message)
                 case _:
-                    self.refusals[Refusal.MISDIRECTED] += 1
+                    self.refusals[RejectReason.MISDIRECTED] += 1
         if not self._members.leaving and any(map(self._is_accusation, packet.messages)):
             # Respond even to a stale accusation, because its sender has missed the refutation.
             self._outbox.send(source, self.own)
@@ -375,13 +375,13 @@ class Gossip:
         """Whether to process a packet. Packets from an old generation, a removed node or this node itself are dropped."""
         member = self._members.get(packet.sender)
         if packet.sender == self.own.node:
-            self.refusals[Refusal.FROM_SELF] += 1
+            self.refusals[RejectReason.FROM_SELF] += 1
             if packet.generation > self.own.generation:
                 self._members.superseded_by = max(self._members.superseded_by, packet.generation)
         elif self._members.is_removed(packet.sender):
-            self.refusals[Refusal.REMOVED] += 1
+            self.refusals[RejectReason.REMOVED] += 1
         elif member is not None and packet.generation < member.alive.generation:
-            self.refusals[Refusal.STALE_SENDER] += 1
+            self.refusals[RejectReason.STALE_SENDER] += 1
         else:
             return True
         return False
@@ -409,7 +409,7 @@ class Gossip:
                 wanted = delta.wanted if self.own.incarnation == incarnation else [self.own.node, *delta.wanted]
                 self._outbox.reply(stream, SyncRecords(answer(self._members, wanted, now_ms)))
             case _:
-                self.refusals[Refusal.MISDIRECTED] += 1
+                self.refusals[RejectReason.MISDIRECTED] += 1
                 self._outbox.hang_up(stream)
 
     def _on_stream_replied(self, request: int, data: bytes, now_ms: int) -> None:
@@ -429,7 +429,7 @@ class Gossip:
                 case SyncRecords(records):
                     self._merge(records, packet.sender, now_ms)
                 case _:
-                    self.refusals[Refusal.MISDIRECTED] += 1
+                    self.refusals[RejectReason.MISDIRECTED] += 1
 
     def _on_sync_reply(self, target: Endpoint, reply: SyncReply, sender: NodeId, now_ms: int) -> None:
         own = self.own

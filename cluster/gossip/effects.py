@@ -103,7 +103,7 @@ class Rejoin:
 
 
 @dataclass(frozen=True, slots=True)
-class Remembered:
+class SavedMembers:
     """The members saved by an earlier run of this node, which may include the node itself.
 
     They are probed like any other member, but are not broadcast.
@@ -160,7 +160,7 @@ Event = (
     | SetSeeds
     | Leave
     | Rejoin
-    | Remembered
+    | SavedMembers
     | Removed
     | Stalled
     | DataPath

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from cluster.gossip.effects import MemberView
-from cluster.gossip.messages import ACCUSERS_MAX, Accuser, Alive, Dead, Hints, Left, Load, Opinion, State, Suspect
+from cluster.gossip.messages import ACCUSERS_MAX, Accuser, Alive, Dead, Hints, Left, Load, State, StateUpdate, Suspect
 from cluster.gossip.suspicion import Suspicion
 from cluster.ids import NodeId
 
@@ -28,7 +28,7 @@ class Transition(enum.StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Episode:
+class StateChange:
     """A recorded change in a member's state, which shows operators which nodes accused the member and why.
 
     at_ms: the time on this node's clock.
@@ -45,7 +45,7 @@ class Episode:
     incarnation: int
 
 
-def extended(episodes: tuple[Episode, ...], episode: Episode) -> tuple[Episode, ...]:
+def extended(episodes: tuple[StateChange, ...], episode: StateChange) -> tuple[StateChange, ...]:
     return (*episodes[1 - EPISODES_MAX :], episode)
 
 
@@ -64,7 +64,7 @@ class PathsView:
     rtt_ms: float | None
 
 
-class Reach:
+class Reachability:
     """The reachability of a member's process over three paths: datagrams, gossip streams and the Raft connections.
 
     The paths can fail independently, and one working path keeps the member alive. The round-trip time is estimated as in TCP
@@ -116,8 +116,8 @@ class Member:
     suspicion: Suspicion | None = None
     hints: Hints | None = None
     load: Load | None = None
-    reach: Reach = field(default_factory=Reach)
-    episodes: tuple[Episode, ...] = ()
+    reach: Reachability = field(default_factory=Reachability)
+    episodes: tuple[StateChange, ...] = ()
     taught: bool = True
     place: int = -1
 
@@ -146,7 +146,7 @@ class Member:
 
 
 @dataclass(slots=True)
-class OpinionCounters:
+class TransitionCounters:
     """The counts of member state transitions that this node has observed since startup.
 
     returned: the number of times that a member was declared dead although its process was alive.
@@ -160,7 +160,7 @@ class OpinionCounters:
     """The total duration of all refuted suspicions."""
 
 
-def accusation(member: Member) -> Opinion:
+def accusation(member: Member) -> StateUpdate:
     """Return the message that tells a member how this node sees it, so that it can refute that or learn of a newer process."""
     if member.state is State.SUSPECT:
         return Suspect(*identity_of(member.alive), member.held_accusers)

@@ -1,4 +1,4 @@
-"""The member table, and the precedence rules for membership updates (`Opinion`).
+"""The member table, and the precedence rules for membership updates (`StateUpdate`).
 
 An identity is (node ID, boot generation, incarnation). A higher generation is a newer process, and supersedes all updates about
 older ones. Within a generation, only the member itself increments its incarnation, to refute an accusation. At equal
@@ -30,7 +30,16 @@ from cluster.gossip.config import MEMBERS_MAX, REMOVED_MAX, GossipConfig, Profil
 from cluster.gossip.effects import MemberChange
 from cluster.gossip.health import LocalHealth
 from cluster.gossip.indexes import BucketHashes, Population, hash_of
-from cluster.gossip.member import Episode, Member, OpinionCounters, Reach, Transition, extended, identity_of, raised
+from cluster.gossip.member import (
+    Member,
+    Reachability,
+    StateChange,
+    Transition,
+    TransitionCounters,
+    extended,
+    identity_of,
+    raised,
+)
 from cluster.gossip.messages import (
     INCARNATION_MAX,
     Accuser,
@@ -40,11 +49,11 @@ from cluster.gossip.messages import (
     Hints,
     Left,
     Load,
-    Note,
-    Opinion,
+    MetadataUpdate,
     Path,
-    Refusal,
+    RejectReason,
     State,
+    StateUpdate,
     Suspect,
     SyncRecord,
     Tags,
@@ -72,9 +81,9 @@ class Members:
         self.leaving = False
         self.superseded_by = 0
         self.changes: list[MemberChange] = []
-        self.refusals: Counter[Refusal] = Counter()
+        self.refusals: Counter[RejectReason] = Counter()
         self.refutations = 0
-        self.counters = OpinionCounters()
+        self.counters = TransitionCounters()
         self.teller = own.node
         self.profile = Profile()
         self.hashes = BucketHashes()
@@ -164,7 +173,7 @@ class Members:
         if generation != own.generation or incarnation < own.incarnation or self.leaving:
             return
         if incarnation - own.incarnation > INCARNATION_JUMP_MAX:
-            self.refusals[Refusal.IMPLAUSIBLE_INCARNATION] += 1
+            self.refusals[RejectReason.IMPLAUSIBLE_INCARNATION] += 1
             return
         self._say(Alive(own.node, own.generation, incarnation + 1, own.address, own.tags))
         self.refutations += 1
@@ -172,10 +181,10 @@ class Members:
 
     # Updates about other members
 
-    def hear(self, opinion: Opinion, now_ms: int) -> None:
+    def hear(self, opinion: StateUpdate, now_ms: int) -> None:
         """Apply a membership update according to this module's precedence rules."""
         if opinion.node in self._removed:
-            self.refusals[Refusal.REMOVED] += 1
+            self.refusals[RejectReason.REMOVED] += 1
         elif opinion.node == self.own.node:
             if not isinstance(opinion, Alive) or opinion.identity > self.own.identity:
                 self._accused(opinion.generation, opinion.incarnation)
@@ -184,7 +193,7 @@ class Members:
         else:
             self._hear_against(opinion, now_ms)
 
-    def note(self, note: Note, *, news: bool = True) -> None:
+    def note(self, note: MetadataUpdate, *, news: bool = True) -> None:
         """Store a member's hints or load if they are newer and belong to its current generation."""
         member = self._members.get(note.node)
         if member is None or note.generation != member.alive.generation:
@@ -222,7 +231,7 @@ class Members:
             self._record(member, Transition.RETURNED, now_ms, alive)
             self.counters.returned += before is State.DEAD
         if restarted or alive.address != member.alive.address:
-            member.reach = Reach()
+            member.reach = Reachability()
         self._become(member, alive, State.ALIVE, now_ms)
         self._news.put(alive)
         if restarted or changed or before is not State.ALIVE:
@@ -431,10 +440,10 @@ class Members:
 
     def _insert(self, member: Member, *, news: bool = True) -> None:
         if member.alive.incarnation > INCARNATION_JUMP_MAX:
-            self.refusals[Refusal.IMPLAUSIBLE_INCARNATION] += 1
+            self.refusals[RejectReason.IMPLAUSIBLE_INCARNATION] += 1
             return
         if len(self._members) >= MEMBERS_MAX and not self._make_room():
-            self.refusals[Refusal.TOO_MANY_MEMBERS] += 1
+            self.refusals[RejectReason.TOO_MANY_MEMBERS] += 1
             return
         self._members[member.alive.node] = member
         self.population.moved(member, None, "")
@@ -483,12 +492,12 @@ class Members:
 
     def _record(self, member: Member, what: Transition, now_ms: int, alive: Alive | None = None) -> None:
         generation, incarnation = (alive or member.alive).identity
-        episode = Episode(now_ms, what, self.teller, member.held_accusers, generation, incarnation)
+        episode = StateChange(now_ms, what, self.teller, member.held_accusers, generation, incarnation)
         member.episodes = extended(member.episodes, episode)
 
     def _plausible(self, member: Member, generation: int, incarnation: int) -> bool:
         floor = member.alive.incarnation if generation == member.alive.generation else 0
         if incarnation - floor <= INCARNATION_JUMP_MAX and incarnation < INCARNATION_MAX:
             return True
-        self.refusals[Refusal.IMPLAUSIBLE_INCARNATION] += 1
+        self.refusals[RejectReason.IMPLAUSIBLE_INCARNATION] += 1
         return False

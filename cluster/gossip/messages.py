@@ -311,8 +311,8 @@ class SyncRecords(Struct, frozen=True, array_like=True, tag=14):
     records: Records
 
 
-Opinion = Alive | Suspect | Dead | Left
-Note = Hints | Load
+StateUpdate = Alive | Suspect | Dead | Left
+MetadataUpdate = Hints | Load
 Sync = SyncRequest | SyncReply | SyncDelta | SyncRecords
 Message = Ping | Ack | PingRequest | Nack | Alive | Suspect | Dead | Left | Hints | Load | Sync
 
@@ -341,7 +341,7 @@ class _Envelope(Struct, frozen=True, array_like=True):
     messages: list[msgspec.Raw]
 
 
-class Refusal(enum.StrEnum):
+class RejectReason(enum.StrEnum):
     """The reason why a gossip packet or message was rejected. The values are used as metric labels."""
 
     MALFORMED = "malformed"
@@ -395,18 +395,18 @@ def packet_overhead(sender: NodeId) -> int:
     return _CHECKSUM.size + 1 + 3 + 10 + 2 + len(sender) + 9 + 3
 
 
-def decode(data: bytes, cluster: bytes, bytes_max: int) -> Packet | Refusal | ForeignVersion:
+def decode(data: bytes, cluster: bytes, bytes_max: int) -> Packet | RejectReason | ForeignVersion:
     """Decode a packet.
 
     Returns a Refusal if it is invalid or from another cluster, and a ForeignVersion if it is unsupported.
     """
     if len(data) > bytes_max:
-        return Refusal.TOO_LARGE
+        return RejectReason.TOO_LARGE
     if len(data) <= _CHECKSUM.size:
-        return Refusal.MALFORMED
+        return RejectReason.MALFORMED
     body = memoryview(data)[_CHECKSUM.size :]
     if zlib.crc32(body) != _CHECKSUM.unpack_from(data)[0]:
-        return Refusal.CHECKSUM_MISMATCH
+        return RejectReason.CHECKSUM_MISMATCH
     try:
         packet = _decoder.decode(body)
     except UNDECODABLE:
@@ -414,17 +414,17 @@ def decode(data: bytes, cluster: bytes, bytes_max: int) -> Packet | Refusal | Fo
     if not VERSION_MIN <= packet.version <= VERSION_MAX:
         return ForeignVersion(packet.version_min, packet.version_max)
     if packet.cluster != cluster:
-        return Refusal.WRONG_CLUSTER
+        return RejectReason.WRONG_CLUSTER
     return packet
 
 
-def _why_undecodable(body: memoryview) -> Refusal | ForeignVersion:
+def _why_undecodable(body: memoryview) -> RejectReason | ForeignVersion:
     """Distinguish a malformed packet from one of another version, using the leading fields that all versions share."""
     try:
         fields = _version_decoder.decode(body)
         version, low, high = (msgspec.msgpack.decode(field, type=int) for field in fields[:3])
     except (*UNDECODABLE, ValueError):
-        return Refusal.MALFORMED
+        return RejectReason.MALFORMED
     if VERSION_MIN <= version <= VERSION_MAX or not 0 < low <= version <= high:
-        return Refusal.MALFORMED
+        return RejectReason.MALFORMED
     return ForeignVersion(low, high)

@@ -20,7 +20,7 @@ from cluster.gossip.effects import Endpoint
 from cluster.gossip.health import LocalHealth
 from cluster.gossip.member import Member, accusation
 from cluster.gossip.members import Members
-from cluster.gossip.messages import Ack, Nack, Path, Ping, PingRequest, Refusal, State
+from cluster.gossip.messages import Ack, Nack, Path, Ping, PingRequest, RejectReason, State
 from cluster.gossip.outbox import Outbox
 from cluster.ids import NodeId
 
@@ -319,7 +319,7 @@ class Prober:
         own = self._members.own
         if (ping.node, ping.generation) == (own.node, own.generation):
             return Ack(ping.sequence, own.node, own.generation)
-        self._members.refusals[Refusal.MISDIRECTED] += 1
+        self._members.refusals[RejectReason.MISDIRECTED] += 1
         return None
 
     def on_ping_request(self, source: Endpoint, request: PingRequest, now_ms: int) -> None:
@@ -328,7 +328,7 @@ class Prober:
             self.on_ping(source, Ping(request.sequence, request.node, request.generation))
             return
         if len(self._relays) >= RELAYS_MAX or self._members.is_removed(request.node):
-            self._members.refusals[Refusal.TOO_MANY_RELAYS] += len(self._relays) >= RELAYS_MAX
+            self._members.refusals[RejectReason.TOO_MANY_RELAYS] += len(self._relays) >= RELAYS_MAX
             self._outbox.send(source, Nack(request.sequence))
             return
         self._sequence += 1
@@ -349,7 +349,7 @@ class Prober:
             return
         probe = self._probes.get(ack.sequence)
         if probe is None or not probe.answered_by(sender, ack.node, ack.generation):
-            self._members.refusals[Refusal.UNEXPECTED_ACK] += 1
+            self._members.refusals[RejectReason.UNEXPECTED_ACK] += 1
             return
         del self._probes[ack.sequence]
         self._health.adjust(-1)

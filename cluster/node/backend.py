@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from cluster.foundation.session.operations import Delta, Operation, Reply
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.node.loop import NodeLoop, monotonic_ms
-from cluster.node.monitoring.call_latency import CallTimes, OpenCalls
+from cluster.node.monitoring.call_latency import InFlightCalls, LatencyHistogram
 from cluster.router.backend import Deliver, Follow
 
 if TYPE_CHECKING:
@@ -53,8 +53,8 @@ class NodeStream:
 class ClientStream(NodeStream):
     """An external client's stream, which also records the latency of each call."""
 
-    def __init__(self, loop: NodeLoop, deliver: Deliver, times: CallTimes) -> None:
-        self._calls = OpenCalls(times)
+    def __init__(self, loop: NodeLoop, deliver: Deliver, times: LatencyHistogram) -> None:
+        self._calls = InFlightCalls(times)
 
         def answered(events: list[Reply | Delta]) -> None:
             if type(events[-1]) is Reply:  # replies come last, and most batches have only deltas
@@ -84,7 +84,7 @@ class NodeBackend:
         self,
         loop: NodeLoop,
         admin: Admin,
-        times: CallTimes,
+        times: LatencyHistogram,
         ready: Callable[[], bool],
         tracing: Tracing | None = None,
     ) -> None:

@@ -35,7 +35,7 @@ KEY_SET: Final = "/.well-known/jwks.json"
 OK: Final = 200
 NOT_FOUND: Final = 404
 
-Decide = Callable[[dict[str, Any]], Awaitable[object]]
+ProposeMetadata = Callable[[dict[str, Any]], Awaitable[object]]
 """Submits an access change to the system document. Raises ClusterError."""
 _log = logging.getLogger(__name__)
 
@@ -47,7 +47,7 @@ class _Discovery(msgspec.Struct):
     jwks_uri: str
 
 
-class _Answer(NamedTuple):
+class _HttpResponse(NamedTuple):
     """The status and body of an HTTP response."""
 
     status: int
@@ -100,7 +100,7 @@ def _failed(issuer: str, why: str) -> InvalidRequest:
     )
 
 
-async def _get(url: str, trust: ssl.SSLContext) -> _Answer:
+async def _get(url: str, trust: ssl.SSLContext) -> _HttpResponse:
     """Send an HTTPS GET request. Raises OSError, ValueError, h11.ProtocolError or InvalidRequest."""
     place = urlsplit(url)
     if place.scheme != "https" or not place.hostname or place.username is not None:
@@ -125,7 +125,7 @@ async def _get(url: str, trust: ssl.SSLContext) -> _Answer:
                 body += event.data
                 if len(body) > KEY_SET_BYTES_MAX:
                     raise InvalidRequest(f"the response from {url} exceeds {KEY_SET_BYTES_MAX} bytes")
-        return _Answer(status, body)
+        return _HttpResponse(status, body)
     finally:
         writer.transport.abort()
 
@@ -181,7 +181,7 @@ class IssuerKeys(KeyRefresher):
 
     def __init__(
         self,
-        decide: Decide,
+        decide: ProposeMetadata,
         fetch: Callable[[str, str], Awaitable[tuple[SigningKey, ...]]] = fetch_keys,
         clock_s: Callable[[], float] = time.monotonic,
     ) -> None:

@@ -26,15 +26,15 @@ from cluster.node.core.node_core import NodeCore
 from cluster.node.core.outbox import Ready
 from cluster.node.core.peers.lanes import Lane
 from cluster.node.core.single_node import run_alone
-from cluster.node.monitoring.call_latency import CallTimes
-from cluster.node.monitoring.slow_turns import LongTurns
+from cluster.node.monitoring.call_latency import LatencyHistogram
+from cluster.node.monitoring.slow_turns import SlowTurnProfiler
 from cluster.node.transport.peer import PeerTransport
 from cluster.node.watchdogs.disk_space import DiskSpace
-from cluster.node.watchdogs.gc_schedule import Collector
-from cluster.node.watchdogs.runaway_guard import Guard
+from cluster.node.watchdogs.gc_schedule import GcScheduler
+from cluster.node.watchdogs.runaway_guard import RunawayGuard
 from cluster.node.watchdogs.stall_heartbeats import StallHeartbeater
-from cluster.raft.effects import Loss
-from cluster.shard.messages.divergence import Remedy
+from cluster.raft.effects import LeaderLossReason
+from cluster.shard.messages.divergence import Resolution
 from cluster.shard.messages.ready import StreamKey
 from cluster.shard.storage.engine import Batch, Engine
 
@@ -102,7 +102,7 @@ class NodeLoop:
         disk: DiskSpace,
         fatal: Callable[[BaseException], None],
         stall_heartbeats: StallHeartbeater,
-        guard: Guard,
+        guard: RunawayGuard,
         *,
         on_metadata: Callable[[], None] = lambda: None,
         on_heartbeats: Callable[[], None] = lambda: None,
@@ -110,12 +110,12 @@ class NodeLoop:
     ) -> None:
         self.core = core
         self.stall_heartbeats = stall_heartbeats
-        self._long_turns = LongTurns()
+        self._long_turns = SlowTurnProfiler()
         stall_heartbeats.on_look = self._long_turns.look
         self.syncs = 0
         self.sync_ms = 0.2
         """The smoothed latency of inline syncs; see INLINE_PROBE_EVERY."""
-        self.sync_times = CallTimes()
+        self.sync_times = LatencyHistogram()
         """The latency of all syncs, for monitoring."""
         self.turns = 0
         self.lag_ms = 0.0
@@ -145,7 +145,7 @@ class NodeLoop:
         self._timer: asyncio.TimerHandle | None = None
         self._deliver: dict[int, Callable[[list[Reply | Delta]], None]] = {}
         self._stopped = False
-        self._collector = Collector()
+        self._collector = GcScheduler()
         self.on_control: Callable[[StreamKey, Operation], None] = self._refuse_control
         """Receives admin calls that other nodes forward. Set by `LeaderCalls`."""
         self._disk = disk
@@ -397,11 +397,11 @@ class NodeLoop:
         for shard, term, leader, loss in changes:
             self._log_leader("shard %(shard)d, term %(term)d", leader, loss, shard=shard, term=term)
 
-    def _log_leader(self, where: str, leader: NodeId | None, loss: Loss, **about: int) -> None:
+    def _log_leader(self, where: str, leader: NodeId | None, loss: LeaderLossReason, **about: int) -> None:
         """Log a leader change and its cause. where: a format string over the fields of `about`."""
         why = {"why": loss.name.lower(), "loss": loss.value}
         if leader is None:
-            level = logging.INFO if loss is Loss.HANDED_OVER else logging.WARNING
+            level = logging.INFO if loss is LeaderLossReason.HANDED_OVER else logging.WARNING
             _log.log(level, f"{where}: no leader is known: %(loss)s", log_event("leader_lost", **about, **why))
         else:
             _log.info(
@@ -427,7 +427,7 @@ class NodeLoop:
         news, reports.news = reports.news, []
         for report in news:
             _log.log(
-                logging.WARNING if report.remedy is Remedy.HEALED else logging.ERROR,
+                logging.WARNING if report.remedy is Resolution.HEALED else logging.ERROR,
                 "%(told)s",
                 log_event("replicas_differ", told=report.told()),
             )

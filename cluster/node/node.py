@@ -45,7 +45,7 @@ from cluster.node.leader_transfer import keep_drained, transfer_all
 from cluster.node.loop import NodeLoop, monotonic_ms
 from cluster.node.membership.bootstrap import (
     Bootstrap,
-    JoinAnswer,
+    JoinResponse,
     bootstrap,
     check_addresses,
     introduce_to,
@@ -62,18 +62,18 @@ from cluster.node.membership.join_server import (
 from cluster.node.meter_hook import switch_off_charges
 from cluster.node.monitoring.resource_usage import MEBIBYTE, coarse
 from cluster.node.rotation import Rotation
-from cluster.node.transport.introduction import Introduced
+from cluster.node.transport.introduction import IntroductionResponse
 from cluster.node.transport.peer_wire import Introduction
 from cluster.node.transport.tcp import TcpPeerTransport
-from cluster.node.watchdogs.open_files import Shortage, open_files, raise_limit
-from cluster.node.watchdogs.runaway_guard import Guard
+from cluster.node.watchdogs.open_files import DescriptorMonitor, open_files, raise_limit
+from cluster.node.watchdogs.runaway_guard import RunawayGuard
 from cluster.router.auth.identity import is_loopback_host
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.placement.rules import PlacementRules
 from cluster.shard.system.program import OPERATOR
 
 if TYPE_CHECKING:
-    from cluster.foundation.security.certificates import Proof
+    from cluster.foundation.security.certificates import CertificateIdentity
     from cluster.node.archive.object_store import ObjectStore
     from cluster.node.membership.credentials import Credentials
     from cluster.node.security import ClientCertificate, NodeSecurity
@@ -93,12 +93,12 @@ class Node:
 
     def __init__(self, config: NodeConfig, *, owns_process: bool = False) -> None:
         require_supported_python()
-        self.guard = Guard(config.runaway_cpu_ms, config.runaway_memory_bytes, config.watchdog_ms)
+        self.guard = RunawayGuard(config.runaway_cpu_ms, config.runaway_memory_bytes, config.watchdog_ms)
         self._owns_process = owns_process
         self.config = config
         self.node = NodeId(config.node_id)
         self._ended: asyncio.Future[None] | None = None
-        self._file_shortage = Shortage()
+        self._file_shortage = DescriptorMonitor()
         self._certificate: ClientCertificate | None = None
         self._security: NodeSecurity | None = None
         self._storage: Storage | None = None
@@ -474,11 +474,11 @@ class Node:
             return []
         return other_gateways(nodes, self.node, self.network.members.nodes_not_to_lead)
 
-    async def _introduce_to(self, host: str, port: int) -> JoinAnswer:
+    async def _introduce_to(self, host: str, port: int) -> JoinResponse:
         store, shown = self.core.liveness.store_id, self._security.shown if self._security is not None else None
         return await introduce_to(host, port, self.config, self.storage.cluster_id, store, shown=shown)
 
-    async def _on_introduction(self, introduction: Introduction, proof: Proof | None) -> Introduced:
+    async def _on_introduction(self, introduction: Introduction, proof: CertificateIdentity | None) -> IntroductionResponse:
         return await self.network.join_server.answer(introduction, proof)
 
     def _load(self) -> Load:

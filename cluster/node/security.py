@@ -16,22 +16,28 @@ from pathlib import Path
 from typing import Final
 
 from cluster.errors import ConfigurationInvalid
-from cluster.foundation.access import Access, SecretsInForce
+from cluster.foundation.access import Access, CurrentSecrets
 from cluster.foundation.config import NodeConfig, is_wildcard
 from cluster.foundation.logs import log_event
-from cluster.foundation.security.certificates import Certificate, Proof, certificate_fingerprint, expires_s, key_fingerprint
-from cluster.foundation.security.gossip_encryption import Seal
+from cluster.foundation.security.certificates import (
+    Certificate,
+    CertificateIdentity,
+    certificate_fingerprint,
+    expires_s,
+    key_fingerprint,
+)
+from cluster.foundation.security.gossip_encryption import GossipCipher
 from cluster.foundation.security.host_certificates import HostCertificates
-from cluster.foundation.security.issuers import IssuedTokens
+from cluster.foundation.security.issuers import IssuerTokenVerifier
 from cluster.foundation.security.router_credential import encode_token_keys, valid_until_s
-from cluster.foundation.security.secrets import Secrets, SecretsFolder
+from cluster.foundation.security.secrets import Secrets, SecretsDirectory
 from cluster.foundation.security.tls import gateway_context, show
 from cluster.foundation.security.tokens import TokenSigner, TokenVerifier
 from cluster.foundation.text_files import plain_pem
 from cluster.ids import NodeId
 from cluster.node.admin.context import Security
-from cluster.node.issuer_keys import Decide, IssuerKeys
-from cluster.node.membership.bootstrap import Shown
+from cluster.node.issuer_keys import IssuerKeys, ProposeMetadata
+from cluster.node.membership.bootstrap import JoinCredentials
 from cluster.node.membership.credentials import Credentials, read_newer
 from cluster.node.transport.authentication import PeerAuthenticator
 from cluster.router.auth.audit import refused_peer
@@ -45,7 +51,7 @@ _log = logging.getLogger(__name__)
 class NodeSecurity:
     """The credentials and authenticators of one node in a secure cluster.
 
-    It implements `OwnSecrets`: when the cluster's secrets are rotated, all of its components switch to the new ones.
+    It implements `RotatableSecrets`: when the cluster's secrets are rotated, all of its components switch to the new ones.
 
     access: returns the access configuration from this node's cluster metadata.
     decide: commits a change to the access configuration.
@@ -66,7 +72,7 @@ class NodeSecurity:
         cluster_id: bytes,
         credentials: Credentials,
         access: Callable[[], Access],
-        decide: Decide,
+        decide: ProposeMetadata,
         certificate: ClientCertificate | None = None,
         *,
         removed: Callable[[], Iterable[str]],
@@ -82,7 +88,7 @@ class NodeSecurity:
         self._access = access
         self._make_durable = make_durable
         self._node = config.node_id
-        self._folder = SecretsFolder(Path(config.data_dir))
+        self._folder = SecretsDirectory(Path(config.data_dir))
         self._credentials = credentials
         self._waiting: Secrets | None = None
         """Newer secrets that could not be stored because the disk was full."""
@@ -97,10 +103,10 @@ class NodeSecurity:
             refused_peer,
             lambda shown: self.router_until_s(shown) > time.time(),
         )
-        self.seal = Seal(secrets.gossip_key, cluster, clock_us=lambda: time.time_ns() // 1000, entropy=os.urandom)
+        self.seal = GossipCipher(secrets.gossip_key, cluster, clock_us=lambda: time.time_ns() // 1000, entropy=os.urandom)
         self.issuer_keys = IssuerKeys(decide)
         self._signer = TokenSigner(secrets.token_key, cluster)
-        self._verifier = TokenVerifier([], cluster, IssuedTokens(self.issuer_keys))
+        self._verifier = TokenVerifier([], cluster, IssuerTokenVerifier(self.issuer_keys))
         self.identity = TokenIdentity(self._verifier, access, signer=self._signer, removed=removed)
         self.host = config.secure_client_host
         self.names = gateway_names(config)
@@ -127,7 +133,7 @@ class NodeSecurity:
         return secrets.replaced_stolen and secrets.number > self._access().secrets.number
 
     @property
-    def shown(self) -> Shown:
+    def shown(self) -> JoinCredentials:
         """The credentials with which this node introduces itself.
 
         While `_is_unaware` holds, it accepts peers with the same or later secrets. The secrets may have been rotated again, and
@@ -146,16 +152,16 @@ class NodeSecurity:
         show(self._gateway_certificate(secrets, self._hosts), self._own_tls)
         self.host_certificates.discard()
         self._credentials, self.proof.contexts = credentials, contexts
-        self._shown = Shown(contexts.dialling, self.key.hex(), secrets=secrets.number, is_node=self.proof.is_node)
+        self._shown = JoinCredentials(contexts.dialling, self.key.hex(), secrets=secrets.number, is_node=self.proof.is_node)
         self._shown_unaware = shown_unaware
         self.seal.replace_key(secrets.gossip_key)
         self._signer.replace_key(secrets.token_key)
         self._verifier.replace_keys(secrets.token_keys())
-        self.identity.judge_streams()
+        self.identity.revalidate_streams()
         self.admin.authority_fingerprint = self.authority
         self.admin.client_authority = secrets.authority.certificate_pem.decode() if self._certificate is None else ""
 
-    def router_until_s(self, shown: Proof) -> float:
+    def router_until_s(self, shown: CertificateIdentity) -> float:
         """Return the Unix time until which a certificate admits a router, or 0 if it does not."""
         return valid_until_s(self._credentials.secrets, shown)
 
@@ -164,7 +170,7 @@ class NodeSecurity:
         """The public token keys, encoded for routers."""
         return encode_token_keys(self._credentials.secrets)
 
-    # -- OwnSecrets --------------------------------------------------------------------------------------------------
+    # -- RotatableSecrets --------------------------------------------------------------------------------------------------
 
     @property
     def number(self) -> int:
@@ -193,16 +199,16 @@ class NodeSecurity:
                 found[f"issuer:{authority.name}"] = expires_s(authority.issuer.ca.encode())
         return found
 
-    def take(self, text: str, wanted: SecretsInForce) -> None:
+    def take(self, text: str, wanted: CurrentSecrets) -> None:
         self._take(read_newer(text, wanted), wanted)
 
-    def take_own(self, wanted: SecretsInForce) -> None:
+    def take_own(self, wanted: CurrentSecrets) -> None:
         if self._waiting is not None and self._waiting.fingerprint == wanted.fingerprint:
             self._take(self._waiting, wanted)  # if this node generated them, their `next-` file may be gone
         else:
             self._take(self._folder.load_next(wanted.number, wanted.fingerprint), wanted)
 
-    def _take(self, secrets: Secrets | None, wanted: SecretsInForce) -> None:
+    def _take(self, secrets: Secrets | None, wanted: CurrentSecrets) -> None:
         """Store and use new secrets. If the disk is full, keep the old ones until the next attempt.
 
         If the old secrets were stolen, the node must not keep them, and this raises OSError instead.
@@ -231,10 +237,10 @@ class NodeSecurity:
             log_event("secrets_renewed", number=secrets.number),
         )
 
-    def make_next(self, after: SecretsInForce, now_s: int, *, stolen: bool) -> SecretsInForce:
+    def make_next(self, after: CurrentSecrets, now_s: int, *, stolen: bool) -> CurrentSecrets:
         made = self._credentials.secrets.successor(after.number + 1, now_s, stolen=stolen or self.number < after.safe_from)
         self._folder.store_next(made)
-        return SecretsInForce(made.number, made.fingerprint, self._node)
+        return CurrentSecrets(made.number, made.fingerprint, self._node)
 
 
 class ClientCertificate:

@@ -26,7 +26,7 @@ import msgspec
 from cluster.errors import ChangePending, InvalidRequest
 from cluster.foundation.decoding import UNDECODABLE
 from cluster.ids import LogIndex, NodeId, ReplicaId
-from cluster.raft.messages import Configuration, Places, Run
+from cluster.raft.messages import Configuration, ReplicaNodes, Run
 
 TAG = 0xC1
 MEMBERS_MAX = 64
@@ -123,7 +123,7 @@ def check(configuration: Configuration) -> None:
 
 
 def next_configuration(
-    now: Configuration, voters: tuple[ReplicaId, ...], learners: tuple[ReplicaId, ...], places: Places = ()
+    now: Configuration, voters: tuple[ReplicaId, ...], learners: tuple[ReplicaId, ...], places: ReplicaNodes = ()
 ) -> Configuration:
     """Return the first configuration of a change from `now` to the given voters and learners.
 
@@ -153,7 +153,7 @@ def next_configuration(
     return msgspec.structs.replace(goal, outgoing=now.voters)
 
 
-def _placed(now: Configuration, members: set[ReplicaId], places: Places) -> Places:
+def _placed(now: Configuration, members: set[ReplicaId], places: ReplicaNodes) -> ReplicaNodes:
     """Return the node of each member. A replica never changes its node."""
     known: dict[ReplicaId, NodeId] = dict(now.places)
     for replica, node in places:

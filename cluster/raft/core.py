@@ -48,7 +48,7 @@ from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.raft import election, follower, lease, membership, quiescence, reads, replication, roles, transfer
 from cluster.raft.config import RaftConfig
 from cluster.raft.configuration import without_configurations
-from cluster.raft.effects import LEADER, Effects, Loss, Persist, Role
+from cluster.raft.effects import LEADER, Effects, LeaderLossReason, Persist, Role
 from cluster.raft.events import (
     Campaign,
     ChangeConfiguration,
@@ -436,7 +436,7 @@ class Raft:
         return self._state.leader
 
     @property
-    def loss(self) -> Loss:
+    def loss(self) -> LeaderLossReason:
         """The reason why this replica lost its previous leader."""
         return self._state.loss
 

@@ -25,7 +25,7 @@ class Role(enum.Enum):
     LEADER = "leader"
 
 
-class Loss(enum.Enum):
+class LeaderLossReason(enum.Enum):
     """The reason why a replica lost its previous leader. It is used only for logging."""
 
     NONE = "this node knew no previous leader"

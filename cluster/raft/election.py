@@ -13,7 +13,7 @@ from __future__ import annotations
 from cluster.foundation.empty import NO_ENTRIES
 from cluster.ids import ReplicaId, Term
 from cluster.raft import lease, quorum, roles
-from cluster.raft.effects import Loss, Role
+from cluster.raft.effects import LeaderLossReason, Role
 from cluster.raft.events import Campaign, Deadline, LeaderLost, LivenessChanged
 from cluster.raft.messages import RequestVote, RequestVoteReply
 from cluster.raft.quorum import VoteResult, vote_result
@@ -159,7 +159,7 @@ def _lose_leader(state: State, now_ms: float) -> None:
     state.lost_leader = state.leader
     state.lost_ms = now_ms
     state.lost_retries = 0
-    state.loss = Loss.SILENT
+    state.loss = LeaderLossReason.SILENT
     state.leader = None
 
 
@@ -288,7 +288,7 @@ def on_vote_request(state: State, sender: ReplicaId, request: RequestVote, now_m
     if request.term > state.term:
         roles.become_follower(state, request.term, None, now_ms)
         if request.transfer:
-            state.loss = Loss.HANDED_OVER
+            state.loss = LeaderLossReason.HANDED_OVER
     granted = request.term == state.term and state.voted_for in (NOBODY, sender) and _complete(state, request)
     if granted:
         if state.voted_for != sender:

@@ -11,7 +11,7 @@ from typing import Final, Protocol
 from msgspec import Struct
 
 from cluster.ids import LogIndex, ReplicaId, Term
-from cluster.raft.messages import Message, Places, Run, SnapshotMeta
+from cluster.raft.messages import Message, ReplicaNodes, Run, SnapshotMeta
 
 NEVER: Final = -math.inf
 """A time before all others. It is shared because `-math.inf` would allocate a float for each of thousands of groups."""
@@ -163,7 +163,7 @@ class ChangeConfiguration(Struct, frozen=True):
 
     voters: tuple[ReplicaId, ...]
     learners: tuple[ReplicaId, ...] = ()
-    places: Places = ()
+    places: ReplicaNodes = ()
 
 
 Event = (

@@ -15,7 +15,7 @@ from __future__ import annotations
 from cluster.errors import ChangePending, ClusterError, InvalidRequest, LearnerBehind
 from cluster.ids import LogIndex, ReplicaId
 from cluster.raft import configuration, reads, roles, transfer
-from cluster.raft.effects import Loss, Ticket
+from cluster.raft.effects import LeaderLossReason, Ticket
 from cluster.raft.events import ChangeConfiguration
 from cluster.raft.log import size_of
 from cluster.raft.messages import Configuration, Run
@@ -100,4 +100,4 @@ def settle(state: State, now_ms: float) -> None:
             transfer.begin(state, successor, now_ms)
     elif state.transfer_to is None:
         roles.become_follower(state, state.term, None, now_ms)
-        state.loss = Loss.NO_VOTE
+        state.loss = LeaderLossReason.NO_VOTE

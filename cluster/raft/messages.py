@@ -15,7 +15,7 @@ from msgspec import Struct
 from cluster.ids import LogIndex, NodeId, ReplicaId, Term
 from cluster.raft.lineage import UNFORKED, Lineage
 
-Places = tuple[tuple[ReplicaId, NodeId], ...]
+ReplicaNodes = tuple[tuple[ReplicaId, NodeId], ...]
 """The node of each replica, sorted by replica."""
 
 
@@ -66,7 +66,7 @@ class Configuration(Struct, frozen=True, array_like=True):
     learners: tuple[ReplicaId, ...] = ()
     outgoing: tuple[ReplicaId, ...] = ()
     highest: ReplicaId = ReplicaId(0)
-    places: Places = ()
+    places: ReplicaNodes = ()
     recovered: tuple[LogIndex, ...] = ()
     lines: tuple[int, ...] = ()
     inherited: LogIndex = LogIndex(0)

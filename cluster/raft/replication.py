@@ -15,7 +15,7 @@ import math
 from cluster.errors import InvalidRequest, Overloaded
 from cluster.ids import LogIndex, ReplicaId
 from cluster.raft import configuration, election, quorum, roles, transfer
-from cluster.raft.effects import Loss, Ticket
+from cluster.raft.effects import LeaderLossReason, Ticket
 from cluster.raft.events import Compact, Deadline, LivenessChanged, PeerUnreachable, Propose, SnapshotFailed
 from cluster.raft.log import size_of
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, RequestVote, Run, SnapshotOffer
@@ -286,7 +286,7 @@ def _stop(state: State, now_ms: float) -> None:
         transfer.call_successor(state)
     roles.become_follower(state, state.term, None, now_ms)
     if hangs:
-        state.loss = Loss.DISK_HANGS
+        state.loss = LeaderLossReason.DISK_HANGS
 
 
 def check_quorum(state: State, now_ms: float) -> bool:

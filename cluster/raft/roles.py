@@ -12,7 +12,7 @@ import math
 from cluster.foundation.empty import NO_ENTRIES, NO_ITEMS
 from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.raft import lease
-from cluster.raft.effects import Loss, Role
+from cluster.raft.effects import LeaderLossReason, Role
 from cluster.raft.log import size_of
 from cluster.raft.messages import Run
 from cluster.raft.progress import Progress
@@ -40,9 +40,9 @@ def become_follower(state: State, term: Term, leader: ReplicaId | None, now_ms: 
     assert term >= state.term, "the term must not decrease"
     was = state.role
     if state.leader is not None and term > state.term:
-        state.loss = Loss.LATER_TERM
+        state.loss = LeaderLossReason.LATER_TERM
     elif was is Role.LEADER:
-        state.loss = Loss.NO_MAJORITY
+        state.loss = LeaderLossReason.NO_MAJORITY
     if term > state.term:
         if was is not Role.LEADER:
             state.promised_until_ms = lease.promised_until_ms(state)  # later liveness queries cover only the new term
@@ -68,7 +68,7 @@ def become_pre_candidate(state: State, now_ms: float) -> None:
     assert state.role is not Role.LEADER, "a leader must not campaign"
     state.role = Role.PRE_CANDIDATE
     if state.leader is not None:
-        state.loss = Loss.SILENT
+        state.loss = LeaderLossReason.SILENT
     state.leader = None
     state.votes = {state.replica: True}
     state.self_vote_sequence = 0
@@ -81,7 +81,7 @@ def become_candidate(state: State, now_ms: float, *, transfer: bool = False) -> 
     assert state.role is not Role.LEADER, "a leader must not campaign"
     state.role = Role.CANDIDATE
     if transfer:
-        state.loss = Loss.HANDED_OVER
+        state.loss = LeaderLossReason.HANDED_OVER
     state.leader = None
     state.save_vote(Term(state.term + 1), state.replica)
     state.votes = {}

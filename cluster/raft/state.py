@@ -21,7 +21,7 @@ from cluster.foundation.empty import NO_ENTRIES, NO_ITEMS
 from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.raft.config import RaftConfig
 from cluster.raft.configuration import decode, others_of, voters_of
-from cluster.raft.effects import LEADER, Effects, Loss, Role
+from cluster.raft.effects import LEADER, Effects, LeaderLossReason, Role
 from cluster.raft.events import NEVER, Liveness, LogStorage
 from cluster.raft.log import Log
 from cluster.raft.messages import Configuration, HardState, Message, RequestVote, Run, SnapshotMeta
@@ -181,7 +181,7 @@ class State:
         self.role = Role.FOLLOWER
         self.asleep = False
         self.leader: ReplicaId | None = None
-        self.loss = Loss.NONE
+        self.loss = LeaderLossReason.NONE
         self.leader_listed = False
         self.heard_ms = NEVER
         self.deadline_ms = math.inf

@@ -27,7 +27,7 @@ from cluster.replay.verify import Replay
 REASON: Final = "values that the upgrade at {} dropped: {}"
 
 
-class Regained(NamedTuple):
+class RecoveredValues(NamedTuple):
     """A patch that restores the values that an upgrade dropped from a document.
 
     patch: the patch to the current state.
@@ -41,7 +41,7 @@ class Regained(NamedTuple):
     left_out: tuple[str, ...] = ()
 
 
-class _Dropped(NamedTuple):
+class _LossyUpgrade(NamedTuple):
     """An upgrade that dropped fields that exist again in the current code.
 
     place: the offset of the upgrade command in the history.
@@ -53,7 +53,7 @@ class _Dropped(NamedTuple):
     fields: frozenset[str]
 
 
-def regained(exported: dict[str, Any], present: Program, state: bytes, programs: dict[str, Program]) -> Regained:
+def regained(exported: dict[str, Any], present: Program, state: bytes, programs: dict[str, Program]) -> RecoveredValues:
     """Return the patch that restores dropped values in a document with the code `present` and the given state.
 
     programs: a cache of loaded code by hash, shared with other documents.
@@ -66,13 +66,13 @@ def regained(exported: dict[str, Any], present: Program, state: bytes, programs:
     found = _newest_drop(exported, replay, present)
     if found is None:
         if exported["whole"]:
-            return Regained([])
+            return RecoveredValues([])
         raise InvalidRequest("the document's retained history contains no upgrade that dropped one of its fields")
     rows = exported["commands"]
     at = "{epoch}.{index}".format(**rows[found.place]["position"])
     reason = REASON.format(at, ", ".join(sorted(found.fields)))
     if any(_is_done(row, reason) for row in rows[found.place :]):
-        return Regained([], reason)
+        return RecoveredValues([], reason)
     for row in rows[: found.place]:
         replay.step(row)
     wanted = _taken_over(replay, found.before, present)
@@ -81,7 +81,7 @@ def regained(exported: dict[str, Any], present: Program, state: bytes, programs:
     now = present.load(replay.live.id, state).state()
     left_out: list[str] = []
     patch = list(_changes(found, present, (wanted, left, now), left_out))
-    return Regained(patch, reason, tuple(left_out))
+    return RecoveredValues(patch, reason, tuple(left_out))
 
 
 def _is_done(row: dict[str, Any], reason: str) -> bool:
@@ -92,7 +92,7 @@ def _is_done(row: dict[str, Any], reason: str) -> bool:
     return order.reason == reason and len(order.patch) < OPERATIONS_MAX
 
 
-def _newest_drop(exported: dict[str, Any], replay: Replay, present: DocumentProgram) -> _Dropped | None:
+def _newest_drop(exported: dict[str, Any], replay: Replay, present: DocumentProgram) -> _LossyUpgrade | None:
     code = replay.live.code_hash.hex() if replay.live.program is not None else ""
     found = None
     for place, row in enumerate(exported["commands"]):
@@ -106,7 +106,7 @@ def _newest_drop(exported: dict[str, Any], replay: Replay, present: DocumentProg
             assert isinstance(after, DocumentProgram), "only user documents are replayed"
             ended = lost(before.declaration, after.declaration).keys()
             fields = frozenset(ended - carried(before.declaration, present.declaration).dropped.keys())
-            found = _Dropped(place, before, after, fields) if fields else found
+            found = _LossyUpgrade(place, before, after, fields) if fields else found
         code = row["code_hash"]
     return found
 
@@ -128,7 +128,7 @@ States = tuple[Any, Any, Any]
 """Three versions of a value: as it would be without the loss, as the upgrade left it, and as it is now."""
 
 
-def _changes(found: _Dropped, present: DocumentProgram, states: States, left_out: list[str]) -> Iterator[dict[str, Any]]:
+def _changes(found: _LossyUpgrade, present: DocumentProgram, states: States, left_out: list[str]) -> Iterator[dict[str, Any]]:
     sources = carried(found.before.declaration, present.declaration).sources
     members = {name.rpartition(".")[2] for name in found.fields if "." in name}
     members |= _renamed(present, members)

@@ -28,7 +28,7 @@ CODE_BRINGING: Final = (1, 7, 11, 12, 18)
 """The command kinds that set a document's code, as numbered in admin.proto: create, upgrade, thaw, fork, import."""
 
 
-class _Place(msgspec.Struct):
+class _Position(msgspec.Struct):
     """The schema of a document position in an exported history."""
 
     epoch: int
@@ -45,7 +45,7 @@ class _Timed(msgspec.Struct):
 class _Row(_Timed):
     """The schema of one command in an exported history."""
 
-    position: _Place
+    position: _Position
     kind: str
     sender: str
     channel: str

@@ -67,7 +67,7 @@ UPGRADER = Principal("upgrade", "moot")
 
 
 @dataclass(frozen=True, slots=True)
-class Past:
+class PastCommand:
     """One command from a document's history, as input to a shadow replay.
 
     A shadow replay runs the history under both the old and the new code, and compares the results.
@@ -123,7 +123,7 @@ class Difference:
 
 
 @dataclass(slots=True)
-class Shadowed:
+class ShadowResult:
     """The result of a shadow replay, which runs one document's history under both the old and the new code.
 
     known: differences to ignore, because they also appear when the history is replayed under the currently deployed code.
@@ -149,7 +149,7 @@ class Shadowed:
             self.differences.append(found)
 
 
-def shadow(document: DocumentId, history: list[Past], programs: Mapping[bytes, Program], after: Program) -> Shadowed:
+def shadow(document: DocumentId, history: list[PastCommand], programs: Mapping[bytes, Program], after: Program) -> ShadowResult:
     """Shadow-replay a whole history. `programs` is the old code by hash, and `after` is the new code.
 
     Raises InvalidRequest if the history does not start at the document's creation, or if code is missing.
@@ -184,11 +184,11 @@ def telling(differences: Iterable[Difference], most: int) -> list[Difference]:
 
 def _compare(
     document: DocumentId,
-    history: list[Past],
+    history: list[PastCommand],
     programs: Mapping[bytes, Program],
     after: Program,
     known: frozenset[Difference],
-) -> Shadowed:
+) -> ShadowResult:
     run = _Run(document, programs, after, known)
     for past in history:
         run.step(past)
@@ -202,7 +202,7 @@ class _Run:
     def __init__(
         self, document: DocumentId, programs: Mapping[bytes, Program], after: Program, known: frozenset[Difference]
     ) -> None:
-        self.found = Shadowed(str(document), known)
+        self.found = ShadowResult(str(document), known)
         self._document = document
         self._programs = programs
         self._old = LiveDocument(document)
@@ -212,10 +212,10 @@ class _Run:
         """Whether the two sides have diverged because a command changed only one of them."""
         self._joins = 0
         self._viewers: dict[Principal, None] = {}
-        self._last: Past | None = None
+        self._last: PastCommand | None = None
         self._deleted = False
 
-    def step(self, past: Past) -> None:
+    def step(self, past: PastCommand) -> None:
         """Run one command on both sides."""
         self.found.commands += 1
         last, self._last = self._last, past
@@ -259,10 +259,10 @@ class _Run:
             raise InvalidRequest(f"cannot replay a command: its code {code_hash.hex()[:12]} is not available")
         return program
 
-    def _run_old(self, past: Past) -> Outcome:
+    def _run_old(self, past: PastCommand) -> Outcome:
         return _run(self._old, past, past.payload, past.code_hash, self._program)
 
-    def _taken(self, past: Past, at: str, where: str) -> bytes | None:
+    def _taken(self, past: PastCommand, at: str, where: str) -> bytes | None:
         """Return the payload as the new code would accept it, or None if the new code rejects it regardless of state."""
         try:
             return self._after.check(past.channel, past.payload) if past.number in _CHECKED else past.payload
@@ -271,18 +271,18 @@ class _Run:
             self._apart = True
             return None
 
-    def _join(self, last: Past) -> None:
+    def _join(self, last: PastCommand) -> None:
         """Resynchronize the new side from the state of the old side."""
         if self._joins < JOINS_MAX:
             self._joins += 1
             self._upgrade_new(last)  # `finish` reports a failure
             self._apart = self._new.instance is None
 
-    def _upgrade_new(self, last: Past) -> None:
+    def _upgrade_new(self, last: PastCommand) -> None:
         self._new.program, self._new.code_hash = self._after, self._after.code_hash
         self._new.instance, _ = self._upgraded(last)
 
-    def _run_new(self, past: Past, payload: bytes, at: str) -> Outcome | None:
+    def _run_new(self, past: PastCommand, payload: bytes, at: str) -> Outcome | None:
         """Run a command with the new code. Returns None if the new code would not have logged it."""
         new, unexpected = self._new.instance, KINDS[past.number].unexpected
         if new is None and past.number is not CommandKind.CREATE:
@@ -298,7 +298,7 @@ class _Run:
                 return None
         return _run(self._new, past, payload, self._after.code_hash, lambda _: self._after)
 
-    def _upgraded(self, last: Past) -> tuple[Instance | None, str]:
+    def _upgraded(self, last: PastCommand) -> tuple[Instance | None, str]:
         """Upgrade the old document to the new code. Returns None and the reason if that fails."""
         old, code = self._old.instance, self._old.program
         assert old is not None, "a history begins with a creation"
@@ -337,7 +337,7 @@ class _Run:
             self.found.note(at, what, where, before.get(name, b"").decode(), after.get(name, b"").decode())
 
 
-def _name_of(past: Past) -> str:
+def _name_of(past: PastCommand) -> str:
     """Return the channel of the message that a command carried, or else the command's kind."""
     if past.number is CommandKind.DELIVER:
         return decode_delivery(past.payload).channel or past.kind
@@ -348,7 +348,9 @@ _CALLED = {HTTP_CHANNEL: "an HTTP request", ADDED_CHANNEL: "an addition"}
 """Display names for built-in channels."""
 
 
-def _run(live: LiveDocument, past: Past, payload: bytes, code_hash: bytes, program: Callable[[bytes], Program]) -> Outcome:
+def _run(
+    live: LiveDocument, past: PastCommand, payload: bytes, code_hash: bytes, program: Callable[[bytes], Program]
+) -> Outcome:
     """Run one command on a document with the given code, as apply would."""
     live.epoch, live.index = past.epoch - (past.number in _BEGINS), past.index - 1
     command = LogCommand(past.number, *live.id, past.channel, payload, str(past.sender), b"", 0, 0, code_hash)

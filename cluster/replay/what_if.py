@@ -13,7 +13,7 @@ import hashlib
 from collections.abc import Iterator
 from typing import Any, Final
 
-from cluster.documents.runtime import Code, Due, Instance, Invocation, Outcome
+from cluster.documents.runtime import Code, Instance, Invocation, Outcome, ScheduledCommand
 from cluster.errors import InvalidRequest, RejectedError
 from cluster.ids import Principal
 from cluster.replay.verify import Replay
@@ -67,7 +67,7 @@ class WhatIf(Replay):
                 self.live.instance = None
             yield instance, outcome
 
-    def _own(self, instance: Instance, logged: Instance | None, until_ms: int) -> Due | None:
+    def _own(self, instance: Instance, logged: Instance | None, until_ms: int) -> ScheduledCommand | None:
         """Return the first item that is due only in this history. For items due in both, the log determines when they run."""
         pending = instance.pending
         if pending is None or pending.due_ms is None or pending.due_ms > until_ms:

@@ -11,7 +11,7 @@ from typing import Any, Final, Protocol, TypeVar
 from google.protobuf.message import DecodeError, Message
 
 from cluster.errors import ClusterError, InvalidRequest, Unauthenticated
-from cluster.foundation.http2.server.call import Call, Conversation, Direct, Single
+from cluster.foundation.http2.server.call import BidiStreamingMethod, Call, FastPath, UnaryRequestMethod
 from cluster.foundation.http2.status import Metadata
 from cluster.foundation.session.failures import failure_of
 from cluster.router.auth import audit
@@ -93,7 +93,7 @@ async def while_proven(identity: Identity, call: Call) -> AsyncIterator[StreamTo
         proof.close()
 
 
-def single(name: str, respond: Callable[[bytes, Call], Awaitable[None]], direct: Direct | None = None) -> Single:
+def single(name: str, respond: Callable[[bytes, Call], Awaitable[None]], direct: FastPath | None = None) -> UnaryRequestMethod:
     """Build a method that takes one request. An exception from `respond` ends the call with the corresponding status.
 
     `respond` receives raw bytes, so that requests from unauthenticated clients are never decoded.
@@ -105,10 +105,10 @@ def single(name: str, respond: Callable[[bytes, Call], Awaitable[None]], direct:
         except Exception as error:
             end(call, error, name)
 
-    return Single(handle, serialize, direct)
+    return UnaryRequestMethod(handle, serialize, direct)
 
 
-def conversation(name: str, request_type: type[Message], converse: Callable[[Call], Awaitable[None]]) -> Conversation:
+def conversation(name: str, request_type: type[Message], converse: Callable[[Call], Awaitable[None]]) -> BidiStreamingMethod:
     """Build a bidirectional streaming method, like `single`. `Call.read` raises InvalidRequest for an undecodable message."""
 
     async def handle(call: Call) -> None:
@@ -117,7 +117,7 @@ def conversation(name: str, request_type: type[Message], converse: Callable[[Cal
         except Exception as error:
             end(call, error, name)
 
-    return Conversation(handle, serialize, partial(decoded, request_type))
+    return BidiStreamingMethod(handle, serialize, partial(decoded, request_type))
 
 
 async def partner_of(identity: Identity, call: Call) -> Caller:

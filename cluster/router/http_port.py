@@ -13,7 +13,7 @@ from cluster.foundation.access import Access
 from cluster.foundation.http2.server.asgi import Exchange
 from cluster.router.auth.token_identity import TokenIdentity
 from cluster.router.http.responses.page_policy import policy_of
-from cluster.router.port_state import Entrance
+from cluster.router.port_state import PortState
 
 if TYPE_CHECKING:
     from cluster.router.http.guard import App
@@ -31,7 +31,7 @@ class SharedPort:
 
     def __init__(
         self,
-        entrance: Entrance,
+        entrance: PortState,
         names: Collection[str] | None,
         origins: Collection[str],
         access: Callable[[], Access],

@@ -22,7 +22,7 @@ from uvicorn.server import ServerState
 
 from cluster.errors import ClusterError, Unavailable
 from cluster.foundation.http2.server import descriptor_reserve
-from cluster.foundation.http2.server.asgi import DirectApp, Exchange, never
+from cluster.foundation.http2.server.asgi import Exchange, FastPathApp, never
 from cluster.foundation.http2.server.protocol import peer_name
 from cluster.foundation.http2.server.response_budget import HELD, Backlog
 from cluster.foundation.session.failures import failure_of
@@ -31,16 +31,16 @@ from cluster.router.auth.token_identity import TokenIdentity
 from cluster.router.auth.webhook_secrets import WebhookSecrets
 from cluster.router.backend import Backend
 from cluster.router.calls import Identity, doubt_of
-from cluster.router.http.connection import JOINED_BYTES_MAX, DirectConnection
-from cluster.router.http.date import Dated
-from cluster.router.http.guard import App, Guard, Message, Rules, Site
+from cluster.router.http.connection import JOINED_BYTES_MAX, FastPathConnection
+from cluster.router.http.date import DateMiddleware
+from cluster.router.http.guard import App, Guard, GuardRules, Message, Site
 from cluster.router.http.health import HealthPaths
 from cluster.router.http.responses.errors import Headers, error_answer
 from cluster.router.http.responses.page_policy import policy_of
 from cluster.router.http.websocket_sessions import WebSocketConnection, WebSocketSessions
 from cluster.router.http_service import HttpService
 from cluster.router.limits import Limits
-from cluster.router.port_state import Entrance
+from cluster.router.port_state import PortState
 from cluster.router.sessions.session import STOPPING, Clock, Dependencies
 
 HOST: Final = "127.0.0.1"
@@ -62,7 +62,7 @@ GRACE_S: Final = 2
 logging.getLogger("uvicorn.error").setLevel(logging.ERROR)
 
 
-class Connection(DirectConnection):
+class Connection(FastPathConnection):
     """One HTTP/1.1 connection, with a timeout for request headers, a connection limit, and WebSocket upgrades.
 
     live: takes over connections that upgrade to WebSockets. If it is None, uvicorn handles upgrades.
@@ -269,7 +269,7 @@ def listen(port: int) -> socket.socket:
 
 
 def settings_of(
-    app: App, connections_max: int = CONNECTIONS_MAX, live: WebSocketSessions | None = None, direct: DirectApp = never
+    app: App, connections_max: int = CONNECTIONS_MAX, live: WebSocketSessions | None = None, direct: FastPathApp = never
 ) -> uvicorn.Config:
     """The uvicorn configuration for all of a node's HTTP servers. `live` handles WebSockets, and `direct` is the fast path."""
     protocol: Any = partial(Connection, live=live, direct=direct, connections_max=connections_max)
@@ -301,7 +301,7 @@ class HttpProtocols:
 
     def __init__(self, service: HttpService, ready: Callable[[], bool]) -> None:
         self._service = service
-        self.app: App = Dated(HealthPaths(service.app, ready))
+        self.app: App = DateMiddleware(HealthPaths(service.app, ready))
         self.direct = service.direct
         self.live = service.live
         self._crowded = HealthPaths(service_unavailable, ready)  # type: ignore[arg-type]
@@ -334,7 +334,7 @@ class HttpProtocols:
             connection.shutdown()
 
 
-class _OwnPort(ABC):
+class _StandaloneServer(ABC):
     """The base class for HTTP servers that listen on a port of their own. A server can be started only once."""
 
     def __init__(self, port: int) -> None:
@@ -367,20 +367,20 @@ class _OwnPort(ABC):
         """The uvicorn configuration to serve. `port` is the bound port, against which origins are validated."""
 
 
-class HttpServer(_OwnPort):
+class HttpServer(_StandaloneServer):
     """A loopback HTTP server for any ASGI application, protected by a `Guard`."""
 
-    def __init__(self, app: App, rules: Rules, port: int = 0, *, connections_max: int = CONNECTIONS_MAX) -> None:
+    def __init__(self, app: App, rules: GuardRules, port: int = 0, *, connections_max: int = CONNECTIONS_MAX) -> None:
         super().__init__(port)
         self._app = app
         self._rules = rules
         self._connections_max = connections_max
 
     def _settings(self, port: int) -> uvicorn.Config:
-        return settings_of(Dated(Guard(self._app, Site(port), self._rules)), self._connections_max)
+        return settings_of(DateMiddleware(Guard(self._app, Site(port), self._rules)), self._connections_max)
 
 
-class HttpGateway(_OwnPort):
+class HttpGateway(_StandaloneServer):
     """A server for documents on a separate HTTP port. Its operations do not count toward the gRPC port's limits.
 
     Other nodes do not know this port, so web pages that are served from it cannot fail over to other nodes.
@@ -401,7 +401,7 @@ class HttpGateway(_OwnPort):
         webhooks: WebhookSecrets | None = None,
     ) -> None:
         super().__init__(port)
-        self._entrance = Entrance(backend, identity or InsecureHeader(HOST), limits, clock_ms, dependencies, webhooks=webhooks)
+        self._entrance = PortState(backend, identity or InsecureHeader(HOST), limits, clock_ms, dependencies, webhooks=webhooks)
         self._origins = origins
         self._service: HttpService | None = None
 
@@ -414,7 +414,9 @@ class HttpGateway(_OwnPort):
         at = self._entrance
         site = Site(port, listed=self._origins, space_at=at.dependencies().space_at)
         self._service = service = HttpService(at, site, at.dependencies(), self._policy, is_further=True)
-        return settings_of(Dated(service.app), min(CONNECTIONS_MAX, at.limits.connections_max), service.live, service.direct)
+        return settings_of(
+            DateMiddleware(service.app), min(CONNECTIONS_MAX, at.limits.connections_max), service.live, service.direct
+        )
 
     def _policy(self, path: str) -> bytes:
         known = self._entrance.dependencies()

@@ -10,12 +10,12 @@ from collections.abc import Callable
 
 from cluster.router.http.app import RULES, HttpEdge
 from cluster.router.http.client_files import ClientFiles
-from cluster.router.http.fast_path import DirectAnswers
+from cluster.router.http.fast_path import FastPathHandler
 from cluster.router.http.guard import App, Guard, Site
 from cluster.router.http.login_path import LoginPath
-from cluster.router.http.watch import Watches
+from cluster.router.http.watch import SseWatches
 from cluster.router.http.websocket_sessions import WebSocketSessions
-from cluster.router.port_state import Entrance
+from cluster.router.port_state import PortState
 from cluster.router.sessions.session import Dependencies
 
 
@@ -28,9 +28,9 @@ class HttpService:
     """
 
     def __init__(
-        self, at: Entrance, site: Site, known: Dependencies, policy: Callable[[str], bytes], *, is_further: bool
+        self, at: PortState, site: Site, known: Dependencies, policy: Callable[[str], bytes], *, is_further: bool
     ) -> None:
-        self._watches = Watches(at.backend, at.limits, at.unfinished)
+        self._watches = SseWatches(at.backend, at.limits, at.unfinished)
         edge = HttpEdge(at.unary, at.identity, self._watches, known.has_page, at.unfinished, at.webhooks, known.code_keeps)
         guard = Guard(
             edge,
@@ -44,7 +44,7 @@ class HttpService:
         )
         files = ClientFiles(guard, site, lambda: at.dependencies().sites)
         self.app: App = LoginPath(files, site, at.identity, at.dependencies)
-        self.direct = DirectAnswers(guard, edge, at.unary).start
+        self.direct = FastPathHandler(guard, edge, at.unary).start
         """The fast-path handler, which is tried before `app`."""
         self.live = WebSocketSessions(
             at.backend, at.limits, at.identity, at.clock_ms, at.dependencies, site, at.unfinished, is_further=is_further

@@ -6,7 +6,7 @@ import random
 import time
 from collections.abc import Callable
 
-from cluster.foundation.http2.server.request_budget import Unfinished
+from cluster.foundation.http2.server.request_budget import RequestBudget
 from cluster.router.auth.identity import InsecureHeader
 from cluster.router.auth.token_identity import TokenIdentity
 from cluster.router.auth.webhook_secrets import WebhookSecrets
@@ -14,13 +14,13 @@ from cluster.router.backend import Backend
 from cluster.router.calls import Identity
 from cluster.router.limits import Limits
 from cluster.router.sessions.fairness import FairBackend
-from cluster.router.sessions.redaction import discreet
+from cluster.router.sessions.redaction import with_redaction
 from cluster.router.sessions.resumption import ResumableSessions
 from cluster.router.sessions.session import Clock, Dependencies
 from cluster.router.sessions.unary import UnaryCalls
 
 
-class Entrance:
+class PortState:
     """The backend, authentication and limits that all protocols on one client port share. `Gateway` describes the arguments."""
 
     def __init__(
@@ -39,10 +39,10 @@ class Entrance:
         self.dependencies = dependencies
         self.webhooks = webhooks
         guests = identity.guests if isinstance(identity, TokenIdentity | InsecureHeader) else None
-        self.backend = FairBackend(discreet(backend, identity), self.limits, guests=guests)
+        self.backend = FairBackend(with_redaction(backend, identity), self.limits, guests=guests)
         """The backend as clients see it: wrapped by `fairness`, and in a secure cluster also by `redaction`."""
         self.unary = UnaryCalls(self.backend, self.limits, randomness or random.Random())
-        self.unfinished = Unfinished()
+        self.unfinished = RequestBudget()
         self.resumable = ResumableSessions(self.limits.grace_ms)
 
 

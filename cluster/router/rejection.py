@@ -14,12 +14,12 @@ from typing import Any, Final
 
 from cluster.errors import ClusterError, Overloaded, Unauthenticated
 from cluster.foundation.http2.server.asgi import send_whole
-from cluster.foundation.http2.server.call import Call, Conversation, Method
+from cluster.foundation.http2.server.call import BidiStreamingMethod, Call, Method
 from cluster.foundation.http2.server.server import Http2Server
 from cluster.foundation.session.failures import failure_of
 from cluster.router.calls import end, hear_first_message
 from cluster.router.http.health import LIVE
-from cluster.router.http.responses.errors import Answer, error_answer
+from cluster.router.http.responses.errors import HttpResponse, error_answer
 
 CONNECTIONS_MAX: Final = 32
 """How many connections are held for rejection. Above this, the oldest is closed, so that a health check always gets through."""
@@ -30,10 +30,10 @@ CROWDED_RETRY_MS: Final = 1_000
 _PLAIN_TEXT: Final = "this port requires TLS, but the client sent plaintext: give it the cluster's certificate and a token"
 _USE_HTTPS: Final = b"this port requires TLS: use https://\n"
 
-_ALIVE: Final[Answer] = (HTTPStatus.OK, [(b"content-type", b"text/plain"), (b"content-length", b"3")], b"ok\n")
+_ALIVE: Final[HttpResponse] = (HTTPStatus.OK, [(b"content-type", b"text/plain"), (b"content-length", b"3")], b"ok\n")
 
 
-class RefusingServer(Http2Server):
+class RejectingServer(Http2Server):
     """A server that fails every gRPC call and HTTP request with a fixed error, except for the liveness check.
 
     error: the error for gRPC calls.
@@ -41,12 +41,12 @@ class RefusingServer(Http2Server):
     answer: the response to HTTP requests.
     """
 
-    def __init__(self, error: ClusterError, what: str, answer: Answer) -> None:
+    def __init__(self, error: ClusterError, what: str, answer: HttpResponse) -> None:
         super().__init__(connections_max=CONNECTIONS_MAX, http1=self._http1, app=self._refuse_request)
         self._error = error
         self._what = what
         self._answer = answer
-        self._refusal = Conversation(self._refuse_call)
+        self._refusal = BidiStreamingMethod(self._refuse_call)
         self._since: dict[object, float] = {}
         """When each connection was first seen by a tick."""
 
@@ -90,7 +90,7 @@ class RefusingServer(Http2Server):
 class _Http1(asyncio.Protocol):
     """A minimal HTTP/1.1 protocol that sends a fixed response to the first bytes of a request and closes the connection."""
 
-    def __init__(self, answer: Answer) -> None:
+    def __init__(self, answer: HttpResponse) -> None:
         self._answer = answer
         self._transport: asyncio.Transport
 
@@ -107,14 +107,14 @@ class _Http1(asyncio.Protocol):
         self._transport.close()
 
 
-def without_tls() -> RefusingServer:
+def without_tls() -> RejectingServer:
     """Build the server for plaintext clients on a TLS port."""
     headers = [(b"content-type", b"text/plain"), (b"content-length", b"%d" % len(_USE_HTTPS))]
     error = Unauthenticated(_PLAIN_TEXT, cause="plain_text")
-    return RefusingServer(error, "a call without TLS", (HTTPStatus.BAD_REQUEST, headers, _USE_HTTPS))
+    return RejectingServer(error, "a call without TLS", (HTTPStatus.BAD_REQUEST, headers, _USE_HTTPS))
 
 
-def crowded(connections_max: int) -> RefusingServer:
+def too_many_connections(connections_max: int) -> RejectingServer:
     """Build the server for clients above the gateway's connection limit."""
     error = Overloaded(
         f"this node is at its limit of {connections_max} client connections: use another node",
@@ -122,4 +122,4 @@ def crowded(connections_max: int) -> RefusingServer:
         bound="connections_max",
         limit=connections_max,
     )
-    return RefusingServer(error, "a call above the connection limit", error_answer(failure_of(error)))
+    return RejectingServer(error, "a call above the connection limit", error_answer(failure_of(error)))

@@ -32,8 +32,8 @@ from cluster.router.grpc.unauthenticated_streams import UnauthenticatedStreamLim
 from cluster.router.grpc_errors import explained
 from cluster.router.http_port import SharedPort
 from cluster.router.limits import Limits
-from cluster.router.port_state import Entrance
-from cluster.router.rejection import crowded, without_tls
+from cluster.router.port_state import PortState
+from cluster.router.rejection import too_many_connections, without_tls
 from cluster.router.sessions.session import STOPPING, Clock, Dependencies
 
 if TYPE_CHECKING:
@@ -109,7 +109,7 @@ class Gateway:
         self._tls = tls
         self._random = randomness or random.Random()
         identity = identity or InsecureHeader(host)
-        self._entrance = at = Entrance(backend, identity, limits, clock_ms, dependencies, self._random, webhooks)
+        self._entrance = at = PortState(backend, identity, limits, clock_ms, dependencies, self._random, webhooks)
         access = access or (lambda: NO_ACCESS)
         services, places = (documents.SERVICE, admin.SERVICE), UnauthenticatedStreamLimiter()
         self._documents = documents.DocumentService(at)
@@ -134,7 +134,7 @@ class Gateway:
             introducing=f"/{documents.SERVICE}/Sessions",
             first=f"/{health.SERVICE}/Check",
             unfinished=at.unfinished,
-            overflow=crowded(at.limits.connections_max),
+            overflow=too_many_connections(at.limits.connections_max),
         )
         self._is_serving = False
 

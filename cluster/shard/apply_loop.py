@@ -18,7 +18,7 @@ from cluster.shard.faults.halted import discard_if_overruled
 from cluster.shard.health import HealthEvent
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import EXTENDED_MARK, SPLIT_MARK, Abort, Isolation, decode_entry, isolations_in
-from cluster.shard.model.parked import Parked
+from cluster.shard.model.parked import ParkedState
 from cluster.shard.read_ahead import read_sizes
 from cluster.shard.split import apply_split
 
@@ -51,7 +51,7 @@ def _catch_up(replica: ShardReplica, now_ms: float, turn: ReadyBuilder, expired:
             return
 
 
-def give_up(replica: ShardReplica, parked: Parked, now_ms: float, turn: ReadyBuilder) -> None:
+def give_up(replica: ShardReplica, parked: ParkedState, now_ms: float, turn: ReadyBuilder) -> None:
     """Halt at a command that another replica has applied but this replica cannot finish."""
     _stop_at(replica, parked.command.entry, parking.giving_up(parked), now_ms, turn)
 

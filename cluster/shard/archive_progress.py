@@ -21,7 +21,7 @@ Marks = tuple[tuple[int, LogIndex], ...]
 """Pairs of shard time and log index, oldest first. Each records when a base backup started and how far the log had reached."""
 
 
-class Archived(Struct, frozen=True, array_like=True, order=True):
+class ArchiveProgress(Struct, frozen=True, array_like=True, order=True):
     """The archiving progress of one shard, which the leader shares with its followers.
 
     line: the timeline that this progress refers to (`cluster.raft.lineage`).
@@ -67,11 +67,11 @@ class Archived(Struct, frozen=True, array_like=True, order=True):
         """The log objects that an audit checks."""
         return tuple(dict.fromkeys(self.days + self.logs))
 
-    def continues(self, other: Archived) -> bool:
+    def continues(self, other: ArchiveProgress) -> bool:
         """Whether no leader has started over between `other` and this value."""
         return (self.archive, self.refills, self.line) == (other.archive, other.refills, other.line)
 
-    def supersedes(self, other: Archived) -> bool:
+    def supersedes(self, other: ArchiveProgress) -> bool:
         """Whether a follower that has `other` should adopt this value from its leader."""
         return (self.archive, self.refills) != (other.archive, other.refills) or self > other
 
@@ -123,7 +123,7 @@ class LogHold:
 
     __slots__ = ("_backlog", "archived", "bytes", "commands_based", "fork", "released", "since_ms")
 
-    def __init__(self, archived: Archived, backlog: Backlog) -> None:
+    def __init__(self, archived: ArchiveProgress, backlog: Backlog) -> None:
         self._backlog = backlog
         self.archived = archived
         self.bytes = 0
@@ -138,7 +138,7 @@ class LogHold:
             self.bytes += size
             self._backlog.bytes += size
 
-    def arrived(self, archived: Archived, log: LogSize, at_ms: float) -> None:
+    def arrived(self, archived: ArchiveProgress, log: LogSize, at_ms: float) -> None:
         """Record new progress, which covers the entries that were applied by `at_ms`."""
         if archived.through != self.archived.through:
             self._set_bytes(log.at_least_after(archived.through))  # too high an estimate could cause a needless gap

@@ -15,7 +15,7 @@ from cluster.raft.messages import Configuration
 from cluster.shard.apply.applier import Applier, ApplierDependencies
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.faults.isolations import Isolations
-from cluster.shard.faults.power_loss import Amnesia
+from cluster.shard.faults.power_loss import AppliedBound
 from cluster.shard.files.state import Files, Upload
 from cluster.shard.map.map import Shard
 from cluster.shard.members import Members
@@ -29,7 +29,7 @@ from cluster.shard.model.failures import HandlerFailure
 from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.persistence.budget import CacheBudget
 from cluster.shard.persistence.cache import DocumentCache
-from cluster.shard.persistence.history_truncation import OldHistory
+from cluster.shard.persistence.history_truncation import HistoryTruncator
 from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.proposals.batcher import Batcher, BatcherDependencies
 from cluster.shard.reads.fanout import Fanout
@@ -38,7 +38,7 @@ from cluster.shard.reads.viewers import USUAL_CROWDS, WatchGroupLimits
 from cluster.shard.replica import ShardReplica
 from cluster.shard.request_tracker import TrackerDependencies
 from cluster.shard.scheduling.read_scheduler import ReadScheduler
-from cluster.shard.storage.checkpoints import RecordStore
+from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.engine import Engine
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.storage.log import ShardLog
@@ -139,7 +139,7 @@ def open_replica(
     """
     around.files.unread[shard.shard] = None
     log = ShardLog.open(around.engine, shard.shard)
-    records = RecordStore(around.engine, shard.shard)
+    records = CheckpointStore(around.engine, shard.shard)
     cache = DocumentCache(
         records,
         around.programs,
@@ -181,7 +181,7 @@ def open_replica(
     # In a restored cluster, histories start at a base backup.
     begins_late = around.metadata.settings.cuts_history or raft.configuration.recovered
     if begins_late and shard.shard != SYSTEM_SHARD:  # its history is the audit trail of metadata changes
-        stored.old_history = OldHistory(cache, history)
+        stored.old_history = HistoryTruncator(cache, history)
     return ShardReplica(
         shard=shard,
         replica=replica,
@@ -191,7 +191,7 @@ def open_replica(
         log=log,
         stored=stored,
         isolations=Isolations(records, log),
-        amnesia=Amnesia(records, around.power_lost_before) if around.power_lost_before else None,
+        amnesia=AppliedBound(records, around.power_lost_before) if around.power_lost_before else None,
         cache=cache,
         batcher=Batcher(cache, around.batcher, around.commands_max, voters, voters),
         applier=applier,

@@ -17,7 +17,7 @@ from collections import Counter
 from cluster.foundation.empty import NO_ENTRIES
 from cluster.ids import NodeId, ReplicaId
 from cluster.raft.configuration import MEMBERS_MAX
-from cluster.raft.messages import Configuration, Places
+from cluster.raft.messages import Configuration, ReplicaNodes
 
 STRANGERS_MAX = MEMBERS_MAX
 """The maximum number of unknown replicas to remember. The oldest is evicted first."""
@@ -35,12 +35,12 @@ class Members:
     __slots__ = ("_places", "_shared_groups", "_strangers")
 
     def __init__(self, configuration: Configuration, shared_groups: Counter[NodeId] | None = None) -> None:
-        self._places: Places = ()
+        self._places: ReplicaNodes = ()
         self._shared_groups = shared_groups
         self._strangers: dict[ReplicaId, NodeId] = NO_ENTRIES
         self._set_places(configuration.places)
 
-    def _set_places(self, places: Places) -> None:
+    def _set_places(self, places: ReplicaNodes) -> None:
         if self._shared_groups is not None and places != self._places:
             self._shared_groups.subtract([node for _, node in self._places])
             self._shared_groups.update([node for _, node in places])

@@ -24,7 +24,7 @@ _LAST_MS = (1 << 63) - 1
 
 
 @dataclass(frozen=True, slots=True)
-class Pending:
+class HandlerScan:
     """The result of searching a shard for handlers that a pending alarm or ask will call.
 
     handlers: the requested handlers that have pending calls.
@@ -35,7 +35,7 @@ class Pending:
     complete: bool
 
 
-def pending(cache: DocumentCache, space: str, wanted: frozenset[str]) -> Pending:
+def pending(cache: DocumentCache, space: str, wanted: frozenset[str]) -> HandlerScan:
     """Return those `wanted` handlers that the documents of a space will call. Raises StorageDamaged."""
     found: set[str] = set()
     in_memory = set()
@@ -50,11 +50,11 @@ def pending(cache: DocumentCache, space: str, wanted: frozenset[str]) -> Pending
             break
         if document.space == space and document not in in_memory:
             if looked_at == LOOKED_AT_MAX:
-                return Pending(frozenset(found), False)
+                return HandlerScan(frozenset(found), False)
             looked_at += 1
             body = cache.stored(document)
             found |= wanted & waits_of(decode_record(body).state).handlers if body is not None else frozenset()
-    return Pending(frozenset(found), True)
+    return HandlerScan(frozenset(found), True)
 
 
 def _waiting(cache: DocumentCache) -> Iterator[DocumentId]:

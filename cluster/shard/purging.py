@@ -21,7 +21,7 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
 from cluster.shard.model.entries import ENTRY_BYTES_MAX, SPLIT_MARK, decode_entry
 from cluster.shard.model.metadata_cache import space_deleted
-from cluster.shard.model.purge_summary import Floor, merged
+from cluster.shard.model.purge_summary import PurgeBounds, merged
 from cluster.shard.model.usage import ACCOUNTS
 from cluster.shard.persistence.purged_history import drop_purged
 from cluster.shard.replica import ShardReplica
@@ -150,7 +150,7 @@ class Proposer:
             return True
         if cache.parked or replica.retention.sending or any(each in cache.held for each in records):
             return False
-        floors: dict[str, Floor] = {}
+        floors: dict[str, PurgeBounds] = {}
         for (space, _), record in records.items():
             floors = merged(floors, {space: purges.floor_of(record, cache.lineage, deleted=space in replica.metadata.deleted)})
         cache.proposed_floors = merged(cache.proposed_floors, floors)

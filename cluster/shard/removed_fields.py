@@ -35,7 +35,7 @@ _NEW_CODE: Final = b""
 """A placeholder for the hash of the code that is being deployed."""
 
 
-class HeldValues:
+class FieldValueScan:
     """An incremental search of one shard for documents in which certain fields hold non-default values.
 
     Call `take` until `complete`, and then `check_upgrade` while `has_upgrades`.

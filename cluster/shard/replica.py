@@ -38,7 +38,7 @@ from cluster.shard.archive_progress import LogHold
 from cluster.shard.compaction import NOTHING_RETAINED, CompactionConfig, safe_floor
 from cluster.shard.faults import parking
 from cluster.shard.faults.isolations import Isolations
-from cluster.shard.faults.power_loss import Amnesia
+from cluster.shard.faults.power_loss import AppliedBound
 from cluster.shard.files.state import Files
 from cluster.shard.health import WELL, HealthEvent
 from cluster.shard.leader_transfer import LeaderTransfer
@@ -47,12 +47,12 @@ from cluster.shard.map.map import Shard
 from cluster.shard.members import Members
 from cluster.shard.messages.divergence import AppliedItem
 from cluster.shard.messages.ready import RaftItem, ReadyBuilder, StreamKey
-from cluster.shard.model.cluster_metadata import Isolated
+from cluster.shard.model.cluster_metadata import IsolatedCommand
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.digest import AppliedDigest
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.metadata_cache import MetadataCache
-from cluster.shard.model.parked import Parked
+from cluster.shard.model.parked import ParkedState
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.snapshot import ShardMetadata, StoredShard
 from cluster.shard.persistence.split_data import SplitStaging
@@ -132,7 +132,7 @@ class ShardReplica:
         log: ShardLog,
         stored: StoredShard,
         isolations: Isolations,
-        amnesia: Amnesia | None,
+        amnesia: AppliedBound | None,
         cache: DocumentCache,
         batcher: Batcher,
         applier: Applier,
@@ -338,7 +338,7 @@ class ShardReplica:
         return self.applied < self.replay_to and self.health.may_replay
 
     @property
-    def catching_up(self) -> list[Parked]:
+    def catching_up(self) -> list[ParkedState]:
         """The parked documents that can apply entries now."""
         if not self.cache.parked or not self.health.may_vote or self.health.damaged:
             return NO_ITEMS
@@ -678,7 +678,7 @@ class ShardReplica:
         has_room = not self.health.no_room
         return self.cache.housekeep(now_ms, self.applied, turn.batch, self.fanout.documents, cut, expired, has_room=has_room)
 
-    def metadata_changed(self, isolated: list[Isolated]) -> bool:
+    def metadata_changed(self, isolated: list[IsolatedCommand]) -> bool:
         """Resume apply after a deployment or an isolation, which may have unblocked it. Return whether a step is due.
 
         isolated: the commands that were isolated through the system document, as in releases before 0.4. A replica that ran one

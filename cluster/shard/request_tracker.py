@@ -36,12 +36,12 @@ from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.metadata_cache import MetadataCache, space_deleted
 from cluster.shard.model.usage import Usage
-from cluster.shard.proposals.admission import RETRY_MS_MAX, Admission, Taken
+from cluster.shard.proposals.admission import RETRY_MS_MAX, Admission, AdmittedBatch
 from cluster.shard.proposals.alarms import Alarms
 from cluster.shard.proposals.asks import Asks, Progress, QueueName
 from cluster.shard.proposals.batcher import Batcher
 from cluster.shard.proposals.cold_storage import ColdStorageQueue
-from cluster.shard.proposals.in_flight import NOTHING_PROPOSED, InflightProposals, Proposed
+from cluster.shard.proposals.in_flight import NOTHING_PROPOSED, InflightEntry, InflightProposals
 from cluster.shard.proposals.leader_task import PREPARED_AT_ONCE
 from cluster.shard.proposals.leader_tasks import LeaderTasks
 from cluster.shard.proposals.link_guard import LinkGuard
@@ -49,7 +49,7 @@ from cluster.shard.proposals.outbox_relay import OutboxRelay
 from cluster.shard.reads.connections import has_connections
 from cluster.shard.reads.create_on_use import Creations
 from cluster.shard.reads.fanout import Fanout
-from cluster.shard.reads.reader import NO_READS, READS_AT_ONCE, READS_WAITING_MAX, Reader, Unanswered, WaitingReads
+from cluster.shard.reads.reader import NO_READS, READS_AT_ONCE, READS_WAITING_MAX, DeferredReads, Reader, WaitingReads
 from cluster.shard.reads.totals import SOON
 from cluster.shard.reads.waiting_watches import Waiting
 from cluster.shard.refusals import redirect, refuse, refuse_all, silent_gateway
@@ -150,7 +150,7 @@ class RequestTracker:
         """Closed streams that may still have operations in `_arrived`. Their watches are not opened."""
         self._in_hand: list[Waiting] = NO_ITEMS
         """The operations that were being processed, and so were in no queue, when an unexpected exception was raised."""
-        self._answered: list[Proposed] = NO_ITEMS
+        self._answered: list[InflightEntry] = NO_ITEMS
         """The entries applied in this turn, if the shard has viewers."""
         self._proposals = NOTHING_PROPOSED
         self._moved_at = 0
@@ -480,7 +480,7 @@ class RequestTracker:
             elif not is_member:
                 refuse(stream, operation, self._not_leader(), turn)
             elif self._replica.health.may_read:
-                unanswered = Unanswered()
+                unanswered = DeferredReads()
                 self._reader.run(stream, operation, turn, now_ms, unanswered)
                 self._keep_waiting(unanswered, turn)
             else:
@@ -488,7 +488,7 @@ class RequestTracker:
         elif not self._replica.serves:
             refuse(stream, operation, self._not_leader(), turn)
         elif operation.kind == Kind.PRESENT or (operation.kind == Kind.UPLOAD and operation.offset >= 0):
-            unanswered = Unanswered()
+            unanswered = DeferredReads()
             self._reader.run(stream, operation, turn, now_ms, unanswered)
             self._keep_waiting(unanswered, turn)
         elif operation.kind == Kind.QUERY and operation.waits and 0 < operation.known_term == self.led_term:
@@ -597,7 +597,7 @@ class RequestTracker:
             return
         for index, (payload, origins, commands) in enumerate(entries, ticket.first):
             returned = grant if index == ticket.last else None
-            self._get_proposals().add(Proposed(LogIndex(index), ticket.term, origins, commands, returned, len(payload)))
+            self._get_proposals().add(InflightEntry(LogIndex(index), ticket.term, origins, commands, returned, len(payload)))
         if shelving:
             self._moved_at = ticket.last
         if self._admission is not None:
@@ -634,27 +634,27 @@ class RequestTracker:
 
     def _admit(
         self, jobs: list[Job], arrived: list[tuple[StreamKey, list[Operation]]], now_ms: float, turn: ReadyBuilder
-    ) -> Taken:
+    ) -> AdmittedBatch:
         """Return the commands to propose now. The others are queued, or rejected if they would wait too long."""
         admission = self._admission
         if admission is None or admission.calm(now_ms):
             few = len(arrived) <= FEW and len(jobs) + sum([len(operations) for _, operations in arrived]) <= FEW
             if few or self._replica.id == SYSTEM_SHARD:
-                return Taken(jobs, arrived)
+                return AdmittedBatch(jobs, arrived)
             admission = self._get_admission()
         if admission.lets_through(arrived, self._replica.applied):
-            return Taken(jobs, arrived)
+            return AdmittedBatch(jobs, arrived)
         admission.add(arrived, now_ms, jobs)
         for stream, operation, retry_after_ms in admission.refuse(now_ms):
             error = Overloaded("too many commands are queued", retry_after_ms=retry_after_ms, bound="wait_ms_max")
             refuse(stream, operation, error, turn)
         if not admission.ready(self._replica.applied):
-            return Taken(NO_ITEMS, NO_ITEMS)
+            return AdmittedBatch(NO_ITEMS, NO_ITEMS)
         jobs, arrived = admission.take(now_ms)
         if jobs and (stale := self._stale(jobs)):
             self._withdraw([job.command for job in stale], now_ms, turn)
             jobs = [job for job in jobs if job not in stale]
-        return Taken(jobs, arrived)
+        return AdmittedBatch(jobs, arrived)
 
     def _stale(self, jobs: list[Job]) -> dict[Job, None]:
         """Return the queued background commands that would no longer be made."""
@@ -688,11 +688,11 @@ class RequestTracker:
             return Wait(NEXT_ENTRY, self._shared.scheduler.clock() + IDLE_MS)
         return None
 
-    def _take_waiting(self) -> Taken:
+    def _take_waiting(self) -> AdmittedBatch:
         """Remove and return the commands that admission control has queued."""
         admission = self._admission
         if admission is None:
-            return Taken(NO_ITEMS, NO_ITEMS)
+            return AdmittedBatch(NO_ITEMS, NO_ITEMS)
         self._proposals.admission = None
         return admission.take_all()
 
@@ -734,7 +734,7 @@ class RequestTracker:
             self._proposals = InflightProposals()
         return self._proposals
 
-    def proposed_at(self, index: LogIndex, term: Term) -> Proposed | None:
+    def proposed_at(self, index: LogIndex, term: Term) -> InflightEntry | None:
         """Return the proposal for entry `index`, which is about to be applied, or None if this replica did not propose it."""
         proposed = self._proposals.at(index)
         assert proposed is None or proposed.term == term, "the committed entry must be the one that this leader proposed"
@@ -743,7 +743,7 @@ class RequestTracker:
             shares.began_ms = shares.clock()
         return proposed
 
-    def applied(self, proposed: Proposed, turn: ReadyBuilder) -> None:
+    def applied(self, proposed: InflightEntry, turn: ReadyBuilder) -> None:
         """Finish a local proposal after its entry has been applied and its responses have been produced."""
         self._proposals.applied(proposed)
         self._account_for(proposed.commands)
@@ -886,7 +886,7 @@ class RequestTracker:
         """Propose the entry that splits the shard. Commands wait until it is applied. Return False if Raft rejects it."""
         ticket = self._replica.handle(Propose([payload]), now_ms, turn).ticket
         if ticket is not None:
-            self._get_proposals().add(Proposed(ticket.first, ticket.term, [], []))
+            self._get_proposals().add(InflightEntry(ticket.first, ticket.term, [], []))
         return ticket is not None
 
     def propose_time(self, now_ms: float, wall_ms: float, turn: ReadyBuilder) -> None:
@@ -896,7 +896,7 @@ class RequestTracker:
         payload, origins, commands = self._batcher.entry_of([], self.clock.keep(now_ms, wall_ms))
         ticket = self._replica.handle(Propose([payload]), now_ms, turn).ticket
         if ticket is not None:
-            self._get_proposals().add(Proposed(ticket.first, ticket.term, origins, commands))
+            self._get_proposals().add(InflightEntry(ticket.first, ticket.term, origins, commands))
 
     def propose_now(self, commands: list[LogCommand], now_ms: float, turn: ReadyBuilder) -> LogIndex | None:
         """Propose the leader's own commands in a separate entry, even for a held document.
@@ -909,7 +909,7 @@ class RequestTracker:
         ticket = self._replica.handle(Propose([payload]), now_ms, turn).ticket
         if ticket is None:
             return None
-        self._get_proposals().add(Proposed(ticket.first, ticket.term, origins, commands))
+        self._get_proposals().add(InflightEntry(ticket.first, ticket.term, origins, commands))
         return ticket.first
 
     def split_applied(self, index: LogIndex, turn: ReadyBuilder, *, moved: bool) -> None:
@@ -989,7 +989,7 @@ class RequestTracker:
 
     def _answer_confirmed(self, applied: LogIndex, now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool]) -> None:
         """Answer the reads for which a quorum has confirmed leadership, until the time slice expires."""
-        unanswered = Unanswered(confirmed=True)
+        unanswered = DeferredReads(confirmed=True)
         while reads := self._reads.ready(applied):
             answered = self._answer_some(reads, turn, now_ms, expired, unanswered)
             if answered < len(reads):
@@ -1006,7 +1006,7 @@ class RequestTracker:
             relay.arrived(turn.replies.pop(ITSELF), now_ms)
 
     def _answer_some(
-        self, reads: list[Waiting], turn: ReadyBuilder, now_ms: float, expired: Callable[[], bool], unanswered: Unanswered
+        self, reads: list[Waiting], turn: ReadyBuilder, now_ms: float, expired: Callable[[], bool], unanswered: DeferredReads
     ) -> int:
         """Answer these reads in order, and return how many were answered. Large documents may use up the time slice early."""
         try:
@@ -1016,7 +1016,7 @@ class RequestTracker:
             raise
 
     def _answer_until(
-        self, reads: list[Waiting], turn: ReadyBuilder, now_ms: float, expired: Callable[[], bool], unanswered: Unanswered
+        self, reads: list[Waiting], turn: ReadyBuilder, now_ms: float, expired: Callable[[], bool], unanswered: DeferredReads
     ) -> int:
         reader = self._reader
         for answered, (stream, operation) in enumerate(reads, 1):
@@ -1030,7 +1030,7 @@ class RequestTracker:
                     return answered
         return len(reads)
 
-    def _reject(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, unanswered: Unanswered) -> None:
+    def _reject(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, unanswered: DeferredReads) -> None:
         """Reject an invalid command, or resubmit it if it has become valid. The reply depends on the document's gate."""
         name, reads, unanswered.met_large = (operation.space, operation.key), self._fanout.reads, True
         if not reads.start(name):
@@ -1061,7 +1061,7 @@ class RequestTracker:
 
     def _answer_deferred(self, name: Name, turn: ReadyBuilder) -> bool:
         """Answer a document's oldest deferred read. See `read_scheduler.Task`."""
-        reads, unanswered = self._reads.next_deferred(name), Unanswered()
+        reads, unanswered = self._reads.next_deferred(name), DeferredReads()
         if self._replica.health.may_read:
             self._answer_some(reads, turn, self._shared.scheduler.clock(), lambda: False, unanswered)
             self._fanout.end_batch()
@@ -1106,7 +1106,7 @@ class RequestTracker:
         The process may have been paused since the lease was checked, and a new leader may have accepted writes that the
         responses do not reflect. The clock is therefore read again after the computation.
         """
-        computed, unanswered = ReadyBuilder(), Unanswered(confirmed=True)
+        computed, unanswered = ReadyBuilder(), DeferredReads(confirmed=True)
         answered = self._answer_some(reads, computed, now_ms, expired, unanswered)
         if answered < len(reads):
             self._get_reads().ask_again(reads[answered:])
@@ -1130,7 +1130,7 @@ class RequestTracker:
         elif self._reads.held:
             self._reads.release_all()
 
-    def _keep_waiting(self, unanswered: Unanswered, turn: ReadyBuilder) -> None:
+    def _keep_waiting(self, unanswered: DeferredReads, turn: ReadyBuilder) -> None:
         """Queue the reads that must wait for the scheduler, or for their document to be upgraded, loaded or created."""
         self._defer_reads(unanswered.deferred, turn)
         if unanswered.outdated:

@@ -16,22 +16,22 @@ from cluster.errors import ClusterError, InvalidRequest
 from cluster.foundation.session.client import ClientSession
 from cluster.foundation.session.client_events import (
     Answered,
+    ArgumentsChanged,
     ArgumentsRefused,
-    Asked,
     Changed,
     Connected,
     Consumed,
     Disconnected,
-    Ended,
     Event,
     Intent,
-    Presented,
+    PresenceChanged,
     Received,
     StreamLimits,
     Submitted,
-    TimeReached,
-    Unwatched,
-    Watched,
+    TimerFired,
+    WatchClosed,
+    WatchEnded,
+    WatchOpened,
 )
 from cluster.foundation.session.identity import RANDOM_BYTES, new_identity
 from cluster.foundation.session.operations import Delta, Failure, Kind, Operation, PassedEvent, Reply, events_of
@@ -158,18 +158,18 @@ class Connection:
         watch = self._tickets
         screen = Screen(
             lambda: self._close(watch),
-            lambda wanted, version: self._ask(Asked(watch, wanted, version)),
+            lambda wanted, version: self._ask(ArgumentsChanged(watch, wanted, version)),
             lambda value: self._present(watch, value),
         )
         self._screens[watch] = screen
-        self._step(Watched(watch, self._space, self._key, arguments=arguments))
+        self._step(WatchOpened(watch, self._space, self._key, arguments=arguments))
         return screen
 
     def look(self) -> None:
         """Fire the session's timer if it is due."""
         wake_ms = self.wake_at_ms
         if wake_ms is not None and wake_ms <= self._node.now_ms:
-            self._step(TimeReached())
+            self._step(TimerFired())
             self._node.run()
 
     def _present(self, watch: int, value: bytes) -> None:
@@ -184,17 +184,17 @@ class Connection:
                     raise InvalidRequest("this document has no Presence field")
                 instance.presence.presented(value)
         except ClusterError:
-            self._ask(Presented(watch, b""))
+            self._ask(PresenceChanged(watch, b""))
             raise
-        self._ask(Presented(watch, value))
+        self._ask(PresenceChanged(watch, value))
 
-    def _ask(self, asked: Asked | Presented) -> None:
+    def _ask(self, asked: ArgumentsChanged | PresenceChanged) -> None:
         self._step(asked)
         self._node.run()
 
     def _close(self, watch: int) -> None:
         if self._screens.pop(watch, None) is not None:
-            self._step(Unwatched(watch))
+            self._step(WatchClosed(watch))
             self._node.run()
 
     def _make_session(self) -> bytes:
@@ -211,7 +211,7 @@ class Connection:
             elif isinstance(happened, ArgumentsRefused):
                 self._screens[happened.watch].refuse(self._failed(happened.failure))
             else:
-                assert isinstance(happened, Ended)
+                assert isinstance(happened, WatchEnded)
                 self._screens.pop(happened.watch).ended = self._failed(happened.failure)
         for frame in effects.frames:
             self._session = frame.session or self._session

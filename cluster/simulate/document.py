@@ -45,7 +45,7 @@ from cluster.documents.source import parsed, walk
 from cluster.documents.state import Blob, BlobReference, Refused
 from cluster.documents.state.values.blob import BLOB_BYTES_MAX, downloaded, uploaded_blob
 from cluster.documents.state.values.media_types import DEFAULT_MEDIA_TYPE
-from cluster.documents.views.indexes import PAGE_SIZE_DEFAULT, Question
+from cluster.documents.views.indexes import PAGE_SIZE_DEFAULT, IndexQuery
 from cluster.errors import (
     ClusterError,
     HandlerRefused,
@@ -69,7 +69,7 @@ from cluster.simulate.connection import Arguments, Connection, Screen
 from cluster.simulate.http import Http
 from cluster.simulate.importing import inside, local_loader, warn
 from cluster.simulate.node import SimulatedNode
-from cluster.simulate.workers import Answering, SimulatedWorkers
+from cluster.simulate.workers import SimulatedWorkers, WorkerDriver
 from cluster.workers.functions import Function
 
 SPACE: Final = "simulated"
@@ -149,7 +149,7 @@ class Simulation:
         LIVING.add(self)  # registered early, so that it is reported even if the rest fails
         self._visitors: dict[str, Visitor] = {}
         self._deliveries = itertools.count(1)
-        self.answering: Answering | None = None
+        self.answering: WorkerDriver | None = None
         self._program: DocumentProgram | None = None
         self._restored_format: int | None = None
         """The format of the code that a history ends with. Unpinned code keeps it, as in the space that the history is from."""
@@ -267,7 +267,7 @@ class Simulation:
 
         by: the querying principal.
         """
-        return self._node.find(self.space, index, Question(dict(where or {}), start, stop, limit, reverse, after), by)
+        return self._node.find(self.space, index, IndexQuery(dict(where or {}), start, stop, limit, reverse, after), by)
 
     def feed(self, aggregate: type[Aggregate] | str, *, after: str = "", by: str = CREATOR) -> list[FeedChange]:
         """Return the changes that are currently available in an aggregate's feed. See `Client.feed`.

@@ -61,7 +61,7 @@ class Request(Struct, frozen=True, forbid_unknown_fields=True):
     seed: int = 0
 
 
-class _Shown:
+class _OpenWatch:
     """An open watch of a test in another language, with a cursor over the updates already reported to the test."""
 
     def __init__(self, screen: Screen, simulation: Simulation) -> None:
@@ -89,7 +89,7 @@ class TestKit:
     def __init__(self, document: type[Document]) -> None:
         self._documents = {"": document}
         self._simulations: list[Simulation] = []
-        self._screens: list[_Shown] = []
+        self._screens: list[_OpenWatch] = []
         self._worlds: list[Recording] = []
         self._failures_told: dict[SimulatedNode, int] = {}
 
@@ -161,7 +161,7 @@ class TestKit:
                     raise failure
                 return view
             case "watch":
-                self._screens.append(_Shown(visitor.watch(request.args), simulation))
+                self._screens.append(_OpenWatch(visitor.watch(request.args), simulation))
                 return len(self._screens) - 1
             case "adopt":
                 return Visitor.adopt_guest(visitor, simulation.visitor(request.name))

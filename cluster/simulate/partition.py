@@ -12,7 +12,7 @@ import msgspec
 from cluster.foundation.session.operations import Delta, Kind, Operation, Reply
 from cluster.ids import DocumentId, Principal
 from cluster.shard.model.entries import SUBSCRIBER
-from cluster.shard.reads.subscribers import FollowOrder, interruption
+from cluster.shard.reads.subscribers import SubscribeOrder, interruption
 
 Pair = frozenset[DocumentId]
 
@@ -97,5 +97,5 @@ class Partition:
 def _sender(operation: Operation) -> DocumentId:
     """The document on whose behalf an operation is sent."""
     if operation.principal == SUBSCRIBER:
-        return DocumentId.parse(msgspec.json.decode(operation.payload, type=FollowOrder).by)
+        return DocumentId.parse(msgspec.json.decode(operation.payload, type=SubscribeOrder).by)
     return DocumentId.parse(Principal.parse(operation.principal).agent.removeprefix("document:"))

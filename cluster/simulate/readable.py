@@ -16,7 +16,7 @@ from cluster.documents import sent_values
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.http.calls import Requests
 from cluster.documents.runtime import HTTP_CHANNEL
-from cluster.documents.views.indexes import PAGE_SIZE_MAX, Question
+from cluster.documents.views.indexes import PAGE_SIZE_MAX, IndexQuery
 from cluster.errors import PermissionDenied
 from cluster.foundation.session.failures import error_of
 from cluster.foundation.session.operations import Kind, Operation
@@ -92,7 +92,7 @@ class Reader:
     def _rows(self, space: str, index: str) -> list[Any]:
         rows, after = [], ""
         while True:
-            question = sent_values.encode_arguments(Question(limit=PAGE_SIZE_MAX, after=after))
+            question = sent_values.encode_arguments(IndexQuery(limit=PAGE_SIZE_MAX, after=after))
             page = self._read(Kind.QUERY, DocumentId(space, ""), index, question) or {}
             rows += page.get("rows", [])
             if not (after := page.get("next", "")):

@@ -20,7 +20,7 @@ from cluster.foundation.session.failures import error_of
 from cluster.foundation.session.operations import Kind
 from cluster.ids import Principal
 from cluster.simulate.document_time import DocumentTimeLoop
-from cluster.workers.attempts import Question, attempt
+from cluster.workers.attempts import DispatchedAsk, attempt
 from cluster.workers.functions import Ask, Function, check
 from cluster.workers.in_memory import NodeTaskBackend, run_to_end
 from cluster.workers.ledger import Ledger
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from cluster.simulate.document import Simulation
 
 
-class Answering(Protocol):
+class WorkerDriver(Protocol):
     """The interface through which a simulation drives the workers that answer its document's asks."""
 
     @property
@@ -43,7 +43,7 @@ class Answering(Protocol):
         ...
 
 
-class _Work:
+class _AskState:
     """The retry state of one ask in a simulation.
 
     count: the number of attempts so far.
@@ -59,7 +59,7 @@ class _Work:
 
 
 class SimulatedWorkers(NodeTaskBackend):
-    """Runs the worker functions of one simulated document. It implements both `Answering` and `TaskBackend`."""
+    """Runs the worker functions of one simulated document. It implements both `WorkerDriver` and `TaskBackend`."""
 
     def __init__(self, simulation: Simulation, functions: Sequence[Function[..., Any]], seed: int) -> None:
         check(functions)
@@ -68,7 +68,7 @@ class SimulatedWorkers(NodeTaskBackend):
         for function in functions:
             self._functions.setdefault(function.principal, []).append(function)
         self._random = random.Random(seed)
-        self._tried: dict[str, _Work] = {}
+        self._tried: dict[str, _AskState] = {}
         self._steps: list[tuple[datetime, Step]] = []
         self._threads: dict[Future[Any], Step] = {}
         self.ledger = Ledger()
@@ -105,10 +105,10 @@ class SimulatedWorkers(NodeTaskBackend):
             self._running = False
 
     def _try(self, who: str, asked: OpenAsk) -> None:
-        work = self._tried.setdefault(asked.id, _Work(self.now()))
+        work = self._tried.setdefault(asked.id, _AskState(self.now()))
         work.count += 1
         ask = Ask(asked.id, self._simulation.document, EPOCH + timedelta(milliseconds=asked.due_ms), work.count)
-        question = Question(ask, msgspec.json.decode(asked.request), self.now() - work.first)
+        question = DispatchedAsk(ask, msgspec.json.decode(asked.request), self.now() - work.first)
         run_to_end(attempt(self._functions[who], question, self), self._loop)
 
     def _loop(self) -> DocumentTimeLoop:

@@ -14,9 +14,9 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
 from cluster.errors import InvalidRequest
-from cluster.router.http.guard import Rules
+from cluster.router.http.guard import GuardRules
 
-PAGE_RULES: Final = Rules(
+PAGE_RULES: Final = GuardRules(
     body_bytes_max=1024 * 1024,
     requests_max=64,
     json_only=True,

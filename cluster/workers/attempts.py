@@ -14,7 +14,7 @@ from operator import itemgetter
 from typing import Any, Final
 
 from cluster.documents.runtime import UNDO_PREFIX
-from cluster.workers.calls import Abandoned, Ended, call, traceback_of
+from cluster.workers.calls import Abandoned, ThreadOutcome, call, traceback_of
 from cluster.workers.delivery import Job, deliver, give_up
 from cluster.workers.functions import Ask, Function
 from cluster.workers.functions import Final as End
@@ -30,7 +30,7 @@ ABANDONED_MAX: Final = 200
 
 
 @dataclass(frozen=True, slots=True)
-class Question:
+class DispatchedAsk:
     """An ask that was dispatched to this worker, together with its request.
 
     request: the request in JSON form.
@@ -53,7 +53,7 @@ def chosen(functions: Sequence[Function[..., Any]], request: Any) -> tuple[Funct
     return min(found, key=itemgetter(0, 1))[2:] if found else None
 
 
-async def attempt(functions: Sequence[Function[..., Any]], question: Question, backend: TaskBackend) -> None:
+async def attempt(functions: Sequence[Function[..., Any]], question: DispatchedAsk, backend: TaskBackend) -> None:
     """Make one attempt at an ask, and then deliver the result, schedule a retry, or give up."""
     ask = question.ask
     is_undo = ask.id.startswith(UNDO_PREFIX)
@@ -101,7 +101,7 @@ async def _run(job: Job, limit: timedelta) -> Any:
         raise
 
 
-def _await_late(job: Job, thread: Future[Ended]) -> None:
+def _await_late(job: Job, thread: Future[ThreadOutcome]) -> None:
     """Deliver the value of an abandoned thread, if it ever returns one."""
     abandoned, name, since = job.backend.ledger.abandoned, job.function.name, job.backend.now()
 

@@ -25,7 +25,7 @@ _PACKAGE: Final = str(Path(__file__).parents[1]) + os.sep
 _NOT_THE_AUTHORS: Final = (_PACKAGE, asyncio.__file__.rpartition(os.sep)[0], importlib.__file__, "<frozen")
 
 
-class Ended(NamedTuple):
+class ThreadOutcome(NamedTuple):
     """The outcome of a function that ran in a thread.
 
     error: the exception that it raised, or None if it returned `value`.
@@ -41,7 +41,7 @@ class Abandoned(TimeoutError):
     thread: a future that completes if the function ever finishes.
     """
 
-    def __init__(self, message: str, thread: Future[Ended]) -> None:
+    def __init__(self, message: str, thread: Future[ThreadOutcome]) -> None:
         super().__init__(message)
         self.thread = thread
 
@@ -80,16 +80,16 @@ async def call(function: Callable[..., Any], arguments: tuple[Any, ...], limit: 
         raise RuntimeError("an operation that the function awaited was cancelled") from error
 
 
-def _start(function: Callable[[], Any]) -> Future[Ended]:
+def _start(function: Callable[[], Any]) -> Future[ThreadOutcome]:
     """Run a function in a daemon thread, which does not keep the process from exiting."""
-    thread: Future[Ended] = Future()
+    thread: Future[ThreadOutcome] = Future()
     thread.set_running_or_notify_cancel()
 
     def run() -> None:
         try:
-            ended = Ended(function())
+            ended = ThreadOutcome(function())
         except BaseException as error:  # re-raised by `call`
-            ended = Ended(error=error)
+            ended = ThreadOutcome(error=error)
         thread.set_result(ended)
 
     threading.Thread(target=contextvars.copy_context().run, args=(run,), daemon=True).start()

@@ -113,7 +113,7 @@ def patience() -> Iterator[None]:
     """
     call = calls._call
 
-    async def wait(place: calls.Place, module: Any, service: str, method: str, fields: Any, timeout_s: float) -> Any:
+    async def wait(place: calls.NodeRoute, module: Any, service: str, method: str, fields: Any, timeout_s: float) -> Any:
         return await call(place, module, service, method, fields, max(timeout_s, TIMEOUT_S))
 
     with patch.object(calls, "_call", wait), patch.object(gateways, "SLOWER_S", TIMEOUT_S):

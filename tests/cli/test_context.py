@@ -20,7 +20,7 @@ from cluster.client.context_file import Context
 from cluster.client.contexts import Contexts
 from cluster.foundation.command_errors import Exit
 from cluster.foundation.config import InitialNode
-from cluster.foundation.security.secrets import Secrets, SecretsFolder
+from cluster.foundation.security.secrets import Secrets, SecretsDirectory
 from cluster.ids import NodeId
 from cluster.node.membership.cluster_file import ClusterFile, store_cluster_file
 from cluster.tools.local.local_cluster import LocalCluster
@@ -137,7 +137,7 @@ async def test_a_cluster_that_refuses_is_not_called_unreachable(tmp_path: Path) 
 async def test_whoever_can_read_the_secrets_of_a_node_acts_as_that_node(tmp_path: Path) -> None:
     secrets, data = Secrets.create(), tmp_path / "data"
     async with cluster(secrets) as gateway:
-        SecretsFolder(data).store(secrets)
+        SecretsDirectory(data).store(secrets)
         host, port = gateway.address.split(":")
         peers = (InitialNode(NodeId("n1"), host, int(port), 1, 1),)
         store_cluster_file(data, ClusterFile(bytes.fromhex(CLUSTER), peers, 1, 1, peers))

@@ -12,8 +12,8 @@ from cluster.foundation.command_errors import Exit
 from cluster.ids import DocumentId, ShardId
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.history import HistoryStore
-from cluster.tools.dashboard.history_cache import Pasts
-from cluster.tools.rpc.calls import Way
+from cluster.tools.dashboard.history_cache import HistoryCache
+from cluster.tools.rpc.calls import ClusterAccess
 from tests.cli.scripted import scripted, typed
 from tests.cli.terminal import called, patience
 from tests.node.membership.test_bootstrap import a_cluster
@@ -102,8 +102,8 @@ async def test_every_command_reports_a_gap(tmp_path, last_missing):
         listed = [row["position"]["index"] for row in (await moot("doc log counter/c")).json["commands"]]
         assert listed == [*range(1, 5), *range(last_missing + 1, CURRENT + 1)]
 
-        places = Way([address], lambda who: {"principal": "ann@acme"}).places
-        pasts = Pasts(lambda: places, lambda: asyncio.sleep(0, places[0]))
+        places = ClusterAccess([address], lambda who: {"principal": "ann@acme"}).places
+        pasts = HistoryCache(lambda: places, lambda: asyncio.sleep(0, places[0]))
         with patience():
             about = await pasts.document(DOCUMENT, 0)
             assert named in about["why_not"]

@@ -9,9 +9,9 @@ import pytest
 from cluster.cli.node import drain
 from cluster.errors import Applied, InvalidRequest, Unavailable
 from cluster.tools.rpc import leader
-from cluster.tools.rpc.calls import Way, ask_one
+from cluster.tools.rpc.calls import ClusterAccess, ask_one
 
-PLACE = Way([], lambda principal: {"principal": "operator@local"}).at("127.0.0.1:1")
+PLACE = ClusterAccess([], lambda principal: {"principal": "operator@local"}).at("127.0.0.1:1")
 CALLS = {
     leader: lambda: leader.ShardLeader(1, {"n1": PLACE}, math.inf).ask("MoveReplica"),
     drain: lambda: drain.ask_until_answered([PLACE, PLACE], "ChangeStanding"),

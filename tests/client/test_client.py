@@ -471,7 +471,7 @@ async def test_a_mistake_in_the_client_is_told_to_all_who_wait(monkeypatch: pyte
         cluster.backend.mute = True
         pending = client.send_nowait("text", "a", "echo")
         watch = client.watch("text", "a")
-        monkeypatch.setattr(Connection, "_converse", converse)
+        monkeypatch.setattr(Connection, "_serve_gateway", converse)
         await cluster.stop(0)
         with pytest.raises(OutcomeUnknown, match="a mistake"):
             await pending

@@ -279,7 +279,7 @@ async def test_a_source_of_tokens_that_hangs_is_not_called_again_and_again(monke
 
         opening = connect(gateway.address, token=token, ca=gateway.ca, open_timeout_ms=30_000, settings=QUICK)
         waiting = asyncio.ensure_future(opening.__aenter__())
-        await eventually(lambda: opening._connection is not None and opening._connection._trouble is not None)
+        await eventually(lambda: opening._connection is not None and opening._connection._last_error is not None)
         answered.set()
         await waiting
         await opening.__aexit__(None, None, None)

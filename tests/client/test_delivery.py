@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from cluster.client.asks import Ask as LeasedAsk
-from cluster.client.worker_runner import Working
+from cluster.client.worker_runner import WorkerPool
 from cluster.errors import Applied, AskClosed, BudgetExceeded, DocumentFrozen, Poisoned, Unauthenticated, Unavailable
 from cluster.simulate.document_time import DocumentTimeLoop
 from cluster.v1 import documents_pb2 as wire
@@ -33,7 +33,7 @@ class Cluster:
         self.replies, self.otherwise = list(replies), otherwise
         self.now = EPOCH
         self.events, self.released, self.told = [], [], []
-        self.working = Working(1, self.told.append, lambda: (self.now - EPOCH) // timedelta(milliseconds=1))
+        self.working = WorkerPool(1, self.told.append, lambda: (self.now - EPOCH) // timedelta(milliseconds=1))
         self.queue = asyncio.Queue()
 
     def hand_out(self, ask="7", request=b"5"):

@@ -103,7 +103,7 @@ async def test_an_address_that_leads_to_another_cluster_from_here_is_not_used() 
             await tunnel.__aexit__()
             pending = client.send_nowait("text", "a", "echo")
             await eventually(
-                lambda: client._connection._trouble is not None and "another" in client._connection._trouble.message
+                lambda: client._connection._last_error is not None and "another" in client._connection._last_error.message
             )
             assert stranger.backend.documents == {}
             assert not pending.done()

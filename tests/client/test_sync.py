@@ -16,7 +16,7 @@ import pytest
 from cluster import client as asynchronous
 from cluster import sync
 from cluster.client import make_sync
-from cluster.client.blocking import Background
+from cluster.client.blocking import BackgroundLoop
 from cluster.errors import InvalidName, OutcomeUnknown, Unavailable, UnknownDocument
 from cluster.ids import Position
 from cluster.sync import Client, Handle, WrongLoop, connect
@@ -29,7 +29,7 @@ ALICE = "alice@acme"
 @pytest.fixture
 def cluster() -> Iterator[Gateways]:
     """A gateway in another thread."""
-    background = Background()
+    background = BackgroundLoop()
     yield background.wait(background.enter(gateways()))
     background.end()
 

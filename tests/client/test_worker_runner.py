@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from cluster.client.asks import Ask as LeasedAsk
-from cluster.client.worker_runner import Working, _TaskBackend
+from cluster.client.worker_runner import WorkerPool, _TaskBackend
 from cluster.errors import Applied, AskClosed, ClusterError, DocumentDeleted, HandlerRefused, OutcomeUnknown, Unavailable
 from cluster.ids import DocumentId
 from cluster.v1 import documents_pb2 as wire
-from cluster.workers.attempts import Question, attempt
+from cluster.workers.attempts import DispatchedAsk, attempt
 from cluster.workers.functions import Ask, Function, worker
 
 ASK = Ask("7", DocumentId("shop", "main"), datetime(2030, 1, 1, tzinfo=UTC), 1)
@@ -35,7 +35,7 @@ async def outcome(client: Any, clock_ms: Any = lambda: 0, *, fails: bool = False
     async def refund(receipt: str | None, cents: int, ask: Ask) -> None:
         undone.append(receipt)
 
-    await attempt([charge], Question(ASK, 5), _TaskBackend(Working(1, told.append, clock_ms), client, "shop", []))
+    await attempt([charge], DispatchedAsk(ASK, 5), _TaskBackend(WorkerPool(1, told.append, clock_ms), client, "shop", []))
     return undone, any(text.startswith("it is unknown whether") for text in told)
 
 
@@ -120,7 +120,7 @@ class Deleted:
         raise DocumentDeleted("shop/main was deleted")
 
     async def worked_on_by(self, function: Function[..., Any]) -> None:
-        backend = _TaskBackend(Working(1, print, lambda: 0), self, "shop", [function])
+        backend = _TaskBackend(WorkerPool(1, print, lambda: 0), self, "shop", [function])
         backend._leased[self.ask.id] = self.ask
         await backend._work(self.ask, backend.now() + timedelta(seconds=1))
 

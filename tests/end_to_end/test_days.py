@@ -11,14 +11,14 @@ import pytest
 
 from chaos.live.days import run_story
 from chaos.live.processes import LiveCluster
-from chaos.live.viewer_workload import TALLY, Audience
+from chaos.live.viewer_workload import TALLY, ViewerWorkload
 from chaos.live.viewers import KEY, SPACE
-from chaos.sim.days import Story
+from chaos.sim.days import MembershipScenario
 
 
-@pytest.mark.parametrize("story", [Story.ROLL, Story.ZONE], ids=lambda story: story.value)
+@pytest.mark.parametrize("story", [MembershipScenario.ROLL, MembershipScenario.ZONE], ids=lambda story: story.value)
 @pytest.mark.extended
-async def test_no_acknowledged_write_is_lost_duplicated_or_reordered(story: Story, folder: Path) -> None:
+async def test_no_acknowledged_write_is_lost_duplicated_or_reordered(story: MembershipScenario, folder: Path) -> None:
     """test_joining and test_placement cover the other stories."""
     found = await run_story(story, folder)
     assert found.share > 0, "some writes were acknowledged"
@@ -28,7 +28,7 @@ async def test_no_acknowledged_write_is_lost_duplicated_or_reordered(story: Stor
 async def test_every_viewer_of_a_crowd_is_shown_the_last_message(live: LiveCluster) -> None:
     """The load of `--minutes`, which uses the same cluster for an hour."""
     await live.deploy(SPACE, TALLY)
-    async with Audience(live, 12, {KEY: 0.2, "steady": 0.1}) as audience:
+    async with ViewerWorkload(live, 12, {KEY: 0.2, "steady": 0.1}) as audience:
         await live.freeze(await live.leader_of(SPACE, KEY), 0.5)
         await audience.flows()
         assert await audience.verify() > 0

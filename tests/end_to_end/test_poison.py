@@ -26,7 +26,7 @@ from cluster.replay.verify import replay
 from cluster.shard.faults.halted import UNSAFE_ISOLATION_EPOCHS
 from cluster.tools.admin.history import exported_history
 from cluster.tools.local.examples import example
-from cluster.tools.rpc.calls import Way
+from cluster.tools.rpc.calls import ClusterAccess
 from cluster.tools.status.status import overview_data
 from tests.cli.terminal import called
 
@@ -90,7 +90,7 @@ async def test_a_command_halts_its_shard_until_an_operator_isolates_it(folder: P
             assert (await client.send("counter", victim, "add", b'{"amount":1}')).value == 8, "repaired and thawed"
         verdict = replay(
             await exported_history(
-                Way(live.addresses, lambda who: {"principal": "ops@local"}).places, DocumentId("counter", victim)
+                ClusterAccess(live.addresses, lambda who: {"principal": "ops@local"}).places, DocumentId("counter", victim)
             )
         )
         assert (verdict.commands, verdict.differences, verdict.chain) == (4, [], "verified")

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from chaos.live.processes import LiveCluster, until
-from cluster.client.worker_runner import Working
+from cluster.client.worker_runner import WorkerPool
 from cluster.workers import worker
 
 pytest.importorskip("opentelemetry.sdk", reason="`make setup` installs the extra `traces`")
@@ -98,7 +98,7 @@ async def test_traces_of_applications_go_through_the_cluster_to_workers_and_back
     async with LiveCluster(tmp_path / "cluster", shards=1, settings=settings) as live:
         await live.deploy("shop", tmp_path / "shop.py")
         async with live.client(principal="ann@acme") as ann, live.client(principal="payments@acme") as payments:
-            working = Working(1, print)
+            working = WorkerPool(1, print)
             working.serve(payments, "shop", [charge])
             with tracer.start_as_current_span("checkout") as checkout:
                 await ann.send("shop", "a", "buy", {"cents": 5})

@@ -62,7 +62,7 @@ async def test_every_request_of_a_load_generator_takes_effect(gateway: tuple[Ech
         create = channel.unary_unary("/cluster.v1.DocumentService/Create", None, None)
         await create(wire.CreateRequest(document=A).SerializeToString(), metadata=ALICE)
     send = wire.SendRequest(document=A, channel="echo", payload=b"1").SerializeToString()
-    shape = h2load.Shape(4, 64)
+    shape = h2load.Concurrency(4, 64)
     load = await asyncio.to_thread(
         h2load.run, port, "cluster.v1.DocumentService/Send", send, shape, 5_000, {"moot-principal": "alice@acme"}
     )

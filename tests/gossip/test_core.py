@@ -19,8 +19,8 @@ from cluster.gossip.effects import (
     Event,
     Leave,
     Rejoin,
-    Remembered,
     Removed,
+    SavedMembers,
     SetAddress,
     SetHints,
     SetLoad,
@@ -45,7 +45,7 @@ from cluster.gossip.messages import (
     Nack,
     Ping,
     PingRequest,
-    Refusal,
+    RejectReason,
     State,
     Suspect,
     SyncDelta,
@@ -145,7 +145,7 @@ def test_a_former_process_is_not_heard_and_is_told_of_its_successor() -> None:
     answer = core.hear(1, dead(2, 1), generation=1)
     assert state_of(core, 2) is ALIVE
     assert alive(1, generation=2) in sent(answer, 1)
-    assert core.gossip.refusals[Refusal.STALE_SENDER] == 1
+    assert core.gossip.refusals[RejectReason.STALE_SENDER] == 1
 
 
 def test_a_node_whose_name_was_taken_by_a_newer_process_is_told_and_goes_on() -> None:
@@ -166,7 +166,7 @@ def test_removed_nodes_are_neither_heard_nor_contacted() -> None:
     assert state_of(core, 2) is ALIVE
     pinged = {m.node for m in sent(core.pass_time(5_000)) if isinstance(m, Ping)}
     assert node(1) not in pinged
-    assert core.gossip.refusals[Refusal.REMOVED] >= 1
+    assert core.gossip.refusals[RejectReason.REMOVED] >= 1
 
 
 def test_hints_and_load_reach_others_without_a_new_incarnation_and_oversize_ones_are_refused() -> None:
@@ -250,7 +250,7 @@ def test_the_dead_are_forgotten_in_the_end() -> None:
 def test_remembered_members_are_there_without_news_and_without_those_that_were_removed() -> None:
     core = Core(0)
     core.step(Removed([node(3)], 1))
-    core.step(Remembered([alive(0), alive(1), alive(2), alive(3)]))
+    core.step(SavedMembers([alive(0), alive(1), alive(2), alive(3)]))
     assert {view.node for view in core.gossip.members()} == {node(1), node(2)}
     assert core.gossip.news_waiting == 1
 
@@ -261,7 +261,7 @@ def test_a_packet_of_another_version_is_named_to_the_owner() -> None:
     body = msgspec.msgpack.encode([VERSION_MAX + 1, VERSION_MAX, VERSION_MAX + 1, "anything"])
     effects = core.step(Datagram(endpoint(1), zlib.crc32(body).to_bytes(4, "little") + body))
     assert effects.foreign == ForeignVersion(VERSION_MAX, VERSION_MAX + 1)
-    assert core.gossip.refusals[Refusal.VERSION_MISMATCH] == 1
+    assert core.gossip.refusals[RejectReason.VERSION_MISMATCH] == 1
 
 
 def test_stream_requests_have_a_bound() -> None:

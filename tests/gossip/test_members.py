@@ -9,13 +9,13 @@ from hypothesis import strategies as st
 from cluster.gossip.config import GossipConfig
 from cluster.gossip.member import EPISODES_MAX, Member, Transition
 from cluster.gossip.members import INCARNATION_JUMP_MAX
-from cluster.gossip.messages import Accuser, Address, Alive, Opinion, Path, Refusal, State, Suspect, SyncRecord, Tags
+from cluster.gossip.messages import Accuser, Address, Alive, Path, RejectReason, State, StateUpdate, Suspect, SyncRecord, Tags
 from tests.gossip.cores import ME, accusers, alive, dead, endpoint, hints, left, load, node, suspect, table
 
 ALIVE, SUSPECT, DEAD, LEFT = State.ALIVE, State.SUSPECT, State.DEAD, State.LEFT
 
 
-def after(*opinions: Opinion, members: int = 5) -> Member:
+def after(*opinions: StateUpdate, members: int = 5) -> Member:
     """n1 as n0 holds it after these opinions."""
     held = table(members)
     for opinion in opinions:
@@ -51,12 +51,12 @@ def after(*opinions: Opinion, members: int = 5) -> Member:
         (alive(1), suspect(1), ALIVE),
     ],
 )
-def test_an_opinion_is_worth_what_the_table_says(held: Opinion, heard: Opinion, state: State) -> None:
+def test_an_opinion_is_worth_what_the_table_says(held: StateUpdate, heard: StateUpdate, state: State) -> None:
     assert after(held, heard).state is state
 
 
 @pytest.mark.parametrize("old", [suspect(1, 2, incarnation=99), dead(1, 2, incarnation=99), left(1, incarnation=99)])
-def test_gossip_about_a_former_process_does_not_touch_its_successor(old: Opinion) -> None:
+def test_gossip_about_a_former_process_does_not_touch_its_successor(old: StateUpdate) -> None:
     """Trap 12: news about the old instance of an endpoint downs the new one."""
     assert after(alive(1, generation=2), old).state is ALIVE
 
@@ -149,7 +149,7 @@ def test_nobody_can_use_up_our_incarnations() -> None:
     assert held.own.incarnation == 0
     assert held.get(node(1)).alive.incarnation == 0  # type: ignore[union-attr]
     assert held.get(node(9)) is None
-    assert held.refusals[Refusal.IMPLAUSIBLE_INCARNATION] == 3
+    assert held.refusals[RejectReason.IMPLAUSIBLE_INCARNATION] == 3
 
 
 def test_accusations_are_accepted_while_leaving_and_a_return_is_heard() -> None:
@@ -181,7 +181,7 @@ def test_removed_ids_never_come_back() -> None:
     held.merge(SyncRecord(alive(1, generation=9), ALIVE, (), 0), node(2), 100)
     assert held.get(node(1)) is None
     assert held.suspicion_deadline_ms() is None
-    assert held.refusals[Refusal.REMOVED] == 2
+    assert held.refusals[RejectReason.REMOVED] == 2
     assert held.size == 2
 
 
@@ -222,7 +222,7 @@ def test_a_full_table_gives_up_its_longest_dead_but_nobody_alive(monkeypatch: py
     held = table(3)
     held.hear(alive(4), 10)
     assert held.get(node(4)) is None
-    assert held.refusals[Refusal.TOO_MANY_MEMBERS] == 1
+    assert held.refusals[RejectReason.TOO_MANY_MEMBERS] == 1
     held.hear(dead(2, 1), 20)
     held.hear(dead(1, 3), 30)
     held.hear(alive(4), 40)
@@ -344,7 +344,7 @@ opinions = st.one_of(
 
 
 @given(heard=st.lists(st.tuples(opinions, st.integers(0, 900)), max_size=60))
-def test_identities_only_rise_and_suspicions_belong_to_suspects(heard: list[tuple[Opinion, int]]) -> None:
+def test_identities_only_rise_and_suspicions_belong_to_suspects(heard: list[tuple[StateUpdate, int]]) -> None:
     held = table(3)
     now_ms = 0
     highest: dict[str, tuple[int, int]] = {}

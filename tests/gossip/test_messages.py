@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.gossip.broadcast import RESERVED_BYTES, NewsClass
+from cluster.gossip.broadcast import RESERVED_BYTES, UpdateClass
 from cluster.gossip.config import MEMBERS_MAX, PACKET_BYTES_MAX
 from cluster.gossip.messages import (
     ACCUSERS_MAX,
@@ -31,14 +31,14 @@ from cluster.gossip.messages import (
     Hints,
     Load,
     Message,
+    MetadataUpdate,
     Nack,
-    Note,
-    Opinion,
     Packet,
     Ping,
     PingRequest,
-    Refusal,
+    RejectReason,
     State,
+    StateUpdate,
     Suspect,
     SyncDelta,
     SyncRecord,
@@ -85,15 +85,15 @@ def test_every_message_comes_back_as_it_was_sent() -> None:
 
 @given(garbage=st.binary(max_size=300))
 def test_garbage_is_refused_and_never_raises(garbage: bytes) -> None:
-    assert isinstance(decode(garbage, TAG, PACKET_BYTES_MAX), Refusal)
-    assert isinstance(decode(with_checksum(garbage), TAG, PACKET_BYTES_MAX), Refusal | ForeignVersion)
+    assert isinstance(decode(garbage, TAG, PACKET_BYTES_MAX), RejectReason)
+    assert isinstance(decode(with_checksum(garbage), TAG, PACKET_BYTES_MAX), RejectReason | ForeignVersion)
 
 
 @given(position=st.integers(min_value=0), bit=st.integers(min_value=0, max_value=7))
 def test_a_flipped_bit_is_refused(position: int, bit: int) -> None:
     data = bytearray(packet(1, *EVERY_MESSAGE))
     data[position % len(data)] ^= 1 << bit
-    assert decode(bytes(data), TAG, PACKET_BYTES_MAX) is Refusal.CHECKSUM_MISMATCH
+    assert decode(bytes(data), TAG, PACKET_BYTES_MAX) is RejectReason.CHECKSUM_MISMATCH
 
 
 @pytest.mark.slow
@@ -107,7 +107,7 @@ def test_a_flipped_bit_is_refused(position: int, bit: int) -> None:
 def test_wellformed_nonsense_is_refused_and_never_raises(value: object) -> None:
     body = msgspec.msgpack.encode([VERSION, VERSION_MIN, VERSION_MAX, TAG, "n1", 1, value])
     result = decode(with_checksum(body), TAG, PACKET_BYTES_MAX)
-    assert isinstance(result, Refusal) or (isinstance(result, Packet) and result.messages == [])
+    assert isinstance(result, RejectReason) or (isinstance(result, Packet) and result.messages == [])
 
 
 @pytest.mark.parametrize(
@@ -134,21 +134,21 @@ def test_wellformed_nonsense_is_refused_and_never_raises(value: object) -> None:
 )
 def test_a_field_beyond_its_bound_is_refused(message: Message) -> None:
     """Trap 25: validate before applying; one bad value must not spread."""
-    assert decode(packet(1, message), TAG, STREAM_BYTES_MAX) is Refusal.MALFORMED
+    assert decode(packet(1, message), TAG, STREAM_BYTES_MAX) is RejectReason.MALFORMED
 
 
 def test_another_cluster_and_a_later_version_are_told_apart() -> None:
-    assert decode(packet(1, Nack(1), cluster=b"somebody"), TAG, 1400) is Refusal.WRONG_CLUSTER
+    assert decode(packet(1, Nack(1), cluster=b"somebody"), TAG, 1400) is RejectReason.WRONG_CLUSTER
     later = VERSION_MAX + 1
     for packet_of_later in ([later, VERSION_MAX, later, TAG, "n1", 1, []], [later, VERSION_MAX, later, {"all": "new"}]):
         body = msgspec.msgpack.encode(packet_of_later)
         assert decode(with_checksum(body), TAG, 1400) == ForeignVersion(VERSION_MAX, later)
-    assert decode(with_checksum(msgspec.msgpack.encode([later, {"all": "new"}])), TAG, 1400) is Refusal.MALFORMED
+    assert decode(with_checksum(msgspec.msgpack.encode([later, {"all": "new"}])), TAG, 1400) is RejectReason.MALFORMED
 
 
 def test_a_packet_beyond_its_bound_is_refused_unread() -> None:
     data = packet(1, *[alive(number) for number in range(1, 60)])
-    assert decode(data, TAG, PACKET_BYTES_MAX) is Refusal.TOO_LARGE
+    assert decode(data, TAG, PACKET_BYTES_MAX) is RejectReason.TOO_LARGE
     assert isinstance(decode(data, TAG, STREAM_BYTES_MAX), Packet)
 
 
@@ -165,13 +165,13 @@ def test_the_largest_news_of_each_class_fits_its_share_and_all_of_them_a_datagra
     address = Address("h" * 253, 65535, 65535, 65535)
     count, size = 1 << 53, (1 << 32) - 1
     largest_accusers = tuple(Accuser(name, 15) for _ in range(ACCUSERS_MAX))
-    largest: dict[NewsClass, list[Opinion | Note]] = {
-        NewsClass.MEMBERSHIP: [
+    largest: dict[UpdateClass, list[StateUpdate | MetadataUpdate]] = {
+        UpdateClass.MEMBERSHIP: [
             Alive(name, top, INCARNATION_MAX, address, Tags("z" * 63, "z" * 63, "z" * 63)),
             Suspect(name, top, INCARNATION_MAX, largest_accusers),
         ],
-        NewsClass.HINTS: [Hints(name, top, top, bytes(HINTS_BYTES_MAX))],
-        NewsClass.LOAD: [Load(name, top, top, count, count, count, count, 1000, 1000, size, size, size, size, count)],
+        UpdateClass.HINTS: [Hints(name, top, top, bytes(HINTS_BYTES_MAX))],
+        UpdateClass.LOAD: [Load(name, top, top, count, count, count, count, 1000, 1000, size, size, size, size, count)],
     }
     for news_class, several in largest.items():
         for message in several:

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from cluster.gossip.config import GossipConfig
 from cluster.gossip.effects import Awake, Datagram, DataPath, Effects, Stalled, StreamReplied, Tick
-from cluster.gossip.messages import Ack, Address, Message, Nack, Path, Ping, PingRequest, Refusal, State, Suspect
+from cluster.gossip.messages import Ack, Address, Message, Nack, Path, Ping, PingRequest, RejectReason, State, Suspect
 from cluster.gossip.probe import RELAYS_MAX, ProbeSchedule
 from cluster.ids import NodeId
 from tests.gossip.cores import Core, alive, dead, endpoint, node, packet, read, sent, state_of, suspect
@@ -121,7 +121,7 @@ def test_an_answer_through_a_helper_or_a_stream_saves_the_member() -> None:
                 if isinstance(message, Ping):
                     core.hear(int(message.node[1:]), Ack(message.sequence, message.node, message.generation))
         assert state_of(core, 1) is State.ALIVE
-        assert Refusal.UNEXPECTED_ACK not in core.gossip.refusals
+        assert RejectReason.UNEXPECTED_ACK not in core.gossip.refusals
 
 
 def test_an_answer_counts_only_from_whom_was_asked_and_for_the_process_that_was_meant() -> None:
@@ -132,10 +132,10 @@ def test_an_answer_counts_only_from_whom_was_asked_and_for_the_process_that_was_
     core.hear(2, Ack(ping.sequence, node(2), 1))
     core.hear(1, Ack(ping.sequence, node(1), 7))
     core.hear(1, Ack(ping.sequence + 1000, node(1), 1))
-    assert core.gossip.refusals[Refusal.UNEXPECTED_ACK] == 4
+    assert core.gossip.refusals[RejectReason.UNEXPECTED_ACK] == 4
     core.hear(1, Ack(ping.sequence, node(1), 1))
     core.hear(1, Ack(ping.sequence, node(1), 1))
-    assert core.gossip.refusals[Refusal.UNEXPECTED_ACK] == 5
+    assert core.gossip.refusals[RejectReason.UNEXPECTED_ACK] == 5
 
 
 def test_a_restart_in_the_middle_of_a_probe_leaves_its_new_process_unharmed() -> None:
@@ -160,7 +160,7 @@ def test_a_ping_is_answered_by_the_process_that_is_meant_and_by_no_other() -> No
     assert core.gossip.own in former
     other = sent(core.hear(1, Ping(7, node(9), 1)))
     assert not [message for message in other if isinstance(message, Ack)]
-    assert core.gossip.refusals[Refusal.MISDIRECTED] == 2
+    assert core.gossip.refusals[RejectReason.MISDIRECTED] == 2
 
 
 def test_a_helper_passes_an_answer_on_and_says_nack_without_one() -> None:
@@ -188,7 +188,7 @@ def test_a_helper_has_a_bound_and_says_nack_beyond_it() -> None:
     for number in range(RELAYS_MAX):
         core.hear(1, PingRequest(number, node(2), 1, Address(*endpoint(2)), 90))
     assert Nack(9999) in sent(core.hear(1, PingRequest(9999, node(2), 1, Address(*endpoint(2)), 90)), 1)
-    assert core.gossip.refusals[Refusal.TOO_MANY_RELAYS] == 1
+    assert core.gossip.refusals[RejectReason.TOO_MANY_RELAYS] == 1
 
 
 def test_health_suffers_when_helpers_are_silent_and_not_when_they_say_nack() -> None:

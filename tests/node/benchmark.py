@@ -17,7 +17,7 @@ from opentelemetry.sdk.trace import SpanProcessor
 
 from cluster.foundation.config import NodeConfig
 from cluster.foundation.session.operations import Kind
-from cluster.node.monitoring.call_latency import CallTimes, OpenCalls
+from cluster.node.monitoring.call_latency import InFlightCalls, LatencyHistogram
 from cluster.node.telemetry.span_export import SpanExport
 from cluster.node.telemetry.tracing import TracedCalls, Tracing
 from tests.node.core.world import Client, World
@@ -27,7 +27,7 @@ BATCH = 512
 BATCHES = 20
 
 
-def once(world: World, client: Client, calls: OpenCalls, tracings: list[Tracing]) -> float:
+def once(world: World, client: Client, calls: InFlightCalls, tracings: list[Tracing]) -> float:
     """Seconds of processor time for BATCHES entries of BATCH messages, applied everywhere."""
     gc.collect()
     started = time.process_time()
@@ -59,8 +59,8 @@ def main() -> None:
         config = NodeConfig(node_id=name, data_dir="d", traces_permille=10)
         export = SpanExport(config, SpanProcessor())
         tracings.append(Tracing(config, node.core.traces, random.Random(1), export))
-    traced = TracedCalls(CallTimes(), tracings[0], (client.node.name, client.number))
-    ways = {"without": (OpenCalls(CallTimes()), []), "with": (traced, tracings)}
+    traced = TracedCalls(LatencyHistogram(), tracings[0], (client.node.name, client.number))
+    ways = {"without": (InFlightCalls(LatencyHistogram()), []), "with": (traced, tracings)}
     once(world, client, *ways["with"])
     spent: dict[str, list[float]] = {way: [] for way in ways}
     for number in range(rounds):

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from cluster.errors import InvalidRequest, PermissionDenied, Unauthenticated, Unavailable
 from cluster.foundation.access import SigningKey
-from cluster.foundation.security.issuers import ASKED_AGAIN_S, CONFIRMED_S, IssuedTokens
+from cluster.foundation.security.issuers import ASKED_AGAIN_S, CONFIRMED_S, IssuerTokenVerifier
 from cluster.foundation.security.key_sets import KEY_SET_BYTES_MAX
 from cluster.foundation.security.tokens import TokenSigner, TokenVerifier
 from cluster.node import issuer_keys
@@ -43,7 +43,7 @@ class Gateway:
     def __init__(self, node: Node) -> None:
         self.now_s = 0.0
         self.keys = IssuerKeys(lambda request: node.send("access", request), clock_s=lambda: self.now_s)
-        checking = TokenVerifier([KEY.public_key()], "c1", IssuedTokens(self.keys))
+        checking = TokenVerifier([KEY.public_key()], "c1", IssuerTokenVerifier(self.keys))
         self.identity = TokenIdentity(checking, lambda: node.cluster.access, signer=TokenSigner(KEY, "c1"))
 
     def caller(self, token: str) -> Caller:

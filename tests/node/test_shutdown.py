@@ -17,7 +17,7 @@ from cluster.node.transport.tcp import TcpPeerTransport
 from cluster.node.watchdogs.last_resort import Watchdog
 from cluster.node.watchdogs.poison import PageMarker
 from cluster.node.watchdogs.power_loss import PowerLossDetector
-from cluster.node.watchdogs.runaway_guard import Guard
+from cluster.node.watchdogs.runaway_guard import RunawayGuard
 from cluster.node.watchdogs.stuck_reads import StuckReads
 from cluster.router.http_server import HttpGateway, HttpServer
 from cluster.router.server import Gateway
@@ -34,7 +34,7 @@ HTTP: list[Step] = [(HttpGateway, "stop"), (HttpServer, "stop")]
 CLIENTS: list[Step] = [(Gateway, "stop"), (NodeGossip, "stop")]
 PEERS: list[Step] = [(CodeAnalysis, "stop"), (NodeLoop, "stop"), (TcpPeerTransport, "stop"), (Watchdog, "stop")]
 MARK_CLEAN: list[Step] = [(PowerLossDetector, "stopped")]
-FILES: list[Step] = [(RocksEngine, "close"), (Guard, "uninstall"), (StuckReads, "close"), (PageMarker, "close")]
+FILES: list[Step] = [(RocksEngine, "close"), (RunawayGuard, "uninstall"), (StuckReads, "close"), (PageMarker, "close")]
 EVERYTHING = HTTP + CLIENTS + PEERS + MARK_CLEAN + FILES
 
 

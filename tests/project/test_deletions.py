@@ -26,8 +26,14 @@ NO_REPLICAS = ("shard/storage", "node/restore")
 
 THE_RULE = {"Custody._collect"}
 HELPERS = {
-    *("CopiesAside.destroy", "CopiesAside._erase", "CopiesAside._erase_original", "HeldReplicas.erase", "erase_stored"),
-    *("HeldReplicas.erase_staged", "HeldReplicas.remove_empty", "forget_staged", "narrow", "StoredShard.narrow"),
+    *(
+        "CopyRelocator.destroy",
+        "CopyRelocator._erase",
+        "CopyRelocator._erase_original",
+        "ReplicaRegistry.erase",
+        "erase_stored",
+    ),
+    *("ReplicaRegistry.erase_staged", "ReplicaRegistry.remove_empty", "forget_staged", "narrow", "StoredShard.narrow"),
     *("StoredShard.erase_own_history", "StoredShard.erase_stale_history", "StoredShard._erase_slice"),
     *("StoredShard._erase_all_history", "StoredShard.switch", "SplitExecutor._erase", "erase_ahead"),
 }
@@ -38,19 +44,19 @@ EXCEPTIONS = {
         *("QuorumRecovery._remove_abandoned", "SplitExecutor._yield_to_loaded"),
     },
     "an unfinished copy": {
-        *("CopiesAside.cancel", "SplitExecutor._forget_copies", "SplitStaging._copy", "SplitStaging.step"),
-        *("CopiesAside.put_back", "StoredShard.begin", "StoredShard.give_up"),
+        *("CopyRelocator.cancel", "SplitExecutor._forget_copies", "SplitStaging._copy", "SplitStaging.step"),
+        *("CopyRelocator.put_back", "StoredShard.begin", "StoredShard.give_up"),
     },
-    "the original of a copy that has moved": {"CopiesAside._rest", "CopiesAside._step"},
-    "a range that the local child has, or that `Narrowing.may_drop` has released": {
-        *("apply_split", "SnapshotReceiver._install", "SplitExecutor.tick", "SplitLeftovers.step"),
-        *("SplitLeftovers._give_history", "SplitLeftovers._give", "SplitLeftovers._drop_beginning"),
+    "the original of a copy that has moved": {"CopyRelocator._rest", "CopyRelocator._step"},
+    "a range that the local child has, or that `SplitCleanupGuard.may_drop` has released": {
+        *("apply_split", "SnapshotReceiver._install", "SplitExecutor.tick", "SplitCleanup.step"),
+        *("SplitCleanup._give_history", "SplitCleanup._give", "SplitCleanup._drop_beginning"),
     },
     "a recovery's source, of which a duplicate is retired first": {"ArchivedReplicas.install", "QuorumRecovery.revive"},
     "log entries or rows that the checkpoints replace": {"LostLogs.mend", "Salvage._cut_histories"},
     "checkpoints under a complete snapshot": {"ShardReplica.install"},
     "history that an isolation or a heal replaces": {"StoredShard.replace_history", "take_over"},
-    "history older than `history_days`": {"HistoryCutter._cut_next", "OldHistory._begin"},
+    "history older than `history_days`": {"HistoryRetention._cut_next", "OldHistory._begin"},
     "erased and purged documents": {
         *("Applier._remember", "StoredShard.write_history", "put"),
         *("DocumentCache.purge", "Sweeper._free", "drop_purged"),

@@ -8,7 +8,7 @@ from typing import get_args
 
 from cluster.gossip import messages as gossip
 from cluster.node.core.peers.liveness import LivenessMessage
-from cluster.node.transport.introduction import Introduced
+from cluster.node.transport.introduction import IntroductionResponse
 from cluster.node.transport.peer_wire import Opening
 from cluster.raft import messages as raft
 from cluster.shard.messages.ready import BulkLaneItem, RaftLaneItem
@@ -16,7 +16,7 @@ from cluster.shard.messages.ready import BulkLaneItem, RaftLaneItem
 ROOT = Path(__file__).parents[2]
 PAGE = ROOT / "docs" / "architecture.md"
 MESSAGES = {
-    Introduced,
+    IntroductionResponse,
     *(
         kind
         for union in (gossip.Message, LivenessMessage, raft.Message, BulkLaneItem, RaftLaneItem, Opening)

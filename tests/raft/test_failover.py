@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.ids import LogIndex, ReplicaId, Term
-from cluster.raft.effects import Loss, Role
+from cluster.raft.effects import LeaderLossReason, Role
 from cluster.raft.election import BEHIND_ENTRIES, LOST_RETRIES_MAX, rank_of
 from cluster.raft.events import Campaign, LeaderLost, PeerAcked
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, RequestVote, TimeoutNow
@@ -402,20 +402,20 @@ def test_peer_acknowledgement_counts_as_contact() -> None:
 def test_a_replica_can_say_why_its_leader_is_another_one() -> None:
     """For the log: an operator tells a planned change from a failure."""
     solo = following()
-    assert solo.core.loss is Loss.NONE
+    assert solo.core.loss is LeaderLossReason.NONE
     solo.step(LeaderLost())
-    assert solo.core.loss is Loss.SILENT
+    assert solo.core.loss is LeaderLossReason.SILENT
     solo.receive(3, append(2, (0, 0)))
-    assert (solo.core.leader, solo.core.loss) == (3, Loss.SILENT), "it says why the one before is gone"
+    assert (solo.core.leader, solo.core.loss) == (3, LeaderLossReason.SILENT), "it says why the one before is gone"
     solo.receive(2, vote_request(3, (0, 0), transfer=True))
-    assert solo.core.loss is Loss.HANDED_OVER
+    assert solo.core.loss is LeaderLossReason.HANDED_OVER
     solo.receive(2, append(3, (0, 0)))
     solo.receive(3, append(5, (0, 0)))
-    assert (solo.core.leader, solo.core.loss) == (3, Loss.LATER_TERM)
+    assert (solo.core.leader, solo.core.loss) == (3, LeaderLossReason.LATER_TERM)
 
 
 def test_a_leader_can_say_why_it_stopped() -> None:
     solo = leading()
     solo.now_ms = solo.core.deadline_ms + 10 * TEST_CONFIG.election_timeout_ms_max
     solo.at_deadline()
-    assert (solo.core.role, solo.core.loss) == (Role.FOLLOWER, Loss.NO_MAJORITY)
+    assert (solo.core.role, solo.core.loss) == (Role.FOLLOWER, LeaderLossReason.NO_MAJORITY)

@@ -15,11 +15,11 @@ from cluster.documents.deploy import bundle
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.handlers.connections import connection_payload
-from cluster.documents.handlers.outbox import Conclusion
+from cluster.documents.handlers.outbox import DeliveryResult
 from cluster.documents.runtime import DELETE_CHANNEL, SENT_CHANNEL, UPGRADE_CHANNEL, Code, Instance, Invocation
 from cluster.errors import InvalidRequest
 from cluster.ids import DocumentId, Principal
-from cluster.replay.shadow import DIFFERENCES_MAX, Past, Shadowed, shadow
+from cluster.replay.shadow import DIFFERENCES_MAX, PastCommand, ShadowResult, shadow
 from cluster.shard.model.document import LiveDocument
 
 PLACE = DocumentId("tab", "one")
@@ -102,7 +102,7 @@ class Lived:
         self.code = program(source)
         self.programs = {self.code.code_hash: self.code}
         self.instance: Instance = self.code.new(PLACE)
-        self.history: list[Past] = []
+        self.history: list[PastCommand] = []
         self._run("create", "", {}, ALICE)
 
     def pay(self, cents: int, who: Principal = ALICE) -> None:
@@ -119,7 +119,7 @@ class Lived:
         fires = kind in ("alarm", "sent", "connect", "disconnect")
         outcome = self.instance.fire(invocation) if fires else self.instance.run(invocation)
         code_hash = self.code.code_hash
-        self.history.append(Past(kind, channel, payload, who, now_ms, seed, 1, index, outcome.code.name, code_hash))
+        self.history.append(PastCommand(kind, channel, payload, who, now_ms, seed, 1, index, outcome.code.name, code_hash))
 
     def wind(self, seconds: int) -> None:
         self._run("send", "wind", {"seconds": seconds}, ALICE)
@@ -138,7 +138,9 @@ class Lived:
         self.code, self.instance = after, instance
         self.programs[after.code_hash] = after
         code = outcome.code.name
-        self.history.append(Past("upgrade", UPGRADE_CHANNEL, b"{}", sender, 1_000, bytes(32), 1, index, code, after.code_hash))
+        self.history.append(
+            PastCommand("upgrade", UPGRADE_CHANNEL, b"{}", sender, 1_000, bytes(32), 1, index, code, after.code_hash)
+        )
 
     def forked(self) -> None:
         """A fork as `moot doc fork --to` logs it: a command with the state and the position of another document."""
@@ -161,13 +163,13 @@ class Lived:
 
     def _taken(self, kind: str, order: dict[str, Any], epoch: int, index: int) -> None:
         payload, operator = json.dumps(order).encode(), Principal("root", "acme")
-        self.history.append(Past(kind, "", payload, operator, 1_000, bytes(32), epoch, index, "OK", self.code.code_hash))
+        self.history.append(PastCommand(kind, "", payload, operator, 1_000, bytes(32), epoch, index, "OK", self.code.code_hash))
 
-    def under(self, source: str) -> Shadowed:
+    def under(self, source: str) -> ShadowResult:
         return shadow(PLACE, self.history, self.programs, program(source))
 
 
-def told(found: Shadowed) -> list[tuple[str, str, str, str, str]]:
+def told(found: ShadowResult) -> list[tuple[str, str, str, str, str]]:
     return [(each.position, each.what, each.where, each.before, each.after) for each in found.differences]
 
 
@@ -361,7 +363,7 @@ def test_code_that_sends_nothing_any_more_refuses_no_message() -> None:
     outbox = lived.instance.outbox
     assert outbox is not None
     (item,) = outbox.all()
-    lived.keep("sent", SENT_CHANNEL, msgspec.json.encode(Conclusion(item.id, Code.OK)), TIME, 2_000)
+    lived.keep("sent", SENT_CHANNEL, msgspec.json.encode(DeliveryResult(item.id, Code.OK)), TIME, 2_000)
     found = told(lived.under((BELL + hear).replace("version=1", "version=2")))
     assert found == [("1.3", "effect", "a message to another document", "was sent", "is not sent")]
 

@@ -20,11 +20,11 @@ def pytest_asyncio_loop_factories() -> Mapping[str, Callable[[], asyncio.Abstrac
 @pytest.fixture(autouse=True)
 def _audit_log_of_a_new_process(monkeypatch: pytest.MonkeyPatch) -> None:
     """It leaves out lines that it had lately, and later says how many. So a test would depend on those before it."""
-    monkeypatch.setattr(audit, "_LOOKS", audit.Looks())
-    monkeypatch.setattr(audit, "_REFUSALS_SEEN", audit.Looks())
+    monkeypatch.setattr(audit, "_LOOKS", audit.RecentEvents())
+    monkeypatch.setattr(audit, "_REFUSALS_SEEN", audit.RecentEvents())
     monkeypatch.setattr(audit, "_ADDRESSES", {})
-    monkeypatch.setattr(audit, "_FAILED", audit.Budget())
-    monkeypatch.setattr(audit, "_REFUSED", audit.Budget(audit.REFUSALS_PER_SECOND, "refusals"))
+    monkeypatch.setattr(audit, "_FAILED", audit.AuditRateLimit())
+    monkeypatch.setattr(audit, "_REFUSED", audit.AuditRateLimit(audit.REFUSALS_PER_SECOND, "refusals"))
 
 
 @pytest.fixture

@@ -17,7 +17,7 @@ from cluster.foundation.session.client_events import (
     Received,
     StreamLimits,
     Submitted,
-    TimeReached,
+    TimerFired,
 )
 from cluster.foundation.session.identity import new_identity
 from cluster.foundation.session.operations import Failure, Kind, Operation, Reply
@@ -201,7 +201,7 @@ class ClientAgainstServer(RuleBasedStateMachine):
         self.now_ms += by_ms
         wake_at_ms = self.client.wake_at_ms
         if wake_at_ms is not None and wake_at_ms <= self.now_ms:
-            self.step(TimeReached())
+            self.step(TimerFired())
 
     def teardown(self) -> None:
         """The network heals: everything is answered soon, and what ran is what was said."""

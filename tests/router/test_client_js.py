@@ -25,22 +25,22 @@ from cluster.foundation.session import client_liveness
 from cluster.foundation.session.client import ClientSession
 from cluster.foundation.session.client_events import (
     Answered,
+    ArgumentsChanged,
     ArgumentsRefused,
-    Asked,
     Changed,
     Connected,
     Consumed,
     Disconnected,
     Event,
     Intent,
-    Presented,
+    PresenceChanged,
     Received,
     Settings,
     StreamLimits,
     Submitted,
-    TimeReached,
-    Unwatched,
-    Watched,
+    TimerFired,
+    WatchClosed,
+    WatchOpened,
 )
 from cluster.foundation.session.client_gateways import Gateways
 from cluster.foundation.session.identity import new_identity
@@ -209,15 +209,15 @@ class Trace:
             choice = self.random.randrange(4)
             if choice == 0:
                 del self.watches[watch]
-                self.step(Unwatched(watch), {"type": "unwatched", "watch": watch})
+                self.step(WatchClosed(watch), {"type": "unwatched", "watch": watch})
             elif choice == 1:
                 self.versions += 1
                 self.step(
-                    Asked(watch, b'{"v":%d}' % self.versions, self.versions),
+                    ArgumentsChanged(watch, b'{"v":%d}' % self.versions, self.versions),
                     {"type": "wanted", "watch": watch, "arguments": {"v": self.versions}, "version": self.versions},
                 )
             elif choice == 2 and watch not in self.queries:  # nobody sees who watches a query
-                self.step(Presented(watch, b'{"at":1}'), {"type": "wanted", "watch": watch, "value": {"at": 1}})
+                self.step(PresenceChanged(watch, b'{"at":1}'), {"type": "wanted", "watch": watch, "value": {"at": 1}})
             else:
                 size = self.random.randint(1, 200)
                 self.step(Consumed(watch, size), {"type": "consumed", "watch": watch, "size": size})
@@ -227,7 +227,7 @@ class Trace:
         key, query = self.random.choice([("a", ""), ("", "Texts.titles")])
         told = {"type": "watched", "watch": self.tickets, "space": "text", "key": key} | ({"query": query} if query else {})
         self.queries |= {self.tickets} if query else set()
-        self.step(Watched(self.tickets, "text", key, query=query), told)
+        self.step(WatchOpened(self.tickets, "text", key, query=query), told)
 
     def delta(self) -> None:
         """A patch that fits, or comes twice, or has a gap before it; a whole view; or the end of the watch."""
@@ -253,7 +253,7 @@ class Trace:
 
     def time(self) -> None:
         self.now_ms += self.random.choice([1, 10, 50, 300, 1_500])
-        self.step(TimeReached(), {"type": "time"})
+        self.step(TimerFired(), {"type": "time"})
 
 
 def _news(happened: Any) -> list[Any]:

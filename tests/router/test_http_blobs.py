@@ -15,7 +15,7 @@ from cluster.router import Limits
 from cluster.router.auth.identity import InsecureHeader
 from cluster.router.http.app import HttpEdge
 from cluster.router.http.guard import Message
-from cluster.router.http.watch import Watches
+from cluster.router.http.watch import SseWatches
 from cluster.shard.storage.files import PART_BYTES
 from tests.router.echo_backend import EchoBackend
 from tests.router.http_serving import Answered, Browser, browsing
@@ -100,7 +100,7 @@ async def test_a_file_whose_rest_cannot_be_read_is_cut_off() -> None:
     calls: Any = SimpleNamespace(run=run, traced=lambda _: "")
     path = f"/album/wall/-blob/{PICTURE.hash}"
     scope = {"type": "http", "method": "GET", "path": path, "raw_path": path.encode(), "query_string": b"as=ann"}
-    edge = HttpEdge(calls, InsecureHeader("127.0.0.1"), Watches(EchoBackend(), Limits()))
+    edge = HttpEdge(calls, InsecureHeader("127.0.0.1"), SseWatches(EchoBackend(), Limits()))
     await edge(scope | {"headers": [], "client": ("127.0.0.1", 1)}, receive, take)
     assert [each["status"] for each in sent if "status" in each] == [200]
     assert sent[-1]["more_body"], "the server cuts off an answer without an end"

@@ -25,7 +25,7 @@ from cluster.router.auth import audit
 from cluster.router.auth.stream_token import StreamToken
 from cluster.router.calls import while_proven
 from cluster.router.grpc.session import GrpcSession
-from cluster.router.port_state import Entrance
+from cluster.router.port_state import PortState
 from cluster.v1 import admin_pb2
 from cluster.v1 import documents_pb2 as wire
 from tests.router.echo_backend import EchoBackend
@@ -225,7 +225,7 @@ async def test_a_stream_that_needs_a_while_to_end_keeps_no_other_one_open() -> N
     known = replace(ACCESS, revocations=(Revocation("alice@staff", int(time.time()) + 3_600),))
     checking.learn()
     await ending.wait()
-    checking.judge_streams()
+    checking.revalidate_streams()
     ended.set()
     with pytest.raises(Unauthenticated, match="revoked"):
         await serving_alice
@@ -236,7 +236,7 @@ async def test_newer_tokens_that_came_together_have_one_answer() -> None:
     newer = wire.SessionRequest(token=token_of("alice@staff", 3_600))
     call: Any = Deaf("alice@staff", wire.SessionRequest(open=wire.Open(session=SESSION)), *[newer] * 100)
     proof = StreamToken(identity(), call.peer(), call.metadata, lambda why: None)
-    session = GrpcSession(Entrance(EchoBackend(), identity(), clock_ms=lambda: NOW_MS), proof.caller, call, proof)
+    session = GrpcSession(PortState(EchoBackend(), identity(), clock_ms=lambda: NOW_MS), proof.caller, call, proof)
     running = asyncio.create_task(session.run())
     await eventually(lambda: len(call.written) > 1)
     first, second = call.written
@@ -279,7 +279,7 @@ async def test_tokens_and_payloads_are_in_no_log(caplog: pytest.LogCaptureFixtur
 
 def test_a_flood_of_failed_proofs_does_not_fill_the_log(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
-    budget = audit.Budget()
+    budget = audit.AuditRateLimit()
     assert [budget.admits(5.0) for _ in range(100)] == [True] * 20 + [False] * 80
     assert budget.admits(6.0)
     assert [record.getMessage() for record in caplog.records] == ['{"outcome": "80 more failed proofs"}']

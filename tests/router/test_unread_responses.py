@@ -16,7 +16,7 @@ from grpc import aio
 from chaos.bench.strangers import stranger_at
 from cluster.foundation.http2.headers import literal
 from cluster.foundation.http2.messages import framed
-from cluster.foundation.http2.server.response_budget import SHARED_BYTES, STALLED_LOOKS, Untaken
+from cluster.foundation.http2.server.response_budget import SHARED_BYTES, STALLED_LOOKS, ResponseBudget
 from cluster.v1 import documents_pb2 as wire
 from tests.router.http.test_http_secure import opened_to
 from tests.router.http_serving import MemoryBackend
@@ -54,7 +54,7 @@ SERVICE = "/cluster.v1.DocumentService/"
 class Served(NamedTuple):
     port: int
     backend: MemoryBackend
-    untaken: Untaken
+    untaken: ResponseBudget
     channel: aio.Channel
 
 

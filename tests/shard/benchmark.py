@@ -41,7 +41,7 @@ from cluster.shard.persistence.budget import CacheBudget
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.storage.bundles import BundleStore
-from cluster.shard.storage.checkpoints import RecordStore
+from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.storage.memory import MemoryEngine
@@ -68,7 +68,7 @@ class Shard:
         programs, usage = ProgramCache(bundles, BundleLoader(), {}), Usage()
         metadata = MetadataCache(SYSTEM_CODE, usage, programs.compilations)
         metadata.absorb(ClusterMetadata(1, None, (Space("counter", CODE_HASH, 1, "operator@moot", 0),)))
-        records = RecordStore(engine, shard)
+        records = CheckpointStore(engine, shard)
         self._cache = DocumentCache(
             records, programs, Files(engine), records.generation, budget=CacheBudget(1 << 30), checkpoints=True
         )

@@ -36,10 +36,10 @@ from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.proposals.batcher import Batcher, BatcherDependencies
 from cluster.shard.reads.connections import GRACE_MS
 from cluster.shard.reads.fanout import Fanout
-from cluster.shard.reads.reader import Reader, ReaderDependencies, Unanswered
+from cluster.shard.reads.reader import DeferredReads, Reader, ReaderDependencies
 from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.storage.bundles import BundleStore
-from cluster.shard.storage.checkpoints import RecordStore
+from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.storage.memory import MemoryEngine
@@ -86,7 +86,7 @@ class Parts:
         self.files, self.usage, self.traces = Files(self.engine), Usage(), Traces(NodeId("n1"))
         self.metadata = MetadataCache(SYSTEM_CODE, self.usage, self.programs.compilations)
         self.metadata.absorb(ClusterMetadata(1, None, (Space("tally", TALLY, 1, "operator@moot", 0),)))
-        self.records = RecordStore(self.engine, SHARD)
+        self.records = CheckpointStore(self.engine, SHARD)
         generation = self.records.generation
         self.cache = DocumentCache(
             self.records, self.programs, self.files, generation, budget=CacheBudget(bytes_max), checkpoints=checkpoints
@@ -197,7 +197,7 @@ class Parts:
 
     def read(self, operation: Operation) -> Reply:
         turn = ReadyBuilder()
-        self.reader.run(STREAM, operation, turn, float(self.now_ms), Unanswered())
+        self.reader.run(STREAM, operation, turn, float(self.now_ms), DeferredReads())
         self.deltas = turn.deltas.get(STREAM, [])
         return turn.replies[STREAM][0]
 

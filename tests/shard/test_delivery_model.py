@@ -18,8 +18,8 @@ import pytest
 
 from cluster.documents.runtime import ABSENT, LOST, ItemId
 from cluster.shard.model.deduplication import DedupEntry, DedupTable, Verdict
-from cluster.shard.model.outbox_queries import Fence, Memory, Standing
-from cluster.shard.proposals.delivery import Act, DeliveryStateMachine, Ending
+from cluster.shard.model.outbox_queries import DedupState, Fence, TargetStatus
+from cluster.shard.proposals.delivery import DeliveryAction, DeliveryOutcome, DeliveryStateMachine
 
 DONE, REFUSED = 0, 1
 SENDER = "purse/ann"
@@ -36,7 +36,7 @@ class Sent:
     epoch: int = 1
     index: int = 0
     waiting: dict[ItemId, bool] = field(default_factory=dict)
-    concluded: dict[ItemId, Ending] = field(default_factory=dict)
+    concluded: dict[ItemId, DeliveryOutcome] = field(default_factory=dict)
 
     def copy(self) -> Sent:
         return Sent(self.epoch, self.index, dict(self.waiting), dict(self.concluded))
@@ -51,7 +51,7 @@ class Leader:
         self.machine = DeliveryStateMachine()
         self.item: ItemId | None = None
         self.attempt = 0
-        self.act: Act | None = None
+        self.act: DeliveryAction | None = None
 
     @property
     def leads(self) -> bool:
@@ -64,34 +64,34 @@ class Leader:
             if self.item is not None:
                 cut = self.item[0] != self.knows.epoch
                 self.do(self.machine.begin(self.item, cut=cut, creates=self.knows.waiting[self.item]))
-        elif self.leads and self.act is Act.CONFIRM:
+        elif self.leads and self.act is DeliveryAction.CONFIRM:
             self.do(self.machine.confirmed())
-        elif self.leads and self.act is Act.CONCLUDE:
+        elif self.leads and self.act is DeliveryAction.CONCLUDE:
             self.world.conclude(self.item, self.machine.ending)
 
-    def do(self, act: Act) -> None:
+    def do(self, act: DeliveryAction) -> None:
         self.act = act
         self.attempt += 1
-        if act in (Act.GLANCE, Act.ASK, Act.CREATE, Act.DELIVER):
+        if act in (DeliveryAction.GLANCE, DeliveryAction.ASK, DeliveryAction.CREATE, DeliveryAction.DELIVER):
             self.world.network.append((act, self, self.attempt, self.item, self.machine.fence))
 
     def answered(self, attempt: int, answer: Any) -> None:
         if attempt != self.attempt and "newest answer" in self.world.rules:
             return
-        if isinstance(answer, Memory):
-            if self.act is Act.ASK:
+        if isinstance(answer, DedupState):
+            if self.act is DeliveryAction.ASK:
                 self.do(self.machine.told(answer))
-            elif self.act is Act.GLANCE:
+            elif self.act is DeliveryAction.GLANCE:
                 self.do(self.machine.glanced(answer))
-        elif self.act in (Act.CREATE, Act.DELIVER):
+        elif self.act in (DeliveryAction.CREATE, DeliveryAction.DELIVER):
             self.do(self.machine.answered(answer))
 
     def give_up(self) -> None:
         """No answer has come for long."""
-        if self.act in (Act.CREATE, Act.DELIVER):
+        if self.act in (DeliveryAction.CREATE, DeliveryAction.DELIVER):
             self.do(self.machine.answered(None))
-        elif self.act in (Act.GLANCE, Act.ASK):
-            self.do(Act.ASK)
+        elif self.act in (DeliveryAction.GLANCE, DeliveryAction.ASK):
+            self.do(DeliveryAction.ASK)
 
 
 ALL = frozenset(("newest answer", "asks before it forgets", "reads are not stale", "remembers when deleted"))
@@ -108,8 +108,8 @@ class World:
         self.leaders = [Leader(self)]
         self.network: list[tuple[Any, ...]] = []
         self.items = DedupTable()
-        self.epoch, self.standing = 0, Standing.NEVER
-        self.told: list[Memory] = []
+        self.epoch, self.standing = 0, TargetStatus.NEVER
+        self.told: list[DedupState] = []
         self.runs: Counter[ItemId] = Counter()
         self.results: dict[ItemId, int] = {}
 
@@ -121,7 +121,7 @@ class World:
             self.sent.waiting[(self.sent.epoch, self.sent.index, number)] = self.source.random() < 0.3
         self.earlier.append(self.sent.copy())
 
-    def conclude(self, item: ItemId, ending: Ending) -> None:
+    def conclude(self, item: ItemId, ending: DeliveryOutcome) -> None:
         del self.sent.waiting[item]
         self.sent.concluded[item] = ending
         self.earlier.append(self.sent.copy())
@@ -141,13 +141,13 @@ class World:
     # -- the target ------------------------------------------------------------------------------------------------------
 
     def create(self) -> None:
-        if self.standing is not Standing.ALIVE:
-            self.standing = Standing.ALIVE
+        if self.standing is not TargetStatus.ALIVE:
+            self.standing = TargetStatus.ALIVE
             self.epoch += 1
 
     def delete(self) -> None:
-        if self.standing is Standing.ALIVE:
-            self.standing = Standing.DELETED
+        if self.standing is TargetStatus.ALIVE:
+            self.standing = TargetStatus.DELETED
             if "remembers when deleted" not in self.rules:
                 self.items = DedupTable()
 
@@ -156,19 +156,19 @@ class World:
         if last is not None and (last.item not in self.sent.waiting or "asks before it forgets" not in self.rules):
             self.network.append(("forget", last.item))
 
-    def memory(self) -> Memory:
+    def memory(self) -> DedupState:
         last = self.items.last(SENDER)
         known = (last.item, last.code) if last is not None else (None, 0)
-        return Memory(self.standing, (self.epoch, self.items.forgets), *known)
+        return DedupState(self.standing, (self.epoch, self.items.forgets), *known)
 
-    def deliver(self, item: ItemId, fence: Fence) -> Ending | None:
-        if self.standing is not Standing.ALIVE:
+    def deliver(self, item: ItemId, fence: Fence) -> DeliveryOutcome | None:
+        if self.standing is not TargetStatus.ALIVE:
             return None
         verdict = self.items.judge(SENDER, item, fence, self.epoch, 1)
         if verdict is Verdict.REPEAT:
             last = self.items.last(SENDER)
             assert last is not None
-            return Ending(last.code)
+            return DeliveryOutcome(last.code)
         if verdict is not Verdict.RUN:
             return None
         code = self.source.choice((DONE, DONE, REFUSED))
@@ -179,7 +179,7 @@ class World:
             raise Broken(f"{item} ran twice")
         if item != max(self.runs):
             raise Broken(f"{item} ran after {max(self.runs)}")
-        return Ending(code)
+        return DeliveryOutcome(code)
 
     # -- what happens ----------------------------------------------------------------------------------------------------
 
@@ -197,14 +197,14 @@ class World:
         else:
             leader, attempt, item, fence = content
             answer = None
-            if kind is Act.GLANCE:
+            if kind is DeliveryAction.GLANCE:
                 self.told.append(self.memory())
                 answer = self.source.choice(self.told)
-            elif kind is Act.ASK:
+            elif kind is DeliveryAction.ASK:
                 self.told.append(self.memory())
                 answer = self.told[-1] if "reads are not stale" in self.rules else self.source.choice(self.told[-3:])
-            elif kind is Act.CREATE:
-                if self.standing is Standing.NEVER:
+            elif kind is DeliveryAction.CREATE:
+                if self.standing is TargetStatus.NEVER:
                     self.create()
             else:
                 answer = self.deliver(item, fence)
@@ -304,9 +304,9 @@ def refusals_not_remembered(patch: pytest.MonkeyPatch) -> None:
 def fence_used_at_once(patch: pytest.MonkeyPatch) -> None:
     told = DeliveryStateMachine.told
 
-    def used(machine: DeliveryStateMachine, memory: Memory) -> Act:
+    def used(machine: DeliveryStateMachine, memory: DedupState) -> DeliveryAction:
         act = told(machine, memory)
-        return machine.confirmed() if act is Act.CONFIRM else act
+        return machine.confirmed() if act is DeliveryAction.CONFIRM else act
 
     patch.setattr(DeliveryStateMachine, "told", used)
 

@@ -21,7 +21,7 @@ from cluster.shard.divergence import (
     sides_of,
     what_differs,
 )
-from cluster.shard.messages.divergence import Divergence, Remedy, Side
+from cluster.shard.messages.divergence import Divergence, Resolution, Side
 from cluster.shard.model.entries import CHAIN_MARK_BYTES, HistoryRow, command_marks, decode_row
 from tests.shard.parts import Parts
 
@@ -202,7 +202,7 @@ def test_a_log_line_names_no_key_and_an_operator_sees_the_path() -> None:
         right,
         NodeId("n2"),
         True,
-        Remedy.HEALING,
+        Resolution.HEALING,
         1,
     )
     line = report.told()

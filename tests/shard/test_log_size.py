@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.raft.log import ENTRY_OVERHEAD_BYTES
-from cluster.shard.archive_progress import Archived, Backlog, LogHold
+from cluster.shard.archive_progress import ArchiveProgress, Backlog, LogHold
 from cluster.shard.log_size import LogSize
 
 SEGMENT = 100
@@ -34,9 +34,9 @@ def test_sizes_are_exact_to_a_segment(steps, bytes_max):
 
 def test_large_entries_stay_in_the_archives_backlog_when_many_small_ones_are_archived():
     log, backlog = LogSize(0, SEGMENT), Backlog()
-    hold = LogHold(Archived(), backlog)
+    hold = LogHold(ArchiveProgress(), backlog)
     for index, size in enumerate([SEGMENT] * 98 + [1_000_000] * 2, 1):
         log.add(index, size)
         hold.grew(index, size)
-    hold.arrived(Archived(through=98), log, 0.0)
+    hold.arrived(ArchiveProgress(through=98), log, 0.0)
     assert backlog.bytes == 2 * (1_000_000 + ENTRY_OVERHEAD_BYTES)

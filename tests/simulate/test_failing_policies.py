@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from cluster.documents.deploy.loader import BundleLoader
-from cluster.documents.handlers.increments import Added, Additions, decode_added, encode_additions
+from cluster.documents.handlers.increments import IncrementBatch, IncrementResult, decode_added, encode_additions
 from cluster.documents.runtime import ADDED_CHANNEL, Code, Invocation
 from cluster.errors import PermissionDenied
 from cluster.foundation.session.operations import Kind
@@ -105,14 +105,14 @@ def test_the_line_is_told_once_for_a_crowd_that_adds(file: Path) -> None:
     cls = load(file)
     program = BundleLoader().load(files_of(cls)[0].encode())
     stage = program.new(DocumentId("stage", "main"))
-    additions = encode_additions(Additions("claps", {"ann@acme": 1, "ben@acme": 2}))
+    additions = encode_additions(IncrementBatch("claps", {"ann@acme": 1, "ben@acme": 2}))
     for index, (channel, payload) in enumerate(
         (("", b"{}"), ("break_", b'{"what":"tally"}'), (ADDED_CHANNEL, additions), ("break_", b'{"what":""}')), 1
     ):
         outcome = stage.run(Invocation(channel, payload, Principal("ann", "acme"), 1_000, bytes(32), index))
         if channel == ADDED_CHANNEL:
             denied = {"by": "allow", "error_id": outcome.error_id}
-            assert decode_added(outcome.answer) == Added(None, {"ann@acme": denied, "ben@acme": denied})
+            assert decode_added(outcome.answer) == IncrementResult(None, {"ann@acme": denied, "ben@acme": denied})
             assert outcome.error.endswith("KeyError: 'tally'")
         else:
             assert (outcome.code, outcome.error) == (Code.OK, "")

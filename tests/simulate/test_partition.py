@@ -9,12 +9,12 @@ import msgspec
 
 from cluster.foundation.session.operations import Delta, Kind, Operation, Reply
 from cluster.shard.model.entries import SUBSCRIBER, principal_of
-from cluster.shard.reads.subscribers import FollowOrder
+from cluster.shard.reads.subscribers import SubscribeOrder
 from cluster.simulate.partition import Partition
 
 
 def test_it_remembers_only_operations_that_are_not_over() -> None:
-    partition, order = Partition(), msgspec.json.encode(FollowOrder("purse/a", "card", ".card/b"))
+    partition, order = Partition(), msgspec.json.encode(SubscribeOrder("purse/a", "card", ".card/b"))
     watch = Operation(1, Kind.WATCH, "purse", "b", SUBSCRIBER, payload=order)
     partition.leaving(7, [watch, Operation(2, Kind.DELIVER, "purse", "b", principal_of("purse/a"))])
     assert len(partition._about) == 2

@@ -21,9 +21,9 @@ from tests.upgrade.schema import Descriptions, Values
 
 _SINCE_3: Mapping[str, str] = {
     "SnapshotChunk.interval_end": "0.3.0: older releases do not look at it, and go by the interval of the last sender",
-    "Partial.interval_end": "0.3.0: likewise",
+    "PartialSnapshot.interval_end": "0.3.0: likewise",
     "SnapshotChunk.doubted": "0.3.0: older releases do not look at it, and go by the doubt of the last sender",
-    "Partial.doubted": "0.3.0: likewise",
+    "PartialSnapshot.doubted": "0.3.0: likewise",
     "SplitChild.whole_through": "0.3.0: older releases ignore it, and delete the history that the new shard does not inherit",
     "SHARD_CUT": "0.3.0: older releases do not look at it, and go by their settings",
     "LogShortItem.entry_term": "0.3.0: older releases only compare the lengths of logs",
@@ -62,7 +62,7 @@ _SINCE_3: Mapping[str, str] = {
     "large file *": "0.3.0: likewise",
     "Heartbeat.lacks_code": "0.3.0: no removal of a node waits for an older one, and an older one waits for nobody",
     "Load.files_short": "0.3.0: unknown of an older node, which is then taken to have enough",
-    "Part.left_out": "0.3.0: 0 for an older node, whose pages do not say what they lack",
+    "PartialResult.left_out": "0.3.0: 0 for an older node, whose pages do not say what they lack",
     "Entry.traces": "0.3.0: what an older node applies has no spans; nothing else depends on it",
     "ForwardItem.traces": "0.3.0: a trace ends at an older leader, and one from an older gateway does not come here",
     "Work.traceparent": "0.3.0: likewise, at its workers",
@@ -83,8 +83,8 @@ _SINCE_4 = {
     **dict.fromkeys(("isolat* *", "SHARD_ISOLATIONS"), "0.4.0: only with log semantics 4, which older releases refuse"),
     **dict.fromkeys(("amnesia note", "SHARD_AMNESIA", "power record"), "0.4.0: older releases neither read nor write them"),
     **dict.fromkeys(("Heartbeat.relaxed", "Heartbeat.pause_ms"), "0.4.0: an older node allows no pause, so it gets none"),
-    "Held.reserve": "0.4.0: an older release takes a reserve for a replica that lost its log, and erases it",
-    "Held.halted_at": "0.4.0: likewise",
+    "ReplicaRecord.reserve": "0.4.0: an older release takes a reserve for a replica that lost its log, and erases it",
+    "ReplicaRecord.halted_at": "0.4.0: likewise",
     **dict.fromkeys(("reserve aside", "agreed plan"), "0.4.0: older releases neither read nor write them"),
     **dict.fromkeys(("HistoryChunk.gap", "HistoryPull.partial"), "0.4.0: older releases ignore them, and copy all or nothing"),
     "SHARD_SAVED": "0.4.0: older releases neither read nor write it",
@@ -111,12 +111,21 @@ _SINCE_4 = {
     "Divergence.next_epoch": "0.4.0: older releases do not look at it, and raise no epoch",
     "VerdictItem.later_history": "0.4.0: older releases do not look at it, and take over the history of one epoch",
     "divergence reports": "0.4.0: older releases neither read nor write them, and forget reports when they restart",
-    "Archived.archive": "0.4.0: an older node drops it, so the next newer leader starts over with that shard",
+    "ArchiveProgress.archive": "0.4.0: an older node drops it, so the next newer leader starts over with that shard",
     **dict.fromkeys(
-        ("Archived.files_checked", "Archived.refills", "Archived.base_folder", "Archived.logs", "Archived.healed"),
+        (
+            "ArchiveProgress.files_checked",
+            "ArchiveProgress.refills",
+            "ArchiveProgress.base_folder",
+            "ArchiveProgress.logs",
+            "ArchiveProgress.healed",
+        ),
         "0.4.0: likewise",
     ),
-    **dict.fromkeys(("Archived.gap", "Archived.logs_dropped", "Archived.foreign", "Archived.days"), "0.4.0: likewise"),
+    **dict.fromkeys(
+        ("ArchiveProgress.gap", "ArchiveProgress.logs_dropped", "ArchiveProgress.foreign", "ArchiveProgress.days"),
+        "0.4.0: likewise",
+    ),
     "ClusterMetadata.next_shard": "0.4.0: left out until the system shard is recovered; after that, older releases are refused",
     "Recover.next_shard": "0.4.0: sent only while all surviving nodes know it; after that, older releases are refused",
     "Recover.version": "0.4.0: likewise",
@@ -127,11 +136,11 @@ _SINCE_5 = {
     **dict.fromkeys(("RepairOrder.state", "WholeState*"), "0.5.0: only with log semantics 5, which older releases refuse"),
     **dict.fromkeys(("Configure.page_policy", "SpaceSettings.page_policy"), "0.5.0: left out until log semantics 5 allow it"),
     "Update.doubt": "0.5.0: older releases ignore it or omit it; their values count as confirmed",
-    "Held.labels": "0.5.0: older releases ignore it or drop it; it is then read from the copy's data again",
-    "Held.healthy_ms": "0.5.0: older releases ignore it or drop it; the copy's time until expiry then starts again",
-    "Held.reported": "0.5.0: older releases ignore it or drop it; a repeated split then replaces the replica",
+    "ReplicaRecord.labels": "0.5.0: older releases ignore it or drop it; it is then read from the copy's data again",
+    "ReplicaRecord.healthy_ms": "0.5.0: older releases ignore it or drop it; the copy's time until expiry then starts again",
+    "ReplicaRecord.reported": "0.5.0: older releases ignore it or drop it; a repeated split then replaces the replica",
     "call ReportFailure": "0.5.0: an older member rejects it, and the failure is not recorded",
-    "Aside.place": "0.5.0: 0.4.0 ignores it, and sees only the copies that are in the place that it knows",
+    "RelocatedCopyRecord.place": "0.5.0: 0.4.0 ignores it, and sees only the copies that are in the place that it knows",
     "CopyQuery.label": "0.5.0: 0.4.0 ignores it, and responds about its replica as a whole",
     "CopyReply.covers": "0.5.0: false from 0.4.0, which counts as a witness only if all voters respond",
     "FilesReply.healthy_at": "0.5.0: older releases ignore it or omit it; their learners count as healthy",
@@ -164,7 +173,7 @@ ADDED: Mapping[str, Mapping[str, str]] = {
         "AuthorityRequest": "0.2.0: sent only with an invitation, which only secure clusters have",
         "Authority": "0.2.0: the answer to that",
         "Delta.crowd": "0.2.0: 0 for a node of 0.1.0, which does not ask for crowds, so each of its viewers is served alone",
-        "Introduced.secrets": "0.2.0: empty for a node of 0.1.0",
+        "IntroductionResponse.secrets": "0.2.0: empty for a node of 0.1.0",
         "StoredTable.keys": "0.2.0: left out until entries have semantics 2, which 0.1.0 refuses",
         "command join": "0.2.0: sent only when a node has a key or an address for clients, or uses an invitation",
         "command access": "0.2.0: sent only when an operator asks for it",
@@ -181,7 +190,7 @@ ADDED: Mapping[str, Mapping[str, str]] = {
         "CommandKind.FORGET": "0.2.0: likewise",
         "first history row": "0.2.0: 0.1.0 takes it for a usual row, and ignores what it has more",
         "FirstRow": "0.2.0: likewise",
-        "Lacking.until_ms": "0.2.0: without it a replica asks for history until somebody has it",
+        "MissingHistory.until_ms": "0.2.0: without it a replica asks for history until somebody has it",
         "Kind.DELIVER": "0.2.0: likewise",
         "CommandKind.ERASE": "0.2.0: only in entries of semantics 2, which 0.1.0 refuses",
         "Kind.ERASE": "0.2.0: 0.1.0 answers that it knows no such operation",
@@ -241,11 +250,11 @@ INTERNAL: Mapping[str, str] = {
     "cluster.client.credentials": "JSON web tokens, which have their own standard",
     "cluster.foundation.command_errors:Exit": "exit codes; docs/operations.md lists them",
     "cluster.documents": "values inside one process; the recorded store has what documents store",
-    "cluster.router.sessions.codec:Counted": "the gateway's view of an aggregate",
-    "cluster.router.sessions.codec:Fed": "the gateway's view of changes",
+    "cluster.router.sessions.codec:AggregateResult": "the gateway's view of an aggregate",
+    "cluster.router.sessions.codec:FeedBatch": "the gateway's view of changes",
     "cluster.router.sessions.codec:FilePart": "documents.proto describes it, at `Read.upload`",
-    "cluster.router.sessions.codec:ShownFile": "the gateway's view of a file that is read in parts",
-    "cluster.router.sessions.codec:Found": "the gateway's view of a page",
+    "cluster.router.sessions.codec:LargeBlobReply": "the gateway's view of a file that is read in parts",
+    "cluster.router.sessions.codec:IndexPage": "the gateway's view of a page",
     "cluster.router.sessions.frames": "the JSON form of documents.proto",
     "cluster.tools.supervisor.directory": "a JSON file with its own version; tests/tools/supervisor pins its bytes",
     "cluster.router.grpc.worker_leases": "the gateway's view of a format that has samples",
@@ -271,13 +280,13 @@ INTERNAL: Mapping[str, str] = {
     "cluster.shard.apply.task": "work inside one process",
     "cluster.shard.messages.ready": "what one turn does, inside one process",
     "cluster.shard.model.causes:_EntryCauses": "the end of an entry",
-    "cluster.shard.model.document:Ran": "work inside one process",
+    "cluster.shard.model.document:ExecutedBatch": "work inside one process",
     "cluster.shard.model.document:CheckpointHead": "the beginning of a record",
     "cluster.shard.model.entries:_EntryTime": "the beginning of an entry",
-    "cluster.shard.model.entries:_RowPlace": "the beginning of a history row",
+    "cluster.shard.model.entries:_RowHead": "the beginning of a history row",
     "cluster.shard.accounting.traces": "what a node notes of traces, inside one process",
     "cluster.shard.proposals": "commands on their way to the log, inside one process",
-    "cluster.shard.reads.rounds:Step": "the key of a cache, inside one process",
+    "cluster.shard.reads.rounds:DeltaKey": "the key of a cache, inside one process",
     "cluster.shard.reads.reader": "reads that wait, inside one process",
     "cluster.shard.split": "a plan inside one process",
     "cluster.shard.system.nodes:Registration": "the fields that `Register` and `Join` share; both have samples",
@@ -422,7 +431,7 @@ def _handshake() -> Iterator[Format]:
     read, write = at(f"{wire}:decode_opening"), at(f"{wire}:encode_opening")
     yield Format("openings", PEER, at(f"{wire}:Opening"), write, lambda data: read(payload(data)), prefix=before)
     decoder, write_answer = at(f"{introduction}:_decoder"), at(f"{introduction}:encode_introduced")
-    answer = at(f"{introduction}:Introduced")
+    answer = at(f"{introduction}:IntroductionResponse")
     yield Format(
         "introduced", PEER, answer, write_answer, lambda data: decoder.decode(payload(data)[len(magic) :]), prefix=before
     )
@@ -464,7 +473,7 @@ def _calls() -> Iterator[Format]:
 def _links() -> Iterator[Format]:
     """What documents tell each other."""
     try:
-        order, update = at("cluster.shard.reads.subscribers:FollowOrder"), at("cluster.documents.handlers.links:Update")
+        order, update = at("cluster.shard.reads.subscribers:SubscribeOrder"), at("cluster.documents.handlers.links:Update")
     except AttributeError:
         return  # 0.1.0 had no links
     yield _json("link order", PEER, order)
@@ -494,14 +503,14 @@ def _heals() -> Iterator[Format]:
     except AttributeError:
         return  # releases before 0.4 have neither
     yield _json("heal order", LOG, order)
-    yield _packed("purge note", STORE, "cluster.shard.model.purge_summary:PurgeNote")
+    yield _packed("purge note", STORE, "cluster.shard.model.purge_summary:PurgeRecord")
     yield _packed("divergence reports", STORE, "cluster.shard.messages.divergence:Divergence")
 
 
 def _erasures() -> Iterator[Format]:
     """What an operator orders, and is answered."""
     try:
-        order, answer = at("cluster.shard.apply.erasures:EraseOrder"), at("cluster.shard.apply.erasures:Erased")
+        order, answer = at("cluster.shard.apply.erasures:EraseOrder"), at("cluster.shard.apply.erasures:EraseResult")
     except AttributeError:
         return  # 0.1.0 could not erase
     yield _json("erasure order", LOG, order)
@@ -513,15 +522,15 @@ def _items() -> Iterator[Format]:
     try:
         delivery, conclusion = (
             at("cluster.documents.handlers.outbox:Delivery"),
-            at("cluster.documents.handlers.outbox:Conclusion"),
+            at("cluster.documents.handlers.outbox:DeliveryResult"),
         )
     except AttributeError:
         return  # 0.1.0 had no sends
     yield _json("item delivery", LOG, delivery)
     yield _json("item conclusion", LOG, conclusion)
     yield _json("item forgotten", LOG, at("cluster.shard.apply.deliveries:ForgetOrder"))
-    yield _packed("item memory", PEER, "cluster.shard.model.outbox_queries:Memory")
-    yield _packed("item question", PEER, "cluster.shard.model.outbox_queries:Question")
+    yield _packed("item memory", PEER, "cluster.shard.model.outbox_queries:DedupState")
+    yield _packed("item question", PEER, "cluster.shard.model.outbox_queries:PendingQuery")
 
 
 def _local_time() -> Iterator[Format]:
@@ -540,8 +549,8 @@ def _sums() -> Iterator[Format]:
     """What nodes send documents for the clients that add to their tallies."""
     try:
         additions, added = (
-            at("cluster.documents.handlers.increments:Additions"),
-            at("cluster.documents.handlers.increments:Added"),
+            at("cluster.documents.handlers.increments:IncrementBatch"),
+            at("cluster.documents.handlers.increments:IncrementResult"),
         )
     except AttributeError:
         return  # 0.1.0 had no sums
@@ -552,10 +561,10 @@ def _sums() -> Iterator[Format]:
 def _aggregates() -> Iterator[Format]:
     """What leaders are asked for aggregates, and answer."""
     try:
-        yield _json("aggregate part", PEER, at("cluster.shard.reads.totals:Part"))
-        yield _json("aggregate page", PEER, at("cluster.documents.views.indexes:Question"))
+        yield _json("aggregate part", PEER, at("cluster.shard.reads.totals:PartialResult"))
+        yield _json("aggregate page", PEER, at("cluster.documents.views.indexes:IndexQuery"))
         yield _json("aggregate cursor", PEER, at("cluster.shard.reads.changes:Cursor"))
-        yield _json("aggregate changes", PEER, at("cluster.shard.reads.changes:NextChanges"))
+        yield _json("aggregate changes", PEER, at("cluster.shard.reads.changes:ChangePage"))
         yield _packed("aggregate token", PEER, "cluster.node.core.clients.feeds:Token")
     except AttributeError:
         return  # 0.1.0 had no aggregates
@@ -573,8 +582,8 @@ def _isolations(entries: str) -> Iterator[Format]:
     with suppress(AttributeError):
         entry, encode = at(f"{entries}:ExtendedEntry"), at(f"{entries}:encode_entry")
         yield Format("isolating entry", LOG, entry, encode, at(f"{entries}:decode_entry"))
-        yield _packed("isolation note", STORE, "cluster.shard.faults.isolations:IsolationNote")
-        yield _packed("amnesia note", STORE, "cluster.shard.faults.power_loss:AmnesiaNote")
+        yield _packed("isolation note", STORE, "cluster.shard.faults.isolations:IsolationRecord")
+        yield _packed("amnesia note", STORE, "cluster.shard.faults.power_loss:AppliedBoundRecord")
         yield _json("power record", STORE, at("cluster.node.watchdogs.power_loss:PowerRecord"))
         yield _json("stuck read", STORE, at("cluster.node.watchdogs.stuck_reads:StuckRead"))
 
@@ -582,8 +591,8 @@ def _isolations(entries: str) -> Iterator[Format]:
 def _recoveries() -> Iterator[Format]:
     """What a node stores during a recovery; not in releases before 0.4."""
     with suppress(AttributeError):
-        yield _packed("reserve aside", STORE, "cluster.node.core.node_metadata:Aside")
-        yield _packed("agreed plan", STORE, "cluster.node.core.node_metadata:Agreed")
+        yield _packed("reserve aside", STORE, "cluster.node.core.node_metadata:RelocatedCopyRecord")
+        yield _packed("agreed plan", STORE, "cluster.node.core.node_metadata:AcceptedRecovery")
 
 
 def _archive() -> Iterator[Format]:
@@ -592,7 +601,7 @@ def _archive() -> Iterator[Format]:
         yield _packed("archive header", ARCHIVE, "cluster.shard.archive.objects:Header")
         yield _packed("archive log", ARCHIVE, "cluster.shard.archive.logs:LogPart")
         yield _packed("archive base", ARCHIVE, "cluster.shard.archive.bases:BaseEnd")
-        yield _packed("archive progress", STORE, "cluster.shard.archive_progress:Archived")
+        yield _packed("archive progress", STORE, "cluster.shard.archive_progress:ArchiveProgress")
         yield _packed("shelving order", LOG, "cluster.shard.apply.cold_storage:ShelveOrder")
         yield _packed("unshelving order", LOG, "cluster.shard.apply.cold_storage:UnshelveOrder")
     except AttributeError:
@@ -623,7 +632,7 @@ def _secure() -> Iterator[Format]:
     except AttributeError:
         return  # 0.1.0 had no secure clusters
     invitation, context = at("cluster.foundation.security.invitation:Invitation"), at("cluster.client.context_file:Context")
-    seal = at("cluster.foundation.security.gossip_encryption:Seal")
+    seal = at("cluster.foundation.security.gossip_encryption:GossipCipher")
 
     def process(name: bytes) -> Any:
         """A process with a clock that stands still."""
@@ -663,9 +672,9 @@ def formats() -> list[Format]:
         *_handshake(),
         _packed("snapshot end", PEER, "cluster.node.core.snapshot.sender:SnapshotEnd"),
         _json("work order", PEER, at("cluster.shard.proposals.asks:WorkOrder")),
-        _json("work handed out", PEER, at("cluster.shard.proposals.asks:WorkHandedOut")),
+        _json("work handed out", PEER, at("cluster.shard.proposals.asks:LeasedWork")),
         _json("page", PEER, at("cluster.router.sessions.codec:Page")),
-        _json("shown blob", PEER, at("cluster.router.sessions.codec:ShownBlob")),
+        _json("shown blob", PEER, at("cluster.router.sessions.codec:BlobReply")),
         *_calls(),
         *_links(),
         *_transfers(),
@@ -703,7 +712,7 @@ def formats() -> list[Format]:
         *_isolations(entries),
         *_recoveries(),
         _packed("node identity", STORE, "cluster.shard.storage.format:NodeIdentity"),
-        _packed("held replica", STORE, "cluster.node.core.node_metadata:Held"),
+        _packed("held replica", STORE, "cluster.node.core.node_metadata:ReplicaRecord"),
         Format(
             "decisions",
             STORE,
@@ -713,8 +722,8 @@ def formats() -> list[Format]:
         ),
         _packed("shard map", STORE, "cluster.shard.map.map:MapState"),
         _packed("shard metadata", STORE, "cluster.shard.persistence.snapshot:ShardMetadata"),
-        _packed("partial snapshot", STORE, "cluster.shard.persistence.snapshot:Partial"),
-        _packed("lacking history", STORE, "cluster.shard.persistence.snapshot:Lacking"),
+        _packed("partial snapshot", STORE, "cluster.shard.persistence.snapshot:PartialSnapshot"),
+        _packed("lacking history", STORE, "cluster.shard.persistence.snapshot:MissingHistory"),
         _packed("heir of a split", STORE, "cluster.shard.persistence.split_data:SplitChild"),
         _packed("document", RECORD, "cluster.shard.model.document:DocumentCheckpoint"),
         _packed("bundle", BUNDLE, "cluster.documents.deploy.bundle:_Wire"),

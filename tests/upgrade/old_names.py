@@ -7,13 +7,50 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Any
 
+_RENAMED_SINCE_4: Mapping[str, str] = {
+    "AcceptedRecovery": "Agreed",
+    "AccessChange": "Change",
+    "AppliedBoundRecord": "AmnesiaNote",
+    "ArchiveProgress": "Archived",
+    "BlobReply": "ShownBlob",
+    "ChangePage": "NextChanges",
+    "CurrentSecrets": "SecretsInForce",
+    "DedupState": "Memory",
+    "DeliveryResult": "Conclusion",
+    "EraseResult": "Erased",
+    "ExportedDocument": "Exported",
+    "GossipCipher": "Seal",
+    "IncrementBatch": "Additions",
+    "IncrementResult": "Added",
+    "IndexQuery": "Question",
+    "IntroductionResponse": "Introduced",
+    "IsolatedCommand": "Isolated",
+    "IsolationRecord": "IsolationNote",
+    "LeasedWork": "WorkHandedOut",
+    "MembershipState": "Standing",
+    "MissingHistory": "Lacking",
+    "PartialResult": "Part",
+    "PartialSnapshot": "Partial",
+    "PendingQuery": "Question",
+    "PlacementReport": "Place",
+    "PurgeBounds": "Floor",
+    "PurgeRecord": "PurgeNote",
+    "RelocatedCopyRecord": "Aside",
+    "ReplicaRecord": "Held",
+    "Resolution": "Remedy",
+    "SplitReport": "Divided",
+    "SubscribeOrder": "FollowOrder",
+    "TargetStatus": "Standing",
+}
+
 _RENAMED_SINCE_3: Mapping[str, str] = {
+    **_RENAMED_SINCE_4,
     "CheckpointHead": "RecordHead",
     "ClusterMetadata": "Decisions",
     "Cursor.basis": "recoveries",
     "DedupEntry": "Heard",
     "DocumentCheckpoint": "Record",
-    "Introduced.metadata": "decisions",
+    "IntroductionResponse.metadata": "decisions",
     "LogCommand": "Command",
     "MetadataReply": "DecisionsReply",
     "MetadataReply.metadata": "decisions",
@@ -35,6 +72,7 @@ RENAMED: Mapping[str, Mapping[str, str]] = {
     },
     "0.2.0": {**_RENAMED_SINCE_3, "Grant.scope": "space"},
     "0.3.0": _RENAMED_SINCE_3,
+    "0.4.0": _RENAMED_SINCE_4,
 }
 """Names are not in the bytes, so they may change. The names that a release had, by today's names."""
 
@@ -105,8 +143,8 @@ def places(place: str) -> Iterator[tuple[str, str]]:
     yield module, name
     moved = max((new for new in PLACES_IN_4 if f"{module}.".startswith(f"{new}.")), key=len, default="")
     module = PLACES_IN_4.get(moved, "") + module.removeprefix(moved)
-    place = f"{module}:{name}"
-    yield module, name
+    place = f"{module}:{_RENAMED_SINCE_4.get(name, name)}"
+    yield module, _RENAMED_SINCE_4.get(name, name)
     name = _RENAMED_SINCE_3.get(name, name)
     yield from ((old + module.removeprefix(new), name) for new, old in PLACES_IN_3.items() if module.startswith(new))
     yield module, name

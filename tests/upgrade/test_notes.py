@@ -13,7 +13,7 @@ from cluster.ids import ShardId
 from cluster.node.membership.data_directory import STORE
 from cluster.shard.storage import keys
 from cluster.shard.storage.bundles import HASH_BYTES, BundleStore, note_named
-from cluster.shard.storage.checkpoints import RecordStore
+from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.rocks import RocksEngine
 from tests.upgrade.record import samples_of
@@ -43,7 +43,7 @@ async def test_an_earlier_release_opens_a_store_with_named_code_and_cut_historie
             batch = Batch()
             for code_hash in named:
                 note_named(batch, code_hash)
-            RecordStore(engine, SHARD).put_transfer_note(batch, keys.SHARD_CUT, b"\x01")
+            CheckpointStore(engine, SHARD).put_transfer_note(batch, keys.SHARD_CUT, b"\x01")
             engine.write(batch)
             engine.sync()
         live.start_all()
@@ -56,4 +56,4 @@ async def test_an_earlier_release_opens_a_store_with_named_code_and_cut_historie
     assert not live.errors(node)
     with closing(RocksEngine.open(store)) as engine:  # the next upgrade needs them again
         assert BundleStore(engine).named() == named
-        assert RecordStore(engine, SHARD).transfer_note(keys.SHARD_CUT) is not None
+        assert CheckpointStore(engine, SHARD).transfer_note(keys.SHARD_CUT) is not None

@@ -14,7 +14,7 @@ from moot.workers import Ask, Backoff, Function, worker
 
 from cluster.errors import InvalidName
 from cluster.ids import DocumentId
-from cluster.workers.attempts import Question, attempt, chosen
+from cluster.workers.attempts import DispatchedAsk, attempt, chosen
 from cluster.workers.functions import check
 from cluster.workers.ledger import Ledger
 
@@ -131,5 +131,5 @@ async def test_a_clock_that_is_ahead_is_named_as_the_reason_for_giving_up() -> N
     backend = Mock(
         refuse=AsyncMock(return_value=None), ledger=Ledger(), now=lambda: deadline + timedelta(minutes=1), draw=lambda: 0.5
     )
-    await attempt([charge], Question(Ask("1", DocumentId("shop", "a"), deadline, 1), 5), backend)
+    await attempt([charge], DispatchedAsk(Ask("1", DocumentId("shop", "a"), deadline, 1), 5), backend)
     assert "expired 60 s earlier by the local clock" in backend.told.call_args.args[0]

@@ -14,7 +14,7 @@ from typing import Any, Final
 from chaos.authored.checks import answer_of, check
 from chaos.authored.code import route_of
 from chaos.authored.live.findings import BEFORE, Findings
-from chaos.authored.live.web import Web
+from chaos.authored.live.web import HttpClient
 from chaos.authored.payloads import decoded, encoded
 from chaos.authored.steps import LASTS_MS, STEPS, TWICE, Task, end
 from chaos.checkers.violation import Violation
@@ -38,7 +38,7 @@ ANSWERS_S: Final = 0.8
 
 
 @dataclass(slots=True)
-class Sent:
+class SentMessage:
     """A message that an actor (a simulated user) sent in a live chaos run, with its start and end times."""
 
     actor: int
@@ -48,7 +48,7 @@ class Sent:
 
 
 @dataclass(frozen=True, slots=True)
-class Stage:
+class SharedRunState:
     """The state that all actors (simulated users) and workers of a live chaos run share.
 
     refusals: the document's refusal classes, by name.
@@ -64,12 +64,12 @@ class Stage:
     refusals: dict[str, type[Exception]]
     findings: Findings
     open_asks: Callable[[str], Sequence[OpenAsk]]
-    sent: list[Sent] = field(default_factory=list)
+    sent: list[SentMessage] = field(default_factory=list)
     failed: dict[str, str] = field(default_factory=dict)
     silent: set[str] = field(default_factory=set)
 
 
-class LiveSeat:
+class LiveActorDriver:
     """The driver of one actor (a simulated user) in a live chaos run. It implements `cluster.chaos.actor.Seat`.
 
     It runs the actor's scheduled actions one at a time.
@@ -80,7 +80,7 @@ class LiveSeat:
     simulation: the in-memory simulation that takes over when the run on the real cluster has ended, or None until then.
     """
 
-    def __init__(self, stage: Stage, number: int, document: Document, web: Web) -> None:
+    def __init__(self, stage: SharedRunState, number: int, document: Document, web: HttpClient) -> None:
         self.actor = Actor(stage.declaration.actors[number], self, partial(route_of, stage.declaration))
         self.view: Any = None
         self.position = Position(0, 0)
@@ -90,7 +90,7 @@ class LiveSeat:
         self._document = document
         self._web = web
         self._window: asyncio.Task[None] | None = None
-        self._waits: tuple[Sent, Awaitable[Any]] | None = None
+        self._waits: tuple[SentMessage, Awaitable[Any]] | None = None
         self._busy = False
 
     @property
@@ -123,7 +123,7 @@ class LiveSeat:
 
     def send(self, call: Call) -> None:
         """See Seat."""
-        sent = Sent(self._number, call, self._stage.findings.now_s)
+        sent = SentMessage(self._number, call, self._stage.findings.now_s)
         self._waits = sent, self._web.send(call) if call.request else self._answer(call)
         self._stage.sent.append(sent)
 
@@ -205,7 +205,7 @@ class LiveSeat:
 class LiveWorker:
     """A worker that answers one principal's asks in a live run. It delays its answers and sometimes sends them twice."""
 
-    def __init__(self, stage: Stage, worker: Worker) -> None:
+    def __init__(self, stage: SharedRunState, worker: Worker) -> None:
         self._stage = stage
         self._worker = worker
 

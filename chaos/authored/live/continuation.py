@@ -13,7 +13,7 @@ from datetime import timedelta
 from typing import Any, Final
 
 from chaos.authored.checks import answer_of, check, fail_handler, give
-from chaos.authored.live.actors import LiveSeat, Stage
+from chaos.authored.live.actors import LiveActorDriver, SharedRunState
 from chaos.authored.live.log import Log
 from chaos.authored.steps import QUIET_MS, STEPS
 from chaos.checkers.violation import Violation
@@ -29,13 +29,13 @@ from cluster.simulate.document import Simulation
 _WHERE: Final = "after the run, while simulating the rest of `lasts` in memory"
 
 
-class Afterwards:
+class SimulatedContinuation:
     """An in-memory simulation that continues a live chaos run after the run on the real cluster has ended.
 
     It rebuilds the document from the document's history, and opens a new watch for each actor (simulated user).
     """
 
-    def __init__(self, stage: Stage, log: Log, seats: Sequence[LiveSeat]) -> None:
+    def __init__(self, stage: SharedRunState, log: Log, seats: Sequence[LiveActorDriver]) -> None:
         self._stage = stage
         declaration = stage.declaration
         newest = [declaration.document, *declaration.later][-1]
@@ -45,7 +45,7 @@ class Afterwards:
             self._simulation.workers(*declaration.functions)
         self._checked = Position(0, 0)
         self._simulation.node.on_command = lambda command: self._check_state()
-        self._screens: list[tuple[LiveSeat, Screen]] = []
+        self._screens: list[tuple[LiveActorDriver, Screen]] = []
         for seat in seats:
             seat.view, seat.simulation = None, self._simulation
             with suppress(ClusterError, Refused):  # the document may now deny access, or fail

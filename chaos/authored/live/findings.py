@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final
 
-from chaos.authored.live.record import Violated
+from chaos.authored.live.record import FailedCheck
 from chaos.checkers.violation import Violation
 from cluster.ids import Position
 
@@ -25,7 +25,7 @@ class Findings:
 
     def __init__(self) -> None:
         self.over = asyncio.Event()
-        self.violations: list[Violated] = []
+        self.violations: list[FailedCheck] = []
         self.reached: set[str] = set()
         self.begin()
 
@@ -53,11 +53,11 @@ class Findings:
         state: Any = None,
         before: Sequence[str] = (),
     ) -> None:
-        """Record a violation and end the run. `Violated` describes the arguments."""
+        """Record a violation and end the run. `FailedCheck` describes the arguments."""
         if all(broken.checker != known.check for known in self.violations):
             at_s = self.now_s if at_s is None else at_s
             place = "" if position is None else str(position)
             self.violations.append(
-                Violated(check=broken.checker, what=broken.what, at_s=at_s, position=place, state=state, before=list(before))
+                FailedCheck(check=broken.checker, what=broken.what, at_s=at_s, position=place, state=state, before=list(before))
             )
         self.over.set()

@@ -9,11 +9,11 @@ from __future__ import annotations
 import msgspec
 
 from chaos.authored.live.findings import Findings
-from chaos.authored.live.leader_tracker import Leads
+from chaos.authored.live.leader_tracker import LeaderTracker
 from chaos.authored.live.links import ways_of
 from chaos.authored.live.record import Fault
 from chaos.authored.live.schedule import ALL, KINDS, LEADER, PlannedFault, Schedule
-from chaos.authored.live.tested_cluster import FaultOn, TestedCluster
+from chaos.authored.live.tested_cluster import ActiveFault, TestedCluster
 
 
 class Injector:
@@ -22,12 +22,12 @@ class Injector:
     faults: all faults injected so far.
     """
 
-    def __init__(self, tested: TestedCluster, schedule: Schedule, leads: Leads, findings: Findings) -> None:
+    def __init__(self, tested: TestedCluster, schedule: Schedule, leads: LeaderTracker, findings: Findings) -> None:
         self._tested = tested
         self._schedule = schedule
         self._leads = leads
         self._findings = findings
-        self._on: dict[int, FaultOn] = {}
+        self._on: dict[int, ActiveFault] = {}
         """The active faults, by index in `faults`."""
         self.faults: list[Fault] = []
 
@@ -61,7 +61,7 @@ class Injector:
         place = len(self.faults) - 1
         on_network = KINDS[fault.kind].on_network
         ways = ways_of(ends, nodes) if on_network else frozenset()
-        self._on[place] = FaultOn(fault, frozenset() if on_network else frozenset(hit), ways)
+        self._on[place] = ActiveFault(fault, frozenset() if on_network else frozenset(hit), ways)
         return place
 
     def _end(self, place: int) -> None:

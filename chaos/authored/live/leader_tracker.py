@@ -6,7 +6,7 @@ import asyncio
 from typing import Final
 
 from chaos.authored.live.findings import Findings
-from chaos.authored.live.record import Lead
+from chaos.authored.live.record import LeaderChange
 from chaos.authored.live.tested_cluster import TestedCluster
 from cluster.errors import ClusterError
 from cluster.ids import DocumentId
@@ -16,7 +16,7 @@ ANSWER_S: Final = 1.0
 """The timeout for one query. A slower node is ignored."""
 
 
-class Leads:
+class LeaderTracker:
     """A poller that records leadership changes in the shard of the document under test.
 
     found: every observed change, in order.
@@ -27,7 +27,7 @@ class Leads:
         self._tested = tested
         self._document = {"space": document.space, "key": document.key}
         self._findings = findings
-        self.found: list[Lead] = []
+        self.found: list[LeaderChange] = []
         self.leader = ""
 
     async def follow(self) -> None:
@@ -40,7 +40,7 @@ class Leads:
         """Query all nodes and accept the response with the highest term."""
         term, node = max(await asyncio.gather(*map(self._ask, self._tested.answering)), default=(0, ""))
         if not self.found or node != self.found[-1].node:
-            self.found.append(Lead(node=node, term=term, began_s=self._findings.now_s))
+            self.found.append(LeaderChange(node=node, term=term, began_s=self._findings.now_s))
         self.leader = node or self.leader
 
     async def _ask(self, node: str) -> tuple[int, str]:

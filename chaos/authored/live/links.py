@@ -9,7 +9,7 @@ from typing import Final
 
 from chaos.authored.live.schedule import PlannedFault
 
-Way = tuple[str, str]
+DirectedLink = tuple[str, str]
 """A directed link, as (sender, receiver)."""
 KIB: Final = 1024
 
@@ -49,7 +49,7 @@ class Link:
 WHOLE: Final = Link()
 
 
-def ways_of(ends: Sequence[Collection[str]], nodes: Collection[str]) -> frozenset[Way]:
+def ways_of(ends: Sequence[Collection[str]], nodes: Collection[str]) -> frozenset[DirectedLink]:
     """Return the links that a fault affects. `ends` is either [senders, receivers], or [nodes] for all links of those nodes."""
     pairs = [(sender, receiver) for sender in nodes for receiver in nodes if sender != receiver]
     if len(ends) == 1:
@@ -57,16 +57,16 @@ def ways_of(ends: Sequence[Collection[str]], nodes: Collection[str]) -> frozense
     return frozenset(way for way in pairs if way[0] in ends[0] and way[1] in ends[1])
 
 
-def links_of(on: Iterable[tuple[PlannedFault, frozenset[Way]]]) -> dict[Way, Link]:
+def links_of(on: Iterable[tuple[PlannedFault, frozenset[DirectedLink]]]) -> dict[DirectedLink, Link]:
     """Return the condition of every link that an active fault affects."""
-    links: dict[Way, Link] = {}
+    links: dict[DirectedLink, Link] = {}
     for fault, ways in on:
         for way in ways:
             links[way] = links.get(way, WHOLE).under(fault)
     return links
 
 
-class Pace:
+class TrafficShaper:
     """A traffic shaper for one directed network link. It preserves byte order, and all connections on the link share its
     bandwidth.
     """

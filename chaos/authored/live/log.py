@@ -15,7 +15,7 @@ from chaos.authored.code import Version
 from chaos.authored.effects import Effect, effect_in
 from chaos.authored.handlers import handler_of
 from chaos.authored.live.findings import BEFORE, Findings
-from chaos.authored.live.record import Ran
+from chaos.authored.live.record import HandlerRun
 from chaos.checkers.violation import Violation
 from cluster.chaos.declaration import Chaos, Declaration
 from cluster.documents.execution.instance import DocumentInstance
@@ -48,7 +48,7 @@ class Log:
         self.exported = exported(document, Position(0, 0), b"", [], bundles, whole=True)
         self._rows: list[dict[str, Any]] = self.exported["commands"]
         self.effects: list[Effect] = []
-        self.ran: list[Ran] = []
+        self.ran: list[HandlerRun] = []
         self.positions = 0
         self._test = test
         self._declaration = declaration
@@ -86,7 +86,7 @@ class Log:
         """Replay the next command and check the result."""
         self._rows.append(row)
         if told := handler_of(self._replay.live, _KINDS.get(row["kind"], 0), row["payload"].encode()):
-            self.ran.append(Ran(what=told, at_s=self._at_s(row["time_ms"])))
+            self.ran.append(HandlerRun(what=told, at_s=self._at_s(row["time_ms"])))
         outcome = self._replay.step(row)
         position = self._replay.live.position
         self.exported["position"] = {"epoch": position.epoch, "index": position.index}

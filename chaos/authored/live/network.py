@@ -25,7 +25,7 @@ from typing import Final
 
 import msgspec
 
-from chaos.authored.live.links import WHOLE, Link, Pace, Way
+from chaos.authored.live.links import WHOLE, DirectedLink, Link, TrafficShaper
 from chaos.live.tasks import end, first_of
 from cluster.foundation.config import InitialNode
 from cluster.gossip.messages import STREAM_BYTES_MAX
@@ -75,7 +75,7 @@ async def read_opening(reader: asyncio.StreamReader) -> tuple[str, bytes]:
 
 
 @dataclass(slots=True)
-class _Gate:
+class _NodeListeners:
     """The listeners of the fault-injecting proxy on one node's advertised ports.
 
     `servers` and `datagrams` are unset while the node is down.
@@ -97,7 +97,7 @@ class _Connection:
     """
 
     writers: list[asyncio.StreamWriter]
-    way: Way = ("", "")
+    way: DirectedLink = ("", "")
 
 
 class Network:
@@ -108,13 +108,15 @@ class Network:
 
     def __init__(self, local: LocalCluster, source: Random) -> None:
         self._source = source
-        self._links: Mapping[Way, Link] = {}
-        self._paces: defaultdict[Way, Pace] = defaultdict(Pace)
+        self._links: Mapping[DirectedLink, Link] = {}
+        self._paces: defaultdict[DirectedLink, TrafficShaper] = defaultdict(TrafficShaper)
         self._changed = asyncio.Event()
         """Set and replaced whenever the links change."""
         self._connections: dict[asyncio.Task[None], _Connection] = {}
         ports = choose_ports(len(local.nodes), 2, kept=[port for node in local.nodes for port, _ in node.ports])
-        self._gates = {node.node_id: _Gate(node, peer, gossip) for node, (peer, gossip) in zip(local.nodes, ports, strict=True)}
+        self._gates = {
+            node.node_id: _NodeListeners(node, peer, gossip) for node, (peer, gossip) in zip(local.nodes, ports, strict=True)
+        }
         told = tuple(
             InitialNode(NodeId(name), HOST, gate.node.client_port, gate.peer_port, gate.gossip_port)
             for name, gate in self._gates.items()
@@ -153,13 +155,13 @@ class Network:
             gate.datagrams.close()
             gate.datagrams = None
 
-    def change(self, links: Mapping[Way, Link]) -> None:
+    def change(self, links: Mapping[DirectedLink, Link]) -> None:
         """Set the condition of the links, which also applies to buffered data. Links that are not listed are healthy."""
         self._links = links
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
 
-    def reset(self, ways: Iterable[Way]) -> None:
+    def reset(self, ways: Iterable[DirectedLink]) -> None:
         """Reset the connections on these links."""
         broken = set(ways)
         for connection in self._connections.values():
@@ -168,7 +170,7 @@ class Network:
                     writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, AT_ONCE)
                     writer.transport.abort()
 
-    async def _pass(self, way: Way, arrived_s: float, size: int) -> None:
+    async def _pass(self, way: DirectedLink, arrived_s: float, size: int) -> None:
         """Wait until the link may forward bytes that arrived at `arrived_s`."""
         pace = self._paces[way]
         while (wait_s := pace.wait_s(self._links.get(way, WHOLE), arrived_s, time.monotonic())) > 0:
@@ -178,13 +180,13 @@ class Network:
 
     # -- connections -------------------------------------------------------------------------------------------------
 
-    def _accept(self, gate: _Gate, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    def _accept(self, gate: _NodeListeners, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         connection = _Connection([writer])
         task = asyncio.create_task(self._carry(gate, port, reader, connection))
         self._connections[task] = connection
         task.add_done_callback(self._connections.pop)
 
-    async def _carry(self, gate: _Gate, port: int, reader: asyncio.StreamReader, connection: _Connection) -> None:
+    async def _carry(self, gate: _NodeListeners, port: int, reader: asyncio.StreamReader, connection: _Connection) -> None:
         """Proxy a connection to a port of the node until either side closes it."""
         is_gossip = port == gate.node.gossip_port
         (writer,) = connection.writers
@@ -204,7 +206,7 @@ class Network:
             for each in connection.writers:
                 each.close()
 
-    async def _core(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, way: Way) -> None:
+    async def _core(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, way: DirectedLink) -> None:
         """Forward data until the sender closes its side. The close is subject to the link's faults too."""
         waiting: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(CHUNKS_MAX)
 

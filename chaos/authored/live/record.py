@@ -23,7 +23,7 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True):
     ended_s: float | None = None
 
 
-class Lead(msgspec.Struct, frozen=True, kw_only=True):
+class LeaderChange(msgspec.Struct, frozen=True, kw_only=True):
     """An observed change of leader in the shard of the document under test. `node` is empty if no leader was visible."""
 
     node: str
@@ -49,14 +49,14 @@ class LiveCall(msgspec.Struct, frozen=True, kw_only=True):
     answer: Any = None
 
 
-class Ran(msgspec.Struct, frozen=True, kw_only=True):
+class HandlerRun(msgspec.Struct, frozen=True, kw_only=True):
     """One execution of an alarm handler or answer handler in a live chaos run, formatted like a function call."""
 
     what: str
     at_s: float
 
 
-class Violated(msgspec.Struct, frozen=True, kw_only=True):
+class FailedCheck(msgspec.Struct, frozen=True, kw_only=True):
     """A check that failed during a live chaos run.
 
     at_s: when the command that failed the check ran, if known.
@@ -92,10 +92,10 @@ class LiveRecord(msgspec.Struct, frozen=True, kw_only=True):
     nodes: list[str]
     actors: list[str]
     faults: list[Fault]
-    leads: list[Lead]
+    leads: list[LeaderChange]
     calls: list[LiveCall]
     positions: int
-    violations: list[Violated]
-    ran: list[Ran] = []
+    violations: list[FailedCheck]
+    ran: list[HandlerRun] = []
     missed: list[str] = []
     context: str = ""

@@ -20,19 +20,19 @@ from chaos.authored.checks import made
 from chaos.authored.code import Version, spaces_of, versions_of
 from chaos.authored.coverage import labels_of
 from chaos.authored.effects import settle
-from chaos.authored.live.actors import LiveSeat, LiveWorker, Sent, Stage
-from chaos.authored.live.continuation import Afterwards
+from chaos.authored.live.actors import LiveActorDriver, LiveWorker, SentMessage, SharedRunState
+from chaos.authored.live.continuation import SimulatedContinuation
 from chaos.authored.live.findings import Findings
 from chaos.authored.live.injector import Injector
-from chaos.authored.live.leader_tracker import Leads
+from chaos.authored.live.leader_tracker import LeaderTracker
 from chaos.authored.live.log import Log
 from chaos.authored.live.network import Network
 from chaos.authored.live.record import LiveCall, LiveRecord
 from chaos.authored.live.running_cluster import RunningCluster
 from chaos.authored.live.schedule import Schedule
-from chaos.authored.live.temporary_cluster import OwnCluster
+from chaos.authored.live.temporary_cluster import TemporaryCluster
 from chaos.authored.live.tested_cluster import TestedCluster
-from chaos.authored.live.web import Web
+from chaos.authored.live.web import HttpClient
 from chaos.authored.payloads import decoded, encoded
 from chaos.authored.report import in_one_line
 from chaos.authored.steps import LASTS_MS, QUIET_MS, draw_deployments
@@ -40,12 +40,12 @@ from chaos.checkers.violation import Violation
 from chaos.live.processes import LiveCluster, patient_client, until
 from cluster.chaos.actor import Run
 from cluster.chaos.declaration import Chaos, Declaration
-from cluster.client.worker_runner import Working
+from cluster.client.worker_runner import WorkerPool
 from cluster.documents.http.calls import Answer
 from cluster.errors import ClusterError, HandlerFailed, HandlerRefused, InvalidBundle, InvalidPayload
 from cluster.foundation.session.client_events import Settings
 from cluster.ids import DocumentId
-from cluster.tools.rpc.calls import Way
+from cluster.tools.rpc.calls import ClusterAccess
 
 KEY: Final = "document"
 CONCURRENCY: Final = 8
@@ -89,12 +89,12 @@ class LiveRun:
         self._test = test
         self._test._moot_reached = self.findings.reached.add
         refusals = {name: cls for version in self._versions for name, cls in version.refusals.items()}
-        self._stage = Stage(self._test, declaration, refusals, self.findings, lambda who: self.log.open_asks(who))
+        self._stage = SharedRunState(self._test, declaration, refusals, self.findings, lambda who: self.log.open_asks(who))
         self._settled = -1
         """The number of logged effects when they were last matched to the actors' messages."""
-        self._seats: list[LiveSeat] = []
+        self._seats: list[LiveActorDriver] = []
         self.log = Log(document, self._test, declaration, self._versions, self.findings)
-        self.leads = Leads(tested, document, self.findings)
+        self.leads = LeaderTracker(tested, document, self.findings)
         self.injector = Injector(tested, schedule, self.leads, self.findings)
 
     async def go(self, test: str, context: str = "") -> LiveRecord:
@@ -119,15 +119,15 @@ class LiveRun:
                 entrance = self._tested.entrance(who, number)
                 client = await clients.enter_async_context(patient_client(*entrance, PATIENCE))
                 document = client.document(self._document.space, self._document.key)
-                web = Web(*entrance, self._document, PATIENCE.operation_timeout_ms / 1000)
-                self._seats.append(LiveSeat(self._stage, number, document, web))
+                web = HttpClient(*entrance, self._document, PATIENCE.operation_timeout_ms / 1000)
+                self._seats.append(LiveActorDriver(self._stage, number, document, web))
             for worker in self._declaration.workers:
                 client = await clients.enter_async_context(patient_client(*self._tested.entrance(worker.principal)))
                 serving = LiveWorker(self._stage, worker).serve(
                     client.asks(self._document.space), self._random(worker.principal)
                 )
                 background.append(group.create_task(serving))
-            working = Working(CONCURRENCY, lambda told: print(in_one_line(told), file=sys.stderr))
+            working = WorkerPool(CONCURRENCY, lambda told: print(in_one_line(told), file=sys.stderr))
             for who in sorted({function.principal for function in self._declaration.functions}):
                 client = await clients.enter_async_context(patient_client(*self._tested.entrance(who)))
                 served = [function for function in self._declaration.functions if function.principal == who]
@@ -220,7 +220,7 @@ class LiveRun:
         run = Run([seat.actor for seat in self._seats], [sent.call for sent in self._stage.sent])
         rest_ms = self._declaration.lasts_ms - self.findings.now_s * 1000
         if rest_ms > 0:
-            Afterwards(self._stage, self.log, self._seats).go(timedelta(milliseconds=rest_ms), run)
+            SimulatedContinuation(self._stage, self.log, self._seats).go(timedelta(milliseconds=rest_ms), run)
             return
         promises = self._declaration.eventually
         while broken := [found for each in promises if (found := self.log.broken(each, run)) is not None]:
@@ -266,7 +266,7 @@ class LiveRun:
         )
 
 
-def _call(sent: Sent) -> LiveCall:
+def _call(sent: SentMessage) -> LiveCall:
     call = sent.call
     return LiveCall(
         actor=sent.actor,
@@ -296,7 +296,7 @@ async def run_live(
     live = LiveCluster(folder, schedule.nodes, shards=1)
     (space, _), *others = spaces_of(declaration.document, declaration.beside).items()
     async with Network(live.local, Random(seed)) as network, live:
-        tested, document = OwnCluster(live, network), DocumentId(space, declaration.key or KEY)
+        tested, document = TemporaryCluster(live, network), DocumentId(space, declaration.key or KEY)
         return await LiveRun(tested, mine, declaration, schedule, seed, on_second, document, dict(others)).go(test)
 
 
@@ -306,7 +306,7 @@ async def run_there(
     schedule: Schedule,
     seed: int,
     context: str,
-    way: Way,
+    way: ClusterAccess,
     on_second: Callable[[], None] = lambda: None,
 ) -> LiveRecord:
     """Like `run_live`, but in an existing cluster, with a new document in a space named after its code hash. `context` is the

@@ -13,12 +13,12 @@ from contextlib import suppress
 from typing import Any, Final
 
 from chaos.authored.live.schedule import PlannedFault
-from chaos.authored.live.tested_cluster import Entrance, FaultOn
+from chaos.authored.live.tested_cluster import ActiveFault, ConnectOptions
 from chaos.live.processes import deploy_to, patient_client, turned, until_healthy
 from cluster.client import connect
 from cluster.errors import InvalidRequest, OutcomeUnknown, Unavailable
 from cluster.node.admin.chaos import ANSWER_S, DURATION_MS_MAX
-from cluster.tools.rpc.calls import Place, Way, ask_one
+from cluster.tools.rpc.calls import ClusterAccess, NodeRoute, ask_one
 from cluster.tools.rpc.gateways import gateways
 from cluster.v1 import admin_pb2
 
@@ -35,7 +35,7 @@ TOKEN_MS: Final = 3_600_000
 class RunningCluster:
     """A `TestedCluster` that injects faults into an existing cluster through its admin API. Create it with `reach`."""
 
-    def __init__(self, way: Way, places: Mapping[str, Place]) -> None:
+    def __init__(self, way: ClusterAccess, places: Mapping[str, NodeRoute]) -> None:
         self._way = way
         self._places = places
         self._tokens: dict[str, str] = {}
@@ -44,7 +44,7 @@ class RunningCluster:
         """The monotonic time at which the last fault ends."""
 
     @classmethod
-    async def reach(cls, way: Way) -> RunningCluster:
+    async def reach(cls, way: ClusterAccess) -> RunningCluster:
         """Discover all nodes. Raises ClusterError."""
         return cls(way, await gateways(way.places))
 
@@ -69,7 +69,7 @@ class RunningCluster:
         """See TestedCluster."""
         return await ask_one(self._places[node], method, timeout_s=timeout_s, **fields)
 
-    def entrance(self, who: str, first: int = 0) -> Entrance:
+    def entrance(self, who: str, first: int = 0) -> ConnectOptions:
         """See TestedCluster."""
         proof = {**self._way.proof(""), "token": self._tokens[who]} if self._tokens else self._way.proof(who)
         return turned(self._way.addresses, first), proof
@@ -114,7 +114,7 @@ class RunningCluster:
         """See TestedCluster. The cluster is shared, so it must recover from each fault before the next one."""
         await self.healthy()
 
-    async def fail(self, on: Mapping[int, FaultOn]) -> None:
+    async def fail(self, on: Mapping[int, ActiveFault]) -> None:
         """See TestedCluster. Nodes end their faults automatically."""
         new = on.keys() - self._caused
         self._caused |= new
@@ -122,7 +122,7 @@ class RunningCluster:
         began_s = time.monotonic() + ANSWER_S
         self._healed_s = max([self._healed_s, *(began_s + on[number].fault.for_s for number in new)])
 
-    def _causes(self, on: FaultOn) -> Iterator[Awaitable[None]]:
+    def _causes(self, on: ActiveFault) -> Iterator[Awaitable[None]]:
         """Yield the call to make to each affected node. A link fault is injected at the sender."""
         for node in on.nodes:
             yield self._cause(node, on.fault)

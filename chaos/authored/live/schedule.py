@@ -50,7 +50,7 @@ def names(nodes: int) -> list[str]:
 OWN_NODES: Final = tuple(names(NODES))
 
 
-class Kind(NamedTuple):
+class FaultKind(NamedTuple):
     """The parameters of one kind of fault that a live chaos run can inject.
 
     weight: its relative frequency in generated schedules.
@@ -66,15 +66,15 @@ class Kind(NamedTuple):
 
 
 KINDS: Final = {
-    "kill": Kind(4, on_network=False),
-    "pause": Kind(2, on_network=False),
-    "wipe": Kind(1, on_network=False),
-    "cut": Kind(4),
-    "delay": Kind(1, "ms", (5, 200)),
-    "throttle": Kind(1, "kib", (20, 500)),
-    "reset": Kind(1),
-    "lose": Kind(1, "percent", (5, 60)),
-    "double": Kind(1, "percent", (5, 60)),
+    "kill": FaultKind(4, on_network=False),
+    "pause": FaultKind(2, on_network=False),
+    "wipe": FaultKind(1, on_network=False),
+    "cut": FaultKind(4),
+    "delay": FaultKind(1, "ms", (5, 200)),
+    "throttle": FaultKind(1, "kib", (20, 500)),
+    "reset": FaultKind(1),
+    "lose": FaultKind(1, "percent", (5, 60)),
+    "double": FaultKind(1, "percent", (5, 60)),
 }
 """`wipe` kills a node and deletes its store. `kib` is per second. `lose` and `double` affect gossip datagrams."""
 WIPED_OF: Final = 3

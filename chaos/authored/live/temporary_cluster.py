@@ -9,13 +9,13 @@ from typing import Any
 
 from chaos.authored.live.links import links_of
 from chaos.authored.live.network import Network
-from chaos.authored.live.tested_cluster import Entrance, FaultOn
+from chaos.authored.live.tested_cluster import ActiveFault, ConnectOptions
 from chaos.live.processes import LiveCluster, turned
 from cluster.node.membership.data_directory import STORE
 from cluster.tools.local.local_cluster import LocalNode
 
 
-class OwnCluster:
+class TemporaryCluster:
     """A cluster of local processes that a live chaos run starts for itself. It implements `TestedCluster`.
 
     All traffic between its nodes passes through the fault-injecting proxy `network`.
@@ -41,7 +41,7 @@ class OwnCluster:
         """See TestedCluster."""
         return await self._live.ask(self._live.local.find(node), method, timeout_s=timeout_s, **fields)
 
-    def entrance(self, who: str, first: int = 0) -> Entrance:
+    def entrance(self, who: str, first: int = 0) -> ConnectOptions:
         """See TestedCluster."""
         return turned(self._live.addresses, first), {"principal": who}
 
@@ -56,7 +56,7 @@ class OwnCluster:
     async def ready_to_fail(self) -> None:
         """See TestedCluster. Faults may overlap."""
 
-    async def fail(self, on: Mapping[int, FaultOn]) -> None:
+    async def fail(self, on: Mapping[int, ActiveFault]) -> None:
         """See TestedCluster. All nodes are updated concurrently."""
         self._network.change(links_of((each.fault, each.ways) for each in on.values()))
         for number in {number for number, each in on.items() if each.fault.kind == "reset"} - self._reset:
@@ -64,7 +64,7 @@ class OwnCluster:
             self._network.reset(on[number].ways)
         await asyncio.gather(*(self._bring(node, on) for node in self._live.nodes))
 
-    async def _bring(self, node: LocalNode, on: Mapping[int, FaultOn]) -> None:
+    async def _bring(self, node: LocalNode, on: Mapping[int, ActiveFault]) -> None:
         kinds = {each.fault.kind for each in on.values() if node.node_id in each.nodes}
         local = self._live.local
         if kinds & {"kill", "wipe"}:

@@ -6,15 +6,15 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from chaos.authored.live.links import Way
+from chaos.authored.live.links import DirectedLink
 from chaos.authored.live.schedule import PlannedFault
 
-Entrance = tuple[Sequence[str], Mapping[str, Any]]
+ConnectOptions = tuple[Sequence[str], Mapping[str, Any]]
 """Gateway addresses and credentials, as arguments for `connect`."""
 
 
 @dataclass(frozen=True, slots=True)
-class FaultOn:
+class ActiveFault:
     """An active fault, with its target resolved to nodes or network links.
 
     nodes: the nodes that are killed or paused.
@@ -23,7 +23,7 @@ class FaultOn:
 
     fault: PlannedFault
     nodes: frozenset[str]
-    ways: frozenset[Way]
+    ways: frozenset[DirectedLink]
 
 
 class TestedCluster(Protocol):
@@ -43,7 +43,7 @@ class TestedCluster(Protocol):
         """Call an AdminService method on this specific node. Raises ClusterError."""
         ...
 
-    def entrance(self, who: str, first: int = 0) -> Entrance:
+    def entrance(self, who: str, first: int = 0) -> ConnectOptions:
         """Return the addresses and credentials for a principal. `first` is the index of the node to try first."""
         ...
 
@@ -59,6 +59,6 @@ class TestedCluster(Protocol):
         """Wait until the next fault may begin. Raises NotReached."""
         ...
 
-    async def fail(self, on: Mapping[int, FaultOn]) -> None:
+    async def fail(self, on: Mapping[int, ActiveFault]) -> None:
         """Bring the cluster into the state that the active faults require. `on` maps a fault's index to the fault."""
         ...

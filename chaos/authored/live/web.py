@@ -34,7 +34,7 @@ FAILED: Final = 400
 """The lowest status that may indicate a cluster error."""
 
 
-class Web:
+class HttpClient:
     """An HTTP client for one user's requests to one document.
 
     addresses: the gateways, in the order in which they are tried.

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from chaos.bench.h2load import ToolMissing
-from chaos.bench.measuring import Say
+from chaos.bench.measuring import ProgressCallback
 
 HERE: Final = Path(__file__).parent
 INSTALL_TIMEOUT_S: Final = 900
@@ -32,7 +32,7 @@ def default_folder() -> Path:
 class Programs:
     """A locator for third-party executables, which installs missing ones under `folder`. `say` reports each installation."""
 
-    def __init__(self, folder: Path, say: Say) -> None:
+    def __init__(self, folder: Path, say: ProgressCallback) -> None:
         self._folder = folder
         self._say = say
 

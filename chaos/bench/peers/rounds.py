@@ -15,12 +15,12 @@ import grpc
 import psutil
 
 from chaos.bench.h2load import ToolMissing
-from chaos.bench.measuring import Say, machine
+from chaos.bench.measuring import ProgressCallback, machine
 from chaos.bench.peers.callers import CallFailed
 from chaos.bench.peers.load import Level, Load, WrongValues, check_values, load
 from chaos.bench.peers.programs import Programs
 from chaos.bench.peers.server import ServerFailed
-from chaos.bench.peers.summary import Measured, ratios, rows
+from chaos.bench.peers.summary import Measurement, ratios, rows
 from chaos.bench.peers.systems import SYSTEMS, System
 from chaos.live.processes import NotReached
 from cluster.errors import ClusterError
@@ -43,14 +43,21 @@ FAILURES: Final = (
 
 
 async def bench_peers(
-    folder: Path, say: Say, *, programs: Path, levels: Sequence[Level], ways: Sequence[str], rounds: int, seconds: float
+    folder: Path,
+    say: ProgressCallback,
+    *,
+    programs: Path,
+    levels: Sequence[Level],
+    ways: Sequence[str],
+    rounds: int,
+    seconds: float,
 ) -> dict[str, Any]:
     """Run the benchmark in an empty directory. `programs` is the installation directory for executables."""
     installed = Programs(programs, say)
     running: dict[str, System] = {}
     missing: dict[str, str] = {}
     failed: dict[str, str] = {}
-    measured: list[Measured] = []
+    measured: list[Measurement] = []
     last: dict[str, int] = {}
     async with AsyncExitStack() as stack:
         for start, names in SYSTEMS.items():
@@ -75,7 +82,7 @@ async def bench_peers(
             except FAILURES as error:
                 failed[name] = _told(error)
             else:
-                measured.append(Measured(calls, level.name, name, turn, found))
+                measured.append(Measurement(calls, level.name, name, turn, found))
     measured = [each for each in measured if each.way not in failed]
     return {
         "rounds": rounds,

@@ -20,7 +20,7 @@ HEADS: Final = ("calls", "in flight", "way", "kept", ">calls/s", ">p50 ms", ">p9
 
 
 @dataclass(frozen=True, slots=True)
-class Measured:
+class Measurement:
     """One measurement of one system at one load level in one round. `calls` names the workload, `add` or `order`."""
 
     calls: str
@@ -36,7 +36,7 @@ def spread(values: Iterable[float]) -> dict[str, float]:
     return {"median": statistics.median(found), "min": found[0], "max": found[-1]}
 
 
-def rows(measured: Iterable[Measured]) -> list[dict[str, Any]]:
+def rows(measured: Iterable[Measurement]) -> list[dict[str, Any]]:
     """Return one row per workload, level and `Way`, in the order of the first round."""
     grouped: dict[tuple[str, str, str], list[dict[str, float]]] = {}
     for one in measured:
@@ -47,7 +47,7 @@ def rows(measured: Iterable[Measured]) -> list[dict[str, Any]]:
     ]
 
 
-def ratios(measured: Iterable[Measured]) -> list[dict[str, Any]]:
+def ratios(measured: Iterable[Measurement]) -> list[dict[str, Any]]:
     """Return the p50 latency ratio of each pair in RATIOS, computed per round."""
     p50_ms = {(one.calls, one.level, one.way, one.turn): one.load.p50_ms for one in measured}
     found: dict[tuple[str, str, str, str], list[float]] = {}

@@ -40,7 +40,7 @@ STREAM: Final = json.dumps({"name": "bench", "subjects": ["bench"], "storage": "
 
 
 @dataclass(frozen=True, slots=True)
-class Way:
+class ClientInterface:
     """One client interface to a benchmarked system, such as Moot over gRPC.
 
     add: opens the clients that increment the benchmark's counter.
@@ -66,7 +66,7 @@ class System:
     version: str
     kept: str
     pids: Sequence[int]
-    ways: Mapping[str, Way]
+    ways: Mapping[str, ClientInterface]
 
 
 Start = Callable[[Path, Programs], AbstractAsyncContextManager[System]]
@@ -104,13 +104,13 @@ async def moot(nodes: int, folder: Path, _programs: Programs) -> AsyncIterator[S
             "1 disk" if nodes == 1 else f"{nodes // 2 + 1} of {nodes} disks",
             [node.pid for node in live.nodes],
             {
-                f"moot{nodes}-session": Way(session, attrgetter("value"), customer),
-                f"moot{nodes}-grpc": Way(calls, lambda answer: int(wire.SendResponse.FromString(answer).payload)),
+                f"moot{nodes}-session": ClientInterface(session, attrgetter("value"), customer),
+                f"moot{nodes}-grpc": ClientInterface(calls, lambda answer: int(wire.SendResponse.FromString(answer).payload)),
             },
         )
 
 
-def by_http(port: int) -> Way:
+def by_http(port: int) -> ClientInterface:
     """Return the HTTP interface to the counter and the shop in workerd.js and restate.mjs."""
     numbers = count()
 
@@ -118,7 +118,7 @@ def by_http(port: int) -> Way:
         if (answer := await post(f"/order/{next(numbers)}/place", b"", reader, writer)) != b'"confirmed"':
             raise CallFailed(f"an order was answered with {answer[:200]!r}")
 
-    return Way(by_connections(port, partial(post, "/counter/bench/add", b"")), int, by_connections(port, order))
+    return ClientInterface(by_connections(port, partial(post, "/counter/bench/add", b"")), int, by_connections(port, order))
 
 
 @asynccontextmanager
@@ -196,7 +196,7 @@ async def etcd(folder: Path, programs: Programs) -> AsyncIterator[System]:
         assert found is not None
         add = by_grpc(found.client_port, etcd_bench.PUT, encode_put(b"bench", b"1"))
         pids = [member.process.pid for member in members]
-        yield System(f"etcd {version_of(program)}", "2 of 3 disks", pids, {"etcd": Way(add, _revision)})
+        yield System(f"etcd {version_of(program)}", "2 of 3 disks", pids, {"etcd": ClientInterface(add, _revision)})
 
 
 def _revision(answer: bytes) -> int:
@@ -211,7 +211,7 @@ async def redis(folder: Path, programs: Programs) -> AsyncIterator[System]:
     ((port,),) = choose_ports(1, 1)
     durable = "--appendonly", "yes", "--appendfsync", "always", "--save", ""
     async with server(folder, [program, "--bind", HOST, "--port", str(port), *durable], [port]) as process:
-        way = Way(by_connections(port, increase), lambda answer: int(answer[1:]))
+        way = ClientInterface(by_connections(port, increase), lambda answer: int(answer[1:]))
         yield System(f"Redis {version_of(program)}", "1 disk", [process.pid], {"redis": way})
 
 
@@ -231,7 +231,12 @@ async def nats(folder: Path, programs: Programs) -> AsyncIterator[System]:
                 raise ServerFailed(f"nats-server made no stream: {answer[:300]!r}")
         kept = "1 disk" if syncs else "memory; on disk within 2 minutes"
         add = by_connections(port, partial(publish, "bench", b"1"), subscribe)
-        yield System(f"NATS {version}", kept, [process.pid], {"nats": Way(add, lambda answer: int(json.loads(answer)["seq"]))})
+        yield System(
+            f"NATS {version}",
+            kept,
+            [process.pid],
+            {"nats": ClientInterface(add, lambda answer: int(json.loads(answer)["seq"]))},
+        )
 
 
 SYSTEMS: Final[Mapping[Start, Sequence[str]]] = {

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from chaos.bench.h2load import ToolMissing
-from chaos.bench.measuring import RunFailed, Say, machine
+from chaos.bench.measuring import ProgressCallback, RunFailed, machine
 from chaos.bench.peers.programs import Programs
 from chaos.bench.peers.server import ServerFailed
 from chaos.bench.rooms.generator import LoadGenerator, Step, load_generator
@@ -52,7 +52,7 @@ class Workload:
 
 
 async def bench_rooms(
-    folder: Path, say: Say, *, programs: Path, systems: Mapping[str, System], workload: Workload, rounds: int
+    folder: Path, say: ProgressCallback, *, programs: Path, systems: Mapping[str, System], workload: Workload, rounds: int
 ) -> dict[str, Any]:
     """Run the benchmark in an empty directory. `programs` is the installation directory for workerd."""
     if (node := shutil.which("node")) is None:
@@ -84,7 +84,7 @@ async def _addresses(servers: Sequence[Server], workload: Workload) -> list[str]
     return [leaders[key] or servers[0].address for key in workload.keys for _ in range(workload.members)]
 
 
-async def _settle(load: LoadGenerator, servers: Sequence[Server], workload: Workload, say: Say) -> float:
+async def _settle(load: LoadGenerator, servers: Sequence[Server], workload: Workload, say: ProgressCallback) -> float:
     """Wait until all players are connected to the leaders of their rooms, or time is up. Returns the percentage that are."""
     if len(servers) == 1:
         return 100.0
@@ -99,7 +99,7 @@ async def _settle(load: LoadGenerator, servers: Sequence[Server], workload: Work
         players = await load.warm(SETTLING_PER_S, min(SETTLING_POLL_S, workload.settle_s))
 
 
-async def _climb(load: LoadGenerator, servers: Sequence[Server], workload: Workload, say: Say) -> list[Step]:
+async def _climb(load: LoadGenerator, servers: Sequence[Server], workload: Workload, say: ProgressCallback) -> list[Step]:
     """Warm up, then measure the rates that `next_rate` chooses."""
     await load.warm(workload.rates[0], workload.seconds)
     steps: list[Step] = []

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import msgspec
 
-from chaos.bench.measuring import Say
+from chaos.bench.measuring import ProgressCallback
 from chaos.bench.scale.virtual import RULES, VirtualCluster
 from cluster.documents.deploy.bundle import from_path
 from cluster.foundation.session.operations import Kind, Operation
@@ -33,7 +33,7 @@ QUIET_MS: Final = 2_000.0
 FAILED_NODES: Final = 3
 
 
-async def bench_scale(folder: Path, say: Say, *, sizes: tuple[int, ...], shards_per_node: int) -> dict[str, Any]:
+async def bench_scale(folder: Path, say: ProgressCallback, *, sizes: tuple[int, ...], shards_per_node: int) -> dict[str, Any]:
     """Measure a cluster of each size. Raises RunFailed."""
     clusters = []
     for size in sizes:

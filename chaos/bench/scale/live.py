@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import psutil
 
-from chaos.bench.measuring import Say, cpu_s
+from chaos.bench.measuring import ProgressCallback, cpu_s
 from chaos.live.processes import LiveCluster, until
 from cluster.tools.local.local_cluster import LocalNode
 
@@ -22,7 +22,9 @@ QUIET_S: Final = 8.0
 COUNTERS: Final = {"frames": "moot_peer_frames_sent_total", "bytes": "moot_peer_sent_bytes_total"}
 
 
-async def bench_scale_live(folder: Path, say: Say, *, nodes: int, shards_per_node: int, seconds: float) -> dict[str, Any]:
+async def bench_scale_live(
+    folder: Path, say: ProgressCallback, *, nodes: int, shards_per_node: int, seconds: float
+) -> dict[str, Any]:
     """Return the mean and the maximum of each measurement over all nodes. Raises NotReached and CommandFailed."""
     shards = nodes * shards_per_node
     live = LiveCluster(folder, nodes, shards=shards, settings=SETTINGS, nodes_max=nodes)

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from chaos.sim.store import Bucket
 
 
-class Folder:
+class ArchiveCopy:
     """A private copy of one cluster's archive, optionally without some objects. Reading it consumes no random numbers.
 
     corrupt: the objects that are truncated.

@@ -11,7 +11,7 @@ from cluster.ids import NodeId
 from cluster.node.restore.catalog.catalog import Archive, Catalog
 from cluster.node.restore.restore import Plan, Restore, plan_restore
 from cluster.shard.archive.names import CODE, PACKS
-from cluster.shard.map.nodes import RegisteredNode, Standing
+from cluster.shard.map.nodes import MembershipState, RegisteredNode
 from cluster.shard.storage.memory import MemoryEngine
 
 if TYPE_CHECKING:
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 CHECK_EVERY_MS = 4_000.0
 NOTICE_MS = 3_000.0
 """How long after their periodic check the nodes may take to report that their archive was emptied."""
-_OWNER = RegisteredNode(NodeId("restored"), Standing.ACTIVE, b"", "0.0.0.0", 7401, 7402, 7400)
+_OWNER = RegisteredNode(NodeId("restored"), MembershipState.ACTIVE, b"", "0.0.0.0", 7401, 7402, 7400)
 
 
 class Archives:

@@ -13,7 +13,7 @@ import math
 import random
 from typing import TYPE_CHECKING
 
-from chaos.checkers.disasters.targets import Contents, Trial
+from chaos.checkers.disasters.targets import Contents, RestoreTrial
 from chaos.checkers.violation import Violation
 from cluster.errors import ArchiveDamaged, InvalidRequest
 from cluster.ids import NodeId, ShardId
@@ -53,7 +53,7 @@ def check_corruption(world: DisasterWorld, contents: Contents, uploaded_ms: dict
                     raise Violation("archives", f"corruption makes a restore lose {what} without --skip-unreadable: {trial}")
 
 
-def _accepted(contents: Contents, trial: Trial) -> Plan | None:
+def _accepted(contents: Contents, trial: RestoreTrial) -> Plan | None:
     try:
         return contents.plan(trial)
     except (ArchiveDamaged, InvalidRequest):
@@ -67,7 +67,7 @@ def _last_objects(plan: Plan) -> list[tuple[str, ShardId]]:
     return logs + [(past.base.name.end, past.base.name.shard) for past in pasts if past.base and not past.entries]
 
 
-def _corrupted(trial: Trial, stored: list[str], name: str, shard: ShardId, source: random.Random) -> Trial:
+def _corrupted(trial: RestoreTrial, stored: list[str], name: str, shard: ShardId, source: random.Random) -> RestoreTrial:
     """Dispute the entries of `shard` in the object `name`, or corrupt one object or a run of its writer's objects around it.
 
     stored: the log and base objects, in the order of their upload.

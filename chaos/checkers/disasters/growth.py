@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING
 
-from chaos.checkers.disasters.archive_copy import Folder
+from chaos.checkers.disasters.archive_copy import ArchiveCopy
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.traffic import SPACE
 from cluster.errors import ArchiveDamaged
@@ -35,7 +35,7 @@ FIRST_OBJECTS = 3
 """How many initial log objects of a forked timeline are checked, in addition to the one that contains the fork point."""
 
 
-class Growth:
+class ArchiveGrowthChecker:
     """A checker that compares the restore plans from before and after an upload, to detect lost commands.
 
     forked: the number of uploaded log objects of each forked timeline, keyed by shard and timeline number.
@@ -82,7 +82,7 @@ class Growth:
 def _latest(bucket: Bucket, cluster: str, without: str = "") -> Plan | None:
     """Plan a restore to the latest state. Return None if the restore would fail, since it then loses nothing silently."""
     try:
-        return draft_restore(Archive(Folder(bucket, cluster, {without}), cluster), latest=True, before_gaps=True)
+        return draft_restore(Archive(ArchiveCopy(bucket, cluster, {without}), cluster), latest=True, before_gaps=True)
     except ArchiveDamaged:
         return None
 

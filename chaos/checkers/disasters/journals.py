@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from chaos.sim.disasters.world import DisasterWorld
     from chaos.sim.node import SimulatedNode
 
-LogPlace = tuple[int, int]
+LogPosition = tuple[int, int]
 """A timeline of a shard, and an index in its log."""
 _VIEWER = Principal.parse(CLIENT)
 
@@ -46,7 +46,7 @@ class Acknowledged:
 
     line: str
     epoch: int
-    logged: LogPlace
+    logged: LogPosition
     term: int
     at_ms: float
     wall_ms: int
@@ -67,7 +67,7 @@ class Consent:
     """
 
     interval: Interval
-    kept: LogPlace
+    kept: LogPosition
     at_ms: float
     term: int
     wall_ms: int
@@ -148,7 +148,7 @@ class Journals(Checker):
         """Record that a client was notified that a command was aborted."""
         self._aborted.add(f"halt {number}")
 
-    def agreed(self, interval: Interval, kept: LogPlace, term: int = 0) -> None:
+    def agreed(self, interval: Interval, kept: LogPosition, term: int = 0) -> None:
         """Record the operator's consent to lose a range's entries that follow `kept` and have a higher term than `term`."""
         wall_ms = min(self.world.true_wall_ms, *[node.wall_ms for node in self.world.nodes.values()])
         self.consents.append(Consent(interval, kept, self.world.now_ms, term, wall_ms))

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
 
 
-class Owners(Checker):
+class RangeOwnershipChecker(Checker):
     """A checker for the ownership of hash ranges. It identifies a shard's range by its first hash, which never changes."""
 
     world: DisasterWorld

@@ -17,7 +17,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from chaos.checkers.disasters.corruption import check_corruption
-from chaos.checkers.disasters.targets import Contents, Trial
+from chaos.checkers.disasters.targets import Contents, RestoreTrial
 from chaos.checkers.violation import Violation
 from chaos.sim.store import SimulatedStore
 from cluster.errors import ArchiveDamaged
@@ -53,7 +53,7 @@ def check_restores(world: DisasterWorld) -> None:
             continue
         for _ in range(ORDERS):
             lost_ms = max(source.choices(list(uploads.values()), k=3))
-            trial = Trial(cluster, math.inf, lost_ms, latest=True, missing=_delayed(uploads, lost_ms, source))
+            trial = RestoreTrial(cluster, math.inf, lost_ms, latest=True, missing=_delayed(uploads, lost_ms, source))
             _check_arrivals(world, contents, trial, source)
         for number in range(TARGETS + DAMAGES):
             trial = contents.trial_near(*source.choice(source.choice(kinds)), source)
@@ -87,7 +87,7 @@ def _delayed(uploads: dict[str, int], lost_ms: int, source: random.Random) -> tu
     return tuple(sorted(names, key=arrivals.__getitem__))
 
 
-def _check_arrivals(world: DisasterWorld, contents: Contents, first: Trial, source: random.Random) -> None:
+def _check_arrivals(world: DisasterWorld, contents: Contents, first: RestoreTrial, source: random.Random) -> None:
     """Let the missing objects of a trial arrive in order, and restore some of the states on the way."""
     before, counts = None, range(len(first.missing) + 1)
     for count in sorted(source.sample(counts, min(STATES, len(counts)))):
@@ -106,7 +106,7 @@ def _check_arrivals(world: DisasterWorld, contents: Contents, first: Trial, sour
             before = after
 
 
-def _with_damage(trial: Trial, uploaded_ms: dict[str, int], source: random.Random) -> Trial:
+def _with_damage(trial: RestoreTrial, uploaded_ms: dict[str, int], source: random.Random) -> RestoreTrial:
     """Delete or corrupt one object, all log objects of one process, or all bases of one shard."""
     names = [name for name, at_ms in uploaded_ms.items() if at_ms <= trial.lost_ms and name.startswith((LOGS, BASES))]
     name = source.choice(names)

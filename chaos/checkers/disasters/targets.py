@@ -15,7 +15,7 @@ from collections.abc import Container, Iterable, Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
-from chaos.checkers.disasters.archive_copy import Folder
+from chaos.checkers.disasters.archive_copy import ArchiveCopy
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.traffic import SPACE, number_of
 from cluster.errors import ArchiveDamaged, InvalidRequest
@@ -40,7 +40,7 @@ NEAR_MS = (0, 0, 100, 1_000)
 """The maximum distances between a target and the moment for which it is drawn. Timeline numbers count whole seconds."""
 
 
-class Trial(NamedTuple):
+class RestoreTrial(NamedTuple):
     """A restore to `at_ms` from the objects that a cluster had uploaded by `lost_ms`. Both are Unix times.
 
     missing: the earlier objects that had not arrived by then, or that the store has lost.
@@ -66,7 +66,7 @@ class _Copy(NamedTuple):
     line: int
 
 
-class Targets:
+class PointInTimeChecker:
     """A checker that plans restores to a few target times, and compares them with the acknowledged commands."""
 
     def __init__(self, world: DisasterWorld) -> None:
@@ -106,7 +106,7 @@ class Contents:
         """The base and key of each cold document."""
         self._splits_ms: list[int] = []
         self._forks_ms: list[int] = []
-        folder = Folder(world.stores.bucket, cluster)
+        folder = ArchiveCopy(world.stores.bucket, cluster)
         names = sorted(folder.names(""), key=lambda name: uploaded_ms.get(name, 0))
         self._start_ms = uploaded_ms.get(names[0], 0) if names else math.inf
         for name in names:
@@ -114,7 +114,7 @@ class Contents:
                 for command, copy in self._in_log(folder, name) if name.startswith(LOGS) else self._in_base(folder, name):
                     self._copies.setdefault(command, []).append(copy)
 
-    def _in_log(self, folder: Folder, name: str) -> Iterator[tuple[Acknowledged, _Copy]]:
+    def _in_log(self, folder: ArchiveCopy, name: str) -> Iterator[tuple[Acknowledged, _Copy]]:
         for part, runs in decode_log(name, folder.read(name), self._cluster):
             if part.line and part.first <= part.lineage.fork <= part.last:
                 self._forks_ms.append(self._uploaded_ms.get(name, 0))
@@ -127,7 +127,7 @@ class Contents:
                             if command := self._by_entry.get((number_of(each), index, run.term)):
                                 yield command, _Copy(name, part.shard, part.line)
 
-    def _in_base(self, folder: Folder, name: str) -> Iterator[tuple[Acknowledged, _Copy]]:
+    def _in_base(self, folder: ArchiveCopy, name: str) -> Iterator[tuple[Acknowledged, _Copy]]:
         base = parse_base_name(name)
         if base is None or name != base.end or base.shard == SYSTEM_SHARD:
             return
@@ -158,15 +158,15 @@ class Contents:
         kinds = abandoned, unlogged, reshipped, ordinary, recoveries, forking, splits
         return [[each for each in kind if self._start_ms <= each[0] <= end_ms] for kind in kinds]
 
-    def trial_near(self, moment_ms: int, critical_ms: int, source: random.Random) -> Trial:
+    def trial_near(self, moment_ms: int, critical_ms: int, source: random.Random) -> RestoreTrial:
         """Draw a trial for one of the `moments`."""
         near_ms = source.choice(NEAR_MS)
         at_ms = moment_ms + source.randint(-near_ms // 2, near_ms)
         later = [each for each in self._uploaded_ms.values() if each >= at_ms]
         lost_ms = source.choice(later) if later and source.random() < 0.3 else critical_ms
-        return Trial(self._cluster, at_ms, lost_ms, latest=source.random() < 0.5)
+        return RestoreTrial(self._cluster, at_ms, lost_ms, latest=source.random() < 0.5)
 
-    def check(self, trial: Trial) -> None:
+    def check(self, trial: RestoreTrial) -> None:
         """Raise a Violation if the plan of a trial omits a command silently."""
         try:
             plan = self.plan(trial)
@@ -174,15 +174,15 @@ class Contents:
             return
         self.check_plan(trial, plan)
 
-    def plan(self, trial: Trial) -> Plan:
+    def plan(self, trial: RestoreTrial) -> Plan:
         """Plan the restore of a trial. Raises the errors of `plan_restore`."""
-        folder = Folder(self._world.stores.bucket, self._cluster, self._absent(trial), trial.corrupt)
+        folder = ArchiveCopy(self._world.stores.bucket, self._cluster, self._absent(trial), trial.corrupt)
         for name, shard in trial.disputed:
             folder.dispute(name, shard)
         archive = Archive(folder, self._cluster)
         return plan_restore(archive, trial.at_ms, latest=trial.latest, before_gaps=trial.before_gaps, read_files=False)
 
-    def _absent(self, trial: Trial) -> set[str]:
+    def _absent(self, trial: RestoreTrial) -> set[str]:
         return {name for name, at_ms in self._uploaded_ms.items() if at_ms > trial.lost_ms}.union(trial.missing)
 
     def restored(self, plan: Plan) -> Iterator[tuple[str, Acknowledged]]:
@@ -191,7 +191,7 @@ class Contents:
             past = plan.pasts[_shard_of(plan, key)]
             yield from [(key, each) for each in commands if self._restores(past, each, self._copies.get(each, []))]
 
-    def check_plan(self, trial: Trial, plan: Plan) -> None:
+    def check_plan(self, trial: RestoreTrial, plan: Plan) -> None:
         """Like `check`, for a trial that is already planned."""
         world = self._world
         hidden = self._absent(trial).union(trial.corrupt)
@@ -206,7 +206,7 @@ class Contents:
                     what = f"'{command.line}' of {key}, entry {command.logged} in {copies[0].name}"
                     raise Violation("archives", f"a restore silently omits {what}: {trial}")
 
-    def omits_silently(self, trial: Trial, plan: Plan, command: Acknowledged, hidden: Container[str] = ()) -> bool:
+    def omits_silently(self, trial: RestoreTrial, plan: Plan, command: Acknowledged, hidden: Container[str] = ()) -> bool:
         """Whether a command from before the target time is neither restored nor reported.
 
         hidden: the objects whose copies of the command are disregarded.

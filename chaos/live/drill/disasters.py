@@ -32,7 +32,7 @@ Status = dict[str, Any]
 
 
 @dataclass(slots=True)
-class Scene:
+class DrillContext:
     """The clusters, workload and terminal that the disasters of a recovery drill operate on.
 
     live: the cluster that is currently serving.
@@ -95,7 +95,7 @@ def _recommended(status: Status, pattern: str) -> list[str]:
     return [found[0] for each in status["findings"] if (found := re.search(pattern, each["next"]))]
 
 
-async def halt(scene: Scene) -> float:
+async def halt(scene: DrillContext) -> float:
     """A poison command halts every replica that applies it, as a bug in Moot would."""
     live, key = scene.live, next(iter(scene.writers.acknowledged))
     pattern = r"moot shards isolate \d+ \d+ \d+"
@@ -116,7 +116,7 @@ async def halt(scene: Scene) -> float:
     return math.inf
 
 
-async def archive(scene: Scene) -> float:
+async def archive(scene: DrillContext) -> float:
     """The archive is emptied while the cluster runs."""
 
     def ids(status: Status) -> set[str]:
@@ -134,7 +134,7 @@ async def archive(scene: Scene) -> float:
     return math.inf
 
 
-async def majority(scene: Scene) -> float:
+async def majority(scene: DrillContext) -> float:
     """Two of three nodes are lost with their disks."""
     safe_s = await scene.until_archived()
     lost = scene.live.nodes[1:]
@@ -152,7 +152,7 @@ async def majority(scene: Scene) -> float:
     return safe_s
 
 
-async def everything(scene: Scene) -> float:
+async def everything(scene: DrillContext) -> float:
     """All nodes are lost with their disks."""
     safe_s = await scene.until_archived()
     await scene.destroy(scene.live.running())
@@ -180,7 +180,7 @@ async def everything(scene: Scene) -> float:
     return safe_s
 
 
-DISASTERS: Final[dict[str, Callable[[Scene], Awaitable[float]]]] = {
+DISASTERS: Final[dict[str, Callable[[DrillContext], Awaitable[float]]]] = {
     each.__name__: each for each in (halt, archive, majority, everything)
 }
 """Ordered so that one cluster can go through all of them in sequence."""

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from chaos.live.drill import journal
-from chaos.live.drill.disasters import DISASTERS, POISON, Scene
+from chaos.live.drill.disasters import DISASTERS, POISON, DrillContext
 from chaos.live.drill.terminal import Terminal
 from chaos.live.drill.writers import SPACE, DrillFailed, Writers
 from chaos.live.processes import LiveCluster, NotReached
@@ -20,7 +20,7 @@ ARCHIVE_EVERY_MS: Final = 200
 
 
 @dataclass(frozen=True, slots=True)
-class Survived:
+class DisasterResult:
     """The result of one disaster in a recovery drill, after the recovery from it was verified.
 
     `kept` and `lost` count the acknowledged commands that survived and that did not.
@@ -35,7 +35,7 @@ class Survived:
 class Report:
     """The result of a disaster recovery drill. `failure` is the reason that it stopped, or empty if it passed."""
 
-    survived: list[Survived] = field(default_factory=list)
+    survived: list[DisasterResult] = field(default_factory=list)
     failure: str = ""
 
 
@@ -58,7 +58,7 @@ async def run_drill(
         async with live:
             await live.deploy(SPACE, Path(journal.__file__))
             async with Writers(live, SHARDS) as writers:
-                scene = Scene(live, spare, archive, writers, Terminal(folder, tell, manual=manual), patience_s)
+                scene = DrillContext(live, spare, archive, writers, Terminal(folder, tell, manual=manual), patience_s)
                 for step in [name for name in DISASTERS if name in names]:
                     report.survived.append(await _survive(scene, step))
     except (DrillFailed, NotReached, ClusterError, CommandFailed) as error:
@@ -68,7 +68,7 @@ async def run_drill(
     return report
 
 
-async def _survive(scene: Scene, name: str) -> Survived:
+async def _survive(scene: DrillContext, name: str) -> DisasterResult:
     disaster, tell = DISASTERS[name], scene.terminal.tell
     tell(f"== {name}: {disaster.__doc__}")
     safe_s = await disaster(scene)
@@ -78,4 +78,4 @@ async def _survive(scene: Scene, name: str) -> Survived:
     losses = f"{lost} lost as announced, in a higher epoch" if lost else "none lost"
     tell(f"Verified: every shard accepts commands. Acknowledged commands: {kept} kept, {losses}.")
     tell("")
-    return Survived(name, kept, lost)
+    return DisasterResult(name, kept, lost)

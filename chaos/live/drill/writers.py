@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from chaos.live.processes import PRINCIPAL, LiveCluster, until
-from chaos.live.workload import Users
+from chaos.live.workload import LiveWorkload
 from cluster.client import Client
 from cluster.errors import ClusterError
 from cluster.foundation.session.client_events import Settings
@@ -53,7 +53,7 @@ def check_journal(key: str, acknowledged: Sequence[Acknowledged], numbers: Seque
     return len(lost)
 
 
-class Writers(Users):
+class Writers(LiveWorkload):
     """The workload of a recovery drill, which writes to one `Journal` document per shard for the duration of an `async with`
     block.
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from cluster.client import Client
-from cluster.tools.rpc.calls import Place, ask_documents
+from cluster.tools.rpc.calls import NodeRoute, ask_documents
 
 SPACE: Final = "lists"
 UNARY_TIMEOUT_S: Final = 1.0
@@ -31,7 +31,7 @@ class SessionCaller:
 class UnaryCaller:
     """A caller that makes single gRPC calls to one node, so that no client logic can hide a wrong response."""
 
-    place: Place
+    place: NodeRoute
 
     async def append(self, key: int, element: int) -> None:
         await self._call("Send", key, channel="append", payload=json.dumps({"element": element}).encode())

@@ -37,7 +37,7 @@ class Anomaly:
 
 
 @dataclass(frozen=True, slots=True)
-class Checked:
+class CheckResult:
     """The result of checking a history. `undecided` has the keys of the lists on which the search gave up."""
 
     anomalies: list[Anomaly]
@@ -50,7 +50,7 @@ class Checked:
         return Verdict.UNDECIDED if self.undecided else Verdict.LINEARIZABLE
 
 
-def check(history: Iterable[Operation]) -> Checked:
+def check(history: Iterable[Operation]) -> CheckResult:
     """Check every list of a history. The anomalies are in time order."""
     lists: dict[int, list[Operation]] = defaultdict(list)
     for operation in history:
@@ -69,7 +69,7 @@ def check(history: Iterable[Operation]) -> Checked:
             placed = [effective[number] for number in found.longest]
             stuck = min(deadlines.keys() - placed, key=deadlines.__getitem__)
             anomalies.append(Anomaly(placed[-CONTEXT_OPERATIONS:], stuck))
-    return Checked(sorted(anomalies, key=lambda each: each.stuck.ended_ns), undecided)
+    return CheckResult(sorted(anomalies, key=lambda each: each.stuck.ended_ns), undecided)
 
 
 def _deadlines(operations: Sequence[Operation]) -> dict[Operation, int]:

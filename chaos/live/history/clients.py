@@ -13,11 +13,11 @@ from typing import Final
 from chaos.live.history.callers import Caller, SessionCaller, UnaryCaller
 from chaos.live.history.operations import Operation, Outcome
 from chaos.live.processes import PRINCIPAL, LiveCluster, until
-from chaos.live.workload import Users
+from chaos.live.workload import LiveWorkload
 from cluster.errors import Applied, ClusterError, UnknownDocument
 from cluster.foundation.http2.client.channel import Http2Channel
 from cluster.foundation.session.client_events import Settings
-from cluster.tools.rpc.calls import Way
+from cluster.tools.rpc.calls import ClusterAccess
 
 ACTIVE_KEYS: Final = 4
 OPERATIONS_PER_KEY: Final = 400
@@ -28,7 +28,7 @@ ROAMING: Final = Settings(operation_timeout_ms=5_000, reply_timeout_ms=1_000)
 """Long enough to retry at another node, which must not append the element again."""
 
 
-class Clients(Users):
+class Clients(LiveWorkload):
     """The clients of a run. Each has one operation in flight at a time.
 
     Every node has three: one that fails over to other nodes, one that is pinned to it, and a pinned one that only reads. The
@@ -56,7 +56,7 @@ class Clients(Users):
     async def _begin(self) -> None:
         self._origin_ns = time.monotonic_ns()
         self._stack.push_async_callback(self._close_channels)
-        way = Way(self._live.addresses, lambda _: {"principal": PRINCIPAL}, channels=self._channels)
+        way = ClusterAccess(self._live.addresses, lambda _: {"principal": PRINCIPAL}, channels=self._channels)
         for first, node in enumerate(self._live.nodes):
             pinned = UnaryCaller(way.at(node.address))
             self._add("any node", SessionCaller(await self._connect(PRINCIPAL, ROAMING, first)), APPEND_SHARE)

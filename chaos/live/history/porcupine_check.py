@@ -17,7 +17,7 @@ VERDICTS: Final = {(0, "Ok"): Verdict.LINEARIZABLE, (1, "Illegal"): Verdict.NOT_
 
 
 @dataclass(frozen=True, slots=True)
-class Opinion:
+class ExternalVerdict:
     """The verdict of an outside checker. `reason` explains why it is undecided."""
 
     verdict: Verdict
@@ -27,13 +27,13 @@ class Opinion:
         return self.verdict.value + (f" ({self.reason})" if self.reason else "")
 
 
-def ask_porcupine(program: str, export: Path) -> Opinion:
+def ask_porcupine(program: str, export: Path) -> ExternalVerdict:
     """Run the program on an export."""
     try:
         done = subprocess.run([program, export], capture_output=True, text=True, errors="replace", timeout=TIMEOUT_S)
     except (OSError, subprocess.TimeoutExpired) as error:
-        return Opinion(Verdict.UNDECIDED, str(error))
+        return ExternalVerdict(Verdict.UNDECIDED, str(error))
     if verdict := VERDICTS.get((done.returncode, done.stdout.strip())):
-        return Opinion(verdict)
+        return ExternalVerdict(verdict)
     output = shortened((done.stdout + done.stderr).strip(), 300)
-    return Opinion(Verdict.UNDECIDED, f"{program} exited with {done.returncode}: {output or 'no output'}")
+    return ExternalVerdict(Verdict.UNDECIDED, f"{program} exited with {done.returncode}: {output or 'no output'}")

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 from xml.etree.ElementTree import Element
 
-from chaos.authored.live.record import Fault, LiveCall, LiveRecord, Violated
+from chaos.authored.live.record import FailedCheck, Fault, LiveCall, LiveRecord
 from chaos.authored.live.report import framed, timeline_section, verdict_header
 from chaos.authored.live.report.elements import make
 from chaos.live.history.check import Anomaly
@@ -58,7 +58,7 @@ def _as_live_record(result: Result) -> LiveRecord:
             for each in recording.injections
         ],
         violations=[
-            Violated(check=f"list {each.key}", what=str(each), at_s=each.ended_ns / 1e9, position="", state=None, before=[])
+            FailedCheck(check=f"list {each.key}", what=str(each), at_s=each.ended_ns / 1e9, position="", state=None, before=[])
             for each in stuck
         ],
     )

@@ -7,10 +7,10 @@ from dataclasses import asdict, dataclass
 from typing import Any, Literal
 
 from chaos.checkers.linearizability import Verdict
-from chaos.live.history.check import Checked
+from chaos.live.history.check import CheckResult
 from chaos.live.history.nemesis import KINDS, Injection
 from chaos.live.history.operations import Operation, Outcome
-from chaos.live.history.porcupine_check import Opinion
+from chaos.live.history.porcupine_check import ExternalVerdict
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,8 +34,8 @@ class Result:
     """A recording with the verdicts of the checkers. `porcupine` is None if it is not installed."""
 
     recording: Recording
-    checked: Checked
-    porcupine: Opinion | None
+    checked: CheckResult
+    porcupine: ExternalVerdict | None
 
     @property
     def verdict(self) -> Literal["passed", "failed", "inconclusive"]:

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from chaos.live.processes import LiveCluster, NotReached
 from chaos.live.soak import book
-from chaos.live.soak.records import Stored
+from chaos.live.soak.records import StoredBytes
 from chaos.live.soak.workload import Operation, Workload
 from chaos.live.viewer_workload import PATIENT
 from cluster.client import Client
@@ -80,7 +80,7 @@ class LibraryWorkload(Workload):
         self._revision = 0
         self._written: Counter[tuple[str, int]] = Counter()
         """The acknowledged revision of each page."""
-        self.stored = Stored()
+        self.stored = StoredBytes()
         """What the library has stored. The little that the mixed load stores is omitted, which makes the bound stricter."""
 
     async def _begin(self) -> None:

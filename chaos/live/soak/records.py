@@ -35,7 +35,7 @@ class Usage(msgspec.Struct):
     peak_bytes: int = 0
 
 
-class Stored(msgspec.Struct):
+class StoredBytes(msgspec.Struct):
     """The bytes that clients have stored, as the arguments of `cluster.node.sizing.disk_bytes_max`."""
 
     state_bytes: int = 0
@@ -58,24 +58,24 @@ class Sample(msgspec.Struct, tag="sample"):
     latencies_ms: dict[str, list[float]]
     errors: list[str]
     load_average: float
-    stored: Stored | None = None
+    stored: StoredBytes | None = None
 
 
-class Injected(msgspec.Struct, tag="fault"):
+class InjectedFault(msgspec.Struct, tag="fault"):
     """A fault from which the cluster has recovered."""
 
     at_s: float
     what: str
 
 
-class Ending(msgspec.Struct, tag="ending"):
+class FinalRecord(msgspec.Struct, tag="ending"):
     """The number of acknowledged messages that were verified at the end, or the failure that ended the run."""
 
     verified: int = 0
     failure: str = ""
 
 
-Record = Plan | Sample | Injected | Ending
+Record = Plan | Sample | InjectedFault | FinalRecord
 
 
 def append(path: Path, record: Record) -> None:

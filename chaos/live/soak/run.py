@@ -18,7 +18,7 @@ from chaos.live.hooks import HookedLauncher
 from chaos.live.processes import LiveCluster, NotReached
 from chaos.live.soak import time_lapse
 from chaos.live.soak.library import LIBRARY_MIX, LibraryWorkload
-from chaos.live.soak.records import Ending, Injected, Plan, Record, Sample, Usage, append
+from chaos.live.soak.records import FinalRecord, InjectedFault, Plan, Record, Sample, Usage, append
 from chaos.live.soak.verdict import SAMPLE_S
 from chaos.live.soak.workload import MIX, Workload
 from chaos.live.tasks import every_second, first_of
@@ -67,10 +67,10 @@ def run_soak(folder: Path, seconds: float, rate: float, on_second: Callable[[], 
 
     try:
         with closing(HookedLauncher(folder.absolute() / "site", [] if cache_bytes_max else [time_lapse.apply])) as launcher:
-            save(Ending(verified=asyncio.run(run(folder.absolute() / "cluster", launcher))))
+            save(FinalRecord(verified=asyncio.run(run(folder.absolute() / "cluster", launcher))))
     except* (NotReached, ClusterError, CommandFailed) as errors:
         first = errors.exceptions[0]
-        save(Ending(failure=str(first) or repr(first)))
+        save(FinalRecord(failure=str(first) or repr(first)))
     return path
 
 
@@ -109,7 +109,7 @@ class _Soak:
         live.local.start(victim)
         await library.fill(library.books[2 * quarter :])
         await live.healthy(CATCH_UP_S)
-        self._save(Injected(self._now_s, live.faults[-1].what))
+        self._save(InjectedFault(self._now_s, live.faults[-1].what))
 
     async def _inject_faults(self) -> None:
         """Inject one fault at a time, and return when the time is up."""
@@ -131,7 +131,7 @@ class _Soak:
             if victim.is_router:
                 await live.start_routers(ROUTERS)
             await live.healthy()
-            self._save(Injected(at_s, live.faults[-1].what))
+            self._save(InjectedFault(at_s, live.faults[-1].what))
 
     async def _keep_sampling(self) -> None:
         while True:

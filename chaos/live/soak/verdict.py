@@ -15,7 +15,7 @@ from typing import Final, Literal
 
 from msgspec.structs import asdict
 
-from chaos.live.soak.records import Ending, Injected, Plan, Record, Sample
+from chaos.live.soak.records import FinalRecord, InjectedFault, Plan, Record, Sample
 from cluster.node.sizing import disk_bytes_max, memory_bytes_max
 
 SAMPLE_S: Final = 10.0
@@ -79,7 +79,7 @@ def judge(records: Sequence[Record]) -> Verdict:
     plan, ending = records[0], records[-1]
     assert isinstance(plan, Plan)
     samples = [each for each in records if isinstance(each, Sample)]
-    faults = [each for each in records if isinstance(each, Injected)]
+    faults = [each for each in records if isinstance(each, InjectedFault)]
     seconds = samples[-1].at_s if samples else 0.0
     operations = sum(len(latencies) for each in samples for latencies in each.latencies_ms.values())
     errors = [error for each in samples for error in each.errors]
@@ -94,9 +94,9 @@ def judge(records: Sequence[Record]) -> Verdict:
         if each.peak > each.limit
     ]
     doubts = list(_restarts(plan, samples))
-    if not isinstance(ending, Ending):
+    if not isinstance(ending, FinalRecord):
         doubts.append("the run has not finished, so its writes are not verified")
-        ending = Ending()
+        ending = FinalRecord()
     if ending.failure:
         failures.append(ending.failure)
     if seconds < RUN_S_MIN:
@@ -143,7 +143,7 @@ def _restarts(plan: Plan, samples: list[Sample]) -> Iterator[str]:
             yield f"{name} did not live through the run"
 
 
-def _gaps(plan: Plan, window: list[Sample], faults: list[Injected], start_s: float, end_s: float) -> Iterator[str]:
+def _gaps(plan: Plan, window: list[Sample], faults: list[InjectedFault], start_s: float, end_s: float) -> Iterator[str]:
     """Yield what a window lacks to count as evidence. An idle cluster would also be level."""
     when = f"between minutes {start_s / 60:.0f} and {end_s / 60:.0f}"
     required_s = SHARE_MIN * (end_s - start_s)

@@ -22,7 +22,7 @@ from websockets.typing import Subprotocol
 from chaos.live.processes import PRINCIPAL, LiveCluster, NotReached, turned, until
 from chaos.live.soak import room
 from chaos.live.viewer_workload import PATIENT, TALLY
-from chaos.live.workload import Users
+from chaos.live.workload import LiveWorkload
 from cluster.client import Client, connect
 from cluster.errors import ClusterError, OutcomeUnknown, Unavailable
 from cluster.foundation.session.identity import RANDOM_BYTES, new_identity
@@ -51,7 +51,7 @@ def check_tally(key: str, view: dict[str, Any], acknowledged: int) -> None:
         raise NotReached(f"{key} shows {view} after {acknowledged} acknowledged messages")
 
 
-class Workload(Users):
+class Workload(LiveWorkload):
     """The clients of a soak test. Each tally has a permanent session that writes and watches, and others come and go."""
 
     _TIMEOUTS_S: ClassVar[dict[str, float | None]] = {"message": None}

@@ -17,7 +17,7 @@ from chaos.privacy.revocation.world import DENIALS, World, request
 from chaos.privacy.watcher import Watcher
 from cluster.documents import sent_values
 from cluster.documents.runtime import HTTP_CHANNEL
-from cluster.documents.views.indexes import PAGE_SIZE_DEFAULT, Question
+from cluster.documents.views.indexes import PAGE_SIZE_DEFAULT, IndexQuery
 from cluster.foundation.session.operations import Kind
 from cluster.simulate import Simulation
 from cluster.simulate.http import Http
@@ -76,7 +76,7 @@ def _http(world: World, subject: Simulation, who: str) -> Attempt:
 
 
 def _query(world: World, subject: Simulation, who: str) -> Attempt:
-    page = sent_values.encode_arguments(Question({}, None, None, PAGE_SIZE_DEFAULT, False, ""))
+    page = sent_values.encode_arguments(IndexQuery({}, None, None, PAGE_SIZE_DEFAULT, False, ""))
     return lambda secret: _reveals(secret, _response(subject, who, Kind.QUERY, "Lines.mine", page))
 
 

@@ -14,7 +14,7 @@ from chaos.sim import buggify, faults
 from chaos.sim.aimed.plan import Action, Target, Trigger
 from chaos.sim.aimed.steps import Step
 from chaos.sim.faults import CRASH_POINTS, Fault, Link
-from chaos.sim.operator import Errand
+from chaos.sim.operator import OperatorTask
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.node.core.node_core import NodeCore
 from cluster.shard.storage.engine import Family
@@ -131,7 +131,7 @@ class Firing:
     # -- other mechanisms --------------------------------------------------------------------------------------------
 
     def change_leader(self) -> None:
-        self._world.operator.begin(Errand(self._span[0], self._shard, 0, self._source.randrange(12), handover=True))
+        self._world.operator.begin(OperatorTask(self._span[0], self._shard, 0, self._source.randrange(12), handover=True))
 
     def split(self) -> None:
         """Split the shard, if the scenario has splits. Checkers are stricter without them."""
@@ -145,7 +145,7 @@ class Firing:
             voters = self._world.operator.voters(self._data_shard)
             leaving = voters.index(self._node) if self._node in voters else self._source.randrange(12)
             joining = self._source.randrange(12)
-            self._world.operator.begin(Errand(self._span[0], self._data_shard, leaving, joining, handover=False))
+            self._world.operator.begin(OperatorTask(self._span[0], self._data_shard, leaving, joining, handover=False))
 
     def snapshot(self) -> None:
         self._fire_sites(self._leader(self._shard) or self._node, buggify.forced_snapshot)

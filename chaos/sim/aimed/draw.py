@@ -19,7 +19,7 @@ from chaos.sim.aimed.steps import STEPS
 from chaos.sim.bounds import draw_bounds
 from chaos.sim.randomness import Streams
 from chaos.sim.scenario import LEASES, Limits, Scenario, draw_limits, resized
-from chaos.sim.workload import Work
+from chaos.sim.workload import ScheduledOperation
 
 AIMED_MARKS: Final = (*[f"at_{step}" for step in STEPS], *[action.mark for action in Action])
 CLIENTS: Final = 2
@@ -45,17 +45,17 @@ _WEIGHTS: Final = {
     Action.MOVE: 2,
 }
 """The weights of actions, where they are not 1."""
-_FEATURES: Final[tuple[Callable[[random.Random], tuple[Work, ...]], ...]] = (
-    lambda source: workload.ClockWork(source, CLIENTS).draw_clocks(),
-    lambda source: workload.ClockWork(source, CLIENTS).draw_lone_alarms(),
-    lambda source: workload.PresenceWork(source, CLIENTS).draw_notes(),
-    lambda source: workload.LobbyWork(source, CLIENTS).draw_lobby(),
-    lambda source: workload.MirrorWork(source, CLIENTS).draw_mirrors(),
-    lambda source: workload.PurseWork(source, CLIENTS).draw_purses(),
-    lambda source: workload.TallyWork(source, CLIENTS).draw_tallies(),
-    lambda source: workload.ScoreWork(source, CLIENTS).draw_scores(),
-    lambda source: workload.KioskWork(source, CLIENTS).draw_kiosks(),
-    lambda source: workload.ErrandWork(source, CLIENTS).draw_errands(),
+_FEATURES: Final[tuple[Callable[[random.Random], tuple[ScheduledOperation, ...]], ...]] = (
+    lambda source: workload.AlarmWorkload(source, CLIENTS).draw_clocks(),
+    lambda source: workload.AlarmWorkload(source, CLIENTS).draw_lone_alarms(),
+    lambda source: workload.PresenceWorkload(source, CLIENTS).draw_notes(),
+    lambda source: workload.ConnectionWorkload(source, CLIENTS).draw_lobby(),
+    lambda source: workload.LinkWorkload(source, CLIENTS).draw_mirrors(),
+    lambda source: workload.PurseWorkload(source, CLIENTS).draw_purses(),
+    lambda source: workload.TallyWorkload(source, CLIENTS).draw_tallies(),
+    lambda source: workload.AggregateWorkload(source, CLIENTS).draw_scores(),
+    lambda source: workload.WorkerWorkload(source, CLIENTS).draw_kiosks(),
+    lambda source: workload.FlowWorkload(source, CLIENTS).draw_errands(),
 )
 """The workloads of document features, whose state each mechanism must preserve. A seed has one."""
 
@@ -90,7 +90,7 @@ def _limits(streams: Streams) -> Limits:
     )
 
 
-def _work(streams: Streams) -> tuple[Work, ...]:
+def _work(streams: Streams) -> tuple[ScheduledOperation, ...]:
     source = streams.named("aimed/work")
     feature = source.choice(_FEATURES)
     main = min((workload.Workload(source, CLIENTS).draw() for _ in range(3)), key=len)

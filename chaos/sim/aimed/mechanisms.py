@@ -8,20 +8,20 @@ from dataclasses import replace
 from typing import Final, TypeVar
 
 from chaos.sim import faults, uploading
-from chaos.sim.days import Story, compatible, draw_story
+from chaos.sim.days import MembershipScenario, compatible, draw_story
 from chaos.sim.fault_plan import COSTLY
 from chaos.sim.faults import SAFETY_MS, Fault
 from chaos.sim.old_code import SHORT_TIMELINES
-from chaos.sim.operator import Errand
+from chaos.sim.operator import OperatorTask
 from chaos.sim.operator_edits import CLOCK
 from chaos.sim.placement import draw_placement
 from chaos.sim.randomness import Streams
 from chaos.sim.rollouts import draw_rollouts
 from chaos.sim.scenario import Scenario, node_names, resized
 from chaos.sim.store import draw_archive
-from chaos.sim.workload import IdleWork
+from chaos.sim.workload import IdleWorkload
 from cluster.ids import NodeId
-from cluster.shard.map.nodes import Standing
+from cluster.shard.map.nodes import MembershipState
 from cluster.shard.storage.engine import Family
 
 T = TypeVar("T")
@@ -54,7 +54,7 @@ def split(scenario: Scenario, source: random.Random) -> Scenario:
 
 
 def move(scenario: Scenario, source: random.Random) -> Scenario:
-    errands = [Errand(at_ms, 1, source.randrange(12), source.randrange(12), False) for at_ms in _times(source, 2, 4)]
+    errands = [OperatorTask(at_ms, 1, source.randrange(12), source.randrange(12), False) for at_ms in _times(source, 2, 4)]
     return replace(scenario, limits=resized(scenario.limits, source.choice((4, 4, 5))), errands=tuple(errands))
 
 
@@ -106,7 +106,7 @@ def deployment(scenario: Scenario, source: random.Random) -> Scenario:
     if scenario.operator_edits:  # the operator expects an exact position, which an upgrade would advance
         used = {name for name in used if name[0] != CLOCK}
     rollouts = always(source, lambda streams: draw_rollouts(streams, {("text", "t"), *used}))
-    work = (*scenario.work, *IdleWork(source, scenario.clients).draw_idle(upgrades_ms))
+    work = (*scenario.work, *IdleWorkload(source, scenario.clients).draw_idle(upgrades_ms))
     return replace(scenario, upgrades_ms=upgrades_ms, rollouts=rollouts[:2], work=work)
 
 
@@ -129,16 +129,16 @@ def drain(scenario: Scenario, source: random.Random) -> Scenario:
     limits = resized(scenario.limits, source.choice((4, 5)))
     placement = always(source, lambda streams: draw_placement(streams, limits.nodes, limits.replication_factor))
     dies_ms = round(source.uniform(300, scenario.lasts_ms))
-    placement = replace(placement, dies_ms=dies_ms, standing=placement.standing or Standing.DECOMMISSIONING)
+    placement = replace(placement, dies_ms=dies_ms, standing=placement.standing or MembershipState.DECOMMISSIONING)
     return replace(scenario, limits=limits, placement=placement)
 
 
 def membership(scenario: Scenario, source: random.Random) -> Scenario:
     """Add and remove nodes, instead of any other replica moves."""
-    chosen = source.choice((Story.GROW, Story.REPLACE, Story.RENEW))
+    chosen = source.choice((MembershipScenario.GROW, MembershipScenario.REPLACE, MembershipScenario.RENEW))
     story = always(source, lambda streams: draw_story(streams, chosen))
     scenario = replace(scenario, limits=resized(scenario.limits, 3), errands=(), placement=None, bounds=())
-    if chosen is Story.RENEW:  # this scenario makes its own deployments
+    if chosen is MembershipScenario.RENEW:  # this scenario makes its own deployments
         scenario = replace(scenario, upgrades_ms=(), rollouts=(), bounds=(SHORT_TIMELINES,))
     return replace(scenario, story=story, faults=compatible(scenario.faults, story))
 

@@ -15,7 +15,7 @@ from chaos.sim.bounds import Bound
 from chaos.sim.node import SimulatedNode
 from chaos.sim.observer import Observer
 from chaos.sim.scenario import Scenario
-from chaos.sim.store import Archiving
+from chaos.sim.store import SimulatedArchiveIo
 from chaos.sim.world import World
 from cluster.foundation.session.operations import Operation
 from cluster.ids import NodeId, ShardId, Term
@@ -59,7 +59,7 @@ class _Node(SimulatedNode):
         super().on_timer(life, timer)
 
 
-class _Archiving(Archiving):
+class _Archiving(SimulatedArchiveIo):
     """Archive I/O that reports its requests."""
 
     _world: AimedWorld

@@ -18,12 +18,12 @@ from cluster.node.admin.context import AdminContext, Row
 from cluster.node.admin.leader_calls import LeaderCalls
 from cluster.node.admin.service import AdminService
 from cluster.node.code_analysis import CodeAnalysis
-from cluster.node.monitoring.call_latency import CallTimes
+from cluster.node.monitoring.call_latency import LatencyHistogram
 from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from cluster.router.grpc.admin import from_dict, to_dict
-from cluster.shard.archive.objects import Objects
+from cluster.shard.archive.objects import ObjectReader
 from cluster.shard.messages.ready import StreamKey
-from cluster.tools.rpc.calls import Place, Way
+from cluster.tools.rpc.calls import ClusterAccess, NodeRoute
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.world import DisasterWorld
@@ -43,7 +43,7 @@ class SimulatedAdmin:
         self._node = node
         self.core = node.core
         self.turns = 0
-        self.sync_times = CallTimes()
+        self.sync_times = LatencyHistogram()
         self.on_control: Callable[[StreamKey, Operation], None]
         self.loop = membership.loop
         self.loop.handled = (ClusterError,)
@@ -85,13 +85,13 @@ class SimulatedAdmin:
     def run_long(self, work: Callable[[], Result]) -> Result:
         return work()
 
-    async def _read_archive(self, question: Callable[[Objects], Any]) -> Any:
+    async def _read_archive(self, question: Callable[[ObjectReader], Any]) -> Any:
         await asyncio.sleep(LATENCY_S)
         return question(self._world.stores.store_of(self._node))
 
 
 @dataclass(frozen=True, slots=True)
-class SimulatedWay(Way):
+class SimulatedClusterAccess(ClusterAccess):
     """The simulated operator's connection to the cluster. Addresses have the form `NODE:PORT`."""
 
     world: DisasterWorld = field(kw_only=True)
@@ -99,7 +99,7 @@ class SimulatedWay(Way):
     def wall_ms(self) -> int:
         return self.world.true_wall_ms
 
-    async def call(self, place: Place, method: MethodDescriptor, request: Message, timeout_s: float) -> Any:
+    async def call(self, place: NodeRoute, method: MethodDescriptor, request: Message, timeout_s: float) -> Any:
         target = NodeId(place.node or place.address.partition(":")[0])
         if method.name == "SaveSafetyCopy":  # instant and infallible, so that it does not affect the schedule of a seed
             saved = await self.world.machines.admins[target].service.call_at(target, method.name, to_dict(request), OPERATOR)

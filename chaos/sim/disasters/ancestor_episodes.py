@@ -22,18 +22,18 @@ from cluster.shard.map.hashing import HASH_SPACE, key_hash
 from cluster.shard.recovery.plan import RecoveryPlan
 from cluster.tools.admin import recovery
 from cluster.tools.admin.recovery import Recovery, RecoveryInterrupted
-from cluster.tools.rpc.calls import Place, ask_one
+from cluster.tools.rpc.calls import NodeRoute, ask_one
 
 if TYPE_CHECKING:
-    from chaos.checkers.disasters.journals import LogPlace
+    from chaos.checkers.disasters.journals import LogPosition
     from chaos.sim.disasters.custody import RetiredCopies
-from chaos.sim.disasters.episode_context import Stage
+from chaos.sim.disasters.episode_context import EpisodeContext
 
 N1, N2, N3, N4, N5, N6 = (NodeId(f"n{number}") for number in range(1, 7))
 ALL = frozenset[ShardId]()
 
 
-async def rerun_after_base_of_parent(stage: Stage) -> None:
+async def rerun_after_base_of_parent(stage: EpisodeContext) -> None:
     """A recovery is interrupted between a parent's base and its entries, which a lost child needs. A rerun has no archive."""
     await elect_and_archive(stage, system=N2)
     await stage.write(times=3)
@@ -54,10 +54,10 @@ async def rerun_after_base_of_parent(stage: Stage) -> None:
     stage.resume_uploads(*stage.world.names)
 
 
-async def _interrupt_before_entries(stage: Stage, *lost: NodeId) -> RecoveryPlan:
+async def _interrupt_before_entries(stage: EpisodeContext, *lost: NodeId) -> RecoveryPlan:
     """Run a recovery with `--archive` until it is about to send entries to a data shard. Return the confirmed plan."""
 
-    async def ask(place: Place, method: str, **fields: Any) -> Any:
+    async def ask(place: NodeRoute, method: str, **fields: Any) -> Any:
         if method == "AppendArchived" and fields["shard_id"] != SYSTEM_SHARD:
             raise Interrupted
         return await ask_one(place, method, **fields)
@@ -73,7 +73,7 @@ async def _interrupt_before_entries(stage: Stage, *lost: NodeId) -> RecoveryPlan
     return plan
 
 
-async def corrupt_reserve_behind_busy_parent(stage: Stage) -> None:
+async def corrupt_reserve_behind_busy_parent(stage: EpisodeContext) -> None:
     """Only a corrupt reserve has a child's commands. A parent that has halted before their split has a longer log."""
     node = stage.world.nodes[N1]
     await stage.elect(SYSTEM_SHARD, N2)
@@ -108,7 +108,7 @@ async def corrupt_reserve_behind_busy_parent(stage: Stage) -> None:
     stage.restart(N1, N2)
 
 
-async def grandchild_behind_recovered_parent(stage: Stage) -> None:
+async def grandchild_behind_recovered_parent(stage: EpisodeContext) -> None:
     """A child's stale replica has the newest copy of a lost grandchild.
 
     The parent has an older copy in a later timeline, because it was recovered while it was halted before the child's split.
@@ -148,7 +148,7 @@ async def grandchild_behind_recovered_parent(stage: Stage) -> None:
     stage.remove_cause(number)
 
 
-async def archive_ahead_of_unapplied_cession(stage: Stage) -> None:
+async def archive_ahead_of_unapplied_cession(stage: EpisodeContext) -> None:
     """Only the parent's archived log has the last commands of a lost child.
 
     The parent's replica has an older copy in a later timeline, because it was recovered, and halted before it ceded the range.
@@ -164,7 +164,7 @@ async def archive_ahead_of_unapplied_cession(stage: Stage) -> None:
     stage.resume_uploads(*stage.world.names)
 
 
-async def baseless_log_ahead_of_unapplied_cession(stage: Stage) -> None:
+async def baseless_log_ahead_of_unapplied_cession(stage: EpisodeContext) -> None:
     """Like `archive_ahead_of_unapplied_cession`, but the archive has neither a base of the parent nor its first entry."""
     world = stage.world
     child, number, written = await _lose_child_before_cession(stage, commands=10)
@@ -184,7 +184,7 @@ async def baseless_log_ahead_of_unapplied_cession(stage: Stage) -> None:
     stage.resume_uploads(*world.names)
 
 
-async def archive_just_ahead_of_unapplied_cession(stage: Stage) -> None:
+async def archive_just_ahead_of_unapplied_cession(stage: EpisodeContext) -> None:
     """Like `archive_ahead_of_unapplied_cession`, but the only archived command has the index of the fork."""
     child, number, written = await _lose_child_before_cession(stage, commands=1)
     stage.remove_cause(number)
@@ -195,7 +195,7 @@ async def archive_just_ahead_of_unapplied_cession(stage: Stage) -> None:
         raise Violation("losses", f"shard {child} continues from its parent's fork, although the archive has entry {written}")
 
 
-async def rerun_before_unapplied_cession(stage: Stage) -> None:
+async def rerun_before_unapplied_cession(stage: EpisodeContext) -> None:
     """Like `archive_ahead_of_unapplied_cession`, but the recovery is interrupted, and a rerun has no archive."""
     child, number, _ = await _lose_child_before_cession(stage, commands=10)
     confirmed = await _interrupt_after(stage, f"{N4} has fenced the lost nodes", N2, N3, N5)
@@ -209,7 +209,7 @@ async def rerun_before_unapplied_cession(stage: Stage) -> None:
     stage.resume_uploads(*stage.world.names)
 
 
-async def _interrupt_after(stage: Stage, text: str, *lost: NodeId) -> RecoveryPlan:
+async def _interrupt_after(stage: EpisodeContext, text: str, *lost: NodeId) -> RecoveryPlan:
     """Run a recovery with `--archive` until it reports a step that contains `text`. Return the confirmed plan."""
 
     def interrupt(step: str) -> None:
@@ -227,7 +227,7 @@ async def _interrupt_after(stage: Stage, text: str, *lost: NodeId) -> RecoveryPl
     return plan
 
 
-async def _lose_child_before_cession(stage: Stage, commands: int) -> tuple[ShardId, int, object]:
+async def _lose_child_before_cession(stage: EpisodeContext, commands: int) -> tuple[ShardId, int, object]:
     """Return the lost child, the number of the command that halts its parent, and the place of the last archived command."""
     world = stage.world
     await elect_and_archive(stage, system=N4)
@@ -252,7 +252,7 @@ async def _lose_child_before_cession(stage: Stage, commands: int) -> tuple[Shard
     return child, number, written
 
 
-async def parent_with_only_narrow_base(stage: Stage) -> None:
+async def parent_with_only_narrow_base(stage: EpisodeContext) -> None:
     """Only the parent's log from entry 1 has a lost child. Their split is in a gap, and the parent's only base follows it."""
     world = stage.world
     await elect_and_archive(stage, system=N2)
@@ -276,7 +276,7 @@ async def parent_with_only_narrow_base(stage: Stage) -> None:
     stage.resume_uploads(*world.names)
 
 
-async def late_parent_beside_loaded_child(stage: Stage) -> None:
+async def late_parent_beside_loaded_child(stage: EpisodeContext) -> None:
     """A recovery loads a child from its parent's archive, and is interrupted. An unknown node has a newer parent."""
     world, node = stage.world, stage.world.nodes[N4]
     await elect_and_archive(stage, system=N3)
@@ -311,13 +311,13 @@ async def late_parent_beside_loaded_child(stage: Stage) -> None:
     stage.resume_uploads(*world.names)
 
 
-async def abandoned_child_with_quorum(stage: Stage) -> None:
+async def abandoned_child_with_quorum(stage: EpisodeContext) -> None:
     """A second recovery reaches an unknown node that is the only voter of a child, whose range the first recovery took over."""
     await _abandon_child_on_unknown_node(stage, shared=PARENT)
     await _recover_with_unknown_node(stage)
 
 
-async def abandoned_child_behind_new_split(stage: Stage) -> None:
+async def abandoned_child_behind_new_split(stage: EpisodeContext) -> None:
     """Like `abandoned_child_with_quorum`, but the parent has logged the same split again, and the recovery is interrupted."""
     world = stage.world
     await _abandon_child_on_unknown_node(stage, shared=PARENT)
@@ -331,7 +331,7 @@ async def abandoned_child_behind_new_split(stage: Stage) -> None:
     await _recover_with_unknown_node(stage, interrupt_at=f"shard {PARENT} continues from {N1}")
 
 
-async def abandoned_child_beside_live_parent(stage: Stage) -> None:
+async def abandoned_child_beside_live_parent(stage: EpisodeContext) -> None:
     """Like `abandoned_child_with_quorum`, but the parent keeps its quorum. Only shard 0 is recovered again."""
     await _abandon_child_on_unknown_node(stage, shared=SYSTEM_SHARD)
     await stage.elect(PARENT, N1)
@@ -339,7 +339,7 @@ async def abandoned_child_beside_live_parent(stage: Stage) -> None:
     await _recover_with_unknown_node(stage)
 
 
-async def _abandon_child_on_unknown_node(stage: Stage, shared: ShardId) -> None:
+async def _abandon_child_on_unknown_node(stage: EpisodeContext, shared: ShardId) -> None:
     """Leave a child's only voter on a stopped node, and write to its range in the parent. Give `shared` a second voter."""
     world = stage.world
     await stage.elect(PARENT, N2)
@@ -361,7 +361,7 @@ async def _abandon_child_on_unknown_node(stage: Stage, shared: ShardId) -> None:
     await until(lambda: len(world.nodes[N1].core.replicas[shared].raft.committed_configuration.voters) > 1)
 
 
-async def _recover_with_unknown_node(stage: Stage, interrupt_at: str = "") -> None:
+async def _recover_with_unknown_node(stage: EpisodeContext, interrupt_at: str = "") -> None:
     """Lose the second voter, and recover while the unknown node runs. Its child must not get the range back."""
     world, node = stage.world, stage.world.nodes[N4]
     written = world.journals.commands[LAST_KEY][-1].logged
@@ -393,17 +393,17 @@ async def _recover_with_unknown_node(stage: Stage, interrupt_at: str = "") -> No
         raise Violation("losses", f"{LAST_KEY} had commands up to {written}, but continues at {logged} (recovery: {error})")
 
 
-async def abandoned_timeline_with_quorum(stage: Stage) -> None:
+async def abandoned_timeline_with_quorum(stage: EpisodeContext) -> None:
     """A second recovery reaches an unknown node that is a shard's only voter. Only the archive has the shard's new timeline."""
     await _recover_beside_abandoned_timeline(stage, uses_archive=True)
 
 
-async def abandoned_timeline_without_archive(stage: Stage) -> None:
+async def abandoned_timeline_without_archive(stage: EpisodeContext) -> None:
     """Like `abandoned_timeline_with_quorum`, but without `--archive`, so only the shard map shows the new timeline."""
     await _recover_beside_abandoned_timeline(stage, uses_archive=False)
 
 
-async def _recover_beside_abandoned_timeline(stage: Stage, *, uses_archive: bool) -> None:
+async def _recover_beside_abandoned_timeline(stage: EpisodeContext, *, uses_archive: bool) -> None:
     world, machines = stage.world, stage.world.machines
     written = await _lose_later_timeline(stage, splits=False)
     archive = world.stores.archive_of(machines.cluster)
@@ -424,7 +424,7 @@ async def _recover_beside_abandoned_timeline(stage: Stage, *, uses_archive: bool
         raise Violation("losses", f"{LAST_KEY} had archived commands up to {written}, but continues at {logged} (told: {told})")
 
 
-async def abandoned_child_responds_late(stage: Stage) -> None:
+async def abandoned_child_responds_late(stage: EpisodeContext) -> None:
     """Only the archive shows that a parent has taken over a child's range. The child's only voter responds after the plan."""
     world, machines = stage.world, stage.world.machines
     written = await _lose_later_timeline(stage, splits=True)
@@ -446,7 +446,7 @@ async def abandoned_child_responds_late(stage: Stage) -> None:
         raise Violation("losses", f"{LAST_KEY} had archived commands up to {written}, but continues at {logged}")
 
 
-async def _lose_later_timeline(stage: Stage, *, splits: bool) -> LogPlace:
+async def _lose_later_timeline(stage: EpisodeContext, *, splits: bool) -> LogPosition:
     """Recover without N4, the only voter for `LAST_KEY`, and lose the source. Return the place of the last archived command."""
     world, machines = stage.world, stage.world.machines
     await elect_and_archive(stage, system=N2)
@@ -476,7 +476,7 @@ async def _lose_later_timeline(stage: Stage, *, splits: bool) -> LogPlace:
     return written
 
 
-async def corrupt_cession_hides_archived_child(stage: Stage) -> None:
+async def corrupt_cession_hides_archived_child(stage: EpisodeContext) -> None:
     """A recovered parent halts before it cedes a range, and that entry is corrupted. The child is lost, but archived."""
     world, node = stage.world, stage.world.nodes[N1]
     await elect_and_archive(stage, system=N4)
@@ -509,7 +509,7 @@ async def corrupt_cession_hides_archived_child(stage: Stage) -> None:
     stage.use_archive()
 
 
-async def abandoned_child_beside_short_log(stage: Stage) -> None:
+async def abandoned_child_beside_short_log(stage: EpisodeContext) -> None:
     """A parent takes over a child's range, runs a few commands and loses its log. Then the child's only voter returns."""
     world, node = stage.world, stage.world.nodes[N4]
     for number in range(1, 9):  # each later shard makes the planner doubt one more entry after the fork

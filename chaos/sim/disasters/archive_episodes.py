@@ -36,15 +36,15 @@ from cluster.shard.archive.logs import encode_log
 from cluster.shard.archive.names import BASES, CODE, DAY_MS, ERASED, FILES, LOGS, NODES, PACKS, code_name, day_of, node_name
 from cluster.shard.archive.packs import Pack, encode_pack
 from cluster.shard.map.hashing import HASH_SPACE
-from cluster.shard.messages.divergence import Remedy
+from cluster.shard.messages.divergence import Resolution
 from cluster.shard.storage.bundles import BundleStore, bundle_hash
 from cluster.shard.storage.files import PART_BYTES
 from cluster.shard.storage.memory import MemoryEngine
 from cluster.tools.admin.recovery import Recovery
-from cluster.tools.rpc.calls import Place
+from cluster.tools.rpc.calls import NodeRoute
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
     from cluster.node.restore.catalog.source import Base
 
 N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
@@ -57,7 +57,7 @@ INSTANT_S = 0.0001
 """Shorter than the latency of any message."""
 
 
-async def archive_copied(stage: Stage) -> None:
+async def archive_copied(stage: EpisodeContext) -> None:
     """The nodes restart with an outdated copy of the archive, taken while they were running. Then all nodes are destroyed."""
     stores = stage.world.stores
     await stage.write()
@@ -74,7 +74,7 @@ async def archive_copied(stage: Stage) -> None:
     stage.destroy_all()
 
 
-async def archive_used_again(stage: Stage) -> None:
+async def archive_used_again(stage: EpisodeContext) -> None:
     """The nodes switch to another archive, erase a history, truncate their logs, and return to the first archive."""
     world, stores = stage.world, stage.world.stores
     await stage.write()
@@ -100,7 +100,7 @@ async def archive_used_again(stage: Stage) -> None:
     await stage.complete_archive()
 
 
-async def rollback_before_restart(stage: Stage) -> None:
+async def rollback_before_restart(stage: EpisodeContext) -> None:
     """The object store loses its newest objects. The leader uploads another, and the nodes restart before they check the
     archive.
     """
@@ -115,7 +115,7 @@ async def rollback_before_restart(stage: Stage) -> None:
     await _roll_back_and_restart(stage)
 
 
-async def rollback_while_unreadable(stage: Stage) -> None:
+async def rollback_while_unreadable(stage: EpisodeContext) -> None:
     """Like `rollback_before_restart`, but log objects are unreadable while the leader uploads more than a shard tracks."""
     await stage.write()
     await stage.complete_archive()
@@ -126,7 +126,7 @@ async def rollback_while_unreadable(stage: Stage) -> None:
     await _roll_back_and_restart(stage)
 
 
-async def _roll_back_and_restart(stage: Stage) -> None:
+async def _roll_back_and_restart(stage: EpisodeContext) -> None:
     objects = stage.world.stores.bucket.objects
     before = set(objects)
     await stage.write([KEY])
@@ -141,7 +141,7 @@ async def _roll_back_and_restart(stage: Stage) -> None:
     await stage.complete_archive()
 
 
-async def base_ahead_of_log(stage: Stage) -> None:
+async def base_ahead_of_log(stage: EpisodeContext) -> None:
     """Commands keep running during a base backup, but their log entries are not archived. Then all nodes are destroyed."""
     world = stage.world
     await stage.write()
@@ -156,7 +156,7 @@ async def base_ahead_of_log(stage: Stage) -> None:
     stage.destroy_all()
 
 
-async def time_after_unlogged_base(stage: Stage) -> None:
+async def time_after_unlogged_base(stage: EpisodeContext) -> None:
     """A base arrives before the log entries that it contains. A restore targets a time after that base."""
     world = stage.world
     await stage.write()
@@ -174,7 +174,7 @@ async def time_after_unlogged_base(stage: Stage) -> None:
     stage.resume_uploads(N1, N2, N3)
 
 
-async def packs_deleted(stage: Stage) -> None:
+async def packs_deleted(stage: EpisodeContext) -> None:
     """The packs of cold documents are missing from the archive while the operator plans a restore. They are then put back."""
     world = stage.world
     objects = world.stores.bucket.objects
@@ -188,7 +188,7 @@ async def packs_deleted(stage: Stage) -> None:
     objects |= copy
 
 
-async def packs_torn(stage: Stage) -> None:
+async def packs_torn(stage: EpisodeContext) -> None:
     """The nodes switch to another archive, into which the packs were copied incompletely.
 
     The operator then copies them again.
@@ -207,7 +207,7 @@ async def packs_torn(stage: Stage) -> None:
     await stage.complete_archive()
 
 
-async def packs_of_another_history(stage: Stage) -> None:
+async def packs_of_another_history(stage: EpisodeContext) -> None:
     """The packs are overwritten by valid packs with different contents.
 
     Retention runs, and the operator restores the cluster.
@@ -225,7 +225,7 @@ async def packs_of_another_history(stage: Stage) -> None:
     world.stores.bucket.objects |= copy
 
 
-async def code_in_parts_damaged(stage: Stage) -> None:
+async def code_in_parts_damaged(stage: EpisodeContext) -> None:
     """Code is deployed in parts, and then the system shard gets a new base. The archived code is damaged before a restore."""
     world, whole = stage.world, divergence.BUNDLE
     await stage.complete_archive()
@@ -241,7 +241,7 @@ async def code_in_parts_damaged(stage: Stage) -> None:
     world.stores.bucket.objects |= copy
 
 
-async def erasure_without_note(stage: Stage) -> None:
+async def erasure_without_note(stage: EpisodeContext) -> None:
     """The archive has the log entry of an erasure, but not its marker object.
 
     The operator plans a restore to an earlier time.
@@ -259,13 +259,13 @@ async def erasure_without_note(stage: Stage) -> None:
         raise Violation("archives", f"a restore brings back the erased history of {SPACE}/{KEY}")
 
 
-def _restored(stage: Stage) -> MemoryEngine:
+def _restored(stage: EpisodeContext) -> MemoryEngine:
     """Return the data that a restore would write now. Raises ArchiveDamaged if the archive cannot be restored."""
     archive = stage.world.stores.archive_of(stage.world.machines.cluster)
     return restored_in_memory(archive, plan_restore(archive), stage.world.true_wall_ms)
 
 
-async def _archive_packs(stage: Stage) -> None:
+async def _archive_packs(stage: EpisodeContext) -> None:
     """Write until the newest base references packs."""
     await stage.write()
     await stage.complete_archive()
@@ -275,7 +275,7 @@ async def _archive_packs(stage: Stage) -> None:
         await stage.housekeep()
 
 
-async def idle_base_damaged(stage: Stage) -> None:
+async def idle_base_damaged(stage: EpisodeContext) -> None:
     """The base of an idle shard is damaged. The operator deletes it once the shard has uploaded a replacement."""
     world, store = stage.world, _store(stage)
     await stage.write()
@@ -296,7 +296,7 @@ async def idle_base_damaged(stage: Stage) -> None:
     await stage.complete_archive()
 
 
-async def oldest_logs_deleted(stage: Stage) -> None:
+async def oldest_logs_deleted(stage: EpisodeContext) -> None:
     """The object store loses the oldest log objects that follow a base, after audits have already seen them."""
     world, store = stage.world, _store(stage)
     await stage.complete_archive()
@@ -311,7 +311,7 @@ async def oldest_logs_deleted(stage: Stage) -> None:
     await stage.complete_archive()
 
 
-async def archive_emptied_slowly(stage: Stage) -> None:
+async def archive_emptied_slowly(stage: EpisodeContext) -> None:
     """The archive is deleted slowly: first its ID and logs, and then, after the nodes have refilled it, its bases and code."""
     await stage.write([KEY], times=BACKLOG_COMMANDS)
     await stage.housekeep()  # after the log is truncated, a restore needs a base
@@ -325,7 +325,7 @@ async def archive_emptied_slowly(stage: Stage) -> None:
     await stage.complete_archive()
 
 
-async def file_named_again(stage: Stage) -> None:
+async def file_named_again(stage: EpisodeContext) -> None:
     """The archive loses a large file while no document references it. Then a client uploads the same bytes again."""
     world = stage.world
     await stage.traffic.deploy_space(uploading.SPACE, SPACES[uploading.SPACE])
@@ -341,7 +341,7 @@ async def file_named_again(stage: Stage) -> None:
         raise Violation("archives", "`moot status` calls the archive complete, but it lacks a file that a document names")
 
 
-async def old_file_named_again(stage: Stage) -> None:
+async def old_file_named_again(stage: EpisodeContext) -> None:
     """A command references a large file that was archived long ago. Retention runs while the shard gets no base for days."""
     world, store = stage.world, _store(stage)
     await stage.traffic.deploy_space(uploading.SPACE, SPACES[uploading.SPACE])
@@ -360,7 +360,7 @@ async def old_file_named_again(stage: Stage) -> None:
         raise Violation("archives", "retention has deleted a file that a document names")
 
 
-async def file_ahead_of_log(stage: Stage) -> None:
+async def file_ahead_of_log(stage: EpisodeContext) -> None:
     """A large file is archived, but the command that references it is delayed until retention has deleted the file."""
     await _ship_only_file(stage)
     hold = (await stage.leader(FIRST)).core.replicas[FIRST].archive
@@ -370,19 +370,19 @@ async def file_ahead_of_log(stage: Stage) -> None:
     await _resume_and_check_file(stage)
 
 
-async def file_in_covered_gap(stage: Stage) -> None:
+async def file_in_covered_gap(stage: EpisodeContext) -> None:
     """Like `file_ahead_of_log`, but the command is truncated. After a restart, a base arrives before the log does."""
     await _ship_only_file(stage)
     await _expire_file_in_covered_gap(stage)
 
 
-async def file_before_first_log(stage: Stage) -> None:
+async def file_before_first_log(stage: EpisodeContext) -> None:
     """Like `file_in_covered_gap`, but the shard has shipped no log since its leader started over."""
     await _ship_only_file(stage, refills_log=False)
     await _expire_file_in_covered_gap(stage)
 
 
-async def _expire_file_in_covered_gap(stage: Stage) -> None:
+async def _expire_file_in_covered_gap(stage: EpisodeContext) -> None:
     _flag_file_as_archived(stage)
     run_retention_days_later(stage, confirmed={SYSTEM_SHARD: 0, FIRST: 0})  # as if it had run before the store failed
     named = (await stage.leader(FIRST)).core.replicas[FIRST].applied
@@ -401,7 +401,7 @@ async def _expire_file_in_covered_gap(stage: Stage) -> None:
     await _resume_and_check_file(stage)
 
 
-async def file_of_unreadable_log(stage: Stage) -> None:
+async def file_of_unreadable_log(stage: EpisodeContext) -> None:
     """Only the log references a large file, and is unreadable while retention runs. The operator then replaces the objects."""
     world, objects = stage.world, stage.world.stores.bucket.objects
     await _ship_only_file(stage)
@@ -415,7 +415,7 @@ async def file_of_unreadable_log(stage: Stage) -> None:
         raise Violation("archives", "retention has kept an unreadable log object, but deleted the file that it references")
 
 
-async def file_of_unreadable_base(stage: Stage) -> None:
+async def file_of_unreadable_base(stage: EpisodeContext) -> None:
     """A large file is archived days before its command. Retention runs while the bases that list it have a corrupt `end`."""
     world, store = stage.world, _store(stage)
     await _ship_only_file(stage)
@@ -435,7 +435,7 @@ async def file_of_unreadable_base(stage: Stage) -> None:
     world.stores.bucket.objects |= copy
 
 
-def _backdate_files(stage: Stage) -> None:
+def _backdate_files(stage: EpisodeContext) -> None:
     """Make the archived files ten days old."""
     store = _store(stage)
     for piece in filter(None, map(parse_file_name, store.names(FILES))):
@@ -443,7 +443,7 @@ def _backdate_files(stage: Stage) -> None:
         store.delete(str(piece))
 
 
-async def _ship_only_file(stage: Stage, *, refills_log: bool = True) -> None:
+async def _ship_only_file(stage: EpisodeContext, *, refills_log: bool = True) -> None:
     """Make an idle shard reference a large file, and archive the file but not the command.
 
     refills_log: whether the leaders, which first start over, may ship their earlier entries again.
@@ -463,7 +463,7 @@ async def _ship_only_file(stage: Stage, *, refills_log: bool = True) -> None:
     _audit_no_files(stage)
 
 
-def _flag_file_as_archived(stage: Stage) -> None:
+def _flag_file_as_archived(stage: EpisodeContext) -> None:
     """Make every node record that the file is archived, so that the next leader does not upload it again.
 
     A follower clears the flag if the leader's notice arrives before it applies the command that references the file.
@@ -473,7 +473,7 @@ def _flag_file_as_archived(stage: Stage) -> None:
         stage.world.nodes[name].ask(lambda core, now_ms: core.files.note_archived(hash, core._turn.batch))
 
 
-def _audit_no_files(stage: Stage) -> None:
+def _audit_no_files(stage: EpisodeContext) -> None:
     """Keep audits from sampling the file until the nodes restart, as if it were one of thousands."""
     for name in (N1, N2, N3):
         archiver = stage.world.nodes[name].core.archiver
@@ -481,7 +481,7 @@ def _audit_no_files(stage: Stage) -> None:
         setattr(archiver._auditor, "_sample_files", lambda *_: None)  # noqa: B010
 
 
-async def _resume_and_check_file(stage: Stage) -> None:
+async def _resume_and_check_file(stage: EpisodeContext) -> None:
     world = stage.world
     stage.resume_uploads(N1, N2, N3)
     await stage.ship()
@@ -491,7 +491,7 @@ async def _resume_and_check_file(stage: Stage) -> None:
         raise Violation("archives", "`moot status` calls the archive complete, but retention has deleted a file that it needs")
 
 
-async def abandoned_base_retained(stage: Stage) -> None:
+async def abandoned_base_retained(stage: EpisodeContext) -> None:
     """A leader archives a base that includes a command, and is destroyed. The other replicas isolate that command.
 
     Retention then runs before another base is old enough. The episode withholds that base, which the leader would confirm.
@@ -519,7 +519,7 @@ async def abandoned_base_retained(stage: Stage) -> None:
     stage.resume_uploads(N2, N3)
 
 
-async def line_without_base_retained(stage: Stage) -> None:
+async def line_without_base_retained(stage: EpisodeContext) -> None:
     """A recovery abandons a base, and retention runs before the new timeline has one. The survivor has truncated its log."""
     world = stage.world
     await stage.elect(SYSTEM_SHARD, N2)
@@ -539,7 +539,7 @@ async def line_without_base_retained(stage: Stage) -> None:
     await _retain_without_base(stage)
 
 
-async def repeated_fork_retained(stage: Stage) -> None:
+async def repeated_fork_retained(stage: EpisodeContext) -> None:
     """Like `line_without_base_retained`, but the abandoned bases are from an earlier recovery that forked at the same entry."""
     world = stage.world
     await stage.elect(SYSTEM_SHARD, N2)
@@ -564,7 +564,7 @@ async def repeated_fork_retained(stage: Stage) -> None:
     await _retain_without_base(stage)
 
 
-async def abandoned_child_retained(stage: Stage) -> None:
+async def abandoned_child_retained(stage: EpisodeContext) -> None:
     """A recovery abandons a child that has a base, and the split is repeated. Retention runs before the new child has one."""
     await archive_on_n2(stage)
     stage.partition(N1)
@@ -580,7 +580,7 @@ async def abandoned_child_retained(stage: Stage) -> None:
     await _retain_after_base_of_parent(stage, await stage.split(FIRST, HASH_SPACE // 2))
 
 
-async def repeated_child_retained(stage: Stage) -> None:
+async def repeated_child_retained(stage: EpisodeContext) -> None:
     """Like `abandoned_child_retained`, but the survivor has the plan of the split, so the new child gets the same ID."""
     child = await lose_archived_child(stage)
     stage.stall_uploads(*stage.world.names, prefix=f"{BASES}{child:05d}")
@@ -592,7 +592,7 @@ async def repeated_child_retained(stage: Stage) -> None:
     stage.resume_uploads(*stage.world.names)
 
 
-async def lose_archived_child(stage: Stage) -> ShardId:
+async def lose_archived_child(stage: EpisodeContext) -> ShardId:
     """Destroy N2 and N3 once a child has a base, and return its ID. N1 has the plan of the split, but not the split."""
     core = stage.world.nodes[N1].core
     await archive_on_n2(stage)
@@ -610,23 +610,23 @@ async def lose_archived_child(stage: Stage) -> ShardId:
     return child
 
 
-async def archive_on_n2(stage: Stage) -> None:
+async def archive_on_n2(stage: EpisodeContext) -> None:
     await stage.elect(SYSTEM_SHARD, N2)
     await stage.elect(FIRST, N2)
     await stage.write()
     await stage.complete_archive()
 
 
-def bases_of(stage: Stage, shard: ShardId) -> list[Base]:
+def bases_of(stage: EpisodeContext, shard: ShardId) -> list[Base]:
     archive = stage.world.stores.archive_of(stage.world.machines.cluster)
     return [base for line in read_catalog(archive).lines.of(shard).values() for base in line.bases]
 
 
-def voters_on_n1(stage: Stage, shard: ShardId) -> int:
+def voters_on_n1(stage: EpisodeContext, shard: ShardId) -> int:
     return len(voters_of(stage.world.nodes[N1].core.replicas[shard].raft.configuration))
 
 
-async def _retain_after_base_of_parent(stage: Stage, child: ShardId) -> None:
+async def _retain_after_base_of_parent(stage: EpisodeContext, child: ShardId) -> None:
     """Run retention once a recovered parent has a base from after its split, and check that the child can be restored."""
     world = stage.world
     archive = world.stores.archive_of(world.machines.cluster)
@@ -649,7 +649,7 @@ async def _retain_after_base_of_parent(stage: Stage, child: ShardId) -> None:
     stage.resume_uploads(N1)
 
 
-async def _retain_without_base(stage: Stage) -> None:
+async def _retain_without_base(stage: EpisodeContext) -> None:
     await stage.write([KEY])
     await stage.ship()
     run_retention_days_later(stage)
@@ -660,7 +660,7 @@ async def _retain_without_base(stage: Stage) -> None:
     stage.resume_uploads(N1)
 
 
-async def damaged_base_retained(stage: Stage) -> None:
+async def damaged_base_retained(stage: EpisodeContext) -> None:
     """Retention runs while a shard's newest base is damaged. The operator deletes that base and plans a restore."""
     world, store = stage.world, _store(stage)
     await stage.write()
@@ -681,11 +681,11 @@ async def damaged_base_retained(stage: Stage) -> None:
     world.stores.bucket.objects |= copy
 
 
-async def restore_after_heal(stage: Stage) -> None:
+async def restore_after_heal(stage: EpisodeContext) -> None:
     """A replica diverges and is healed. Then all nodes are destroyed, and the replacement machine diverges in the same way."""
     world = stage.world
     await _diverge(stage, N3, *world.names[len(world.first_names) :])
-    await until(lambda: any(each.remedy is Remedy.HEALED for each in world.nodes[N3].core.divergences.reports.all()))
+    await until(lambda: any(each.remedy is Resolution.HEALED for each in world.nodes[N3].core.divergences.reports.all()))
     await stage.ship()
     world.archives.exchanged(emptied=False)
     await stage.complete_archive()
@@ -693,7 +693,7 @@ async def restore_after_heal(stage: Stage) -> None:
     await _check_healed(stage)
 
 
-async def outvoted_survivor(stage: Stage) -> None:
+async def outvoted_survivor(stage: EpisodeContext) -> None:
     """A replica diverges from the majority, and is partitioned before it is healed. Then the majority is destroyed."""
     await _diverge(stage, N3)
     leader = stage.world.nodes[N1].core
@@ -702,7 +702,7 @@ async def outvoted_survivor(stage: Stage) -> None:
     await _leave_outvoted(stage)
 
 
-async def uninformed_survivor(stage: Stage) -> None:
+async def uninformed_survivor(stage: EpisodeContext) -> None:
     """A diverged replica rejects the heal command and receives no divergence report. Then the majority is destroyed."""
     await _diverge(stage, N3, informed=False)
     leader = stage.world.nodes[N1].core
@@ -712,19 +712,19 @@ async def uninformed_survivor(stage: Stage) -> None:
     await _leave_outvoted(stage)
 
 
-async def outvoted_beside_intact(stage: Stage) -> None:
+async def outvoted_beside_intact(stage: EpisodeContext) -> None:
     """Two survivors have the same log, and one of them was outvoted."""
     await _leave_two_survivors(stage, without_log=N2)
     await _check_healed(stage)
 
 
-async def outvoted_second_source(stage: Stage) -> None:
+async def outvoted_second_source(stage: EpisodeContext) -> None:
     """The source becomes corrupt during a recovery. The other survivor has the same log, but was outvoted."""
     await _leave_two_survivors(stage, without_log=N3)
     stage.lose_log(SYSTEM_SHARD, N3)  # so that the data shard waits for a second round
     step = Recovery._step
 
-    async def corrupt_source(work: Recovery, address: Place, method: str, what: str, **fields: Any) -> None:
+    async def corrupt_source(work: Recovery, address: NodeRoute, method: str, what: str, **fields: Any) -> None:
         await step(work, address, method, what, **fields)
         if method == "RecoverShard" and fields["recovery"]["shard_id"] == SYSTEM_SHARD:
             stage.corrupt(FIRST, N2)
@@ -738,7 +738,7 @@ async def outvoted_second_source(stage: Stage) -> None:
         raise Violation("losses", f"a recovery has switched to the outvoted replica on {N3}, and has not named the document")
 
 
-async def _leave_two_survivors(stage: Stage, *, without_log: NodeId) -> None:
+async def _leave_two_survivors(stage: EpisodeContext, *, without_log: NodeId) -> None:
     """End the data shard's quorum after N3 has rejected a heal that no base includes."""
     await _diverge(stage, N3, informed=False)
     stage.stall_uploads(N1, N2, N3, prefix=BASES)
@@ -749,7 +749,7 @@ async def _leave_two_survivors(stage: Stage, *, without_log: NodeId) -> None:
     stage.resume_uploads(N2, N3)
 
 
-async def _leave_outvoted(stage: Stage) -> None:
+async def _leave_outvoted(stage: EpisodeContext) -> None:
     """Destroy the majority once the archive has all of N3's entries and a base taken after the heal.
 
     If the archive had less, a recovery would keep N3's diverged state and only report the affected document.
@@ -768,7 +768,7 @@ async def _leave_outvoted(stage: Stage) -> None:
     await _check_healed(stage)
 
 
-async def _diverge(stage: Stage, *odd: NodeId, informed: bool = True) -> None:
+async def _diverge(stage: EpisodeContext, *odd: NodeId, informed: bool = True) -> None:
     """Send a command whose handler produces a different result on the machines in `odd`. N1 is the leader.
 
     informed: whether N3 receives divergence reports.
@@ -786,7 +786,7 @@ async def _diverge(stage: Stage, *odd: NodeId, informed: bool = True) -> None:
     await _send(stage, space, "note", number=traffic.next_number(), seen=divergence.MARKER)
 
 
-async def _check_healed(stage: Stage) -> None:
+async def _check_healed(stage: EpisodeContext) -> None:
     """Let the operator repair the cluster, and check that the document has the state of the majority."""
     read = asyncio.ensure_future(stage.traffic.insist(Operation(0, Kind.READ, divergence.SPACE, KEY, CLIENT)))
     await stage.let_operator_work(read.done)
@@ -794,15 +794,15 @@ async def _check_healed(stage: Stage) -> None:
         raise Violation("archives", f"{divergence.SPACE}/{KEY} continues with the state that its replicas outvoted")
 
 
-def _has_introduced(stage: Stage, name: NodeId) -> bool:
+def _has_introduced(stage: EpisodeContext, name: NodeId) -> bool:
     return any(path.endswith(node_name(name)) for path in stage.world.stores.bucket.objects)
 
 
-def _store(stage: Stage) -> ObjectStore:
+def _store(stage: EpisodeContext) -> ObjectStore:
     return stage.world.stores.store.of(stage.world.machines.cluster.hex())
 
 
-def run_retention_days_later(stage: Stage, confirmed: Mapping[ShardId, int] | None = None) -> None:
+def run_retention_days_later(stage: EpisodeContext, confirmed: Mapping[ShardId, int] | None = None) -> None:
     """Run retention as if `archive_days` plus three days had passed. No run lasts that long, so the cutoff is in the future.
 
     Expired log objects are emptied instead of deleted. Real retention never deletes such recent objects, so a restore would
@@ -822,22 +822,22 @@ def run_retention_days_later(stage: Stage, confirmed: Mapping[ShardId, int] | No
             store.delete(name)
 
 
-def _delete(stage: Stage, *folders: str) -> None:
+def _delete(stage: EpisodeContext, *folders: str) -> None:
     objects = stage.world.stores.bucket.objects
     for path in [path for path in objects if path.partition("/")[2].startswith(folders)]:
         del objects[path]
 
 
-def _tear(stage: Stage, prefix: str) -> None:
+def _tear(stage: EpisodeContext, prefix: str) -> None:
     objects = stage.world.stores.bucket.objects
     objects |= {path: body[:-1] for path, body in objects.items() if path.partition("/")[2].startswith(prefix)}
 
 
-async def _send(stage: Stage, space: str, channel: str, key: str = KEY, **arguments: object) -> None:
+async def _send(stage: EpisodeContext, space: str, channel: str, key: str = KEY, **arguments: object) -> None:
     await stage.traffic.insist(Operation(0, Kind.SEND, space, key, CLIENT, channel, msgspec.json.encode(arguments)))
 
 
-async def hang_picture(stage: Stage, key: str = KEY, name: str = "picture", content: bytes = PICTURE) -> None:
+async def hang_picture(stage: EpisodeContext, key: str = KEY, name: str = "picture", content: bytes = PICTURE) -> None:
     """Upload a large file, and make a document reference it."""
     upload = f"{stage.traffic.next_number():032x}"
     for offset in (-1, 0, PART_BYTES, len(content)):

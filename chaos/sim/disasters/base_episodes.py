@@ -20,7 +20,7 @@ from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.keys import document_of
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
     from cluster.node.core.archiving.bases import Base
 
 N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
@@ -32,7 +32,7 @@ DEPLOYMENTS = 24
 """Enough for the system shard to truncate the deployment before them."""
 
 
-async def rewind_during_base(stage: Stage) -> None:
+async def rewind_during_base(stage: EpisodeContext) -> None:
     """While a leader saves the checkpoints for a base, it parks a document whose code it cannot load again.
 
     It discards its cache and replays its log, but remains the leader. Then all nodes are destroyed.
@@ -73,7 +73,7 @@ async def rewind_during_base(stage: Stage) -> None:
     stage.destroy_all()
 
 
-async def parked_during_base(stage: Stage) -> None:
+async def parked_during_base(stage: EpisodeContext) -> None:
     """A document is parked after a base has begun, and stays parked. Another shard on the same node then needs a base."""
     world = stage.world
     await stage.elect(FIRST, N1)
@@ -103,7 +103,7 @@ async def parked_during_base(stage: Stage) -> None:
     await stage.write()
 
 
-async def purge_during_base(stage: Stage) -> None:
+async def purge_during_base(stage: EpisodeContext) -> None:
     """A space is deleted while an idle shard writes a base. A restore targets a time before the deletion."""
     world, traffic = stage.world, stage.traffic
     await stage.elect(FIRST, N1)
@@ -141,7 +141,7 @@ async def purge_during_base(stage: Stage) -> None:
             raise Violation("losses", "a restore silently omits a document that was purged after its target time")
 
 
-async def old_code_deleted(stage: Stage) -> None:
+async def old_code_deleted(stage: EpisodeContext) -> None:
     """An idle document has code that its space no longer lists. The nodes restart, and the archive loses all code."""
     world = stage.world
     await stage.traffic.deploy_space(SPACE, _version(0))

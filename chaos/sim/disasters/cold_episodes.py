@@ -26,7 +26,7 @@ from cluster.shard.proposals.links import Links
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
     from chaos.sim.node import SimulatedNode
     from cluster.node.archive.object_store import ObjectStore
     from cluster.node.core.node_core import NodeCore
@@ -62,7 +62,7 @@ class Shop(Document):
 """
 
 
-async def link_behind_offload(stage: Stage) -> None:
+async def link_behind_offload(stage: EpisodeContext) -> None:
     """A link update is ready when its document is offloaded. The document is used again, and then all nodes are destroyed.
 
     The restored cluster ignores the offload, so it would run an update that the stub rejected.
@@ -106,7 +106,7 @@ async def link_behind_offload(stage: Stage) -> None:
         raise Violation("states", f"a document had paid {before}, but has paid {after} after a restore")
 
 
-async def heal_of_cold_document(stage: Stage) -> None:
+async def heal_of_cold_document(stage: EpisodeContext) -> None:
     """A replica is outvoted after its document was offloaded. All nodes are destroyed before the document is healed.
 
     In between, a new leader that has no report acknowledges a command for the old epoch. A restored cluster would reject that
@@ -141,7 +141,7 @@ async def heal_of_cold_document(stage: Stage) -> None:
         raise Violation("losses", f"a restore has lost a command that {divergence.SPACE}/{KEY} acknowledged before its heal")
 
 
-async def pack_under_mount_point(stage: Stage) -> None:
+async def pack_under_mount_point(stage: EpisodeContext) -> None:
     """The archive is unmounted while packs are written and read back, and is mounted at every periodic check of its id."""
     world = stage.world
     bare = SimulatedStore(Bucket(world)).of(world.machines.cluster.hex())
@@ -167,14 +167,14 @@ async def pack_under_mount_point(stage: Stage) -> None:
                 raise Violation("losses", f"{node.name} has replaced a document by a stub, but the archive lacks {min(hidden)}")
 
 
-async def _idle_until(stage: Stage, done: Callable[[], bool]) -> None:
+async def _idle_until(stage: EpisodeContext, done: Callable[[], bool]) -> None:
     """Let all documents but one become cold, until `done` returns true."""
     while not done():
         await stage.write(KEYS[:1])  # a document is cold once a later base is old enough
         await stage.housekeep()
 
 
-async def _restore(stage: Stage) -> None:
+async def _restore(stage: EpisodeContext) -> None:
     """Archive all entries, destroy the cluster, and wait until the operator has restored it."""
     await stage.ship()
     stage.destroy_all()

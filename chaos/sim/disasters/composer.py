@@ -14,11 +14,11 @@ from chaos.checkers.violation import Violation
 from chaos.sim import uploading
 from chaos.sim.disasters.archive_episodes import hang_picture
 from chaos.sim.disasters.custody import RetiredCopies
-from chaos.sim.disasters.episode_context import RETRY_S, Stage
-from chaos.sim.disasters.injector import Strikes, until
+from chaos.sim.disasters.episode_context import RETRY_S, EpisodeContext
+from chaos.sim.disasters.injector import DisasterInjector, until
 from chaos.sim.disasters.operator import DisasterOperator, Interrupted
 from chaos.sim.disasters.plan import Action, Step
-from chaos.sim.disasters.stops import Stops
+from chaos.sim.disasters.stops import ReplicaStopper
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from chaos.sim.world import SPACES
 from cluster.errors import ClusterError, NodeAlive
@@ -41,13 +41,13 @@ _HASHES = sorted(key_hash(SPACE, key) for key in KEYS)
 class Composer:
     """The interpreter of steps. It chooses each step's shard or node from the cluster's current state."""
 
-    def __init__(self, stage: Stage, operator: DisasterOperator, strikes: Strikes) -> None:
+    def __init__(self, stage: EpisodeContext, operator: DisasterOperator, strikes: DisasterInjector) -> None:
         self._stage = stage
         self._world = stage.world
         self._machines = stage.world.machines
         self._operator = operator
         self._strikes = strikes
-        self._stops = stops = Stops(stage)
+        self._stops = stops = ReplicaStopper(stage)
         self._lost: list[NodeId] = []
         """The destroyed nodes that no recovery has removed yet."""
         self._stalled: set[NodeId] = set()

@@ -25,14 +25,14 @@ from cluster.shard.storage.engine import Family
 from cluster.tools.admin.recovery import Recovery, RecoveryInterrupted
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
     from cluster.node.core.node_core import NodeCore
 
 N1, N2, N3, N4, N5, N6, N7 = (NodeId(f"n{number}") for number in range(1, 8))
 FIRST = ShardId(1)
 
 
-async def reserve_of_live_parent(stage: Stage) -> None:
+async def reserve_of_live_parent(stage: EpisodeContext) -> None:
     """The child is lost after the parent has regained its quorum. N1 has a reserve of the parent from before the split."""
     child = await _miss_split(stage)
     await stage.move(child, N2, N6)
@@ -41,7 +41,7 @@ async def reserve_of_live_parent(stage: Stage) -> None:
     await _lose_child(stage, (N3, N4, N5), N6)
 
 
-async def reserve_ahead_of_archive(stage: Stage) -> None:
+async def reserve_ahead_of_archive(stage: EpisodeContext) -> None:
     """Like `reserve_of_live_parent`, but the archive also has the child's range, in an older state than the reserve."""
     await stage.write()
     await stage.complete_archive()
@@ -51,18 +51,18 @@ async def reserve_ahead_of_archive(stage: Stage) -> None:
     stage.resume_uploads(*stage.world.names)
 
 
-async def reserve_set_aside(stage: Stage) -> None:
+async def reserve_set_aside(stage: EpisodeContext) -> None:
     """The child is lost after N1 has moved its reserve aside and rebuilt its replica of the parent."""
     await _lose_child_of_two_voters(stage, rebuilds=True)
 
 
-async def reserve_not_invited(stage: Stage) -> None:
+async def reserve_not_invited(stage: EpisodeContext) -> None:
     """Like `reserve_set_aside`, but N1 has not been invited to rejoin the parent, so its reserve has not been moved."""
     await _lose_child_of_two_voters(stage, rebuilds=False)
     stage.restart(N1)
 
 
-async def ceded_range_lost(stage: Stage) -> None:
+async def ceded_range_lost(stage: EpisodeContext) -> None:
     """The parent is recovered from N1, which gives up the child's range. No client writes afterwards, so the parent is idle."""
     child = await _miss_split(stage)
     await stage.move(child, N1, N4)
@@ -73,7 +73,7 @@ async def ceded_range_lost(stage: Stage) -> None:
     await stage.try_recovery(N2, N3, N4)
 
 
-async def ceded_range_ahead_of_archive(stage: Stage) -> None:
+async def ceded_range_ahead_of_archive(stage: EpisodeContext) -> None:
     """Like `ceded_range_lost`, but the archive ends before the split. The map changes while N1 is reopening the child."""
     await stage.write()
     await stage.complete_archive()
@@ -84,7 +84,7 @@ async def ceded_range_ahead_of_archive(stage: Stage) -> None:
     await stage.write()  # before new nodes join, because any change of the metadata would correct the map
 
 
-async def source_without_history(stage: Stage) -> None:
+async def source_without_history(stage: EpisodeContext) -> None:
     """The newest survivor, N4, has a snapshot but no command history yet. N1 has the history, and is one entry behind."""
     world = stage.world
     await stage.elect(FIRST, N2)
@@ -106,7 +106,7 @@ async def source_without_history(stage: Stage) -> None:
     stage.restart(N4)
 
 
-async def reserve_with_unreadable_history(stage: Stage) -> None:
+async def reserve_with_unreadable_history(stage: EpisodeContext) -> None:
     """A block of a reserve's history is unreadable when N1 sets the reserve aside. Then the recovery's source is destroyed."""
     node = stage.world.nodes[N1]
     await stage.elect(FIRST, N3)
@@ -125,17 +125,17 @@ async def reserve_with_unreadable_history(stage: Stage) -> None:
     stage.destroy(N2)
 
 
-async def source_lost_beside_corrupt(stage: Stage) -> None:
+async def source_lost_beside_corrupt(stage: EpisodeContext) -> None:
     """One of two survivors has a corrupt document. The other is the recovery's source, and is then destroyed."""
     await _lose_source_beside(stage, diverged=False)
 
 
-async def source_lost_beside_diverged(stage: Stage) -> None:
+async def source_lost_beside_diverged(stage: EpisodeContext) -> None:
     """Like `source_lost_beside_corrupt`, but the document has diverged."""
     await _lose_source_beside(stage, diverged=True)
 
 
-async def source_lost_beside_learner(stage: Stage) -> None:
+async def source_lost_beside_learner(stage: EpisodeContext) -> None:
     """N4 has all commands, but not yet the configuration that adds it. A recovery removes it, and then loses its source."""
     world, node = stage.world, stage.world.nodes[N4]
     await stage.elect(FIRST, N2)
@@ -158,7 +158,7 @@ async def source_lost_beside_learner(stage: Stage) -> None:
     stage.restart(N4)
 
 
-async def _lose_only_voter(stage: Stage) -> None:
+async def _lose_only_voter(stage: EpisodeContext) -> None:
     """Make N3 the only voter of the first shard, and destroy it."""
     await stage.elect(FIRST, N3)
     await stage.demote_followers(FIRST)
@@ -168,7 +168,7 @@ async def _lose_only_voter(stage: Stage) -> None:
     stage.destroy(N3)
 
 
-async def second_voter_without_history(stage: Stage) -> None:
+async def second_voter_without_history(stage: EpisodeContext) -> None:
     """N1 has a reserve, and its new replica votes before it has the command history. Then the source is destroyed."""
     node = stage.world.nodes[N1]
     await _lose_only_voter(stage)
@@ -184,7 +184,7 @@ async def second_voter_without_history(stage: Stage) -> None:
     stage.restart(N1)
 
 
-async def child_without_history(stage: Stage) -> None:
+async def child_without_history(stage: EpisodeContext) -> None:
     """A child's only survivor, N4, has no command history yet. N1 has it, in a replica of the parent from before the split."""
     child = await _miss_split(stage)
     stage.ignore_history(N4)
@@ -194,7 +194,7 @@ async def child_without_history(stage: Stage) -> None:
     stage.restart(N1, N4)
 
 
-async def cession_behind_halt(stage: Stage) -> None:
+async def cession_behind_halt(stage: EpisodeContext) -> None:
     """A recovered parent halts before it cedes a range, and loses its log. Only the archive has the child's commands."""
     await stage.elect(FIRST, N3)
     await stage.complete_archive()
@@ -221,7 +221,7 @@ async def cession_behind_halt(stage: Stage) -> None:
     stage.resume_uploads(N1)
 
 
-async def source_damaged_beside_reserve(stage: Stage) -> None:
+async def source_damaged_beside_reserve(stage: EpisodeContext) -> None:
     """The confirmed plan continues from N1's replica, which then finds a corrupt document. N1 also has an older reserve."""
     lost = N2, N3, N4
     await _lose_source_beside_two_copies(stage)
@@ -242,7 +242,7 @@ async def source_damaged_beside_reserve(stage: Stage) -> None:
     stage.restart(N1)
 
 
-async def reserve_on_blank_node(stage: Stage) -> None:
+async def reserve_on_blank_node(stage: EpisodeContext) -> None:
     """N1 lost its store long ago. It has a reserve, and is slow to create its new replica. Then the source is destroyed."""
     node = stage.world.nodes[N1]
     node_metadata.start_over(node.disk, node.core.liveness.store_id)  # the mark outlasts the rebuild of all replicas
@@ -260,13 +260,13 @@ async def reserve_on_blank_node(stage: Stage) -> None:
     stage.destroy(N2)
 
 
-async def base_after_confirmation(stage: Stage) -> None:
+async def base_after_confirmation(stage: EpisodeContext) -> None:
     """The confirmed plan continues from N1, which then finds a corrupt document. The archive has the same entries."""
     await _corrupt_confirmed_source(stage)
     await stage.try_recovery(N2, N3)
 
 
-async def base_after_interruption(stage: Stage) -> None:
+async def base_after_interruption(stage: EpisodeContext) -> None:
     """Like `base_after_confirmation`, and a script repeats the command that has stopped."""
     confirmed = await _corrupt_confirmed_source(stage)
     plan = await stage.dry_run(N2, N3, only=frozenset(), archive=True)
@@ -278,7 +278,7 @@ async def base_after_interruption(stage: Stage) -> None:
     await stage.try_recovery(N2, N3)
 
 
-async def _corrupt_confirmed_source(stage: Stage) -> RecoveryPlan:
+async def _corrupt_confirmed_source(stage: EpisodeContext) -> RecoveryPlan:
     """Run a recovery whose source finds a corrupt document after the plan is confirmed. Return that plan."""
     world = stage.world
     await stage.write()
@@ -298,17 +298,17 @@ async def _corrupt_confirmed_source(stage: Stage) -> RecoveryPlan:
     return plan
 
 
-async def corrupt_reserve_after_fork(stage: Stage) -> None:
+async def corrupt_reserve_after_fork(stage: EpisodeContext) -> None:
     """A shard that was recovered before leaves two reserves. N1 has the newer one, in which one checkpoint is unreadable."""
     await _damage_newer_reserve(stage, hides_line=False)
 
 
-async def reserve_of_unknown_line(stage: Stage) -> None:
+async def reserve_of_unknown_line(stage: EpisodeContext) -> None:
     """Like `corrupt_reserve_after_fork`, but the log's metadata is unreadable too, so nothing shows the reserve's timeline."""
     await _damage_newer_reserve(stage, hides_line=True)
 
 
-async def _damage_newer_reserve(stage: Stage, *, hides_line: bool) -> None:
+async def _damage_newer_reserve(stage: EpisodeContext, *, hides_line: bool) -> None:
     world, node = stage.world, stage.world.nodes[N1]
     await stage.elect(FIRST, N3)
     await stage.demote_followers(FIRST)
@@ -336,7 +336,7 @@ async def _damage_newer_reserve(stage: Stage, *, hides_line: bool) -> None:
     await _expect_forfeit(stage, FIRST, (N2, N3, N5), "the newest commands")
 
 
-async def later_line_hidden(stage: Stage) -> None:
+async def later_line_hidden(stage: EpisodeContext) -> None:
     """Corruption hides the timeline of a recovered shard's only copy. The archive has a longer log of the previous timeline."""
     node = stage.world.nodes[N1]
     await stage.elect(FIRST, N2)
@@ -361,7 +361,7 @@ async def later_line_hidden(stage: Stage) -> None:
     stage.resume_uploads(N1)
 
 
-def _corrupt_copy(stage: Stage, prefix: bytes, *, hides_line: bool) -> None:
+def _corrupt_copy(stage: EpisodeContext, prefix: bytes, *, hides_line: bool) -> None:
     """Corrupt a checkpoint with this key prefix on N1, and optionally the metadata of the first shard's log."""
     world, node = stage.world, stage.world.nodes[N1]
     record = keys.record(prefix, DocumentId(SPACE, KEYS[0]))
@@ -372,7 +372,7 @@ def _corrupt_copy(stage: Stage, prefix: bytes, *, hides_line: bool) -> None:
         node.disk.flip_bit(Family.META, world.streams.named("disasters/damage"), needed)
 
 
-async def split_over_corrupt_reserve(stage: Stage) -> None:
+async def split_over_corrupt_reserve(stage: EpisodeContext) -> None:
     """N1 repeats a split from its reserve of the parent, while it also has a corrupt reserve of the child."""
     node = stage.world.nodes[N1]
     await stage.elect(SYSTEM_SHARD, N2)
@@ -397,7 +397,7 @@ async def split_over_corrupt_reserve(stage: Stage) -> None:
     stage.restart(N1)
 
 
-async def split_over_lost_child(stage: Stage) -> None:
+async def split_over_lost_child(stage: EpisodeContext) -> None:
     """N1's halted parent resumes and applies a split, after the child was recovered there and has lost its log."""
     child, number = await _recover_child_before_split(stage)
     stage.expect_no_loss(stage.keys_in(child))
@@ -405,7 +405,7 @@ async def split_over_lost_child(stage: Stage) -> None:
     await _split_beside_lost_log(stage, child, number)
 
 
-async def split_over_corrupt_child(stage: Stage) -> None:
+async def split_over_corrupt_child(stage: EpisodeContext) -> None:
     """Like `split_over_lost_child`, but the child also has a corrupt document, so no recovery can continue from it."""
     child, number = await _recover_child_before_split(stage)
     stage.world.nodes[N1].ask(lambda core, _: core.replicas[child].found_unreadable("asked for by the simulation", core._turn))
@@ -414,7 +414,7 @@ async def split_over_corrupt_child(stage: Stage) -> None:
     await _expect_forfeit(stage, child, (N2, N3), "the newest commands")
 
 
-async def _split_beside_lost_log(stage: Stage, child: ShardId, number: int) -> None:
+async def _split_beside_lost_log(stage: EpisodeContext, child: ShardId, number: int) -> None:
     """Restart N1 so that the child loses its log and the parent resumes. Fail unless the child's copy outlasts the split."""
     node = stage.world.nodes[N1]
     replica = node.core.replicas[child].replica
@@ -427,7 +427,7 @@ async def _split_beside_lost_log(stage: Stage, child: ShardId, number: int) -> N
     await stage.housekeep()
 
 
-async def _recover_child_before_split(stage: Stage) -> tuple[ShardId, int]:
+async def _recover_child_before_split(stage: EpisodeContext) -> tuple[ShardId, int]:
     """Recover a child on N1, whose parent has halted before the split entry, and write commands that only N1 has.
 
     Return the child and the halting command's number.
@@ -461,7 +461,7 @@ async def _recover_child_before_split(stage: Stage) -> tuple[ShardId, int]:
     return child, number
 
 
-async def _lose_source_beside_two_copies(stage: Stage) -> None:
+async def _lose_source_beside_two_copies(stage: EpisodeContext) -> None:
     """Destroy the source of a recovery while N1 has both its reserve and a new replica."""
     await stage.elect(FIRST, N3)
     await stage.demote_followers(FIRST)
@@ -479,7 +479,7 @@ async def _lose_source_beside_two_copies(stage: Stage) -> None:
     stage.destroy(N2)
 
 
-def _find_fault(stage: Stage, *, diverged: bool) -> None:
+def _find_fault(stage: EpisodeContext, *, diverged: bool) -> None:
     node, document = stage.world.nodes[N1], DocumentId(SPACE, KEYS[0])
 
     def find(core: NodeCore, now_ms: float) -> None:
@@ -493,7 +493,7 @@ def _find_fault(stage: Stage, *, diverged: bool) -> None:
     node.ask(find)
 
 
-async def _lose_source_beside(stage: Stage, *, diverged: bool) -> None:
+async def _lose_source_beside(stage: EpisodeContext, *, diverged: bool) -> None:
     node = stage.world.nodes[N1]
     await stage.elect(FIRST, N3)
     await stage.demote_followers(FIRST)
@@ -513,14 +513,16 @@ async def _lose_source_beside(stage: Stage, *, diverged: bool) -> None:
         raise Violation("losses", f"the copy of shard {FIRST} on {N1} was erased or trusted, although one document is wrong")
 
 
-async def _expect_forfeit(stage: Stage, shard: ShardId, lost: tuple[NodeId, ...], what: str, *, archive: bool = False) -> None:
+async def _expect_forfeit(
+    stage: EpisodeContext, shard: ShardId, lost: tuple[NodeId, ...], what: str, *, archive: bool = False
+) -> None:
     """Fail unless the recovery of a shard needs `--give-up` for a copy on N1."""
     plan = await stage.dry_run(*lost, only=frozenset(), archive=archive)
     if not any(each.shard == shard and N1 in each.forfeited for each in plan.shards):
         raise Violation("losses", f"the plan does not say that {N1} erases {what} of shard {shard}")
 
 
-async def _lose_halted_log(stage: Stage, number: int, shard: ShardId = FIRST) -> None:
+async def _lose_halted_log(stage: EpisodeContext, number: int, shard: ShardId = FIRST) -> None:
     """Restart N1 with an unreadable Raft vote in a shard, and without the cause of its halt at the command with this number."""
     world, node = stage.world, stage.world.nodes[N1]
     node.kill(1.0)
@@ -530,7 +532,7 @@ async def _lose_halted_log(stage: Stage, number: int, shard: ShardId = FIRST) ->
     await until(lambda: node.up)
 
 
-async def _miss_split(stage: Stage) -> ShardId:
+async def _miss_split(stage: EpisodeContext) -> ShardId:
     """Replicate all commands to N1, then partition it and split the shard. Return the child."""
     await stage.elect(FIRST, N3)
     await stage.write()
@@ -540,7 +542,7 @@ async def _miss_split(stage: Stage) -> ShardId:
     return await stage.split(FIRST, HASH_SPACE // 2)
 
 
-async def _lose_child_of_two_voters(stage: Stage, *, rebuilds: bool) -> None:
+async def _lose_child_of_two_voters(stage: EpisodeContext, *, rebuilds: bool) -> None:
     await stage.elect(SYSTEM_SHARD, N2)
     child = await _miss_split(stage)
     await stage.move(child, N2, N4)
@@ -551,7 +553,9 @@ async def _lose_child_of_two_voters(stage: Stage, *, rebuilds: bool) -> None:
     await _lose_child(stage, (N3,), N4, ignored=(child,) if rebuilds else (child, FIRST))
 
 
-async def _lose_child(stage: Stage, lost: tuple[NodeId, ...], source: NodeId, ignored: tuple[ShardId, ...] = ()) -> None:
+async def _lose_child(
+    stage: EpisodeContext, lost: tuple[NodeId, ...], source: NodeId, ignored: tuple[ShardId, ...] = ()
+) -> None:
     """Destroy the `lost` nodes and recover. Then destroy `source`, from which the child was recovered, and recover again.
 
     ignored: the shards whose invitations N1 drops.

@@ -21,7 +21,7 @@ from cluster.tools.rpc.calls import ask_one
 from cluster.tools.status.status import overview_data
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
 
 N1 = NodeId("n1")
 FIRST = ShardId(1)
@@ -33,37 +33,37 @@ COMMAND_MS = 20.0
 _BEHIND = ("halted", "replicas_lagging", "replicas_incomplete", "replicas_replaying")
 
 
-async def status_without_node(stage: Stage) -> None:
+async def status_without_node(stage: EpisodeContext) -> None:
     """One of three nodes is lost, so it cannot be removed before another has joined."""
     await _bad_day(stage, "abc", lost="c")
 
 
-async def status_without_majority(stage: Stage) -> None:
+async def status_without_majority(stage: EpisodeContext) -> None:
     """Two of three nodes are lost, and there is no archive."""
     await _bad_day(stage, "abc", lost="bc")
 
 
-async def status_with_newer_archive(stage: Stage) -> None:
+async def status_with_newer_archive(stage: EpisodeContext) -> None:
     """Two of three nodes are lost, and only the archive has their last commands."""
     await _bad_day(stage, "abc", lost="bc")
 
 
-async def status_with_full_disk(stage: Stage) -> None:
+async def status_with_full_disk(stage: EpisodeContext) -> None:
     """One of three disks is full."""
     await _bad_day(stage, "abc", full="c")
 
 
-async def status_of_one_host(stage: Stage) -> None:
+async def status_of_one_host(stage: EpisodeContext) -> None:
     """Three nodes share a machine, and nothing has failed."""
     await _bad_day(stage, "aaa")
 
 
-async def status_without_host(stage: Stage) -> None:
+async def status_without_host(stage: EpisodeContext) -> None:
     """One of three machines with two nodes each is lost."""
     await _bad_day(stage, "aabbcc", lost="c")
 
 
-async def status_of_drawn_faults(stage: Stage) -> None:
+async def status_of_drawn_faults(stage: EpisodeContext) -> None:
     """The seed spreads four nodes over machines, and decides which of those are lost or full."""
     source = stage.world.streams.named("diagnosis")
     layout = source.choice(("abcd", "aabc", "aabb", "aaab"))
@@ -73,7 +73,7 @@ async def status_of_drawn_faults(stage: Stage) -> None:
     await _bad_day(stage, layout, lost=lost, full=full)
 
 
-async def status_during_replay(stage: Stage) -> None:
+async def status_during_replay(stage: EpisodeContext) -> None:
     """A restored node takes seconds to replay its log."""
     world = stage.world
     await stage.complete_archive()
@@ -99,7 +99,7 @@ async def status_during_replay(stage: Stage) -> None:
     world.command_ms = 0.0
 
 
-async def corrupt_voter_beside_learners(stage: Stage) -> None:
+async def corrupt_voter_beside_learners(stage: EpisodeContext) -> None:
     """A shard's only voter is corrupt. Its learners have commands that the archive does not have."""
     await stage.elect(FIRST, N1)
     await stage.complete_archive()
@@ -116,7 +116,7 @@ async def corrupt_voter_beside_learners(stage: Stage) -> None:
         raise Violation(CHECKER, f"a learner can continue shard {FIRST}, but the first remedy is: {remedy}")
 
 
-async def _bad_day(stage: Stage, layout: str, lost: str = "", full: str = "") -> None:
+async def _bad_day(stage: EpisodeContext, layout: str, lost: str = "", full: str = "") -> None:
     """Lose and fill machines, check `moot status`, and follow its remedies. `layout` has a letter for each node's machine."""
     world = stage.world
     machines: dict[str, list[NodeId]] = {}
@@ -150,7 +150,7 @@ async def _bad_day(stage: Stage, layout: str, lost: str = "", full: str = "") ->
     await _admin(stage, "FreezePlacement", frozen=False)
 
 
-async def _write_before_loss(stage: Stage, gone: set[NodeId]) -> None:
+async def _write_before_loss(stage: EpisodeContext, gone: set[NodeId]) -> None:
     """Write commands that must survive. With an archive, N1 misses them if the other nodes can commit them."""
     is_archived = stage.world.scenario.archive is not None
     if is_archived:
@@ -162,7 +162,7 @@ async def _write_before_loss(stage: Stage, gone: set[NodeId]) -> None:
     await (stage.ship() if is_archived else stage.housekeep())
 
 
-async def _follow_first_remedy(stage: Stage, status: Status, machines: Mapping[str, Sequence[NodeId]]) -> bool:
+async def _follow_first_remedy(stage: EpisodeContext, status: Status, machines: Mapping[str, Sequence[NodeId]]) -> bool:
     """Apply the first remedy other than starting a destroyed node. Return whether to consult `moot status` again."""
     world = stage.world
     for remedy in [each["next"] for each in status["findings"] if each["severity"] == "error"]:
@@ -193,7 +193,7 @@ async def _follow_first_remedy(stage: Stage, status: Status, machines: Mapping[s
     return False
 
 
-async def _stopped_without(stage: Stage, keys: Mapping[ShardId, str], names: Sequence[NodeId]) -> set[ShardId]:
+async def _stopped_without(stage: EpisodeContext, keys: Mapping[ShardId, str], names: Sequence[NodeId]) -> set[ShardId]:
     """Return the shards that reject commands while these nodes are stopped."""
     nodes = [stage.world.nodes[name] for name in names]
     for node in nodes:
@@ -205,7 +205,7 @@ async def _stopped_without(stage: Stage, keys: Mapping[ShardId, str], names: Seq
     return stopped
 
 
-async def _stopped(stage: Stage, keys: Mapping[ShardId, str]) -> set[ShardId]:
+async def _stopped(stage: EpisodeContext, keys: Mapping[ShardId, str]) -> set[ShardId]:
     """Return the shards that reject commands. `keys` has a document of each data shard."""
 
     async def rejects(key: str) -> bool:
@@ -218,7 +218,7 @@ async def _stopped(stage: Stage, keys: Mapping[ShardId, str]) -> set[ShardId]:
     return {shard for shard, has_stopped in zip(keys, rejected, strict=True) if has_stopped}
 
 
-async def _steady_status(stage: Stage, gone: set[NodeId]) -> Status:
+async def _steady_status(stage: EpisodeContext, gone: set[NodeId]) -> Status:
     """Return the status once gossip agrees on who is down, and the elections and replays that can end have ended."""
 
     def is_steady(status: Status) -> bool:
@@ -231,13 +231,13 @@ async def _steady_status(stage: Stage, gone: set[NodeId]) -> Status:
     return await _status(stage, is_steady)
 
 
-async def _status(stage: Stage, holds: Callable[[Status], bool]) -> Status:
+async def _status(stage: EpisodeContext, holds: Callable[[Status], bool]) -> Status:
     while not ((status := await overview_data(stage.world.machines.places))["reachable"] and holds(status)):  # noqa: ASYNC110
         await asyncio.sleep(POLL_S)
     return status
 
 
-async def _admin(stage: Stage, method: str, **fields: Any) -> Any:
+async def _admin(stage: EpisodeContext, method: str, **fields: Any) -> Any:
     while True:
         for place in stage.world.machines.places:
             with suppress(ClusterError):

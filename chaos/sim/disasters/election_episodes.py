@@ -15,14 +15,14 @@ from cluster.shard.map.hashing import HASH_SPACE
 from cluster.tools.admin.recovery import Recovery
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
 
 N1, N2, N3, N4, N5, N6, N7 = (NodeId(f"n{number}") for number in range(1, 8))
 FIRST, SECOND = ShardId(1), ShardId(2)
 ELECTION_S = 3.0
 
 
-async def majority_behind_split(stage: Stage) -> None:
+async def majority_behind_split(stage: EpisodeContext) -> None:
     """Only the leader has applied a split when another node is declared lost. The followers apply it behind a partition."""
     followers = [stage.world.nodes[name].core for name in (N2, N3)]
     await stage.elect(SYSTEM_SHARD, N2)
@@ -40,13 +40,13 @@ async def majority_behind_split(stage: Stage) -> None:
     await stage.housekeep()
 
 
-async def empty_voter_elects(stage: Stage) -> None:
+async def empty_voter_elects(stage: EpisodeContext) -> None:
     """A child is recovered from a lost log. Behind a partition, its intact voter then invites one that never had a replica."""
     await _recover_beside_absent_voter(stage, uninvited=[N2])
     await _restart_and_write_without(stage, N1)
 
 
-async def empty_voter_interrupted(stage: Stage) -> None:
+async def empty_voter_interrupted(stage: EpisodeContext) -> None:
     """Like `empty_voter_elects`, but the recovery is interrupted as soon as all nodes have accepted its plan."""
     await _lose_log_beside_absent_voter(stage)
     await _accept_plan(stage, only=[SECOND])
@@ -54,7 +54,7 @@ async def empty_voter_interrupted(stage: Stage) -> None:
     await stage.housekeep()
 
 
-async def empty_voter_after_fence(stage: Stage) -> None:
+async def empty_voter_after_fence(stage: EpisodeContext) -> None:
     """Like `empty_voter_elects`, but a recovery of the parent fences another node before the partition."""
     await _recover_beside_absent_voter(stage, uninvited=[N2, N4])
     stage.destroy(N4)
@@ -63,7 +63,7 @@ async def empty_voter_after_fence(stage: Stage) -> None:
     await _restart_and_write_without(stage, N1)
 
 
-async def leader_of_empty_voters(stage: Stage) -> None:
+async def leader_of_empty_voters(stage: EpisodeContext) -> None:
     """A child is recovered from a follower. Behind a partition, its leader then fills two voters that never had a replica."""
     await stage.elect(FIRST, N1)
     await _split_without(stage, {N2: N6, N3: N7})
@@ -74,7 +74,7 @@ async def leader_of_empty_voters(stage: Stage) -> None:
     await _restart_and_write_without(stage, N4)
 
 
-async def majority_behind_moved_parent(stage: Stage) -> None:
+async def majority_behind_moved_parent(stage: EpisodeContext) -> None:
     """A parent has lost a new voter. After the recovery, two of its former voters apply a split behind a partition."""
     with _splits_stalled(stage, N2, N3):
         await _lose_moved_parent(stage)
@@ -83,7 +83,7 @@ async def majority_behind_moved_parent(stage: Stage) -> None:
     await _write_behind_partition(stage)
 
 
-async def moved_parent_interrupted(stage: Stage) -> None:
+async def moved_parent_interrupted(stage: EpisodeContext) -> None:
     """Like `majority_behind_moved_parent`, but the recovery is interrupted as soon as all nodes have accepted its plan."""
     with _splits_stalled(stage, N2, N3):
         await _lose_moved_parent(stage)
@@ -92,7 +92,7 @@ async def moved_parent_interrupted(stage: Stage) -> None:
     stage.restart(N2, N3)
 
 
-async def system_halted_with_quorum(stage: Stage) -> None:
+async def system_halted_with_quorum(stage: EpisodeContext) -> None:
     """A data shard loses its quorum while all replicas of shard 0 are halted, so that no recovery can be recorded."""
     await stage.move(FIRST, N3, N4)
     await stage.write()
@@ -109,14 +109,14 @@ async def system_halted_with_quorum(stage: Stage) -> None:
 
 
 @contextmanager
-def _splits_stalled(stage: Stage, *names: NodeId) -> Iterator[None]:
+def _splits_stalled(stage: EpisodeContext, *names: NodeId) -> Iterator[None]:
     with ExitStack() as stalled:
         for name in names:
             stalled.enter_context(patch.object(stage.world.nodes[name].core._splits, "_copy"))
         yield
 
 
-async def _split_without(stage: Stage, moves: Mapping[NodeId, NodeId]) -> None:
+async def _split_without(stage: EpisodeContext, moves: Mapping[NodeId, NodeId]) -> None:
     """Split the parent, and move it off these nodes before they apply the split. They join the child only after a restart."""
     await stage.write()
     for name in moves:
@@ -130,7 +130,7 @@ async def _split_without(stage: Stage, moves: Mapping[NodeId, NodeId]) -> None:
     await stage.write()
 
 
-async def _lose_log_beside_absent_voter(stage: Stage) -> None:
+async def _lose_log_beside_absent_voter(stage: EpisodeContext) -> None:
     """Leave the child with a lost log on N1, a shorter log on N2, and no replica on N3, which has left the parent."""
     await stage.elect(SYSTEM_SHARD, N2)
     await stage.elect(FIRST, N1)
@@ -144,7 +144,7 @@ async def _lose_log_beside_absent_voter(stage: Stage) -> None:
     await stage.housekeep()
 
 
-async def _recover_beside_absent_voter(stage: Stage, *, uninvited: Iterable[NodeId]) -> None:
+async def _recover_beside_absent_voter(stage: EpisodeContext, *, uninvited: Iterable[NodeId]) -> None:
     """Recover the child from its lost log on N1, while N2 keeps running its old replica."""
     await _lose_log_beside_absent_voter(stage)
     stage.ignore_removals(N2)
@@ -153,7 +153,7 @@ async def _recover_beside_absent_voter(stage: Stage, *, uninvited: Iterable[Node
     await stage.try_recovery(only=[SECOND])
 
 
-async def _lose_moved_parent(stage: Stage) -> None:
+async def _lose_moved_parent(stage: EpisodeContext) -> None:
     """Split the parent on N1, replace its voters on N2 and N3 with one on N4, and destroy N4."""
     await stage.elect(SYSTEM_SHARD, N2)
     await stage.elect(FIRST, N1)
@@ -167,19 +167,19 @@ async def _lose_moved_parent(stage: Stage) -> None:
     stage.destroy(N4)
 
 
-async def _accept_plan(stage: Stage, *lost: NodeId, only: Iterable[ShardId] = ()) -> None:
+async def _accept_plan(stage: EpisodeContext, *lost: NodeId, only: Iterable[ShardId] = ()) -> None:
     with patch.object(Recovery, "_run_round", side_effect=asyncio.CancelledError):
         await until(stage.world.loop.begin(stage.try_recovery(*lost, only=only)).done)
 
 
-async def _restart_and_write_without(stage: Stage, source: NodeId) -> None:
+async def _restart_and_write_without(stage: EpisodeContext, source: NodeId) -> None:
     """Partition the recovery's source, restart N2 and N3 so that they accept invitations again, and write to the child."""
     stage.partition(source)
     stage.restart(N2, N3)
     await _write_behind_partition(stage)
 
 
-async def _write_behind_partition(stage: Stage) -> None:
+async def _write_behind_partition(stage: EpisodeContext) -> None:
     """Give the child's replicas on N2 and N3 time to form a quorum and to acknowledge commands, and then heal the partition."""
     nodes = [stage.world.nodes[name] for name in (N2, N3)]
     await until(lambda: all(node.up and SECOND in node.core.replicas for node in nodes))

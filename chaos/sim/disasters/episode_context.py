@@ -34,7 +34,7 @@ from cluster.shard.messages.ready import HistoryChunk, InviteItem, RaftItem, Rem
 from cluster.shard.recovery.plan import RecoveryPlan
 from cluster.shard.replica import ShardReplica
 from cluster.tools.admin.recovery import Recovery, RecoveryInterrupted
-from cluster.tools.rpc.calls import Place
+from cluster.tools.rpc.calls import NodeRoute
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.world import DisasterWorld
@@ -47,7 +47,7 @@ RETRY_S = 0.4
 HOUSEKEEPING_S = 1.1
 
 
-class Stage:
+class EpisodeContext:
     """The actions that an episode's script can perform on the simulated cluster.
 
     Each action returns once it has taken effect. The simulated operator is idle unless an action invokes it.
@@ -361,7 +361,7 @@ class Stage:
         return [node.core.replicas[shard] for node in nodes if shard in node.core.replicas]
 
     @property
-    def _place(self) -> Place:
+    def _place(self) -> NodeRoute:
         machines = self.world.machines
         places = zip(machines.existing, machines.places, strict=True)
         return next(place for node, place in places if node.name not in self.traffic.avoided)

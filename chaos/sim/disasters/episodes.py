@@ -52,9 +52,9 @@ from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.storage.engine import Batch, Family
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
 
-Script = Callable[["Stage"], Coroutine[Any, Any, None]]
+Script = Callable[["EpisodeContext"], Coroutine[Any, Any, None]]
 N1, N2, N3, N4, N5 = (NodeId(f"n{number}") for number in range(1, 6))
 FIRST, SECOND = ShardId(1), ShardId(2)
 """The first shard initially has replicas on n1, n2 and n3."""
@@ -122,7 +122,7 @@ def _episode(
 
 
 @_episode()
-async def one_replica_halts(stage: Stage) -> None:
+async def one_replica_halts(stage: EpisodeContext) -> None:
     """A follower halts at a command. The other replicas commit and acknowledge that command and later ones."""
     await stage.elect(FIRST, N1)
     await stage.halt(FIRST, [N3])
@@ -130,7 +130,7 @@ async def one_replica_halts(stage: Stage) -> None:
 
 
 @_episode()
-async def applied_on_lost_node(stage: Stage) -> None:
+async def applied_on_lost_node(stage: EpisodeContext) -> None:
     """Both followers halt at a command. The leader acknowledges the command and is then destroyed."""
     await stage.elect(FIRST, N1)
     await stage.halt(FIRST, [N2, N3])
@@ -138,14 +138,14 @@ async def applied_on_lost_node(stage: Stage) -> None:
 
 
 @_episode()
-async def all_replicas_halt(stage: Stage) -> None:
+async def all_replicas_halt(stage: EpisodeContext) -> None:
     """A command halts every replica, even after a restart."""
     await stage.halt(FIRST)
     stage.restart(N1, N2, N3)
 
 
 @_episode()
-async def halt_within_entry(stage: Stage) -> None:
+async def halt_within_entry(stage: EpisodeContext) -> None:
     """All replicas halt at the second command of an entry. They restart after the cause is removed."""
     await stage.write(times=2)  # the second command is not checkpointed yet
     stage.remove_cause(await stage.halt(FIRST))
@@ -153,7 +153,7 @@ async def halt_within_entry(stage: Stage) -> None:
 
 
 @_episode()
-async def exception_within_entry(stage: Stage) -> None:
+async def exception_within_entry(stage: EpisodeContext) -> None:
     """Moot's own code raises on the leader at the second command of an entry.
 
     The followers continue, and the leader restarts.
@@ -180,7 +180,7 @@ _episode(nodes=4, archive=PROMPT, quiet=True, extra_ms=10_000.0)(upgrade_episode
 
 
 @_episode()
-async def runaway(stage: Stage) -> None:
+async def runaway(stage: EpisodeContext) -> None:
     """No replica finishes a command. The leader aborts the command without help from the operator."""
     await stage.elect(FIRST, N1)
     await stage.write(times=2)
@@ -190,7 +190,7 @@ async def runaway(stage: Stage) -> None:
 
 
 @_episode()
-async def runaway_without_leader(stage: Stage) -> None:
+async def runaway_without_leader(stage: EpisodeContext) -> None:
     """The leader crashes before it can abort a command.
 
     Other documents continue, and the log grows, until that node returns.
@@ -207,7 +207,7 @@ async def runaway_without_leader(stage: Stage) -> None:
 
 
 @_episode()
-async def finished_on_lost_leader(stage: Stage) -> None:
+async def finished_on_lost_leader(stage: EpisodeContext) -> None:
     """Only the leader finishes a command. It acknowledges the command and is then destroyed."""
     await stage.elect(FIRST, N1)
     stage.ignore_inquiries(N1)
@@ -217,7 +217,7 @@ async def finished_on_lost_leader(stage: Stage) -> None:
 
 
 @_episode()
-async def finished_on_silent_follower(stage: Stage) -> None:
+async def finished_on_silent_follower(stage: EpisodeContext) -> None:
     """Only one follower finishes a command, and the leader aborts the command without a response from that follower."""
     await stage.elect(FIRST, N1)
     stage.ignore_inquiries(N3)
@@ -229,7 +229,7 @@ async def finished_on_silent_follower(stage: Stage) -> None:
 
 
 @_episode()
-async def silent_voter(stage: Stage) -> None:
+async def silent_voter(stage: EpisodeContext) -> None:
     """One voter is destroyed, and another has stopped voting."""
     await stage.write()
     stage.destroy(N3)
@@ -239,7 +239,7 @@ async def silent_voter(stage: Stage) -> None:
 
 
 @_episode(nodes=5)
-async def missed_split(stage: Stage) -> None:
+async def missed_split(stage: EpisodeContext) -> None:
     """The only survivor of a shard has missed a split, and the new shard keeps its majority on other nodes."""
     await stage.write()
     stage.partition(N1)
@@ -251,7 +251,7 @@ async def missed_split(stage: Stage) -> None:
 
 
 @_episode()
-async def lost_split(stage: Stage) -> None:
+async def lost_split(stage: EpisodeContext) -> None:
     """A recovery loses a split, including the ID of the child shard. Then the parent is split at a different hash."""
     stage.partition(N1)
     await stage.split(FIRST, HASH_SPACE // 2)
@@ -261,7 +261,7 @@ async def lost_split(stage: Stage) -> None:
 
 
 @_episode(nodes=4, quiet=True, replication_factor=4, extra_ms=15_000.0)
-async def shard_id_after_recoveries(stage: Stage) -> None:
+async def shard_id_after_recoveries(stage: EpisodeContext) -> None:
     """A split follows each of three recoveries. No source has the earlier records, but the second has the first child."""
     for shard in (SYSTEM_SHARD, FIRST):
         await stage.elect(shard, N4)
@@ -288,7 +288,7 @@ async def shard_id_after_recoveries(stage: Stage) -> None:
 
 
 @_episode(archive=PROMPT)
-async def lost_code(stage: Stage) -> None:
+async def lost_code(stage: EpisodeContext) -> None:
     """The archive has commands and their code, but not the entry that deployed the code. The survivor has none of these."""
     await stage.elect(SYSTEM_SHARD, N2)
     await stage.elect(FIRST, N3)
@@ -304,7 +304,7 @@ async def lost_code(stage: Stage) -> None:
 
 
 @_episode(archive=PROMPT)
-async def archive_lost_with_code(stage: Stage) -> None:
+async def archive_lost_with_code(stage: EpisodeContext) -> None:
     """Like `lost_code`, but the archive is also lost as soon as the recovery has finished."""
     await lost_code(stage)
     await stage.recover()
@@ -313,7 +313,7 @@ async def archive_lost_with_code(stage: Stage) -> None:
 
 
 @_episode(archive=PROMPT, uses_archive=False, quiet=True)
-async def survivor_without_code(stage: Stage) -> None:
+async def survivor_without_code(stage: EpisodeContext) -> None:
     """The only survivor's copy of the code is damaged after a recovery without `--archive`."""
     await stage.write()
     await stage.complete_archive()
@@ -329,7 +329,7 @@ async def survivor_without_code(stage: Stage) -> None:
 
 
 @_episode(quiet=True)
-async def vanished_code(stage: Stage) -> None:
+async def vanished_code(stage: EpisodeContext) -> None:
     """There is no archive, and the only survivor has neither the code of its documents nor the space's newer code."""
     await stage.elect(SYSTEM_SHARD, N1)
     await stage.elect(FIRST, N1)
@@ -351,7 +351,7 @@ async def vanished_code(stage: Stage) -> None:
 
 
 @_episode(nodes=4, archive=PROMPT)
-async def replaced_before_split(stage: Stage) -> None:
+async def replaced_before_split(stage: EpisodeContext) -> None:
     """The only surviving replica was removed from its shard before a split, so only the archive has both halves."""
     await stage.write()
     stage.partition(N1)
@@ -364,7 +364,7 @@ async def replaced_before_split(stage: Stage) -> None:
 
 
 @_episode(nodes=5)
-async def unreported_moves(stage: Stage) -> None:
+async def unreported_moves(stage: EpisodeContext) -> None:
     """A majority of a shard's replicas moves to other nodes, which are destroyed before the shard map reflects the moves."""
     await stage.elect(FIRST, N3)
     await stage.write()
@@ -375,7 +375,7 @@ async def unreported_moves(stage: Stage) -> None:
 
 
 @_episode(archive=PROMPT)
-async def split_behind_the_map(stage: Stage) -> None:
+async def split_behind_the_map(stage: EpisodeContext) -> None:
     """Shard 0 loads a split from the archive. Before it applies the split, the recovery is repeated without that archive."""
     await stage.elect(SYSTEM_SHARD, N2)
     await stage.elect(FIRST, N2)
@@ -396,7 +396,7 @@ async def split_behind_the_map(stage: Stage) -> None:
 
 
 @_episode(archive=PROMPT)
-async def unwell_survivor(stage: Stage) -> None:
+async def unwell_survivor(stage: EpisodeContext) -> None:
     """The only survivor has more entries than the archive, but cannot serve until it is restarted."""
     await stage.elect(FIRST, N1)
     await stage.write()
@@ -411,7 +411,7 @@ async def unwell_survivor(stage: Stage) -> None:
 
 
 @_episode(archive=PROMPT)
-async def unwell_voter_replaced(stage: Stage) -> None:
+async def unwell_voter_replaced(stage: EpisodeContext) -> None:
     """The only survivor has voted and cannot serve. The archive has all of its entries, so the archived copy replaces it."""
     await stage.elect(FIRST, N1)
     await stage.elect(FIRST, N2)
@@ -444,7 +444,7 @@ _episode(archive=PROMPT, quiet=True, extra_ms=15_000.0)(file_episodes.file_with_
 
 
 @_episode(archive=PROMPT)
-async def damaged_log_object(stage: Stage) -> None:
+async def damaged_log_object(stage: EpisodeContext) -> None:
     """A damaged log object hides newer entries from a recovery. The operator then restores the object from a copy."""
     await stage.elect(FIRST, N2)
     await stage.complete_archive()
@@ -462,7 +462,7 @@ async def damaged_log_object(stage: Stage) -> None:
 
 
 @_episode(archive=PROMPT)
-async def damaged_last_objects(stage: Stage) -> None:
+async def damaged_last_objects(stage: EpisodeContext) -> None:
     """Like `damaged_log_object`, but the newest objects are damaged, so no readable object shows that later entries exist."""
     await stage.elect(FIRST, N2)
     await stage.complete_archive()
@@ -479,7 +479,7 @@ async def damaged_last_objects(stage: Stage) -> None:
 
 
 @_episode(nodes=5, archive=PROMPT)
-async def outdated_replica_beats_archive(stage: Stage) -> None:
+async def outdated_replica_beats_archive(stage: EpisodeContext) -> None:
     """A child shard is lost. A replica of its parent, removed before the split, has newer data for that range than the archive.
 
     The parent also has an up-to-date survivor.
@@ -504,7 +504,7 @@ async def outdated_replica_beats_archive(stage: Stage) -> None:
 
 
 @_episode(nodes=5)
-async def pending_cession(stage: Stage) -> None:
+async def pending_cession(stage: EpisodeContext) -> None:
     """A survivor has missed two splits and has the last copy of a range.
 
     Recovery is repeated before it splits that range off.
@@ -523,7 +523,7 @@ async def pending_cession(stage: Stage) -> None:
 
 
 @_episode(archive=SMALL_BACKLOG)
-async def named_shard(stage: Stage) -> None:
+async def named_shard(stage: EpisodeContext) -> None:
     """The operator recovers a shard with `--shard`. The archive has more of its log, but only the survivor has its child's
     range.
     """
@@ -679,7 +679,7 @@ _episode(archive=SMALL_BACKLOG, quiet=True)(timeline_episodes.split_after_gap)
 
 
 @_episode(archive=PROMPT)
-async def unarchived_recovery(stage: Stage) -> None:
+async def unarchived_recovery(stage: EpisodeContext) -> None:
     """A recovered cluster acknowledges commands, and is destroyed before the archive records the recovery."""
     await stage.write()
     await stage.write_in_epoch(1)  # the restore must replay these
@@ -694,7 +694,7 @@ async def unarchived_recovery(stage: Stage) -> None:
 
 
 @_episode(archive=SMALL_BACKLOG, uses_archive=False)
-async def gap_after_recovery(stage: Stage) -> None:
+async def gap_after_recovery(stage: EpisodeContext) -> None:
     """A recovery abandons archived entries.
 
     The new timeline is archived with a gap and no base. Then all nodes are destroyed.
@@ -719,7 +719,7 @@ async def gap_after_recovery(stage: Stage) -> None:
 
 
 @_episode(shards=2, archive=PROMPT)
-async def payment_in_flight(stage: Stage) -> None:
+async def payment_in_flight(stage: EpisodeContext) -> None:
     """All nodes are destroyed when the archive has the receipt of a payment, but not the command that sent the payment."""
     payer, payee = stage.key_in(FIRST), stage.key_in(SECOND)
     await stage.elect(FIRST, N1)
@@ -769,7 +769,7 @@ _episode(nodes=4, archive=PROMPT, uses_archive=False, quiet=True)(overlap_episod
 
 
 @_episode(archive=PROMPT)
-async def archive_replaced(stage: Stage) -> None:
+async def archive_replaced(stage: EpisodeContext) -> None:
     """The nodes are restarted with another archive."""
     await stage.write()
     await stage.complete_archive()
@@ -780,7 +780,7 @@ async def archive_replaced(stage: Stage) -> None:
 
 
 @_episode(archive=PROMPT)
-async def archive_emptied(stage: Stage) -> None:
+async def archive_emptied(stage: EpisodeContext) -> None:
     """The archive is emptied while the nodes run."""
     await stage.write()
     await stage.complete_archive()

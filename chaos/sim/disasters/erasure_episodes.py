@@ -20,29 +20,29 @@ from cluster.shard.archive.names import BASES, ERASED
 from cluster.shard.map.hashing import key_hash
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
 
 
-async def expired_erasure_shipped_again(stage: Stage) -> None:
+async def expired_erasure_shipped_again(stage: EpisodeContext) -> None:
     """The survivor was cut off after an erasure whose marker has expired. A restore targets a time before its recovery."""
     await _expire_erasure(stage)
     await _restore_before_recovery(stage)
 
 
-async def expired_erasure_before_fork(stage: Stage) -> None:
+async def expired_erasure_before_fork(stage: EpisodeContext) -> None:
     """Like `expired_erasure_shipped_again`, but the cluster is lost before the new timeline's log reaches its fork."""
     await _expire_erasure(stage)
     await _restore_before_fork(stage)
 
 
-async def restarted_erasure_before_fork(stage: Stage) -> None:
+async def restarted_erasure_before_fork(stage: EpisodeContext) -> None:
     """Like `expired_erasure_before_fork`, but the survivor restarts first."""
     await _expire_erasure(stage)
     stage.restart(N1)
     await _restore_before_fork(stage)
 
 
-async def later_erasure_before_fork(stage: Stage) -> None:
+async def later_erasure_before_fork(stage: EpisodeContext) -> None:
     """A history is erased after the target time, and a survivor ships the erasure again in a timeline that stays stranded."""
     await elect_and_archive(stage, system=N2)
     at_ms = stage.world.true_wall_ms
@@ -59,13 +59,13 @@ async def later_erasure_before_fork(stage: Stage) -> None:
     _expect_named(stage, at_ms, "after the recovery")
 
 
-def _expect_named(stage: Stage, at_ms: float, when: str) -> None:
+def _expect_named(stage: EpisodeContext, at_ms: float, when: str) -> None:
     plan = plan_restore(stage.world.stores.archive_of(stage.world.machines.cluster), at_ms)
     if plan.omits(document := DocumentId(SPACE, KEY)) and document not in plan.erased.histories:
         raise Violation("losses", f"{when}, a restore omits {KEY} without saying that only its history was erased")
 
 
-async def _restore_before_fork(stage: Stage) -> None:
+async def _restore_before_fork(stage: EpisodeContext) -> None:
     stage.stall_uploads(N1, prefix=BASES)
     stage.destroy(N2, N3)
     command = stage.world.loop.begin(stage.try_recovery(N2, N3))
@@ -75,7 +75,7 @@ async def _restore_before_fork(stage: Stage) -> None:
     _expect_document(stage, math.inf)
 
 
-async def erasure_in_gap_shipped_again(stage: Stage) -> None:
+async def erasure_in_gap_shipped_again(stage: EpisodeContext) -> None:
     """Like `expired_erasure_shipped_again`, but the erasure fell into a gap, which a base has since closed."""
     await elect_and_archive(stage, system=N3)
     stage.stall_uploads(N2)
@@ -88,7 +88,7 @@ async def erasure_in_gap_shipped_again(stage: Stage) -> None:
     await _restore_before_recovery(stage)
 
 
-async def erasure_shipped_again_by_child(stage: Stage) -> None:
+async def erasure_shipped_again_by_child(stage: EpisodeContext) -> None:
     """A child is recovered from a reserve of its parent, and ships the parent's erasure, which had fallen into a gap.
 
     The reserve had halted before it applied the erasure. A restore targets a time between the erasure and the split.
@@ -126,14 +126,14 @@ async def erasure_shipped_again_by_child(stage: Stage) -> None:
     _expect_document(stage, at_ms)
 
 
-async def expired_erasure_after_restart(stage: Stage) -> None:
+async def expired_erasure_after_restart(stage: EpisodeContext) -> None:
     """Like `expired_erasure_shipped_again`, but the survivor restarts, and forgets its commit index."""
     await _expire_erasure(stage)
     stage.restart(N1)
     await _restore_before_recovery(stage)
 
 
-async def _expire_erasure(stage: Stage) -> None:
+async def _expire_erasure(stage: EpisodeContext) -> None:
     await elect_and_archive(stage, system=N2)
     await _erase_and_partition(stage)
     await until(lambda: _has_markers(stage))
@@ -143,11 +143,11 @@ async def _expire_erasure(stage: Stage) -> None:
         run_retention_days_later(stage)
 
 
-def _has_markers(stage: Stage) -> bool:
+def _has_markers(stage: EpisodeContext) -> bool:
     return any(f"/{ERASED}" in path for path in stage.world.stores.bucket.objects)
 
 
-async def _erase_and_partition(stage: Stage) -> None:
+async def _erase_and_partition(stage: EpisodeContext) -> None:
     """Erase the history of a document, and partition N1 once it has applied the erasure and a later command."""
     await stage.erase_history(KEY)
     await stage.write([KEY])
@@ -156,7 +156,7 @@ async def _erase_and_partition(stage: Stage) -> None:
     stage.partition(N1)
 
 
-async def _restore_before_recovery(stage: Stage) -> None:
+async def _restore_before_recovery(stage: EpisodeContext) -> None:
     """Recover from N1 alone, and require that a restore to an earlier time still has the document."""
     await stage.write()
     await stage.ship()
@@ -169,7 +169,7 @@ async def _restore_before_recovery(stage: Stage) -> None:
     _expect_document(stage, at_ms)
 
 
-def _expect_document(stage: Stage, at_ms: float) -> None:
+def _expect_document(stage: EpisodeContext, at_ms: float) -> None:
     archive = stage.world.stores.archive_of(stage.world.machines.cluster)
     for latest in (True, False):
         if plan_restore(archive, at_ms, latest=latest).omits(DocumentId(SPACE, KEY)):

@@ -13,7 +13,7 @@ from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
 
 N1, N2, N3 = map(NodeId, ("n1", "n2", "n3"))
 FIRST = ShardId(1)
@@ -52,7 +52,7 @@ def _room(version: int, *, expires: bool, fields: str = "topic: int = 1") -> byt
     return from_source(SOURCE.format(version=version, options=options, fields=fields), name="room").encode()
 
 
-async def withdrawn_expiry(stage: Stage) -> None:
+async def withdrawn_expiry(stage: EpisodeContext) -> None:
     """A recovery keeps a document but loses the deployment of its code. The next deployment removes `delete_after`.
 
     That deployment also lacks a field, and the second gives that field another type, so the document must wait for the third.

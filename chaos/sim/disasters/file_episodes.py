@@ -26,7 +26,7 @@ from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Batch, Family
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
     from cluster.node.core.node_core import NodeCore
 
 N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
@@ -34,7 +34,7 @@ FIRST = ShardId(1)
 HASH = hashlib.sha256(PICTURE).hexdigest()
 
 
-async def file_of_lost_log(stage: Stage) -> None:
+async def file_of_lost_log(stage: EpisodeContext) -> None:
     """The survivor loses its log, so its replica is stopped. The recovery runs more than an hour later."""
     await _name_file(stage)
     stage.destroy(N2, N3)
@@ -50,7 +50,7 @@ async def file_of_lost_log(stage: Stage) -> None:
     await _wait_an_hour(stage)
 
 
-async def file_after_loaded_base(stage: Stage) -> None:
+async def file_after_loaded_base(stage: EpisodeContext) -> None:
     """A base that predates the file replaces the survivor. The recovery is interrupted, and resumed more than an hour later."""
     node = stage.world.nodes[N1]
     await stage.complete_archive()
@@ -69,7 +69,7 @@ async def file_after_loaded_base(stage: Stage) -> None:
     await stage.try_recovery(N2, N3)
 
 
-async def file_with_stale_map(stage: Stage) -> None:
+async def file_with_stale_map(stage: EpisodeContext) -> None:
     """A new leader of a child shard applies its predecessor's reference to a file before its shard map has the split."""
     await stage.elect(SYSTEM_SHARD, N2)
     await stage.elect(FIRST, N2)
@@ -100,7 +100,7 @@ async def file_with_stale_map(stage: Stage) -> None:
     stage.resume_uploads(N2)
 
 
-async def file_with_corrupt_index(stage: Stage) -> None:
+async def file_with_corrupt_index(stage: EpisodeContext) -> None:
     """A new leader cannot read its index of file references, and its predecessor has not archived a file."""
     await stage.elect(FIRST, N2)
     await stage.traffic.deploy_space(uploading.SPACE, SPACES[uploading.SPACE])
@@ -127,7 +127,7 @@ async def file_with_corrupt_index(stage: Stage) -> None:
     stage.resume_uploads(N2)
 
 
-async def file_with_corrupt_copy(stage: Stage) -> None:
+async def file_with_corrupt_copy(stage: EpisodeContext) -> None:
     """No node has a file, as after a restore. The archive has two copies, and the newer one is corrupt."""
     world, objects = stage.world, stage.world.stores.bucket.objects
     nodes = world.machines.existing
@@ -145,7 +145,7 @@ async def file_with_corrupt_copy(stage: Stage) -> None:
     del objects[newer]
 
 
-async def file_in_previous_archive(stage: Stage) -> None:
+async def file_in_previous_archive(stage: EpisodeContext) -> None:
     """During a rolling change of the archive, two leaders have a file to ship. The one with the previous archive is first.
 
     Its document then drops the file, so nothing verifies the file in the new archive.
@@ -154,18 +154,18 @@ async def file_in_previous_archive(stage: Stage) -> None:
     await _finish_move(stage)
 
 
-async def file_flagged_before_election(stage: Stage) -> None:
+async def file_flagged_before_election(stage: EpisodeContext) -> None:
     """Like `file_in_previous_archive`, but the leader that has the file queued hands over its shard, as before a restart."""
     await stage.elect(await _ship_to_previous_archive(stage), N3)
     await _finish_move(stage)
 
 
-async def file_flagged_by_next_leader(stage: Stage) -> None:
+async def file_flagged_by_next_leader(stage: EpisodeContext) -> None:
     """Like `file_in_previous_archive`, but the node that uploaded the file moves to the new archive and leads both shards."""
     await _finish_move(stage, handed_over=await _ship_to_previous_archive(stage))
 
 
-async def file_flagged_by_download(stage: Stage) -> None:
+async def file_flagged_by_download(stage: EpisodeContext) -> None:
     """Like `file_in_previous_archive`, but the queued file is corrupt, and is fetched from the node that uploaded it."""
     await _ship_to_previous_archive(stage)
     nodes = [stage.world.nodes[name] for name in (N1, N3)]
@@ -175,7 +175,7 @@ async def file_flagged_by_download(stage: Stage) -> None:
     await _finish_move(stage)
 
 
-async def _ship_to_previous_archive(stage: Stage) -> ShardId:
+async def _ship_to_previous_archive(stage: EpisodeContext) -> ShardId:
     """Make N2 upload a file to the previous archive. Return another shard that references it, for which N1 has it queued."""
     world = stage.world
     await stage.traffic.deploy_space(uploading.SPACE, SPACES[uploading.SPACE])
@@ -219,7 +219,7 @@ async def _ship_to_previous_archive(stage: Stage) -> ShardId:
     return kept
 
 
-async def _finish_move(stage: Stage, handed_over: ShardId | None = None) -> None:
+async def _finish_move(stage: EpisodeContext, handed_over: ShardId | None = None) -> None:
     """Restart N2 with the new archive, and check that this archive has the file once it counts as complete.
 
     handed_over: a shard that N2 takes over before N1 can upload files again.
@@ -235,7 +235,7 @@ async def _finish_move(stage: Stage, handed_over: ShardId | None = None) -> None
         raise Violation("archives", "`moot status` has no finding, but only the previous archive has a referenced file")
 
 
-def _audit_no_files(stage: Stage, *names: NodeId) -> None:
+def _audit_no_files(stage: EpisodeContext, *names: NodeId) -> None:
     """Keep these nodes' audits from sampling the file, as if it were one of thousands."""
     for name in names:
         archiver = stage.world.nodes[name].core.archiver
@@ -243,11 +243,11 @@ def _audit_no_files(stage: Stage, *names: NodeId) -> None:
         setattr(archiver._auditor, "_sample_files", lambda *_: None)  # noqa: B010
 
 
-def _is_archived(stage: Stage) -> bool:
+def _is_archived(stage: EpisodeContext) -> bool:
     return any(f"/{FILES}{HASH}/" in path for path in stage.world.stores.bucket.objects)
 
 
-def _check_file_is_not_forgotten(stage: Stage, shard: ShardId) -> None:
+def _check_file_is_not_forgotten(stage: EpisodeContext, shard: ShardId) -> None:
     """Check that N1, if it leads the shard, has either archived the file or reports it to `moot status`."""
     core = stage.world.nodes[N1].core
     assert core.archiver is not None, "the episode has an archive"
@@ -255,7 +255,7 @@ def _check_file_is_not_forgotten(stage: Stage, shard: ShardId) -> None:
         raise Violation("archives", "a leader neither archives a large file nor reports that it is missing")
 
 
-async def _name_file(stage: Stage) -> None:
+async def _name_file(stage: EpisodeContext) -> None:
     """Upload a file, and wait until a checkpoint on N1 references it."""
     await stage.elect(FIRST, N1)
     await stage.traffic.deploy_space(uploading.SPACE, SPACES[uploading.SPACE])
@@ -265,7 +265,7 @@ async def _name_file(stage: Stage) -> None:
     await stage.housekeep()
 
 
-async def _wait_an_hour(stage: Stage) -> None:
+async def _wait_an_hour(stage: EpisodeContext) -> None:
     """Make N1 garbage-collect its files, as it does an hour after a replica stops, and check that the file survives.
 
     The hold that protects a new upload would have expired by then, so all holds are released first.

@@ -15,14 +15,14 @@ from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Family
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
     from cluster.node.core.node_core import NodeCore
 
 N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))
 FIRST = ShardId(1)
 
 
-async def move_after_history_gap(stage: Stage) -> None:
+async def move_after_history_gap(stage: EpisodeContext) -> None:
     """The only survivor has a gap in its command history. After the recovery, its replica is moved to another node."""
     node, shard = stage.world.nodes[N1], await _split_off_history(stage)
     stage.ignore_history(N1)
@@ -35,7 +35,7 @@ async def move_after_history_gap(stage: Stage) -> None:
     await _recover_and_move(stage, shard, _rows(stage, N1, shard))
 
 
-async def move_with_corrupt_history(stage: Stage) -> None:
+async def move_with_corrupt_history(stage: EpisodeContext) -> None:
     """Like `move_after_history_gap`, but the survivor's history is complete except for one corrupt row."""
     world, shard = stage.world, await _split_off_history(stage)
     rows = _rows(stage, N1, shard)
@@ -45,7 +45,7 @@ async def move_with_corrupt_history(stage: Stage) -> None:
     await _recover_and_move(stage, shard, rows - {min(rows)})
 
 
-async def recovery_during_handover(stage: Stage) -> None:
+async def recovery_during_handover(stage: EpisodeContext) -> None:
     """Both survivors are still handing history over to a child. The parent continues on one, and the child on the other."""
     executors = [stage.world.nodes[name].core._splits for name in (N1, N2)]
     await stage.elect(FIRST, N3)
@@ -71,7 +71,7 @@ async def recovery_during_handover(stage: Stage) -> None:
     _expect_rows(stage, (await stage.leader(child)).name, child, moved)
 
 
-async def handover_beside_source(stage: Stage) -> None:
+async def handover_beside_source(stage: EpisodeContext) -> None:
     """The child's source cannot inherit its history. Only the other survivor has it, and is still handing it over."""
     await stage.elect(FIRST, N3)
     await stage.write()
@@ -100,7 +100,7 @@ async def handover_beside_source(stage: Stage) -> None:
         _expect_rows(stage, N2, child, moved)
 
 
-async def base_during_handover(stage: Stage) -> None:
+async def base_during_handover(stage: EpisodeContext) -> None:
     """The archive replaces a corrupt parent that has not handed over its history. The child keeps its quorum."""
     child, moved = await _split_without_handover(stage)
     await stage.elect(child, N1)
@@ -112,7 +112,7 @@ async def base_during_handover(stage: Stage) -> None:
     stage.restart(N1)
 
 
-async def handover_to_loaded_child(stage: Stage) -> None:
+async def handover_to_loaded_child(stage: EpisodeContext) -> None:
     """A base that follows an erasure replaces a corrupt child. Its parent has yet to hand over the erased rows."""
     child, moved = await _split_without_handover(stage)
     key = stage.key_in(child)
@@ -129,7 +129,7 @@ async def handover_to_loaded_child(stage: Stage) -> None:
     stage.restart(N1)
 
 
-async def erasure_in_history_gap(stage: Stage) -> None:
+async def erasure_in_history_gap(stage: EpisodeContext) -> None:
     """The only survivor has skipped an erasure through a snapshot, and still has the erased rows."""
     node, shard = stage.world.nodes[N1], await _split_off_history(stage)
     key = stage.key_in(shard)
@@ -155,13 +155,13 @@ async def erasure_in_history_gap(stage: Stage) -> None:
     stage.restart(N1)
 
 
-async def _caution(stage: Stage, shard: ShardId, *lost: NodeId, archive: bool = False) -> str:
+async def _caution(stage: EpisodeContext, shard: ShardId, *lost: NodeId, archive: bool = False) -> str:
     """Return the warnings of a dry run about one shard."""
     plan = await stage.dry_run(*lost, only=frozenset(), archive=archive)
     return next(each.caution for each in plan.shards if each.shard == shard)
 
 
-async def _split_without_handover(stage: Stage) -> tuple[ShardId, set[bytes]]:
+async def _split_without_handover(stage: EpisodeContext) -> tuple[ShardId, set[bytes]]:
     """Split the first shard, and pause the handover on N1. Return the child and the rows that it is to inherit."""
     await stage.elect(FIRST, N3)
     await stage.write()
@@ -173,7 +173,7 @@ async def _split_without_handover(stage: Stage) -> tuple[ShardId, set[bytes]]:
     return child, {row for row in rows if keys.history_document_of(row).key in stage.keys_in(child)}
 
 
-async def _replace_from_archive(stage: Stage, shard: ShardId) -> str:
+async def _replace_from_archive(stage: EpisodeContext, shard: ShardId) -> str:
     """Recover a shard whose only survivor, N1, is corrupt. Then finish the paused handover, and return the plan's warnings."""
     node = stage.world.nodes[N1]
     await stage.ship()
@@ -186,7 +186,7 @@ async def _replace_from_archive(stage: Stage, shard: ShardId) -> str:
     return caution
 
 
-async def _split_off_history(stage: Stage) -> ShardId:
+async def _split_off_history(stage: EpisodeContext) -> ShardId:
     """Return a new shard with history from its parent, which later replicas cannot rebuild from the log."""
     await stage.write(times=2)
     child = await stage.split(FIRST, HASH_SPACE // 2)
@@ -195,7 +195,7 @@ async def _split_off_history(stage: Stage) -> ShardId:
     return child
 
 
-async def _recover_and_move(stage: Stage, shard: ShardId, rows: set[bytes]) -> None:
+async def _recover_and_move(stage: EpisodeContext, shard: ShardId, rows: set[bytes]) -> None:
     """Recover a shard on N1, and move it to N4. Fail unless N4 then has these history rows."""
     stage.destroy(N2, N3)
     await stage.try_recovery(N2, N3)
@@ -214,12 +214,12 @@ async def _recover_and_move(stage: Stage, shard: ShardId, rows: set[bytes]) -> N
     stage.restart(N1)
 
 
-def _rows(stage: Stage, name: NodeId, shard: ShardId) -> set[bytes]:
+def _rows(stage: EpisodeContext, name: NodeId, shard: ShardId) -> set[bytes]:
     """Return the names of a replica's history rows."""
     prefix = keys.history_shard(shard)
     return {key.removeprefix(prefix) for key in stage.world.nodes[name].disk.keys(Family.HISTORY) if key.startswith(prefix)}
 
 
-def _expect_rows(stage: Stage, name: NodeId, shard: ShardId, rows: set[bytes]) -> None:
+def _expect_rows(stage: EpisodeContext, name: NodeId, shard: ShardId, rows: set[bytes]) -> None:
     if missing := rows - _rows(stage, name, shard):
         raise Violation("losses", f"shard {shard} has lost {len(missing)} of {len(rows)} history rows without a warning")

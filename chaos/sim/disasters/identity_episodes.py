@@ -19,7 +19,7 @@ from cluster.shard.storage.engine import Family
 from cluster.tools.status.status import overview_data
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
 
 N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))
 FIRST = ShardId(1)
@@ -28,7 +28,7 @@ SHELVING_ROUNDS = 5
 REMEDY = "set a different `archive`"
 
 
-async def old_directories(stage: Stage) -> None:
+async def old_directories(stage: EpisodeContext) -> None:
     """All data directories are rolled back to snapshots of the running nodes. The new log then grows past the archived one."""
     world = stage.world
     await stage.traffic.deploy_space(divergence.SPACE, divergence.BUNDLE)
@@ -43,7 +43,7 @@ async def old_directories(stage: Stage) -> None:
     await _check_and_follow_remedy(stage, before)
 
 
-async def directories_before_split(stage: Stage) -> None:
+async def directories_before_split(stage: EpisodeContext) -> None:
     """All data directories are rolled back to before a split. The archive's newest objects have only the child's commands."""
     world = stage.world
     await stage.traffic.deploy_space(divergence.SPACE, divergence.BUNDLE)
@@ -61,7 +61,7 @@ async def directories_before_split(stage: Stage) -> None:
     await stage.split(FIRST, key_hash(divergence.SPACE, "b"))  # reuses the ID of the lost child
 
 
-async def leader_with_own_archive(stage: Stage) -> None:
+async def leader_with_own_archive(stage: EpisodeContext) -> None:
     """The leader restarts with a different object store than the other nodes, while documents become cold."""
     stores = stage.world.stores
     stage.stall_uploads(N1, N2, N3, prefix=PACKS)  # nothing is offloaded to the shared store
@@ -85,22 +85,24 @@ async def leader_with_own_archive(stage: Stage) -> None:
     stage.restart(N1)
 
 
-async def foreign_archive(stage: Stage) -> None:
+async def foreign_archive(stage: EpisodeContext) -> None:
     """The data directories are rolled back. The nodes report the mismatch, and lose their majority before the operator acts."""
     await _lose_majority_of_second_history(stage, unreadable=())
 
 
-async def unread_foreign_archive(stage: Stage) -> None:
+async def unread_foreign_archive(stage: EpisodeContext) -> None:
     """Like `foreign_archive`, but only the operator can read the archive, so no node detects the mismatch."""
     await _lose_majority_of_second_history(stage, unreadable=(LOGS,))
 
 
-async def foreign_archive_lost_log(stage: Stage) -> None:
+async def foreign_archive_lost_log(stage: EpisodeContext) -> None:
     """Like `unread_foreign_archive`, but the only replica that differs from the archive is stopped: its vote is unreadable."""
     await _lose_majority_of_second_history(stage, unreadable=(LOGS,), loses_log=True)
 
 
-async def _lose_majority_of_second_history(stage: Stage, unreadable: tuple[str, ...], *, loses_log: bool = False) -> None:
+async def _lose_majority_of_second_history(
+    stage: EpisodeContext, unreadable: tuple[str, ...], *, loses_log: bool = False
+) -> None:
     """Roll back all data directories, then destroy a majority and recover.
 
     The archive is emptied and refilled before the rollback, so the archived log begins after the end of the survivor's log.
@@ -136,7 +138,7 @@ async def _lose_majority_of_second_history(stage: Stage, unreadable: tuple[str, 
     await _replace_archive(stage)
 
 
-async def _go_back(stage: Stage, snapshots: list[tuple[Any, int]]) -> set[str]:
+async def _go_back(stage: EpisodeContext, snapshots: list[tuple[Any, int]]) -> set[str]:
     """Restart all nodes from these disks and generations.
 
     Return the names of the logs and bases archived before the restart.
@@ -154,7 +156,7 @@ async def _go_back(stage: Stage, snapshots: list[tuple[Any, int]]) -> set[str]:
     return before
 
 
-async def second_cluster(stage: Stage) -> None:
+async def second_cluster(stage: EpisodeContext) -> None:
     """The archive belongs to an earlier cluster with the same settings. A node joins under a name that cluster never used."""
     world = stage.world
     cluster = world.machines.cluster.hex()
@@ -176,7 +178,7 @@ async def second_cluster(stage: Stage) -> None:
     await _check_and_follow_remedy(stage, before)
 
 
-async def _check_and_follow_remedy(stage: Stage, before: set[str]) -> None:
+async def _check_and_follow_remedy(stage: EpisodeContext, before: set[str]) -> None:
     """Check that the cluster uploads nothing and that `moot status` reports the mismatch. Then configure another archive."""
     world = stage.world
     await stage.write(["a"])
@@ -189,7 +191,7 @@ async def _check_and_follow_remedy(stage: Stage, before: set[str]) -> None:
     await _replace_archive(stage)
 
 
-async def _replace_archive(stage: Stage) -> None:
+async def _replace_archive(stage: EpisodeContext) -> None:
     world = stage.world
     world.stores.replace()
     stage.restart(*[node.name for node in world.machines.existing])
@@ -197,12 +199,12 @@ async def _replace_archive(stage: Stage) -> None:
     await stage.complete_archive()
 
 
-def _history(stage: Stage) -> set[str]:
+def _history(stage: EpisodeContext) -> set[str]:
     store = stage.world.stores.store.of(stage.world.machines.cluster.hex())
     return {*store.names(LOGS), *store.names(BASES)}
 
 
-async def restored_node_lost(stage: Stage) -> None:
+async def restored_node_lost(stage: EpisodeContext) -> None:
     """A restored cluster loses its first node before it has archived anything, and before a second node has a replica."""
     machines = stage.world.machines
     await stage.write()

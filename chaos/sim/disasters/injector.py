@@ -43,7 +43,7 @@ RECOVERY_S = 12.0
 STORE_FAILS_EARLIER_MS = 400.0
 
 
-class Strikes:
+class DisasterInjector:
     """The injector of random disasters. It adapts each to the cluster's current state, and skips any that would be
     unrecoverable.
     """

@@ -18,13 +18,13 @@ from cluster.shard.archive.names import BASES
 from cluster.shard.map.hashing import key_hash
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
 
 N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
 FIRST = ShardId(1)
 
 
-async def overruled_survivor(stage: Stage) -> None:
+async def overruled_survivor(stage: EpisodeContext) -> None:
     """The only survivor ran a command, and was partitioned before the other replicas isolated that command."""
     key, number = await _run_on_leader_alone(stage)
     stage.world.nodes[N1].ask(lambda core, _: core.replicas[FIRST].save_all(core._turn))  # a replay would undo the command
@@ -36,7 +36,7 @@ async def overruled_survivor(stage: Stage) -> None:
     await check_isolated(stage, key, number)
 
 
-async def split_before_isolation(stage: Stage) -> None:
+async def split_before_isolation(stage: EpisodeContext) -> None:
     """A split moves a document between a command and its isolation. All nodes are destroyed before the child has a base."""
     key, number = await _run_on_leader_alone(stage)
     stage.stall_uploads(*stage.world.names, prefix=BASES)
@@ -50,7 +50,7 @@ async def split_before_isolation(stage: Stage) -> None:
     await check_isolated(stage, key, number)
 
 
-async def _run_on_leader_alone(stage: Stage) -> tuple[str, int]:
+async def _run_on_leader_alone(stage: EpisodeContext) -> tuple[str, int]:
     """Run a command on N1 that halts the other replicas. Return the document's key and the command's number."""
     await stage.elect(SYSTEM_SHARD, N2)
     await stage.elect(FIRST, N1)
@@ -60,7 +60,7 @@ async def _run_on_leader_alone(stage: Stage) -> tuple[str, int]:
     return stage.key_in(FIRST), await stage.halt(FIRST, [N2, N3])
 
 
-async def check_isolated(stage: Stage, key: str, number: int) -> None:
+async def check_isolated(stage: EpisodeContext, key: str, number: int) -> None:
     """Let the operator repair the cluster, and check that the document does not include the isolated command."""
     await stage.let_operator_work(lambda: bool(stage.world.machines.existing))
     read = asyncio.ensure_future(stage.traffic.insist(Operation(0, Kind.READ, SPACE, key, CLIENT)))

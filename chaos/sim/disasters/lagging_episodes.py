@@ -16,10 +16,10 @@ from cluster.shard.map.hashing import HASH_SPACE, key_hash
 from cluster.tools.admin.recovery import Recovery
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
 
 
-async def full_disk_hides_lost_child(stage: Stage) -> None:
+async def full_disk_hides_lost_child(stage: EpisodeContext) -> None:
     """Like `snapshot_over_lost_child`, but N1 has no space for the snapshot. A recovery must not overlook the child."""
     await _lag_behind_lost_child(stage)
     error = await stage.try_recovery(N5)
@@ -29,7 +29,7 @@ async def full_disk_hides_lost_child(stage: Stage) -> None:
         raise Violation("repairs", f"the recovery does not ask for disk space on {N1}")
 
 
-async def stopping_last_copy_of_lost_child(stage: Stage) -> None:
+async def stopping_last_copy_of_lost_child(stage: EpisodeContext) -> None:
     """Like `full_disk_hides_lost_child`, but the operator previews a recovery without N1, which has the child's last copy."""
     await _lag_behind_lost_child(stage)
     try:
@@ -40,7 +40,7 @@ async def stopping_last_copy_of_lost_child(stage: Stage) -> None:
     stage.world.nodes[N1].no_room = ""
 
 
-async def _lag_behind_lost_child(stage: Stage) -> None:
+async def _lag_behind_lost_child(stage: EpisodeContext) -> None:
     """Lose a child whose split N1 has missed. N1 then runs, but its full disk keeps it from catching up with the parent."""
     node = stage.world.nodes[N1]
     await _fill_first(stage, N2)
@@ -59,12 +59,12 @@ async def _lag_behind_lost_child(stage: Stage) -> None:
     assert node.core.replicas[FIRST].cache.interval[1] == HASH_SPACE, "N1 still has the child's documents"
 
 
-async def _until_applied(stage: Stage) -> None:
+async def _until_applied(stage: EpisodeContext) -> None:
     applied = (await stage.leader(FIRST)).core.replicas[FIRST].applied
     await until(lambda: stage.world.nodes[N1].core.replicas[FIRST].applied >= applied)
 
 
-async def checkpoint_hides_archived_parent(stage: Stage) -> None:
+async def checkpoint_hides_archived_parent(stage: EpisodeContext) -> None:
     """A lost child has a reserve with a corrupt entry and one later checkpoint. The archive ends between the two."""
     world, node = stage.world, stage.world.nodes[N1]
     behind, ahead = [key for key in KEYS if key_hash(SPACE, key) >= MIDDLE][:2]

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from chaos.sim.disasters.admin import SimulatedAdmin, SimulatedWay
+from chaos.sim.disasters.admin import SimulatedAdmin, SimulatedClusterAccess
 from chaos.sim.membership import SimulatedMembership, join, listed
 from chaos.sim.observer import Observer
 from chaos.sim.safety_copies import MemorySafetyCopies
-from chaos.sim.store import Archiving, Bucket, SimulatedStore
+from chaos.sim.store import Bucket, SimulatedArchiveIo, SimulatedStore
 from cluster.foundation.config import InitialNode
 from cluster.ids import NodeId
 from cluster.node.archive.object_store import ObjectStore
@@ -17,8 +17,8 @@ from cluster.node.membership.bootstrap import as_initial_nodes
 from cluster.node.restore.catalog.catalog import Archive
 from cluster.node.restore.restore import Plan, Restore
 from cluster.shard.archive.objects import Download
-from cluster.shard.map.nodes import Nodes, RegisteredNode, Standing
-from cluster.tools.rpc.calls import Place
+from cluster.shard.map.nodes import MembershipState, Nodes, RegisteredNode
+from cluster.tools.rpc.calls import NodeRoute
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.world import DisasterWorld
@@ -47,7 +47,7 @@ class Machines(Observer):
         self.labels: dict[NodeId, str] = {}
         self.admins: dict[NodeId, SimulatedAdmin] = {}
         self.safety_copies: dict[NodeId, MemorySafetyCopies] = {}
-        self._way = SimulatedWay((), lambda principal: {}, world=world)
+        self._way = SimulatedClusterAccess((), lambda principal: {}, world=world)
         self._restores = 0
         first = tuple(listed(name) for name in world.first_names)
         self._known: dict[NodeId, tuple[InitialNode, ...]] = dict.fromkeys(world.first_names, first)
@@ -80,7 +80,7 @@ class Machines(Observer):
         return [node for node in self.world.nodes.values() if not node.lost and node.name not in self.destroyed]
 
     @property
-    def places(self) -> list[Place]:
+    def places(self) -> list[NodeRoute]:
         """The addresses that the operator uses."""
         return [self._way.at(f"{node.name}:{listed(node.name).client_port}") for node in self.existing]
 
@@ -124,7 +124,9 @@ class Machines(Observer):
         entropy = self.world.streams.named(f"node/{node.name}/store").randbytes
         own = listed(node.name)
         store = node_metadata.own_store(node.disk, entropy)
-        owner = RegisteredNode(node.name, Standing.ACTIVE, store, own.host, own.peer_port, own.gossip_port, own.client_port)
+        owner = RegisteredNode(
+            node.name, MembershipState.ACTIVE, store, own.host, own.peer_port, own.gossip_port, own.client_port
+        )
         self._restores += 1
         for _ in Restore(archive, plan, self._restores, node.disk, owner).run(self.world.true_wall_ms):
             pass
@@ -138,7 +140,7 @@ class Machines(Observer):
         node.restart()
 
 
-class Stores(Archiving):
+class Stores(SimulatedArchiveIo):
     """The simulated object stores. Each process uses the store that was configured when it started.
 
     bucket: the currently configured bucket.

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from chaos.checkers.disasters.archive_copy import Folder
+from chaos.checkers.disasters.archive_copy import ArchiveCopy
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.operator import REASON
@@ -27,13 +27,13 @@ from cluster.shard.recovery.planner import plan_without_survivors
 from cluster.tools.admin.recovery import Recovery
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
 
 N1, N2, N3, N4, N5, N6 = (NodeId(f"n{number}") for number in range(1, 7))
 LAST_HASH, LAST_KEY = max((key_hash(SPACE, key), key) for key in KEYS)
 
 
-async def stale_range_restored(stage: Stage) -> None:
+async def stale_range_restored(stage: EpisodeContext) -> None:
     """A parent is recovered from a base with its child's range. The child splits, and all nodes are destroyed."""
     child = await _load_parent_beside_child(stage)
     await stage.split(child, LAST_HASH)
@@ -41,17 +41,17 @@ async def stale_range_restored(stage: Stage) -> None:
     stage.destroy_all()
 
 
-async def stale_range_recovered(stage: Stage) -> None:
+async def stale_range_recovered(stage: EpisodeContext) -> None:
     """Like `stale_range_restored`, but a replica of the child survives from before its split."""
     await _recover_from_before_split(stage, is_archived=True)
 
 
-async def stale_range_of_unarchived_child(stage: Stage) -> None:
+async def stale_range_of_unarchived_child(stage: EpisodeContext) -> None:
     """Like `stale_range_recovered`, but the archive has nothing of the child."""
     await _recover_from_before_split(stage, is_archived=False)
 
 
-async def _recover_from_before_split(stage: Stage, *, is_archived: bool) -> None:
+async def _recover_from_before_split(stage: EpisodeContext, *, is_archived: bool) -> None:
     child = await _load_parent_beside_child(stage, is_archived=is_archived)
     await stage.write([LAST_KEY])
     stage.expect_no_loss([LAST_KEY])
@@ -64,7 +64,7 @@ async def _recover_from_before_split(stage: Stage, *, is_archived: bool) -> None
     stage.resume_uploads(*stage.world.names)
 
 
-async def stale_range_beside_second_copy(stage: Stage) -> None:
+async def stale_range_beside_second_copy(stage: EpisodeContext) -> None:
     """An unarchived child is recovered and splits. The lost half survives only in a reserve beside the child's new replica."""
     world = stage.world
     child = await _load_parent_beside_child(stage, is_archived=False)
@@ -90,7 +90,7 @@ async def stale_range_beside_second_copy(stage: Stage) -> None:
     stage.resume_uploads(*world.names)
 
 
-async def child_archived_after_recovery(stage: Stage) -> None:
+async def child_archived_after_recovery(stage: EpisodeContext) -> None:
     """The parent's stale range is the only source of a child whose commands are first archived after its own recovery."""
     world = stage.world
     child = await _load_parent_beside_child(stage, is_archived=False)
@@ -107,7 +107,7 @@ async def child_archived_after_recovery(stage: Stage) -> None:
     stage.resume_uploads(*world.names)
 
 
-async def stale_range_beside_gap(stage: Stage) -> None:
+async def stale_range_beside_gap(stage: EpisodeContext) -> None:
     """The parent's stale range covers a child whose base has commands that no log object has, and is followed by a gap."""
     world = stage.world
     child = await _load_parent_beside_child(stage, unlogged=[LAST_KEY])
@@ -124,7 +124,7 @@ async def stale_range_beside_gap(stage: Stage) -> None:
     stage.resume_uploads(*world.names)
 
 
-async def stale_range_beside_late_log(stage: Stage) -> None:
+async def stale_range_beside_late_log(stage: EpisodeContext) -> None:
     """A parent is recovered from the archive. A delayed log object then arrives, with a command of the child's range."""
     world = stage.world
     await stage.move(PARENT, N1, N4)
@@ -153,13 +153,13 @@ async def stale_range_beside_late_log(stage: Stage) -> None:
     await base_of(stage, child)  # until then, a restore may need --before-gaps
 
 
-async def stale_range_beside_missing_base(stage: Stage) -> None:
+async def stale_range_beside_missing_base(stage: EpisodeContext) -> None:
     """The store loses the base of a child that survived its parent's recovery. No log object has the child's first command."""
     world = stage.world
     child = await _load_parent_beside_child(stage, unlogged=[LAST_KEY])
     unlogged_ms = world.journals.commands[LAST_KEY][-2].wall_ms
     cluster = world.machines.cluster.hex()
-    archive = Archive(Folder(world.stores.bucket, cluster, {each.name.end for each in _bases(stage, child)}), cluster)
+    archive = Archive(ArchiveCopy(world.stores.bucket, cluster, {each.name.end for each in _bases(stage, child)}), cluster)
     for latest in (True, False):
         plan = plan_restore(archive, latest=latest, before_gaps=True)
         reported_ms = [*plan.catalog.before_gaps.values(), *[row.since_ms for row in plan.left_out]]
@@ -168,7 +168,7 @@ async def stale_range_beside_missing_base(stage: Stage) -> None:
     stage.resume_uploads(*world.names)
 
 
-async def stale_range_beside_corrupt_base(stage: Stage) -> None:
+async def stale_range_beside_corrupt_base(stage: EpisodeContext) -> None:
     """A child survives its parent's recovery, and is then lost. The archive has only a corrupt base of it."""
     world = stage.world
     child = await _load_parent_beside_child(stage, is_archived=False)
@@ -186,7 +186,7 @@ async def stale_range_beside_corrupt_base(stage: Stage) -> None:
     stage.resume_uploads(*world.names)
 
 
-async def corrupt_base_of_parent(stage: Stage) -> None:
+async def corrupt_base_of_parent(stage: EpisodeContext) -> None:
     """An unarchived child is lost. Only a corrupt base of its parent, which keeps its quorum, has the range's last commands."""
     world = stage.world
     await elect_and_archive(stage, system=N2)
@@ -208,7 +208,7 @@ async def corrupt_base_of_parent(stage: Stage) -> None:
     stage.resume_uploads(*world.names)
 
 
-async def ceded_range_after_two_forks(stage: Stage) -> None:
+async def ceded_range_after_two_forks(stage: EpisodeContext) -> None:
     """A parent's second recovery cedes a range to an unarchived child. Only then are the range's earlier commands shipped."""
     world = stage.world
     await elect_and_archive(stage, system=N4)
@@ -241,7 +241,9 @@ async def ceded_range_after_two_forks(stage: Stage) -> None:
     stage.resume_uploads(*world.names)
 
 
-async def _load_parent_beside_child(stage: Stage, *, is_archived: bool = True, unlogged: Sequence[str] = ()) -> ShardId:
+async def _load_parent_beside_child(
+    stage: EpisodeContext, *, is_archived: bool = True, unlogged: Sequence[str] = ()
+) -> ShardId:
     """Recover the parent from its archive before the split, while the child keeps its quorum. Then stall the child's leader.
 
     unlogged: the documents to write just before the split, when the parent no longer uploads its log.
@@ -273,7 +275,7 @@ async def _load_parent_beside_child(stage: Stage, *, is_archived: bool = True, u
     return child
 
 
-async def erasure_before_orphan(stage: Stage) -> None:
+async def erasure_before_orphan(stage: EpisodeContext) -> None:
     """A parent erases a document's history after a gap in its archive. A child then takes the document and gets a base."""
     world = stage.world
     await elect_and_archive(stage, system=N3)
@@ -292,7 +294,7 @@ async def erasure_before_orphan(stage: Stage) -> None:
     stage.resume_uploads(N2)
 
 
-async def commands_before_orphan(stage: Stage) -> None:
+async def commands_before_orphan(stage: EpisodeContext) -> None:
     """Only a child's base has the commands from before its unarchived split. A consistent restore omits that child."""
     world = stage.world
     await elect_and_archive(stage, system=N3)
@@ -311,7 +313,7 @@ async def commands_before_orphan(stage: Stage) -> None:
     stage.resume_uploads(N2)
 
 
-async def base_after_unarchived_split(stage: Stage) -> None:
+async def base_after_unarchived_split(stage: EpisodeContext) -> None:
     """A parent's base follows a split of which the archive has nothing else. Only `--latest` can use that base."""
     await elect_and_archive(stage, system=N3)
     stage.stall_uploads(N1, N2, N3)
@@ -320,7 +322,7 @@ async def base_after_unarchived_split(stage: Stage) -> None:
     stage.resume_uploads(N1, N2, N3)
 
 
-async def time_after_abandoned_base(stage: Stage) -> None:
+async def time_after_abandoned_base(stage: EpisodeContext) -> None:
     """A restore targets a time before a recovery. Only a base has the commands that the recovery abandoned."""
     await elect_and_archive(stage, system=N3)
     stage.partition(N1)
@@ -334,7 +336,7 @@ async def time_after_abandoned_base(stage: Stage) -> None:
         raise Violation("archives", f"a restore of the latest state reports what a recovery abandoned: {left_out}")
 
 
-async def time_before_unlogged_base(stage: Stage) -> None:
+async def time_before_unlogged_base(stage: EpisodeContext) -> None:
     """A restore targets a time between the end of the archived log and a base that has arrived ahead of that log."""
     await elect_and_archive(stage, system=N3)
     archive = stage.world.stores.archive_of(stage.world.machines.cluster)
@@ -352,7 +354,7 @@ async def time_before_unlogged_base(stage: Stage) -> None:
         raise Violation("archives", "a restore reports a gap that the log has filled")
 
 
-async def _unlogged_base(stage: Stage) -> Base:
+async def _unlogged_base(stage: EpisodeContext) -> Base:
     """Stall the log of the parent's leader, and write until a base has some of the new commands."""
     archive = stage.world.stores.archive_of(stage.world.machines.cluster)
     stage.stall_uploads(N2, prefix=LOGS)
@@ -363,7 +365,7 @@ async def _unlogged_base(stage: Stage) -> Base:
     return base
 
 
-def _check_reported(stage: Stage, base: Base, at_ms: float = math.inf) -> None:
+def _check_reported(stage: EpisodeContext, base: Base, at_ms: float = math.inf) -> None:
     """Raise a Violation if a restore omits a base of the parent without saying so."""
     for latest in (True, False):
         plan = plan_restore(stage.world.stores.archive_of(stage.world.machines.cluster), at_ms, latest=latest)
@@ -375,7 +377,7 @@ def _check_reported(stage: Stage, base: Base, at_ms: float = math.inf) -> None:
                 raise Violation("losses", "a restore claims to reach the time of a base that it omits")
 
 
-async def abandoned_child_in_map(stage: Stage) -> None:
+async def abandoned_child_in_map(stage: EpisodeContext) -> None:
     """A recovery abandons a split. The parent's new timeline is archived, but that of the system shard is not."""
     await elect_and_archive(stage, system=N2)
     await stage.demote_followers(SYSTEM_SHARD)
@@ -393,7 +395,7 @@ async def abandoned_child_in_map(stage: Stage) -> None:
     stage.destroy_all()
 
 
-async def abandoned_child_recovered(stage: Stage) -> None:
+async def abandoned_child_recovered(stage: EpisodeContext) -> None:
     """Like `abandoned_child_in_map`, but one node survives, and a second recovery loads the old shard map from the archive."""
     await elect_and_archive(stage, system=N2)
     await stage.demote_followers(SYSTEM_SHARD)
@@ -417,22 +419,22 @@ async def abandoned_child_recovered(stage: Stage) -> None:
     stage.resume_uploads(N4)
 
 
-async def abandoned_child_survives(stage: Stage) -> None:
+async def abandoned_child_survives(stage: EpisodeContext) -> None:
     """A recovery abandons an unarchived child. A second one is planned on a returning node with a replica of that child."""
     await _plan_beside_abandoned_child(stage, has_quorum=False)
 
 
-async def abandoned_child_has_quorum(stage: Stage) -> None:
+async def abandoned_child_has_quorum(stage: EpisodeContext) -> None:
     """Like `abandoned_child_survives`, but that replica is the child's only voter, so only the parent needs a recovery."""
     await _plan_beside_abandoned_child(stage, has_quorum=True)
 
 
-async def abandoned_child_beside_heir(stage: Stage) -> None:
+async def abandoned_child_beside_heir(stage: EpisodeContext) -> None:
     """Like `abandoned_child_has_quorum`, but the recovered parent has split off that child's range again."""
     await _plan_beside_abandoned_child(stage, has_quorum=True, splits_again=True)
 
 
-async def _plan_beside_abandoned_child(stage: Stage, *, has_quorum: bool, splits_again: bool = False) -> None:
+async def _plan_beside_abandoned_child(stage: EpisodeContext, *, has_quorum: bool, splits_again: bool = False) -> None:
     world = stage.world
     await elect_and_archive(stage, system=N2)
     await stage.demote_followers(SYSTEM_SHARD)
@@ -460,14 +462,14 @@ async def _plan_beside_abandoned_child(stage: Stage, *, has_quorum: bool, splits
     stage.destroy_all()
 
 
-async def _recover_without(stage: Stage, *lost: NodeId) -> None:
+async def _recover_without(stage: EpisodeContext, *lost: NodeId) -> None:
     """Recover the shards although a lost node still has its disk, which the simulated operator never does."""
     work = Recovery(stage.world.machines.places, frozenset(lost), frozenset(), None)
     await stage.dry_run(*lost, only=frozenset())  # waits until those nodes count as down
     await work.carry_out(await work.plan(), REASON, lambda step: None)
 
 
-async def lost_before_cession(stage: Stage) -> None:
+async def lost_before_cession(stage: EpisodeContext) -> None:
     """A survivor cedes the ranges of two living shards. A restore is planned after each log object of the new timeline."""
     await elect_and_archive(stage, system=N4)
     await stage.demote_followers(SYSTEM_SHARD)
@@ -496,7 +498,7 @@ async def lost_before_cession(stage: Stage) -> None:
     stage.destroy_all()
 
 
-async def time_in_abandoned_line(stage: Stage) -> None:
+async def time_in_abandoned_line(stage: EpisodeContext) -> None:
     """A restore targets a time before a recovery whose timeline is archived, but whose record is not."""
     world = stage.world
     await elect_and_archive(stage, system=N4)
@@ -518,7 +520,7 @@ async def time_in_abandoned_line(stage: Stage) -> None:
     stage.resume_uploads(N4)
 
 
-async def younger_child_at_same_hash(stage: Stage) -> None:
+async def younger_child_at_same_hash(stage: EpisodeContext) -> None:
     """A recovery abandons a split, which is then repeated. The new child erases a history, and the parent needs a fallback."""
     world = stage.world
     archive = world.stores.archive_of(world.machines.cluster)
@@ -553,7 +555,7 @@ async def younger_child_at_same_hash(stage: Stage) -> None:
     stage.resume_uploads(*world.names)
 
 
-async def orphan_at_abandoned_hash(stage: Stage) -> None:
+async def orphan_at_abandoned_hash(stage: EpisodeContext) -> None:
     """A recovery abandons two nested splits, and the first is repeated. Only the new child archives the new timeline."""
     world = stage.world
     archive = world.stores.archive_of(world.machines.cluster)
@@ -582,7 +584,7 @@ async def orphan_at_abandoned_hash(stage: Stage) -> None:
     stage.resume_uploads(*world.names)
 
 
-async def abandoned_child_after_erasure(stage: Stage) -> None:
+async def abandoned_child_after_erasure(stage: EpisodeContext) -> None:
     """A parent erases a history in its abandoned child's range, and splits again. The archived map still has that child."""
     world = stage.world
     archive = world.stores.archive_of(world.machines.cluster)
@@ -612,7 +614,7 @@ async def abandoned_child_after_erasure(stage: Stage) -> None:
     stage.resume_uploads(N4)
 
 
-async def abandoned_child_as_last_resort(stage: Stage) -> None:
+async def abandoned_child_as_last_resort(stage: EpisodeContext) -> None:
     """A recovery abandons a child. The parent splits off part of that range in a gap, and the rest after its next base.
 
     The archived map has none of the children when all nodes are destroyed.
@@ -647,7 +649,7 @@ async def abandoned_child_as_last_resort(stage: Stage) -> None:
     stage.destroy_all()
 
 
-async def stale_range_after_erasure(stage: Stage) -> None:
+async def stale_range_after_erasure(stage: EpisodeContext) -> None:
     """A living child erases a history before it has a base. Only its recovered parent's stale range can restore that child."""
     world = stage.world
     await _load_parent_beside_child(stage, is_archived=False)
@@ -663,7 +665,7 @@ async def stale_range_after_erasure(stage: Stage) -> None:
     stage.resume_uploads(*world.names)
 
 
-async def state_before_erasure(stage: Stage) -> None:
+async def state_before_erasure(stage: EpisodeContext) -> None:
     """A parent erases a history after a gap, and keeps its quorum. Its lost child is recovered from before the gap."""
     world = stage.world
     await elect_and_archive(stage, system=N2)
@@ -687,7 +689,7 @@ async def state_before_erasure(stage: Stage) -> None:
     stage.resume_uploads(*world.names)
 
 
-async def erasure_in_sibling(stage: Stage) -> None:
+async def erasure_in_sibling(stage: EpisodeContext) -> None:
     """A recovered child ships its parent's erasure again. The document is in a sibling that is restored from before it."""
     world = stage.world
     at, key = sorted((key_hash(SPACE, each), each) for each in KEYS)[-2]
@@ -724,7 +726,7 @@ async def erasure_in_sibling(stage: Stage) -> None:
     objects.update(missing)
 
 
-async def child_unknown_to_survivor(stage: Stage) -> None:
+async def child_unknown_to_survivor(stage: EpisodeContext) -> None:
     """A child outlives its parent's recovery. The next survivor does not know it, and loads the parent's stale range."""
     world = stage.world
     await elect_and_archive(stage, system=N4)
@@ -761,7 +763,7 @@ async def child_unknown_to_survivor(stage: Stage) -> None:
     await stage.try_recovery(N1, N4)
 
 
-async def unrecorded_shard_id(stage: Stage) -> None:
+async def unrecorded_shard_id(stage: EpisodeContext) -> None:
     """A recovery loads a child whose ID is lost, and a split follows. The next recovery knows only that child."""
     world = stage.world
     await elect_and_archive(stage, system=N3)
@@ -786,7 +788,7 @@ async def unrecorded_shard_id(stage: Stage) -> None:
     stage.resume_uploads(*world.names)
 
 
-async def archive_after_interruption(stage: Stage) -> None:
+async def archive_after_interruption(stage: EpisodeContext) -> None:
     """A recovery is interrupted before it is recorded. The archive has a child that the recovered shard map lacks."""
     await elect_and_archive(stage, system=N3)
     stage.partition(N1)
@@ -804,6 +806,6 @@ async def archive_after_interruption(stage: Stage) -> None:
     await stage.try_recovery(N2, N3)
 
 
-def _bases(stage: Stage, shard: ShardId) -> list[Base]:
+def _bases(stage: EpisodeContext, shard: ShardId) -> list[Base]:
     catalog = read_catalog(stage.world.stores.archive_of(stage.world.machines.cluster))
     return [base for line in catalog.lines.of(shard).values() for base in line.bases]

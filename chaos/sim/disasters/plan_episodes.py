@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
 
-from chaos.checkers.disasters.archive_copy import Folder
+from chaos.checkers.disasters.archive_copy import ArchiveCopy
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.injector import links_of, until
 from chaos.sim.disasters.split_episodes import base_of
@@ -27,10 +27,10 @@ from cluster.shard.archive.names import BASES, DAY_MS, LOGS, PACKS, parse_base_n
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.model.document import packs_of
 from cluster.tools.admin.recovery import Recovery
-from cluster.tools.rpc.calls import Place
+from cluster.tools.rpc.calls import NodeRoute
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
     from cluster.node.core.node_core import NodeCore
 
 N1, N2, N3, N4, N5, N6 = (NodeId(f"n{number}") for number in range(1, 7))
@@ -40,7 +40,7 @@ SHELVING_ROUNDS = 5
 """Bounds the wait for a pack, because busy clients may keep every document from becoming cold."""
 
 
-async def silent_newer_replica(stage: Stage) -> None:
+async def silent_newer_replica(stage: EpisodeContext) -> None:
     """The survivor's replica was moved to a node that is down during the recovery, but is not declared lost."""
     await stage.world.machines.add()  # N6 joins late, so it is not a voter of the system shard
     await until(lambda: N6 in stage.world.nodes[N1].core.peers)
@@ -55,7 +55,7 @@ async def silent_newer_replica(stage: Stage) -> None:
     stage.world.nodes[N6].restart()
 
 
-async def unknown_node_returns(stage: Stage) -> None:
+async def unknown_node_returns(stage: EpisodeContext) -> None:
     """The survivor's replica was moved to a node that is unknown to the survivor. That node returns after the recovery."""
     (name,) = await replace_by_newcomers(stage, N1)
     node = stage.world.nodes[name]
@@ -66,7 +66,7 @@ async def unknown_node_returns(stage: Stage) -> None:
     await _check_stops(stage, name)
 
 
-async def unknown_node_between_rounds(stage: Stage) -> None:
+async def unknown_node_between_rounds(stage: EpisodeContext) -> None:
     """Like `unknown_node_returns`, but the command reaches the node as soon as it has recovered shard 0."""
     (name,) = await replace_by_newcomers(stage, N1)
     await stage.move(SYSTEM_SHARD, N1, name)
@@ -78,7 +78,7 @@ async def unknown_node_between_rounds(stage: Stage) -> None:
         raise Violation("losses", f"a recovery replaces the newer replica of shard 0 on {name}, and has not named it")
 
 
-async def unknown_node_within_round(stage: Stage) -> None:
+async def unknown_node_within_round(stage: EpisodeContext) -> None:
     """Like `unknown_node_returns`, but the command reaches the node just before it recovers the data shard."""
     (name,) = await replace_by_newcomers(stage, N1)
     await stage.housekeep()
@@ -86,7 +86,7 @@ async def unknown_node_within_round(stage: Stage) -> None:
     await _return_during_recovery(stage, name, "RecordRecovery")
 
 
-async def unknown_node_in_next_recovery(stage: Stage) -> None:
+async def unknown_node_in_next_recovery(stage: EpisodeContext) -> None:
     """Like `unknown_node_returns`, but the node first responds to the survey of a second recovery."""
     world = stage.world
     (name,) = await replace_by_newcomers(stage, N1)
@@ -109,14 +109,14 @@ async def unknown_node_in_next_recovery(stage: Stage) -> None:
     stage.end_partitions()
 
 
-async def _return_during_recovery(stage: Stage, name: NodeId, after: str) -> None:
+async def _return_during_recovery(stage: EpisodeContext, name: NodeId, after: str) -> None:
     """Recover without N2 and N3, and start a node after the call `after`. At first, only the operator can reach it."""
     node, step = stage.world.nodes[name], Recovery._step
     node.kill(1.0)
     stage.destroy(N2, N3)
     stage.partition(name)
 
-    async def start_node(work: Recovery, address: Place, method: str, what: str, **fields: Any) -> None:
+    async def start_node(work: Recovery, address: NodeRoute, method: str, what: str, **fields: Any) -> None:
         await step(work, address, method, what, **fields)
         if method == after and not node.up:
             node.restart()
@@ -127,7 +127,7 @@ async def _return_during_recovery(stage: Stage, name: NodeId, after: str) -> Non
     stage.end_partitions()
 
 
-async def node_known_by_gossip(stage: Stage) -> None:
+async def node_known_by_gossip(stage: EpisodeContext) -> None:
     """A node joins and is destroyed with the majority. The survivor has learned of it only through gossip."""
     world, survivor = stage.world, stage.world.nodes[N1]
     await stage.elect(SYSTEM_SHARD, N2)
@@ -147,7 +147,7 @@ async def node_known_by_gossip(stage: Stage) -> None:
         raise Violation("repairs", f"the recovery never finishes, because its record omits {N4}")
 
 
-async def unknown_majority(stage: Stage) -> None:
+async def unknown_majority(stage: EpisodeContext) -> None:
     """Two nodes that are unknown to the survivor form a majority behind a partition, which heals after the recovery."""
     world = stage.world
     names = await replace_by_newcomers(stage, N1, N2)
@@ -161,7 +161,7 @@ async def unknown_majority(stage: Stage) -> None:
     await _check_stops(stage, *names)
 
 
-async def damaged_pack(stage: Stage) -> None:
+async def damaged_pack(stage: EpisodeContext) -> None:
     """A removed replica survives with documents that were later offloaded to packs.
 
     The packs are damaged, and then restored.
@@ -182,7 +182,7 @@ async def damaged_pack(stage: Stage) -> None:
     objects |= intact
 
 
-async def damaged_newest_bases(stage: Stage) -> None:
+async def damaged_newest_bases(stage: EpisodeContext) -> None:
     """All nodes are destroyed, and the newest base of each shard is damaged. The archived log covers the contents of those
     bases.
     """
@@ -196,7 +196,7 @@ async def damaged_newest_bases(stage: Stage) -> None:
     objects |= {path: objects[path][:-5] for path in newest.values()}
 
 
-async def damaged_pack_of_base(stage: Stage) -> None:
+async def damaged_pack_of_base(stage: EpisodeContext) -> None:
     """All nodes are destroyed, and the packs that the newest bases need are damaged. Older objects have the same documents."""
     world, objects = stage.world, stage.world.stores.bucket.objects
     await stage.complete_archive()
@@ -212,7 +212,7 @@ async def damaged_pack_of_base(stage: Stage) -> None:
     objects |= {path: body[:-5] for path, body in objects.items() if f"/{PACKS}" in path}
 
 
-async def reloaded_only_in_parent(stage: Stage) -> None:
+async def reloaded_only_in_parent(stage: EpisodeContext) -> None:
     """A parent reloads its cold documents and splits. The child is recovered from a reserve in which they are still cold.
 
     Their packs are damaged while the operator plans a restore.
@@ -244,7 +244,7 @@ async def reloaded_only_in_parent(stage: Stage) -> None:
     stage.resume_uploads(N2)
 
 
-async def disputed_end_of_log(stage: Stage) -> None:
+async def disputed_end_of_log(stage: EpisodeContext) -> None:
     """A new leader's only log object of a shard disagrees with another node's object. The two agree on a second shard."""
     world, objects = stage.world, stage.world.stores.bucket.objects
     for shard in (SYSTEM_SHARD, FIRST, SECOND):
@@ -269,7 +269,7 @@ async def disputed_end_of_log(stage: Stage) -> None:
             raise Violation("losses", "a restore omits the commands on which log objects disagree without --skip-unreadable")
 
 
-async def damaged_end_of_log(stage: Stage) -> None:
+async def damaged_end_of_log(stage: EpisodeContext) -> None:
     """All nodes are destroyed, and the newest log objects are damaged. If the restore fails, the operator puts intact ones
     back.
     """
@@ -285,7 +285,7 @@ async def damaged_end_of_log(stage: Stage) -> None:
         objects |= intact
 
 
-async def damaged_log_shipped_again(stage: Stage) -> None:
+async def damaged_log_shipped_again(stage: EpisodeContext) -> None:
     """A leader finds its newest log object damaged, and starts over. A restore is planned after each new log object."""
     world, objects = stage.world, stage.world.stores.bucket.objects
     await stage.elect(SYSTEM_SHARD, N1)
@@ -312,20 +312,20 @@ async def damaged_log_shipped_again(stage: Stage) -> None:
     delattr(archiver._logs, "_call")
 
 
-async def listed_log_missing(stage: Stage) -> None:
+async def listed_log_missing(stage: EpisodeContext) -> None:
     """The store still lists the newest log objects, but reports them as missing when a restore reads them."""
     world = stage.world
     await stage.complete_archive()
     cluster = world.machines.cluster.hex()
-    older = Folder(world.stores.bucket, cluster)
+    older = ArchiveCopy(world.stores.bucket, cluster)
     await stage.write()
     await stage.ship()
     last = (await stage.leader(FIRST)).core.replicas[FIRST].applied
-    with patch.object(older, "names", Folder(world.stores.bucket, cluster).names):
+    with patch.object(older, "names", ArchiveCopy(world.stores.bucket, cluster).names):
         _check_restores(Archive(older, cluster), last)
 
 
-async def survivor_days_behind(stage: Stage) -> None:
+async def survivor_days_behind(stage: EpisodeContext) -> None:
     """A survivor has shipped no log before its recovery. Its clock is days behind, so its log objects seem the oldest."""
     world = stage.world
     survivor, older = await _recover_days_behind(stage)
@@ -337,7 +337,7 @@ async def survivor_days_behind(stage: Stage) -> None:
     world.nodes[survivor].wall_jump_ms += 3 * DAY_MS
 
 
-async def survivor_clock_corrected(stage: Stage) -> None:
+async def survivor_clock_corrected(stage: EpisodeContext) -> None:
     """A shard halts before its survivor's slow clock is corrected, so only the oldest day has the log of its new timeline.
 
     A restore must find that log, whether or not a base reveals the timeline.
@@ -360,7 +360,7 @@ async def survivor_clock_corrected(stage: Stage) -> None:
     stage.restart(survivor)
 
 
-async def child_days_behind(stage: Stage) -> None:
+async def child_days_behind(stage: EpisodeContext) -> None:
     """Like `survivor_clock_corrected`, but the last misdated log object has only a child that no other node has shipped."""
     world = stage.world
     survivor, older = await _recover_days_behind(stage)
@@ -392,7 +392,7 @@ def _delete_new_bases(objects: dict[str, bytes], older: dict[str, bytes]) -> Non
             del objects[path]
 
 
-async def _recover_days_behind(stage: Stage) -> tuple[NodeId, dict[str, bytes]]:
+async def _recover_days_behind(stage: EpisodeContext) -> tuple[NodeId, dict[str, bytes]]:
     """Recover and write on a node whose clock is three days behind. Return it, and the objects from before the recovery."""
     world = stage.world
     await stage.complete_archive()
@@ -418,7 +418,7 @@ def _check_restores(archive: Archive, last: int) -> None:
             raise Violation("losses", f"a restore without options ends at entry {restored}, although {last} was archived")
 
 
-async def _lose_everything(stage: Stage, keys: Iterable[str] = KEYS) -> None:
+async def _lose_everything(stage: EpisodeContext, keys: Iterable[str] = KEYS) -> None:
     """Write to these documents, and destroy the cluster once those commands are archived."""
     await stage.write(keys)
     stage.expect_no_loss()
@@ -426,7 +426,7 @@ async def _lose_everything(stage: Stage, keys: Iterable[str] = KEYS) -> None:
     stage.destroy_all()
 
 
-async def overwritten_split(stage: Stage) -> None:
+async def overwritten_split(stage: EpisodeContext) -> None:
     """A recovery keeps uncommitted entries at the index of an archived split.
 
     Those entries are truncated before they are archived. Then all nodes are destroyed.
@@ -464,7 +464,7 @@ def propose_burst(core: NodeCore, now_ms: float) -> None:
     core.replica_changed(replica, now_ms)
 
 
-async def _shelve(stage: Stage) -> dict[str, bytes]:
+async def _shelve(stage: EpisodeContext) -> dict[str, bytes]:
     """Wait until idle documents are offloaded and those log entries are archived. Return the new packs, keyed by path."""
     objects, packs = stage.world.stores.bucket.objects, {}
     older = set(objects)
@@ -477,7 +477,7 @@ async def _shelve(stage: Stage) -> dict[str, bytes]:
     return packs
 
 
-async def replace_by_newcomers(stage: Stage, *leaving: NodeId) -> list[NodeId]:
+async def replace_by_newcomers(stage: EpisodeContext, *leaving: NodeId) -> list[NodeId]:
     """Partition N1, add new nodes, and move the replicas of the `leaving` nodes to them. Return the new nodes' names."""
     machines = stage.world.machines
     stage.partition(N1)
@@ -490,7 +490,7 @@ async def replace_by_newcomers(stage: Stage, *leaving: NodeId) -> list[NodeId]:
     return joined
 
 
-async def _check_stops(stage: Stage, *names: NodeId) -> None:
+async def _check_stops(stage: EpisodeContext, *names: NodeId) -> None:
     """Check that these nodes shut down without erasing their replicas. Then destroy them."""
     nodes = [stage.world.nodes[name] for name in names]
     stage.world.story.leaving.update(names)

@@ -14,7 +14,7 @@ from cluster.node.core.replicas.splits import SplitExecutor
 from cluster.shard.map.hashing import HASH_SPACE, key_hash
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
     from cluster.node.core.node_core import NodeCore
 
 N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))
@@ -22,7 +22,7 @@ PARENT, CHILD = ShardId(1), ShardId(2)
 MIDDLE = HASH_SPACE // 2
 
 
-async def archive_lost_after_cession(stage: Stage) -> None:
+async def archive_lost_after_cession(stage: EpisodeContext) -> None:
     """The archive is lost as soon as a survivor has given up a range for which the archive had a newer copy."""
     await _miss_split(stage, system=N3)
     stage.destroy(N2, N3)
@@ -30,7 +30,7 @@ async def archive_lost_after_cession(stage: Stage) -> None:
     await _lose_archive_when(stage, lambda: PARENT in replicas and replicas[PARENT].cache.interval[1] == MIDDLE)
 
 
-async def cession_beside_heir(stage: Stage) -> None:
+async def cession_beside_heir(stage: EpisodeContext) -> None:
     """Like `archive_lost_after_cession`, but the survivor also has unapplied entries and the only copy of another range."""
     *_, lower, upper = sorted([key_hash(SPACE, key) for key in KEYS])
     await elect_and_archive(stage, system=N3)
@@ -46,20 +46,20 @@ async def cession_beside_heir(stage: Stage) -> None:
     await _lose_archive_when(stage, lambda: PARENT in replicas and replicas[PARENT].cache.interval[1] <= lower)
 
 
-async def archive_lost_after_base(stage: Stage) -> None:
+async def archive_lost_after_base(stage: EpisodeContext) -> None:
     """The archive is lost as soon as one of its bases has replaced a survivor that had more entries than the base."""
     await elect_and_archive(stage, system=N2)
     await _replace_survivor(stage)
 
 
-async def learner_of_only_voter(stage: Stage) -> None:
+async def learner_of_only_voter(stage: EpisodeContext) -> None:
     """Like `archive_lost_after_base`, but the survivor is a learner, and the shard had only one voter."""
     await elect_and_archive(stage, system=N2)
     await stage.demote_followers(PARENT)
     await _replace_survivor(stage)
 
 
-async def named_parent(stage: Stage) -> None:
+async def named_parent(stage: EpisodeContext) -> None:
     """The operator recovers a parent with `--shard`, and only the archive has a record of its child.
 
     Then the archive is lost.
@@ -70,25 +70,25 @@ async def named_parent(stage: Stage) -> None:
     _lose_archive(stage)
 
 
-async def orphaned_child(stage: Stage) -> None:
+async def orphaned_child(stage: EpisodeContext) -> None:
     """The archive has a child shard, but the split entry is in neither the survivor's log nor any archived log."""
     await _miss_split(stage, system=N2)
     stage.destroy(N2, N3)
 
 
-async def base_over_empty_parent(stage: Stage) -> None:
+async def base_over_empty_parent(stage: EpisodeContext) -> None:
     """The survivor has a new, empty replica of a parent, whose split is in neither the archive nor the shard map."""
     await _archive_documents(stage)
     await _invite_after_split(stage, PARENT)
 
 
-async def base_beside_empty_child(stage: Stage) -> None:
+async def base_beside_empty_child(stage: EpisodeContext) -> None:
     """Like `base_over_empty_parent`, but the empty replica is the child's."""
     await _archive_documents(stage)
     await _invite_after_split(stage, CHILD)
 
 
-async def reserve_of_abandoned_child(stage: Stage) -> None:
+async def reserve_of_abandoned_child(stage: EpisodeContext) -> None:
     """N4 has a corrupt reserve of a child that a second recovery abandons. N4 then joins the parent, and becomes its leader."""
     nodes = stage.world.nodes
     for shard in (SYSTEM_SHARD, PARENT):
@@ -128,7 +128,7 @@ async def reserve_of_abandoned_child(stage: Stage) -> None:
     await stage.elect(PARENT, N4)
 
 
-async def _archive_documents(stage: Stage) -> None:
+async def _archive_documents(stage: EpisodeContext) -> None:
     """Archive a base that has all documents, and stall all later uploads."""
     await elect_and_archive(stage, system=N2)
     await stage.write(times=4)
@@ -138,7 +138,7 @@ async def _archive_documents(stage: Stage) -> None:
     stage.stall_uploads(N1, N2, N3)
 
 
-async def _invite_after_split(stage: Stage, shard: ShardId) -> None:
+async def _invite_after_split(stage: EpisodeContext, shard: ShardId) -> None:
     """Split the parent. Destroy its voters as soon as N4 has an empty replica of `shard`, before the split is reported."""
     with patch.object(SplitExecutor, "_report_done"):
         splitting = stage.world.loop.begin(stage.begin_split(PARENT, MIDDLE))
@@ -150,7 +150,7 @@ async def _invite_after_split(stage: Stage, shard: ShardId) -> None:
         stage.destroy(N1, N2, N3)
 
 
-async def _replace_survivor(stage: Stage) -> None:
+async def _replace_survivor(stage: EpisodeContext) -> None:
     await stage.write()
     stage.expect_no_loss()
     await stage.ship()
@@ -163,7 +163,7 @@ async def _replace_survivor(stage: Stage) -> None:
     await _lose_archive_when(stage, lambda: replicas.get(PARENT) is not survivor)
 
 
-async def _miss_split(stage: Stage, system: NodeId) -> None:
+async def _miss_split(stage: EpisodeContext, system: NodeId) -> None:
     """Split the parent while N1 is partitioned and the uploads of its leader, N2, hang. Archive all commands of the child."""
     await elect_and_archive(stage, system)
     stage.expect_no_loss()
@@ -173,7 +173,7 @@ async def _miss_split(stage: Stage, system: NodeId) -> None:
     await _archive_child(stage, await stage.split(PARENT, MIDDLE))
 
 
-async def _archive_child(stage: Stage, child: ShardId) -> None:
+async def _archive_child(stage: EpisodeContext, child: ShardId) -> None:
     await stage.elect(child, N3)
     await base_of(stage, child)
     await stage.write([stage.key_in(child)])
@@ -181,7 +181,7 @@ async def _archive_child(stage: Stage, child: ShardId) -> None:
     await stage.ship()
 
 
-async def _lose_archive_when(stage: Stage, reached: Callable[[], bool]) -> None:
+async def _lose_archive_when(stage: EpisodeContext, reached: Callable[[], bool]) -> None:
     """Start a recovery, interrupt it as soon as `reached` returns true, and empty the archive.
 
     Under load the condition may never hold, because a survivor with more entries than the archive is restarted, not replaced.
@@ -192,6 +192,6 @@ async def _lose_archive_when(stage: Stage, reached: Callable[[], bool]) -> None:
     _lose_archive(stage)
 
 
-def _lose_archive(stage: Stage) -> None:
+def _lose_archive(stage: EpisodeContext) -> None:
     stage.world.stores.bucket.objects.clear()
     stage.world.archives.exchanged(emptied=True)

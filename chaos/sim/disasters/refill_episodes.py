@@ -12,12 +12,12 @@ from chaos.sim.disasters.archive_episodes import FIRST, KEY, N1, N2, N3
 from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.traffic import SPACE
 from cluster.ids import DocumentId, LogIndex
-from cluster.shard.archive.history import Place, history_folder, parse_history_name
+from cluster.shard.archive.history import HistoryPosition, history_folder, parse_history_name
 from cluster.shard.archive.names import BASES, ERASED, HISTORY, LOGS, node_name
 from cluster.shard.archive_progress import LogHold
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
     from cluster.node.core.archiving.archiver import Archiver
 
 
@@ -30,20 +30,20 @@ class _WholeLog(LogHold):
         return LogIndex(0)
 
 
-async def refill_during_upload(stage: Stage) -> None:
+async def refill_during_upload(stage: EpisodeContext) -> None:
     """A log object that was in flight when its leader started over arrives afterward."""
     await _lose_erasure(stage)
     await _check_erasure(stage)
 
 
-async def refill_by_next_leader(stage: Stage) -> None:
+async def refill_by_next_leader(stage: EpisodeContext) -> None:
     """Before the leader has shipped anything again, a follower that has truncated the erasure takes over."""
     await _lose_erasure(stage)
     await stage.elect(FIRST, N2)
     await _check_erasure(stage)
 
 
-async def refill_over_corrupt_marker(stage: Stage) -> None:
+async def refill_over_corrupt_marker(stage: EpisodeContext) -> None:
     """The store loses the log and corrupts an erasure marker, which the leader then uploads again."""
     world, objects = stage.world, stage.world.stores.bucket.objects
     hold = await _keep_whole_log(stage)
@@ -60,17 +60,17 @@ async def refill_over_corrupt_marker(stage: Stage) -> None:
     await stage.complete_archive()
 
 
-async def refill_of_old_commands(stage: Stage) -> None:
+async def refill_of_old_commands(stage: EpisodeContext) -> None:
     """The archive is emptied after a node has uploaded only some of the old commands that it is about to delete."""
     world, objects = stage.world, stage.world.stores.bucket.objects
     folder = history_folder(world.machines.cluster.hex(), DocumentId(SPACE, KEY))
     history = world.nodes[N1].core.replicas[FIRST].stored.history
 
-    def archived() -> list[Place]:
+    def archived() -> list[HistoryPosition]:
         names = [parse_history_name(path.partition("/")[2]) for path in objects if folder in path]
         return [name.start for name in names if name is not None and name.node == N1]
 
-    def first_on_disk() -> Place:
+    def first_on_disk() -> HistoryPosition:
         row = history.first(DocumentId(SPACE, KEY))
         assert row is not None, "the last command is never deleted"
         return row.first
@@ -93,7 +93,7 @@ async def refill_of_old_commands(stage: Stage) -> None:
         raise Violation("archives", f"{N1} has deleted old commands of {KEY} that the archive does not have")
 
 
-async def corrupt_registration(stage: Stage) -> None:
+async def corrupt_registration(stage: EpisodeContext) -> None:
     """A node restarts while the archive's record of its data directory is corrupt. The operator deletes that object."""
     world, objects = stage.world, stage.world.stores.bucket.objects
     await stage.complete_archive()
@@ -105,20 +105,20 @@ async def corrupt_registration(stage: Stage) -> None:
     await _check_archiving(stage, lambda: _archiver(stage).owns_archive)
 
 
-def _archiver(stage: Stage) -> Archiver:
+def _archiver(stage: EpisodeContext) -> Archiver:
     archiver = stage.world.nodes[N1].core.archiver
     assert archiver is not None, "the episode has an archive"
     return archiver
 
 
-async def _check_archiving(stage: Stage, done: Callable[[], bool]) -> None:
+async def _check_archiving(stage: EpisodeContext, done: Callable[[], bool]) -> None:
     """Wait until `done` returns true, and check that N1 does not stop archiving. A recovery would then reject the archive."""
     await until(lambda: done() or bool(_archiver(stage).ended))
     if why := _archiver(stage).ended:
         raise Violation("archives", f"a node mistakes a corrupt object for foreign data: {why}")
 
 
-async def _keep_whole_log(stage: Stage) -> LogHold:
+async def _keep_whole_log(stage: EpisodeContext) -> LogHold:
     """Make N1 a leader that truncates nothing, archive a command, and return the leader's hold."""
     await stage.elect(FIRST, N1)
     hold = stage.world.nodes[N1].core.replicas[FIRST].archive
@@ -129,7 +129,7 @@ async def _keep_whole_log(stage: Stage) -> LogHold:
     return hold
 
 
-async def _lose_erasure(stage: Stage) -> None:
+async def _lose_erasure(stage: EpisodeContext) -> None:
     """Roll the store back to before an erasure while all uploads hang, and wait until N1 has started over."""
     world, objects = stage.world, stage.world.stores.bucket.objects
     hold = await _keep_whole_log(stage)
@@ -150,7 +150,7 @@ async def _lose_erasure(stage: Stage) -> None:
     world.archives.exchanged(emptied=False)
 
 
-async def _check_erasure(stage: Stage) -> None:
+async def _check_erasure(stage: EpisodeContext) -> None:
     world = stage.world
 
     def is_handled() -> bool:

@@ -15,14 +15,14 @@ from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.tools.admin.recovery import Recovery
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
     from cluster.node.core.node_core import NodeCore
 
 N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
 FIRST, SECOND = ShardId(1), ShardId(2)
 
 
-async def snapshot_from_halted(stage: Stage) -> None:
+async def snapshot_from_halted(stage: EpisodeContext) -> None:
     """The only up-to-date survivor has halted at a command, and the other survivor needs a snapshot."""
     await _leave_behind(stage)
     stage.expect_no_loss()
@@ -30,7 +30,7 @@ async def snapshot_from_halted(stage: Stage) -> None:
     stage.destroy(N3)
 
 
-async def snapshot_from_diverged(stage: Stage) -> None:
+async def snapshot_from_diverged(stage: EpisodeContext) -> None:
     """The only up-to-date survivor has diverged, and the other survivor needs a snapshot."""
     await _leave_behind(stage)
     stage.expect_no_loss()
@@ -44,7 +44,7 @@ async def snapshot_from_diverged(stage: Stage) -> None:
     stage.destroy(N3)
 
 
-async def snapshot_from_corrupt(stage: Stage) -> None:
+async def snapshot_from_corrupt(stage: EpisodeContext) -> None:
     """Both up-to-date voters are corrupt, and the third needs a snapshot. No node is lost."""
     await _leave_behind(stage)
     for name in (N1, N3):
@@ -52,7 +52,7 @@ async def snapshot_from_corrupt(stage: Stage) -> None:
     stage.end_partitions()
 
 
-async def system_halted_without_quorum(stage: Stage) -> None:
+async def system_halted_without_quorum(stage: EpisodeContext) -> None:
     """The only survivor has halted at a command of shard 0, so that it could not record a recovery."""
     world, core = stage.world, stage.world.nodes[N1].core
     await stage.elect(SYSTEM_SHARD, N2)
@@ -67,7 +67,7 @@ async def system_halted_without_quorum(stage: Stage) -> None:
     await _check_fences_none(stage, N2, N3)
 
 
-async def system_blocked(stage: Stage) -> None:
+async def system_blocked(stage: EpisodeContext) -> None:
     """Shard 0 has a majority, but one of these voters cannot lead, and the other cannot catch up."""
     await _leave_behind(stage)
     await stage.traffic.deploy_space(divergence.SPACE, divergence.BUNDLE)
@@ -80,7 +80,7 @@ async def system_blocked(stage: Stage) -> None:
     stage.restart(N1, N2)
 
 
-async def blocked_on_both_survivors(stage: Stage) -> None:
+async def blocked_on_both_survivors(stage: EpisodeContext) -> None:
     """Each survivor has halted in one shard and needs a snapshot of the other, so stopping either loses commands."""
     await stage.write()
     for shard, leader, lagging in ((FIRST, N1, N2), (SECOND, N2, N1)):
@@ -93,7 +93,7 @@ async def blocked_on_both_survivors(stage: Stage) -> None:
     await _check_names_second(Recovery(stage.world.machines.places, frozenset({N2, N3})).plan())
 
 
-async def stopped_with_another_shard(stage: Stage) -> None:
+async def stopped_with_another_shard(stage: EpisodeContext) -> None:
     """A recovery advises stopping a node to give up a corrupt replica. The node also has the only replica of another shard."""
     for shard in (FIRST, SECOND):
         held = {node.name for node in stage.world.machines.existing if shard in node.core.replicas}
@@ -114,7 +114,7 @@ async def _check_names_second(planning: Awaitable[object]) -> None:
         raise Violation("losses", f"the operator is not told that stopping a node loses commands of shard {SECOND}: {error}")
 
 
-async def _check_fences_none(stage: Stage, *lost: NodeId) -> None:
+async def _check_fences_none(stage: EpisodeContext, *lost: NodeId) -> None:
     core = stage.world.nodes[N1].core
     command = stage.world.loop.begin(stage.try_recovery(*lost))
     await until(lambda: command.done() or bool(core.barred))
@@ -122,7 +122,7 @@ async def _check_fences_none(stage: Stage, *lost: NodeId) -> None:
         raise Violation("losses", "a recovery that shard 0 cannot record has fenced the lost nodes")
 
 
-async def _leave_behind(stage: Stage) -> None:
+async def _leave_behind(stage: EpisodeContext) -> None:
     """Partition N2, and write until the other voters have truncated the entries that it needs. N1 is the leader."""
     await stage.elect(SYSTEM_SHARD, N1)
     await stage.elect(FIRST, N1)
@@ -131,7 +131,7 @@ async def _leave_behind(stage: Stage) -> None:
     await _truncate_beyond(stage, FIRST, N2, KEYS[0])
 
 
-async def _truncate_beyond(stage: Stage, shard: ShardId, lagging: NodeId, key: str) -> None:
+async def _truncate_beyond(stage: EpisodeContext, shard: ShardId, lagging: NodeId, key: str) -> None:
     behind = stage.world.nodes[lagging].core.replicas[shard]
     others = [stage.world.nodes[name].core.replicas[shard] for name in (N1, N2, N3) if name != lagging]
     while any(each.raft.snapshot.index <= behind.raft.last_index for each in others):

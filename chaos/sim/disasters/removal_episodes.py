@@ -19,7 +19,7 @@ from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Family
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
     from cluster.shard.replica import ShardReplica
 
 N1, N2, N3, N4, N5 = (NodeId(f"n{number}") for number in range(1, 6))
@@ -27,14 +27,16 @@ FIRST = ShardId(1)
 MIDDLE = HASH_SPACE // 2
 
 
-async def interrupt_recovery(stage: Stage, name: NodeId, is_due: Callable[[ShardReplica], bool], *lost: NodeId) -> None:
+async def interrupt_recovery(
+    stage: EpisodeContext, name: NodeId, is_due: Callable[[ShardReplica], bool], *lost: NodeId
+) -> None:
     """Run a recovery until a node's replica of the first shard meets a condition."""
     command, replicas = stage.world.loop.begin(stage.try_recovery(*lost)), stage.world.nodes[name].core.replicas
     await until(lambda: command.done() or (FIRST in replicas and is_due(replicas[FIRST])), 0.0005)
     command.cancel()
 
 
-async def check_outlasts_notice(stage: Stage, name: NodeId, *, as_reserve: bool = False) -> None:
+async def check_outlasts_notice(stage: EpisodeContext, name: NodeId, *, as_reserve: bool = False) -> None:
     """Check that a restarting node keeps its copy of the first shard. `as_reserve`: a running replica is not that copy."""
     node = stage.world.nodes[name]
     await until(lambda: node.up)
@@ -44,7 +46,7 @@ async def check_outlasts_notice(stage: Stage, name: NodeId, *, as_reserve: bool 
         raise Violation("losses", f"{name} has erased a copy of shard {FIRST} that may be the only intact one")
 
 
-async def replaced_voter_meets_corrupt_voter(stage: Stage) -> None:
+async def replaced_voter_meets_corrupt_voter(stage: EpisodeContext) -> None:
     """N1 is replaced while it is down. It restarts when the only other survivor has a corrupt document."""
     await _replace_stopped_voter(stage)
     stage.destroy(N2, N3)
@@ -54,7 +56,7 @@ async def replaced_voter_meets_corrupt_voter(stage: Stage) -> None:
     await check_outlasts_notice(stage, N1)
 
 
-async def lost_log_of_lost_child(stage: Stage) -> None:
+async def lost_log_of_lost_child(stage: EpisodeContext) -> None:
     """N1 has lost its log and missed a split. It restarts when the child is lost, and the parent gives it a new replica."""
     await _fill_first(stage, N2)
     await stage.housekeep()  # N1 has synced all commands
@@ -66,7 +68,7 @@ async def lost_log_of_lost_child(stage: Stage) -> None:
     await check_outlasts_notice(stage, N1, as_reserve=True)
 
 
-async def snapshot_over_lost_child(stage: Stage) -> None:
+async def snapshot_over_lost_child(stage: EpisodeContext) -> None:
     """N1 misses a split, but stays a member. It restarts when the child is lost, and the parent sends it a snapshot."""
     node = stage.world.nodes[N1]
     await _fill_first(stage, N2)
@@ -84,13 +86,13 @@ async def snapshot_over_lost_child(stage: Stage) -> None:
         raise Violation("losses", f"a recovery does not use the reserve on {N1}")
 
 
-async def _fill_first(stage: Stage, leader: NodeId) -> None:
+async def _fill_first(stage: EpisodeContext, leader: NodeId) -> None:
     for shard in (SYSTEM_SHARD, FIRST):
         await stage.elect(shard, leader)
     await stage.write()
 
 
-async def _replace_stopped_voter(stage: Stage) -> None:
+async def _replace_stopped_voter(stage: EpisodeContext) -> None:
     """Move the first shard from N1 to N4 without N1's knowledge, and leave N1 down."""
     await _fill_first(stage, N2)
     await stage.housekeep()  # N1 has synced all commands
@@ -100,7 +102,7 @@ async def _replace_stopped_voter(stage: Stage) -> None:
     stage.world.nodes[N1].kill(1.0)
 
 
-async def _lose_child(stage: Stage, stopped: NodeId | None = None) -> None:
+async def _lose_child(stage: EpisodeContext, stopped: NodeId | None = None) -> None:
     """Split the first shard, make N5 the only node of the child, and destroy that node. `stopped` is killed just before."""
     child = await stage.split(FIRST, MIDDLE)
     await stage.move(child, N3, N5)
@@ -123,7 +125,7 @@ async def _lose_child(stage: Stage, stopped: NodeId | None = None) -> None:
     stage.destroy(N5)
 
 
-async def survivor_beside_loaded_base(stage: Stage) -> None:
+async def survivor_beside_loaded_base(stage: EpisodeContext) -> None:
     """A base replaces a voter beside a learner, and the recovery is interrupted. Then the voter and the archive are lost."""
     world, lost = stage.world, (N2, N3)
     await _fall_behind_gap(stage)
@@ -139,7 +141,7 @@ async def survivor_beside_loaded_base(stage: Stage) -> None:
         raise Violation("losses", f"the base on {source} has made the other survivor erase shard {FIRST} without a reserve")
 
 
-async def unknown_node_meets_loaded_base(stage: Stage) -> None:
+async def unknown_node_meets_loaded_base(stage: EpisodeContext) -> None:
     """A base replaces the corrupt survivor, and the recovery is interrupted. Then a voter that it did not know returns."""
     world = stage.world
     await _fill_first(stage, N3)
@@ -164,7 +166,7 @@ async def unknown_node_meets_loaded_base(stage: Stage) -> None:
     stage.resume_uploads(*world.names)
 
 
-async def _fall_behind_gap(stage: Stage) -> None:
+async def _fall_behind_gap(stage: EpisodeContext) -> None:
     """Destroy N2 and N3. The logs of N1 and of the learner N4 end before a gap in the archive. A base follows the gap."""
     await _fill_first(stage, N3)
     await stage.complete_archive()
@@ -183,12 +185,12 @@ async def _fall_behind_gap(stage: Stage) -> None:
     stage.destroy(N2, N3)
 
 
-def _loaded(stage: Stage) -> list[NodeId]:
+def _loaded(stage: EpisodeContext) -> list[NodeId]:
     nodes = [node for node in stage.world.machines.existing if node.up and FIRST in node.core.replicas]
     return [node.name for node in nodes if node.core.replicas[FIRST].raft.configuration.loaded]
 
 
-async def later_line_readable_again(stage: Stage) -> None:
+async def later_line_readable_again(stage: EpisodeContext) -> None:
     """A recovered only voter is given up for a reserve of the earlier timeline. Then its read errors disappear."""
     world, node = stage.world, stage.world.nodes[N1]
     await stage.elect(FIRST, N3)
@@ -235,7 +237,7 @@ async def later_line_readable_again(stage: Stage) -> None:
     stage.end_partitions()
 
 
-async def lost_log_meets_corrupt_voters(stage: Stage) -> None:
+async def lost_log_meets_corrupt_voters(stage: EpisodeContext) -> None:
     """N1 loses its log, but has the only intact documents: both other voters know that they are corrupt."""
     child = await _idle_child(stage)
     stage.partition(N1)
@@ -249,7 +251,7 @@ async def lost_log_meets_corrupt_voters(stage: Stage) -> None:
     _check_has_copy(stage, N1, child)
 
 
-async def lost_log_awaits_snapshot(stage: Stage) -> None:
+async def lost_log_awaits_snapshot(stage: EpisodeContext) -> None:
     """N1 loses its log. Both other voters are destroyed before its new replica has received a snapshot."""
     child = await _idle_child(stage)
     lost = stage.world.nodes[N1].core.replicas[child].replica
@@ -261,7 +263,7 @@ async def lost_log_awaits_snapshot(stage: Stage) -> None:
         raise Violation("losses", f"{N1} has erased shard {child} before its replacement had any data")
 
 
-async def _idle_child(stage: Stage) -> ShardId:
+async def _idle_child(stage: EpisodeContext) -> ShardId:
     """Return a shard that N2 leads, and whose new replicas need a snapshot."""
     await _fill_first(stage, N2)
     child = await stage.split(FIRST, MIDDLE)
@@ -271,13 +273,13 @@ async def _idle_child(stage: Stage) -> ShardId:
     return child
 
 
-def _check_has_copy(stage: Stage, name: NodeId, shard: ShardId) -> None:
+def _check_has_copy(stage: EpisodeContext, name: NodeId, shard: ShardId) -> None:
     survey = stage.world.nodes[name].core.recovery.survey(frozenset())
     if not any(each.shard == shard and not each.is_corrupt for each in (*survey.replicas, *survey.other_copies)):
         raise Violation("losses", f"{name} has erased the only intact copy of shard {shard}")
 
 
-async def learner_splits_off_lost_child(stage: Stage) -> None:
+async def learner_splits_off_lost_child(stage: EpisodeContext) -> None:
     """N4 is the learner of an unfinished move, and misses a split. It applies the split when the child is lost."""
     node = stage.world.nodes[N4]
     await _fill_first(stage, N2)
@@ -297,7 +299,7 @@ async def learner_splits_off_lost_child(stage: Stage) -> None:
         raise Violation("losses", f"{N4} has deleted the last copy of shard {dead[0]} by applying its split")
 
 
-async def unreadable_log_awaits_snapshot(stage: Stage) -> None:
+async def unreadable_log_awaits_snapshot(stage: EpisodeContext) -> None:
     """Like `lost_log_awaits_snapshot`, but a block of N1's log is unreadable. Its checkpoints include that entry."""
     node = stage.world.nodes[N1]
     child = await _idle_child(stage)
@@ -316,7 +318,7 @@ async def unreadable_log_awaits_snapshot(stage: Stage) -> None:
     stage.restart(N1)
 
 
-async def unreadable_log_of_lost_child(stage: Stage) -> None:
+async def unreadable_log_of_lost_child(stage: EpisodeContext) -> None:
     """Like `lost_log_of_lost_child`, but a block of N1's log is unreadable. Its checkpoints include that entry."""
     node = stage.world.nodes[N1]
     await _fill_first(stage, N2)
@@ -334,7 +336,7 @@ async def unreadable_log_of_lost_child(stage: Stage) -> None:
     await _check_recoverable(stage, N1, child.shard, N5)
 
 
-async def _make_applied_entry_unreadable(stage: Stage, name: NodeId, shard: ShardId) -> None:
+async def _make_applied_entry_unreadable(stage: EpisodeContext, name: NodeId, shard: ShardId) -> None:
     """Corrupt the block with the oldest entry of a replica's log, once its checkpoints include that entry."""
     node = stage.world.nodes[name]
     replica = node.core.replicas[shard]
@@ -344,7 +346,7 @@ async def _make_applied_entry_unreadable(stage: Stage, name: NodeId, shard: Shar
     node.disk.unreadable = Family.LOG, keys.log_entry(shard, oldest)
 
 
-async def _check_recoverable(stage: Stage, name: NodeId, shard: ShardId, *lost: NodeId) -> None:
+async def _check_recoverable(stage: EpisodeContext, name: NodeId, shard: ShardId, *lost: NodeId) -> None:
     try:
         why = "the plan starts it empty" if shard in (await stage.dry_run(*lost, only=frozenset())).dead else ""
     except NothingSurvives as error:

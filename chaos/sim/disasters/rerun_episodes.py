@@ -17,12 +17,12 @@ from cluster.shard.storage.engine import Family
 from cluster.tools.admin.recovery import Recovery
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
 
 N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
 
 
-async def child_behind_halt(stage: Stage) -> None:
+async def child_behind_halt(stage: EpisodeContext) -> None:
     """The survivor has halted before a split in its log. Only the archive has the child's commands."""
     await elect_and_archive(stage, system=N2)
     stage.postpone_rebuilds(N1)
@@ -40,7 +40,7 @@ async def child_behind_halt(stage: Stage) -> None:
     stage.restart(N1)
 
 
-async def rerun_without_archive(stage: Stage) -> None:
+async def rerun_without_archive(stage: EpisodeContext) -> None:
     """A recovery is interrupted before it loads a child that only the archive knows. It is repeated without `--archive`."""
     await elect_and_archive(stage, system=N3)
     stage.partition(N1)
@@ -63,7 +63,7 @@ async def rerun_without_archive(stage: Stage) -> None:
     await stage.try_recovery(N2, N3)
 
 
-async def shard_id_without_lost_node(stage: Stage) -> None:
+async def shard_id_without_lost_node(stage: EpisodeContext) -> None:
     """Shard 0 is recovered without `--lost`, and a split follows. The survivors of the next recovery know of neither."""
     world, node = stage.world, stage.world.nodes[N3]
     await _leave_one_voter(stage)
@@ -91,7 +91,7 @@ async def shard_id_without_lost_node(stage: Stage) -> None:
     await stage.split(PARENT, MIDDLE // 2)
 
 
-async def shard_id_at_repeated_fork(stage: Stage) -> None:
+async def shard_id_at_repeated_fork(stage: EpisodeContext) -> None:
     """Two recoveries of shard 0 fork at the same entry. The second survivor has the record of the first, but missed a split."""
     await _recover_and_split(stage)
     stage.destroy(N2)
@@ -100,7 +100,7 @@ async def shard_id_at_repeated_fork(stage: Stage) -> None:
     stage.restart(N1)
 
 
-async def archive_at_repeated_fork(stage: Stage) -> None:
+async def archive_at_repeated_fork(stage: EpisodeContext) -> None:
     """As `shard_id_at_repeated_fork`, but the second recovery is interrupted, and repeated with `--archive`."""
     await stage.complete_archive()
     child = await _recover_and_split(stage)
@@ -117,7 +117,7 @@ async def archive_at_repeated_fork(stage: Stage) -> None:
         raise Violation("repairs", f"a recovery cannot resume with the cluster's own archive: {error.message}")
 
 
-async def _recover_and_split(stage: Stage) -> ShardId:
+async def _recover_and_split(stage: EpisodeContext) -> ShardId:
     """Recover both shards on N2, and split off a child. N1 receives only the record of the recovery."""
     await _leave_one_voter(stage)
     for shard in (SYSTEM_SHARD, PARENT):
@@ -129,7 +129,7 @@ async def _recover_and_split(stage: Stage) -> ShardId:
     return await stage.split(PARENT, MIDDLE)
 
 
-async def split_before_record(stage: Stage) -> None:
+async def split_before_record(stage: EpisodeContext) -> None:
     """The only voter of shard 0 loses the entries of a split. Another split is requested before its recovery is recorded."""
     world, node = stage.world, stage.world.nodes[N1]
     stage.destroy(N2, N3)
@@ -158,7 +158,7 @@ async def _recover_unrecorded(work: Recovery, plan: RecoveryPlan) -> None:
     await work._recover(plan.next_shards)
 
 
-async def _leave_one_voter(stage: Stage) -> None:
+async def _leave_one_voter(stage: EpisodeContext) -> None:
     """Make N3 the only voter of both shards."""
     for shard in (SYSTEM_SHARD, PARENT):
         await stage.elect(shard, N3)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from chaos.checkers.disasters.archive_copy import Folder
+from chaos.checkers.disasters.archive_copy import ArchiveCopy
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.traffic import KEYS
@@ -16,13 +16,13 @@ from cluster.node.restore.restore import plan_restore
 from cluster.shard.archive.names import BASES, LOGS
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
 
 FIRST = ShardId(1)
 FIRST_BASES = f"{BASES}{FIRST:05d}"
 
 
-async def restored_log_partly_shipped(stage: Stage) -> None:
+async def restored_log_partly_shipped(stage: EpisodeContext) -> None:
     """A cluster is restored from a shard's whole log, and ships it again. A restore is planned after each log object."""
     world, bucket = stage.world, stage.world.stores.bucket
     await stage.complete_archive()
@@ -36,15 +36,15 @@ async def restored_log_partly_shipped(stage: Stage) -> None:
     cluster = world.machines.cluster.hex()
 
     def has_fork_and_metadata() -> bool:
-        bases = Folder(bucket, cluster).names(FIRST_BASES)  # a base can reach the fork before the log does
-        pasts, _ = read_catalog(Archive(Folder(bucket, cluster, bases), cluster)).pasts()
+        bases = ArchiveCopy(bucket, cluster).names(FIRST_BASES)  # a base can reach the fork before the log does
+        pasts, _ = read_catalog(Archive(ArchiveCopy(bucket, cluster, bases), cluster)).pasts()
         return len(pasts) > 1 and pasts[FIRST].last > kept
 
     await until(has_fork_and_metadata)
-    folder = Folder(bucket, cluster)
+    folder = ArchiveCopy(bucket, cluster)
     logs = folder.names(LOGS)
     for count in range(len(logs)):
-        archive = Archive(Folder(bucket, cluster, [*folder.names(FIRST_BASES), *logs[count:]]), cluster)
+        archive = Archive(ArchiveCopy(bucket, cluster, [*folder.names(FIRST_BASES), *logs[count:]]), cluster)
         with suppress(ArchiveDamaged):
             plan = plan_restore(archive)
             if (last := plan.pasts[FIRST].last) < kept and FIRST not in plan.catalog.before_gaps:

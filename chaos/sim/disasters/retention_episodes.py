@@ -26,10 +26,10 @@ from cluster.node.restore.restore import plan_restore
 from cluster.shard.map.hashing import HASH_SPACE
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
 
 
-async def silent_child_retained(stage: Stage) -> None:
+async def silent_child_retained(stage: EpisodeContext) -> None:
     """Like `repeated_child_retained`, but the new child's leader cannot upload its log either. Then the cluster is lost."""
     world = stage.world
     child = await lose_archived_child(stage)
@@ -59,7 +59,7 @@ async def silent_child_retained(stage: Stage) -> None:
     stage.destroy_all()
 
 
-async def unrecorded_fork_retained(stage: Stage) -> None:
+async def unrecorded_fork_retained(stage: EpisodeContext) -> None:
     """A recovery abandons a shard's newest bases, and a recovery of the system shard loses the record of that.
 
     Retention runs before the shard has a base in its new timeline.
@@ -104,12 +104,12 @@ async def unrecorded_fork_retained(stage: Stage) -> None:
     stage.restart(N1)
 
 
-def _has_caught_up(stage: Stage, name: NodeId) -> bool:
+def _has_caught_up(stage: EpisodeContext, name: NodeId) -> bool:
     own, leader = (stage.world.nodes[each].core.replicas[FIRST].raft for each in (name, N3))
     return own.last_index == leader.last_index
 
 
-def _postpone_bases(stage: Stage, name: NodeId, shard: ShardId) -> None:
+def _postpone_bases(stage: EpisodeContext, name: NodeId, shard: ShardId) -> None:
     """Make a node begin no base of a shard until it restarts. A stalled upload would block the other shards' bases too."""
     archiver = stage.world.nodes[name].core.archiver
     assert archiver is not None, "the episode has an archive"

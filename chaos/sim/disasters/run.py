@@ -10,9 +10,9 @@ from chaos.checkers.disasters.restores import check_restores
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.composer import Composer
 from chaos.sim.disasters.custody import RetiredCopies
-from chaos.sim.disasters.episode_context import Stage
+from chaos.sim.disasters.episode_context import EpisodeContext
 from chaos.sim.disasters.episodes import EPISODES
-from chaos.sim.disasters.injector import LOOK_S, Strikes
+from chaos.sim.disasters.injector import LOOK_S, DisasterInjector
 from chaos.sim.disasters.operator import DisasterOperator
 from chaos.sim.disasters.plan import Scripted
 from chaos.sim.disasters.traffic import KEYS, Traffic
@@ -45,12 +45,12 @@ class _Phases:
 
     async def run(self) -> None:
         world, operator = self._world, self._operator
-        strikes = Strikes(world, self._traffic)
+        strikes = DisasterInjector(world, self._traffic)
         if world.plan.busy:
             self._traffic.start()
         world.loop.begin(operator.watch())
         if world.plan.steps:
-            await Composer(Stage(world, self._traffic, operator), operator, strikes).play(world.plan.steps)
+            await Composer(EpisodeContext(world, self._traffic, operator), operator, strikes).play(world.plan.steps)
             if not world.plan.checks_custody:
                 check_restores(world)
             if not world.plan.repaired:
@@ -81,7 +81,7 @@ class _Phases:
         operator.present = traffic.changes = False
         operator.impatience = 0.0  # scripts wait for a recovery to finish, which an interrupted command may never report
         world.sites.keeps_leaders = True
-        script = world.loop.begin(EPISODES[episode].script(Stage(world, traffic, operator)))
+        script = world.loop.begin(EPISODES[episode].script(EpisodeContext(world, traffic, operator)))
         if not await self._within(world.plan.repair_ms, script.done):
             what = f"the episode {episode} has not ended in {world.plan.repair_ms:.0f} ms: {operator.trouble}"
             raise world.owners.overlap() or Violation("repairs", what)

@@ -17,14 +17,14 @@ from cluster.shard.archive.names import BASES, LOGS, parse_base_name
 from cluster.shard.map.hashing import HASH_SPACE
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
 
 N1, N2, N3, N4, N5 = (NodeId(f"n{number}") for number in range(1, 6))
 PARENT = ShardId(1)
 MIDDLE = HASH_SPACE // 2
 
 
-async def erasure_after_unarchived_split(stage: Stage) -> None:
+async def erasure_after_unarchived_split(stage: EpisodeContext) -> None:
     """All nodes are destroyed when the archive has a child's erasure of a document's history, but not the split."""
     child = await _split_unarchived(stage, system=N3)
     await base_of(stage, child)
@@ -33,7 +33,7 @@ async def erasure_after_unarchived_split(stage: Stage) -> None:
     stage.destroy_all()
 
 
-async def unannounced_shard(stage: Stage) -> None:
+async def unannounced_shard(stage: EpisodeContext) -> None:
     """All nodes are destroyed when the archive has a child's commands, but neither the split nor the shard map update."""
     child = await _split_unarchived(stage, system=N2)
     await stage.write([stage.key_in(child)])
@@ -44,7 +44,7 @@ async def unannounced_shard(stage: Stage) -> None:
     stage.destroy_all()
 
 
-async def parent_recovered_narrower(stage: Stage) -> None:
+async def parent_recovered_narrower(stage: EpisodeContext) -> None:
     """A recovery loads a child, and its parent from before the split.
 
     All nodes are destroyed before the parent has a new base.
@@ -63,7 +63,7 @@ async def parent_recovered_narrower(stage: Stage) -> None:
     stage.destroy_all()
 
 
-async def erasure_in_abandoned_child(stage: Stage) -> None:
+async def erasure_in_abandoned_child(stage: EpisodeContext) -> None:
     """A recovery abandons a child that has erased a document's history and has no base.
 
     The parent's old timeline then expires.
@@ -84,7 +84,7 @@ async def erasure_in_abandoned_child(stage: Stage) -> None:
     stage.destroy_all()
 
 
-async def erasure_shipped_by_child(stage: Stage) -> None:
+async def erasure_shipped_by_child(stage: EpisodeContext) -> None:
     """A child that was recovered from its parent's archive uploads the parent's erasure entry again."""
     await elect_and_archive(stage, system=N2)
     await stage.erase_history(stage.key_in(PARENT))
@@ -102,7 +102,7 @@ async def erasure_shipped_by_child(stage: Stage) -> None:
         raise Violation("losses", "a restore to a moment after an erasure of a history omits the document")
 
 
-async def parent_without_base(stage: Stage) -> None:
+async def parent_without_base(stage: EpisodeContext) -> None:
     """The only copy of a lost child is in its parent's archived log, which ends before the split. The parent has no base."""
     await elect_and_archive(stage, system=N2)
     stage.expect_no_loss()
@@ -114,7 +114,7 @@ async def parent_without_base(stage: Stage) -> None:
     stage.resume_uploads(*stage.world.names)
 
 
-async def split_in_continued_log(stage: Stage) -> None:
+async def split_in_continued_log(stage: EpisodeContext) -> None:
     """The archive extends a survivor's log past a split, but does not have the child's entries at the same indexes."""
     await elect_and_archive(stage, system=N2)
     outdated = [path for name in (N1, N2, N3) for path in stage.archived_logs(name)]
@@ -135,7 +135,7 @@ async def split_in_continued_log(stage: Stage) -> None:
     await stage.recover()
 
 
-async def elect_and_archive(stage: Stage, system: NodeId) -> None:
+async def elect_and_archive(stage: EpisodeContext, system: NodeId) -> None:
     """Make N2 the leader of the parent and `system` the leader of the system shard. Then write to and archive all documents."""
     await stage.elect(PARENT, N2)
     await stage.elect(SYSTEM_SHARD, system)
@@ -144,7 +144,7 @@ async def elect_and_archive(stage: Stage, system: NodeId) -> None:
     await stage.ship()
 
 
-async def _split_unarchived(stage: Stage, system: NodeId) -> ShardId:
+async def _split_unarchived(stage: EpisodeContext, system: NodeId) -> ShardId:
     """Split the parent while its leader's uploads hang. N3 leads the child and uploads the child's entries."""
     await elect_and_archive(stage, system)
     stage.stall_uploads(N2)
@@ -153,7 +153,7 @@ async def _split_unarchived(stage: Stage, system: NodeId) -> ShardId:
     return child
 
 
-async def _lose_child(stage: Stage) -> None:
+async def _lose_child(stage: EpisodeContext) -> None:
     """Split the parent, and destroy all replicas of the child before it has archived anything. The parent keeps its quorum."""
     await stage.elect(PARENT, N3)
     stage.stall_uploads(N3)
@@ -163,7 +163,7 @@ async def _lose_child(stage: Stage) -> None:
     stage.destroy(N3, N4, N5)
 
 
-async def base_of(stage: Stage, shard: ShardId) -> None:
+async def base_of(stage: EpisodeContext, shard: ShardId) -> None:
     """Wait until the archive has a complete base of a shard."""
     objects = stage.world.stores.bucket.objects
 
@@ -174,7 +174,7 @@ async def base_of(stage: Stage, shard: ShardId) -> None:
     await until(lambda: any(is_end(path.partition("/")[2]) for path in objects))
 
 
-async def route_to_lost_child(stage: Stage) -> None:
+async def route_to_lost_child(stage: EpisodeContext) -> None:
     """A survivor has missed a split, but a rejected request has told its router of the child. Its recovery undoes the split."""
     await stage.elect(SYSTEM_SHARD, N2)
     await stage.elect(PARENT, N2)
@@ -188,7 +188,7 @@ async def route_to_lost_child(stage: Stage) -> None:
     await stage.write()
 
 
-def delete_bases(stage: Stage) -> None:
+def delete_bases(stage: EpisodeContext) -> None:
     """Delete all bases except those of the system shard."""
     objects = stage.world.stores.bucket.objects
     for path in list(objects):
@@ -196,7 +196,7 @@ def delete_bases(stage: Stage) -> None:
             del objects[path]
 
 
-def _restore_plan(stage: Stage, at_ms: float = math.inf) -> Plan:
+def _restore_plan(stage: EpisodeContext, at_ms: float = math.inf) -> Plan:
     world = stage.world
     try:
         return plan_restore(world.stores.archive_of(world.machines.cluster), at_ms)

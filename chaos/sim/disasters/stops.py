@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 
-from chaos.sim.disasters.episode_context import Stage
+from chaos.sim.disasters.episode_context import EpisodeContext
 from chaos.sim.disasters.injector import LOOK_S, until
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from chaos.sim.disasters.world import Halt
@@ -18,13 +18,13 @@ POSTPONED = 0.8
 """The probability that a stopped replica is not rebuilt until its node restarts. Otherwise it rarely outlasts its step."""
 
 
-class Stops:
+class ReplicaStopper:
     """The faults that stop a replica while its node keeps running.
 
     last_node: the node of the most recent fault, if any.
     """
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: EpisodeContext) -> None:
         self._stage = stage
         self._world = stage.world
         self._postponed: dict[NodeId, int] = {}

@@ -20,7 +20,7 @@ from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.log import last_stored_entry
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
     from cluster.node.core.node_core import NodeCore
     from cluster.shard.replica import ShardReplica
 
@@ -30,7 +30,7 @@ NOTICE_MS = 3_000.0
 """How long the operator waits for `moot status` to report a gap in the archive."""
 
 
-async def survivor_without_log(stage: Stage) -> None:
+async def survivor_without_log(stage: EpisodeContext) -> None:
     """The survivor has more entries than the archive. It cannot read its Raft vote on restart, so its log counts as lost."""
     await _outlive_archive(stage)
     node = stage.world.nodes[N1]
@@ -42,7 +42,7 @@ async def survivor_without_log(stage: Stage) -> None:
     stage.resume_uploads(N1)
 
 
-async def damage_found_by_recovery(stage: Stage) -> None:
+async def damage_found_by_recovery(stage: EpisodeContext) -> None:
     """The survivor has more entries than the archive. One of them is damaged, and the recovery is the first to read it."""
     await _outlive_archive(stage)
     replica = stage.world.nodes[N1].core.replicas[FIRST]
@@ -52,12 +52,12 @@ async def damage_found_by_recovery(stage: Stage) -> None:
     stage.resume_uploads(N1)
 
 
-async def first_entry_damaged(stage: Stage) -> None:
+async def first_entry_damaged(stage: EpisodeContext) -> None:
     """The newest survivor has no checkpoint yet, and the first entry of its log is damaged. The other survivor is behind."""
     await _lose_whole_log(stage, lambda: damage_entry(stage, LogIndex(1)))
 
 
-async def end_of_log_unreadable(stage: Stage) -> None:
+async def end_of_log_unreadable(stage: EpisodeContext) -> None:
     """Like `first_entry_damaged`, but the last block of the log is unreadable, so nothing shows how long the log is."""
     node = stage.world.nodes[N1]
 
@@ -68,7 +68,7 @@ async def end_of_log_unreadable(stage: Stage) -> None:
     node.disk.unreadable = None
 
 
-async def _lose_whole_log(stage: Stage, damage: Callable[[], None]) -> None:
+async def _lose_whole_log(stage: EpisodeContext, damage: Callable[[], None]) -> None:
     """Damage the log on N1, which has commands that N2 is missing. Fail unless the plan uses or names that copy."""
     node = stage.world.nodes[N1]
 
@@ -92,7 +92,7 @@ async def _lose_whole_log(stage: Stage, damage: Callable[[], None]) -> None:
         raise Violation("losses", f"the plan does not say that {N1} erases the newest commands of shard {FIRST}")
 
 
-async def unread_damaged_record(stage: Stage) -> None:
+async def unread_damaged_record(stage: EpisodeContext) -> None:
     """The best survivor has a damaged checkpoint that has not been read. The other has an intact copy, but has lost its log."""
     await stage.elect(FIRST, N3)
     await stage.write()
@@ -105,7 +105,7 @@ async def unread_damaged_record(stage: Stage) -> None:
     await stage.write(KEYS[:1])  # before a new replica can rebuild the checkpoint from the log
 
 
-async def damaged_child_beside_parent(stage: Stage) -> None:
+async def damaged_child_beside_parent(stage: EpisodeContext) -> None:
     """A child's only survivor has an undetected damaged checkpoint.
 
     A parent replica from before the split has an intact copy.
@@ -126,14 +126,14 @@ async def damaged_child_beside_parent(stage: Stage) -> None:
         stage.restart(N1)  # after its partition, N1 would be slow to declare another node dead
 
 
-async def source_lost_after_recovery(stage: Stage) -> None:
+async def source_lost_after_recovery(stage: EpisodeContext) -> None:
     """Two learners outlive their only voter. One becomes the recovery's source, and is destroyed once the other is removed."""
     command, source, _ = await _recover_from_learners(stage)
     command.cancel()
     stage.destroy(source)
 
 
-async def source_lost_during_rebuild(stage: Stage) -> None:
+async def source_lost_during_rebuild(stage: EpisodeContext) -> None:
     """Like `source_lost_after_recovery`, but the source is destroyed once the other node has a new, empty replica.
 
     The other node then restarts.
@@ -146,7 +146,7 @@ async def source_lost_during_rebuild(stage: Stage) -> None:
     stage.restart(other)
 
 
-async def reserve_beside_rebuilt_parent(stage: Stage) -> None:
+async def reserve_beside_rebuilt_parent(stage: EpisodeContext) -> None:
     """N1 has a reserve from before a split, and has rebuilt only the parent when the recovery's source is destroyed.
 
     Every recovery plan must then recover the child from that reserve.
@@ -170,7 +170,7 @@ async def reserve_beside_rebuilt_parent(stage: Stage) -> None:
             raise Violation("losses", f"a recovery gives up the reserve of shard {child} on {N1}")
 
 
-async def unregistered_survivor(stage: Stage) -> None:
+async def unregistered_survivor(stage: EpisodeContext) -> None:
     """The only survivor has just joined the cluster, and its registration is not archived."""
     world = stage.world
     await stage.write()
@@ -183,7 +183,7 @@ async def unregistered_survivor(stage: Stage) -> None:
     stage.destroy(N1, N2, N3)
 
 
-async def two_unregistered_survivors(stage: Stage) -> None:
+async def two_unregistered_survivors(stage: EpisodeContext) -> None:
     """Both survivors have just joined and are connected to each other, and neither registration is archived."""
     world = stage.world
     await stage.complete_archive()
@@ -199,7 +199,7 @@ async def two_unregistered_survivors(stage: Stage) -> None:
     await until(lambda: first.name in second.core.peers and second.name in first.core.peers)
 
 
-async def unregistered_survivor_overtaken(stage: Stage) -> None:
+async def unregistered_survivor_overtaken(stage: EpisodeContext) -> None:
     """An unregistered survivor recovers the system shard. Nodes join before the recovery is recorded, and are destroyed."""
     machines = stage.world.machines
     await unregistered_survivor(stage)
@@ -210,7 +210,7 @@ async def unregistered_survivor_overtaken(stage: Stage) -> None:
     stage.destroy(*[node.name for node in machines.existing if node.name != N4])
 
 
-async def halted_before_split(stage: Stage) -> None:
+async def halted_before_split(stage: EpisodeContext) -> None:
     """The survivor has halted and missed a split. The archived log ends after the halt, but before the survivor's log ends."""
     await stage.elect(FIRST, N2)
     await stage.complete_archive()
@@ -235,7 +235,7 @@ async def halted_before_split(stage: Stage) -> None:
     stage.resume_uploads(N1)
 
 
-async def padded_log(stage: Stage) -> None:
+async def padded_log(stage: EpisodeContext) -> None:
     """A checkpoint on the survivor includes commands that its log has lost.
 
     All nodes are destroyed before the new timeline has a base.
@@ -244,7 +244,7 @@ async def padded_log(stage: Stage) -> None:
     await _destroy_before_base(stage)
 
 
-async def recover_with_padding(stage: Stage) -> None:
+async def recover_with_padding(stage: EpisodeContext) -> None:
     """Recover the first shard from N1, whose log ends before its newest checkpoint. Its uploads remain stalled."""
     await stage.elect(FIRST, N1)
     await stage.write()
@@ -257,7 +257,7 @@ async def recover_with_padding(stage: Stage) -> None:
     await stage.try_recovery(N2, N3)
 
 
-async def cut_before_fork(stage: Stage) -> None:
+async def cut_before_fork(stage: EpisodeContext) -> None:
     """The only voter truncates its log at a damaged entry that the parent timeline never had.
 
     All nodes are destroyed before the new timeline has a base.
@@ -280,7 +280,7 @@ async def cut_before_fork(stage: Stage) -> None:
     await _destroy_before_base(stage)
 
 
-async def only_voter_loses_tail(stage: Stage) -> None:
+async def only_voter_loses_tail(stage: EpisodeContext) -> None:
     """The disk of a shard's only voter loses the tail of the log, but keeps a checkpoint that includes the lost commands."""
     node = stage.world.nodes[N1]
     stage.destroy(N2, N3)
@@ -302,7 +302,7 @@ async def only_voter_loses_tail(stage: Stage) -> None:
         await stage.write(KEYS[1:2])
 
 
-async def only_voter_beside_learners(stage: Stage) -> None:
+async def only_voter_beside_learners(stage: EpisodeContext) -> None:
     """A shard's only voter cannot read its Raft vote. Its learners have the same entries, and no node is lost."""
     await stage.elect(FIRST, N1)
     await stage.write()
@@ -314,7 +314,7 @@ async def only_voter_beside_learners(stage: Stage) -> None:
         raise Violation("repairs", f"the only voter of shard {FIRST} cannot be recovered: {error.message}")
 
 
-async def learner_ahead_of_only_voter(stage: Stage) -> None:
+async def learner_ahead_of_only_voter(stage: EpisodeContext) -> None:
     """A shard's only voter has a corrupt log entry. Its learners have all entries, and no node is lost."""
     await stage.elect(FIRST, N1)
     await stage.write()
@@ -324,7 +324,7 @@ async def learner_ahead_of_only_voter(stage: Stage) -> None:
     await restart_after(stage, lambda: damage_entry(stage, first_unsaved))
 
 
-async def only_voter_readable_again(stage: Stage) -> None:
+async def only_voter_readable_again(stage: EpisodeContext) -> None:
     """A shard is recovered from a learner. Its only voter then restarts behind a partition, and can read the entry it needs."""
     node = stage.world.nodes[N1]
     await stage.elect(SYSTEM_SHARD, N2)
@@ -354,7 +354,7 @@ async def only_voter_readable_again(stage: Stage) -> None:
     stage.end_partitions()
 
 
-async def copy_behind_checkpoint(stage: Stage) -> None:
+async def copy_behind_checkpoint(stage: EpisodeContext) -> None:
     """The source's log ends before one of its checkpoints. The missing entries survive on a replica that cannot serve."""
     await stage.elect(FIRST, N1)
     await stage.write()
@@ -371,7 +371,7 @@ async def copy_behind_checkpoint(stage: Stage) -> None:
                 raise Violation("losses", f"a recovery deletes the entries up to {last} on {N2} without --give-up")
 
 
-async def rerun_behind_checkpoint(stage: Stage) -> None:
+async def rerun_behind_checkpoint(stage: EpisodeContext) -> None:
     """A recovery is interrupted. The source's log then loses entries, but one checkpoint includes the last of them."""
     await stage.elect(FIRST, N1)
     await stage.write()
@@ -387,7 +387,7 @@ async def rerun_behind_checkpoint(stage: Stage) -> None:
         raise Violation("losses", f"a rerun loses the entries from {first_unsaved} without --accept-less")
 
 
-async def _recover_from_learners(stage: Stage) -> tuple[asyncio.Future[Any], NodeId, NodeId]:
+async def _recover_from_learners(stage: EpisodeContext) -> tuple[asyncio.Future[Any], NodeId, NodeId]:
     """Make N3 the only voter, destroy it, and start a recovery.
 
     Return the running recovery, its source node, and the node whose replica it has just removed.
@@ -406,17 +406,17 @@ async def _recover_from_learners(stage: Stage) -> tuple[asyncio.Future[Any], Nod
     return command, source, other
 
 
-def _running(stage: Stage, *names: NodeId) -> list[ShardReplica]:
+def _running(stage: EpisodeContext, *names: NodeId) -> list[ShardReplica]:
     held = [stage.world.nodes[name].core.replicas for name in names]
     return [replicas[FIRST] for replicas in held if FIRST in replicas]
 
 
-async def _checkpoint(stage: Stage) -> None:
+async def _checkpoint(stage: EpisodeContext) -> None:
     stage.world.nodes[N1].ask(lambda core, now_ms: core.replicas[FIRST].checkpoint(core._turn))
     await asyncio.sleep(LOOK_S)
 
 
-async def save_one_record_ahead(stage: Stage) -> LogIndex:
+async def save_one_record_ahead(stage: EpisodeContext) -> LogIndex:
     """Write to two documents, and make N1 checkpoint only the second. Return the index of the first entry not checkpointed."""
     node = stage.world.nodes[N1]
     await _checkpoint(stage)
@@ -434,7 +434,7 @@ async def save_one_record_ahead(stage: Stage) -> LogIndex:
     return first_unsaved
 
 
-async def restart_after(stage: Stage, damage: Callable[[], None]) -> None:
+async def restart_after(stage: EpisodeContext, damage: Callable[[], None]) -> None:
     node = stage.world.nodes[N1]
     node.kill(1.0)
     damage()
@@ -442,7 +442,7 @@ async def restart_after(stage: Stage, damage: Callable[[], None]) -> None:
     await until(lambda: node.up)
 
 
-async def _destroy_before_base(stage: Stage) -> None:
+async def _destroy_before_base(stage: EpisodeContext) -> None:
     world = stage.world
     stage.stall_uploads(*world.names, prefix=BASES)
     await stage.write(KEYS[:1])
@@ -452,13 +452,13 @@ async def _destroy_before_base(stage: Stage) -> None:
     stage.destroy_all()
 
 
-def damage_entry(stage: Stage, index: LogIndex) -> None:
+def damage_entry(stage: EpisodeContext, index: LogIndex) -> None:
     """Damage an entry in N1's log, unless it has already been truncated."""
     if stage.world.nodes[N1].disk.get(Family.LOG, keys.log_entry(FIRST, index)) is not None:
         damage_value(stage, Family.LOG, keys.log_entry(FIRST, index))
 
 
-async def _outlive_leader(stage: Stage) -> None:
+async def _outlive_leader(stage: EpisodeContext) -> None:
     """Destroy N3. Restart N1 and N2 with all acknowledged commands, but make N2's Raft vote unreadable."""
     stage.expect_no_loss()
     await asyncio.sleep(LOOK_S)  # both have received these entries
@@ -472,7 +472,7 @@ async def _outlive_leader(stage: Stage) -> None:
     await until(lambda: node.up and stage.world.nodes[N1].up)
 
 
-async def _outlive_archive(stage: Stage) -> None:
+async def _outlive_archive(stage: EpisodeContext) -> None:
     """Leave N1 as the only survivor, with acknowledged commands that are not archived."""
     await stage.elect(FIRST, N1)
     await stage.write()
@@ -484,5 +484,5 @@ async def _outlive_archive(stage: Stage) -> None:
     stage.destroy(N2, N3)
 
 
-def damage_value(stage: Stage, family: Family, key: bytes) -> None:
+def damage_value(stage: EpisodeContext, family: Family, key: bytes) -> None:
     stage.world.nodes[N1].disk.flip_bit(family, stage.world.streams.named("disasters/damage"), [key])

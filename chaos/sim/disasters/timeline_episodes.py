@@ -21,21 +21,21 @@ from cluster.shard.map.hashing import HASH_SPACE, key_hash
 from cluster.shard.recovery import sources
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
 
 N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))
 FIRST = ShardId(1)
 FAST_MS = 3_600_000
 
 
-async def lost_before_fork(stage: Stage) -> None:
+async def lost_before_fork(stage: EpisodeContext) -> None:
     """All nodes are destroyed when only the first entries of a recovery's new timeline are archived."""
     await _archive_all(stage)
     await _recover_until_shipped(stage, FIRST, N2, N3)
     stage.destroy_all()
 
 
-async def system_lost_before_fork(stage: Stage) -> None:
+async def system_lost_before_fork(stage: EpisodeContext) -> None:
     """Like `lost_before_fork`, but for the system shard, whose last entries are a deployment."""
     await stage.complete_archive()
     stage.stall_uploads(N1, N2, N3, prefix=BASES)
@@ -45,7 +45,7 @@ async def system_lost_before_fork(stage: Stage) -> None:
     stage.destroy_all()
 
 
-async def base_before_fork(stage: Stage) -> None:
+async def base_before_fork(stage: EpisodeContext) -> None:
     """All nodes are destroyed when the archive has a base of the new timeline, but only the first entries of its log."""
     await _archive_all(stage)
     source = await _recover_until_shipped(stage, FIRST, N2, N3)
@@ -55,7 +55,7 @@ async def base_before_fork(stage: Stage) -> None:
     stage.destroy_all()
 
 
-async def reserve_before_fork(stage: Stage) -> None:
+async def reserve_before_fork(stage: EpisodeContext) -> None:
     """Two learners outlive their only voter. The recovery's source is destroyed early in the upload of the new timeline."""
     await stage.elect(FIRST, N3)
     await stage.complete_archive()
@@ -67,7 +67,7 @@ async def reserve_before_fork(stage: Stage) -> None:
     stage.resume_uploads(*stage.world.names)
 
 
-async def child_lost_before_fork(stage: Stage) -> None:
+async def child_lost_before_fork(stage: EpisodeContext) -> None:
     """A child with no base is recovered from its parent's archive. All nodes are destroyed while it uploads that log again."""
     await stage.complete_archive()
     stage.stall_uploads(*stage.world.names, prefix=BASES)
@@ -79,7 +79,7 @@ async def child_lost_before_fork(stage: Stage) -> None:
     stage.destroy_all()
 
 
-async def base_beyond_log(stage: Stage) -> None:
+async def base_beyond_log(stage: EpisodeContext) -> None:
     """A recovery abandons a split, of which the archive has only the bases of the parent and the child.
 
     The parent is then split again. All nodes are destroyed when the archive has a base from after that split, but no log of the
@@ -88,12 +88,12 @@ async def base_beyond_log(stage: Stage) -> None:
     await _abandon_split(stage, has_parent_base=True)
 
 
-async def abandoned_child_needed(stage: Stage) -> None:
+async def abandoned_child_needed(stage: EpisodeContext) -> None:
     """Like `base_beyond_log`, but only the base of the abandoned child has the commands from before the first split."""
     await _abandon_split(stage, has_parent_base=False)
 
 
-async def split_after_gap(stage: Stage) -> None:
+async def split_after_gap(stage: EpisodeContext) -> None:
     """A child's base is archived. Then the split entry is archived after a gap in the parent's log, and all nodes are
     destroyed.
     """
@@ -116,7 +116,7 @@ async def split_after_gap(stage: Stage) -> None:
     stage.destroy_all()
 
 
-async def _abandon_split(stage: Stage, *, has_parent_base: bool) -> None:
+async def _abandon_split(stage: EpisodeContext, *, has_parent_base: bool) -> None:
     world = stage.world
     await stage.elect(SYSTEM_SHARD, N2)
     await stage.elect(FIRST, N2)
@@ -139,7 +139,7 @@ async def _abandon_split(stage: Stage, *, has_parent_base: bool) -> None:
     stage.destroy_all()
 
 
-async def _until_base(stage: Stage, shard: ShardId, end: int) -> None:
+async def _until_base(stage: EpisodeContext, shard: ShardId, end: int) -> None:
     """Wait until the archive has a base of `shard` whose hash range ends at `end`."""
     archive = stage.world.stores.archive_of(stage.world.machines.cluster)
     await until(
@@ -147,14 +147,14 @@ async def _until_base(stage: Stage, shard: ShardId, end: int) -> None:
     )
 
 
-async def _archive_all(stage: Stage) -> None:
+async def _archive_all(stage: EpisodeContext) -> None:
     await stage.complete_archive()
     await stage.write(times=2)
     stage.expect_no_loss()
     await stage.ship()
 
 
-async def _recover_until_shipped(stage: Stage, shard: ShardId, *lost: NodeId) -> NodeId:
+async def _recover_until_shipped(stage: EpisodeContext, shard: ShardId, *lost: NodeId) -> NodeId:
     """Destroy the `lost` nodes, and run a recovery until the archive has one log object of the shard's new timeline.
 
     All further uploads hang. Return the node that uploaded the object.
@@ -169,7 +169,7 @@ async def _recover_until_shipped(stage: Stage, shard: ShardId, *lost: NodeId) ->
     return (await stage.leader(shard)).name
 
 
-async def reshipped_entries_damaged(stage: Stage) -> None:
+async def reshipped_entries_damaged(stage: EpisodeContext) -> None:
     """A recovery keeps uncommitted entries, where the parent timeline has others. The objects with its own are damaged."""
     world, objects = stage.world, stage.world.stores.bucket.objects
     await stage.elect(SYSTEM_SHARD, N2)
@@ -197,7 +197,7 @@ async def reshipped_entries_damaged(stage: Stage) -> None:
     stage.resume_uploads(N1)
 
 
-async def time_before_overwrite(stage: Stage) -> None:
+async def time_before_overwrite(stage: EpisodeContext) -> None:
     """A recovery replaces acknowledged entries with a longer run of uncommitted ones. A restore targets a time before it."""
     world = stage.world
     await stage.elect(SYSTEM_SHARD, N2)
@@ -219,7 +219,7 @@ async def time_before_overwrite(stage: Stage) -> None:
         raise Violation("losses", f"a restore omits commands that a later recovery replaced, and reports {plan.left_out}")
 
 
-async def time_in_damaged_log(stage: Stage) -> None:
+async def time_in_damaged_log(stage: EpisodeContext) -> None:
     """A restore targets a time before a recovery. The only log objects with the commands that it abandoned are damaged."""
     world, objects = stage.world, stage.world.stores.bucket.objects
     for shard in (SYSTEM_SHARD, FIRST):
@@ -254,7 +254,7 @@ async def time_in_damaged_log(stage: Stage) -> None:
         raise Violation("repairs", "a damaged log object from after a recovery prevents a restore to a time before it")
 
 
-async def time_in_reshipped_log(stage: Stage) -> None:
+async def time_in_reshipped_log(stage: EpisodeContext) -> None:
     """A restore targets a time before a recovery. Only the new timeline has archived the commands around that time."""
     world = stage.world
     await stage.elect(FIRST, N2)
@@ -277,7 +277,7 @@ async def time_in_reshipped_log(stage: Stage) -> None:
             raise Violation("losses", f"a restore ends at entry {end} instead of {last}, and reports {plan.left_out}")
 
 
-async def time_before_two_recoveries(stage: Stage) -> None:
+async def time_before_two_recoveries(stage: EpisodeContext) -> None:
     """A restore targets a time before two recoveries. Only the first archived the last commands; the second used a reserve."""
     world, shards = stage.world, (SYSTEM_SHARD, FIRST)
     await _leave_one_voter(stage, shards)
@@ -302,7 +302,7 @@ async def time_before_two_recoveries(stage: Stage) -> None:
         raise Violation("losses", f"a restore omits commands of the shards {short}, and reports {plan.left_out}")
 
 
-async def _leave_one_voter(stage: Stage, shards: tuple[ShardId, ...]) -> None:
+async def _leave_one_voter(stage: EpisodeContext, shards: tuple[ShardId, ...]) -> None:
     """Complete the archive, and make N3 the only voter of these shards. N2 will not rejoin them after a recovery."""
     await stage.complete_archive()
     for shard in shards:
@@ -311,7 +311,7 @@ async def _leave_one_voter(stage: Stage, shards: tuple[ShardId, ...]) -> None:
         stage.ignore_invitations(N2, shard)
 
 
-async def _write_without(stage: Stage, name: NodeId) -> None:
+async def _write_without(stage: EpisodeContext, name: NodeId) -> None:
     """Partition a node, and then add entries to both the data shard and the system shard."""
     stage.partition(name)
     await stage.write()
@@ -319,7 +319,7 @@ async def _write_without(stage: Stage, name: NodeId) -> None:
     await stage.housekeep()
 
 
-async def lines_out_of_order(stage: Stage) -> None:
+async def lines_out_of_order(stage: EpisodeContext) -> None:
     """A recovery runs with a fast clock, and its source is destroyed. The next has a correct clock and an older replica."""
     world = stage.world
     await _abandon_fast_line(stage)
@@ -333,7 +333,7 @@ async def lines_out_of_order(stage: Stage) -> None:
             raise Violation("losses", f"a restore returns shard {shard} to an abandoned timeline")
 
 
-async def _abandon_fast_line(stage: Stage) -> None:
+async def _abandon_fast_line(stage: EpisodeContext) -> None:
     """Recover on n1 with a fast clock, and destroy n1 when only the archive has a copy of the new timeline."""
     world, shards = stage.world, (SYSTEM_SHARD, FIRST)
     await _leave_one_voter(stage, shards)
@@ -349,7 +349,7 @@ async def _abandon_fast_line(stage: Stage) -> None:
     stage.destroy(N1)
 
 
-async def line_numbered_by_counter(stage: Stage) -> None:
+async def line_numbered_by_counter(stage: EpisodeContext) -> None:
     """Like `lines_out_of_order`, but the second recovery sends no timeline number, like the CLI of release 0.3."""
     world, shards = stage.world, (SYSTEM_SHARD, FIRST)
     await _abandon_fast_line(stage)
@@ -377,7 +377,7 @@ async def line_numbered_by_counter(stage: Stage) -> None:
     await stage.complete_archive()
 
 
-async def time_in_damaged_reshipped_log(stage: Stage) -> None:
+async def time_in_damaged_reshipped_log(stage: EpisodeContext) -> None:
     """Like `time_before_two_recoveries`, but the objects from the last command to the first fork are damaged or deleted."""
     world, objects = stage.world, stage.world.stores.bucket.objects
     await stage.complete_archive()
@@ -412,7 +412,7 @@ async def time_in_damaged_reshipped_log(stage: Stage) -> None:
                 raise Violation("losses", f"a restore ends at entry {end} instead of {last} without --skip-unreadable")
 
 
-async def first_logs_of_boot_deleted(stage: Stage) -> None:
+async def first_logs_of_boot_deleted(stage: EpisodeContext) -> None:
     """The store loses a node's first log objects after a restart. Its later objects have only entries of another shard."""
     world, objects = stage.world, stage.world.stores.bucket.objects
     await stage.elect(SYSTEM_SHARD, N1)

@@ -23,7 +23,7 @@ from cluster.shard.map.hashing import Interval
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.storage.bundles import bundle_hash
 from cluster.shard.system.program import OPERATOR
-from cluster.tools.rpc.calls import Place, ask_one
+from cluster.tools.rpc.calls import NodeRoute, ask_one
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.world import DisasterWorld
@@ -158,7 +158,7 @@ class Traffic:
             await asyncio.sleep(WRITE_EVERY_S)
         return reply
 
-    async def move(self, place: Place, shard: ShardId, leaving: NodeId, joining: NodeId) -> None:
+    async def move(self, place: NodeRoute, shard: ShardId, leaving: NodeId, joining: NodeId) -> None:
         """Move a replica, giving up after `MOVE_STEPS_MAX` requests. Raises ClusterError if a request fails."""
         for _ in range(MOVE_STEPS_MAX):
             step = await ask_one(place, "MoveReplica", shard_id=shard, from_node=leaving, to_node=joining)
@@ -172,7 +172,7 @@ class Traffic:
         start, end = interval
         return round(start + (end - start) * self._source.uniform(0.3, 0.7))
 
-    async def split(self, place: Place, shard: ShardId, at: int) -> ShardId:
+    async def split(self, place: NodeRoute, shard: ShardId, at: int) -> ShardId:
         """Request a split, and return the ID of the new shard. Raises ClusterError if the request fails."""
         planned = await ask_one(place, "SplitShard", shard_id=shard, at=at)
         self._world.marks["disaster_splits"] += 1

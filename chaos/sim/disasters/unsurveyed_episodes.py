@@ -12,7 +12,7 @@ from chaos.sim.disasters.removal_episodes import check_outlasts_notice, interrup
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
     from cluster.shard.replica import ShardReplica
 
 N1, N2, N3, N4, N5 = (NodeId(f"n{number}") for number in range(1, 6))
@@ -20,12 +20,12 @@ FIRST = ShardId(1)
 ROUNDS = 15
 
 
-async def unknown_node_with_earlier_fence(stage: Stage) -> None:
+async def unknown_node_with_earlier_fence(stage: EpisodeContext) -> None:
     """Like `unknown_node_returns`, but the node has taken part in a recovery while the survivor was partitioned."""
     await _check_keeps(stage, await _miss_fencing_node(stage))
 
 
-async def _miss_fencing_node(stage: Stage) -> NodeId:
+async def _miss_fencing_node(stage: EpisodeContext) -> NodeId:
     """Recover without a stopped node that N1 does not know and that has fenced another. Return its name."""
     world = stage.world
     for shard in (SYSTEM_SHARD, FIRST):
@@ -48,7 +48,7 @@ async def _miss_fencing_node(stage: Stage) -> NodeId:
     return name
 
 
-async def unknown_node_with_lost_logs(stage: Stage) -> None:
+async def unknown_node_with_lost_logs(stage: EpisodeContext) -> None:
     """Like `unknown_node_returns`, but the node's logs count as lost, so that it runs no replica."""
     (name,) = await replace_by_newcomers(stage, N1)
     node = stage.world.nodes[name]
@@ -64,7 +64,7 @@ async def unknown_node_with_lost_logs(stage: Stage) -> None:
     await _check_keeps(stage, name)
 
 
-async def _check_keeps(stage: Stage, name: NodeId) -> None:
+async def _check_keeps(stage: EpisodeContext, name: NodeId) -> None:
     """Start a node that a recovery has missed, and check that it keeps its copy. Then destroy it."""
     node = stage.world.nodes[name]
     stage.world.story.leaving.add(name)
@@ -82,7 +82,7 @@ async def _check_keeps(stage: Stage, name: NodeId) -> None:
     stage.destroy(name)
 
 
-async def loaded_base_meets_corrupt_voter(stage: Stage) -> None:
+async def loaded_base_meets_corrupt_voter(stage: EpisodeContext) -> None:
     """A base replaces a reserve beside a corrupt voter. After an interruption, the node restarts and the archive is lost."""
     await _keep_reserve_beside_corrupt_voter(stage, ships=True, extends=False)
     await interrupt_recovery(stage, N1, lambda replica: replica.raft.configuration.loaded, N2, N3)
@@ -93,20 +93,20 @@ async def loaded_base_meets_corrupt_voter(stage: Stage) -> None:
     stage.world.archives.exchanged(emptied=True)
 
 
-async def revived_reserve_awaits_base(stage: Stage) -> None:
+async def revived_reserve_awaits_base(stage: EpisodeContext) -> None:
     """Like `loaded_base_meets_corrupt_voter`, but the node crashes before the base is complete."""
     await _keep_reserve_beside_corrupt_voter(stage, ships=True)
     await _crash_during_recovery(stage, lambda replica: True)
 
 
-async def extended_reserve_meets_corrupt_voter(stage: Stage) -> None:
+async def extended_reserve_meets_corrupt_voter(stage: EpisodeContext) -> None:
     """Archived entries extend a reserve beside a corrupt voter. The node crashes before the recovery is recorded."""
     await _keep_reserve_beside_corrupt_voter(stage, ships=False)
     last = stage.world.nodes[N1].core.recovery.salvages()[FIRST].last_index
     await _crash_during_recovery(stage, lambda replica: replica.raft.last_index > last)
 
 
-async def _keep_reserve_beside_corrupt_voter(stage: Stage, *, ships: bool, extends: bool = True) -> None:
+async def _keep_reserve_beside_corrupt_voter(stage: EpisodeContext, *, ships: bool, extends: bool = True) -> None:
     """Recover on N2, and destroy it. N1 has a reserve, and the second voter N4 has a corrupt document and no history.
 
     ships: whether the new timeline reaches the archive.
@@ -129,7 +129,7 @@ async def _keep_reserve_beside_corrupt_voter(stage: Stage, *, ships: bool, exten
     stage.resume_uploads(N2, N4)
 
 
-async def _recover_beside_reserve(stage: Stage, *lost: NodeId, reserve: NodeId, corrupt: NodeId) -> None:
+async def _recover_beside_reserve(stage: EpisodeContext, *lost: NodeId, reserve: NodeId, corrupt: NodeId) -> None:
     """Destroy and recover from `lost`. One node keeps a reserve, and another becomes a corrupt voter without history."""
     stage.ignore_invitations(reserve, FIRST)
     stage.ignore_history(corrupt)
@@ -144,14 +144,14 @@ async def _recover_beside_reserve(stage: Stage, *lost: NodeId, reserve: NodeId, 
     stage.corrupt(FIRST, corrupt)
 
 
-async def _crash_during_recovery(stage: Stage, is_due: Callable[[ShardReplica], bool]) -> None:
+async def _crash_during_recovery(stage: EpisodeContext, is_due: Callable[[ShardReplica], bool]) -> None:
     """Restart N1 once its revived reserve meets a condition, and check that the node keeps that copy."""
     await interrupt_recovery(stage, N1, is_due, N2, N3)
     stage.restart(N1)
     await check_outlasts_notice(stage, N1)
 
 
-async def revived_learner_meets_corrupt_voter(stage: Stage) -> None:
+async def revived_learner_meets_corrupt_voter(stage: EpisodeContext) -> None:
     """Like `revived_reserve_awaits_base`, but the reserve is a learner that has all commands and no configuration."""
     world, node = stage.world, stage.world.nodes[N4]
     await stage.elect(FIRST, N2)

@@ -25,14 +25,14 @@ from cluster.shard.map.hashing import key_hash
 from cluster.tools.rpc.calls import ask_one
 
 if TYPE_CHECKING:
-    from chaos.sim.disasters.episode_context import Stage
+    from chaos.sim.disasters.episode_context import EpisodeContext
 
 N1, N2, N3, N4, N5 = (NodeId(f"n{number}") for number in range(1, 6))
 FIRST = ShardId(1)
 OLD_RESPONSES: dict[str, Row] = {"GetStatus": {"version": "0.3.0"}, "SurveyReplicas": {"ceilings": None}}
 
 
-async def upgrade_isolation_abandoned(stage: Stage) -> None:
+async def upgrade_isolation_abandoned(stage: EpisodeContext) -> None:
     """A recovery abandons an isolated command, and reuses its index. The recovery's record is archived last."""
     world = stage.world
     archive = world.stores.archive_of(world.machines.cluster)
@@ -64,7 +64,7 @@ async def upgrade_isolation_abandoned(stage: Stage) -> None:
         raise Violation("states", "a restore to a time before a recovery runs a command that was isolated then")
 
 
-async def upgrade_isolation_inherited(stage: Stage) -> None:
+async def upgrade_isolation_inherited(stage: EpisodeContext) -> None:
     """A split moves the document of an isolated command. All nodes are destroyed before the child has a base."""
     await elect_and_archive(stage, system=N2)
     stage.stall_uploads(*stage.world.names, prefix=BASES)
@@ -73,7 +73,7 @@ async def upgrade_isolation_inherited(stage: Stage) -> None:
     await _restore_and_check(stage, key, number)
 
 
-async def upgrade_isolation_after_padding(stage: Stage) -> None:
+async def upgrade_isolation_after_padding(stage: EpisodeContext) -> None:
     """A command is isolated after a recovery has padded the log. All nodes are destroyed before the next base."""
     world = stage.world
     archive = world.stores.archive_of(world.machines.cluster)
@@ -86,7 +86,7 @@ async def upgrade_isolation_after_padding(stage: Stage) -> None:
     await _restore_and_check(stage, *await _isolate_beside_old_node(stage, old=N4))
 
 
-async def isolation_at_repeated_fork(stage: Stage) -> None:
+async def isolation_at_repeated_fork(stage: EpisodeContext) -> None:
     """Two recoveries fork at the same entry. The archived metadata has only the first, and an isolation in its timeline."""
     world = stage.world
     await elect_and_archive(stage, system=N4)
@@ -117,7 +117,7 @@ async def isolation_at_repeated_fork(stage: Stage) -> None:
     await freeze(frozen=False)
 
 
-def _survey_as_old_node(stage: Stage, name: NodeId) -> None:
+def _survey_as_old_node(stage: EpisodeContext, name: NodeId) -> None:
     """Make a node respond to a recovery like release 0.3. A recovery without such a survivor locks that release out."""
     service = stage.world.machines.admins[name].service
     call = service.call
@@ -128,7 +128,7 @@ def _survey_as_old_node(stage: Stage, name: NodeId) -> None:
     setattr(service, "call", as_old_node)  # noqa: B010
 
 
-async def _isolate_beside_old_node(stage: Stage, *, old: NodeId) -> tuple[str, int]:
+async def _isolate_beside_old_node(stage: EpisodeContext, *, old: NodeId) -> tuple[str, int]:
     """Halt the first shard, isolate the command, and upgrade the old node. Return the command's key and number."""
     leader, cores = await stage.leader(FIRST), [node.core for node in stage.world.machines.existing]
     assert leader.core.metadata.current.protocol < HALTS_PROTOCOL_VERSION, "the cluster still admits release 0.3"
@@ -141,7 +141,7 @@ async def _isolate_beside_old_node(stage: Stage, *, old: NodeId) -> tuple[str, i
     return stage.key_in(FIRST), number
 
 
-async def _restore_and_check(stage: Stage, key: str, number: int) -> None:
+async def _restore_and_check(stage: EpisodeContext, key: str, number: int) -> None:
     await stage.housekeep()
     stage.destroy_all()
     stage.remove_cause(number)  # otherwise the operator would hide a lost isolation by repeating it

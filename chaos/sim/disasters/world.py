@@ -7,11 +7,11 @@ from collections import Counter
 from dataclasses import replace
 
 from chaos.checkers.disasters.archives import Archives
-from chaos.checkers.disasters.growth import Growth
+from chaos.checkers.disasters.growth import ArchiveGrowthChecker
 from chaos.checkers.disasters.journals import Journals
-from chaos.checkers.disasters.owners import Owners
+from chaos.checkers.disasters.owners import RangeOwnershipChecker
 from chaos.checkers.disasters.safety_copies import SafetyCopyChecker
-from chaos.checkers.disasters.targets import Targets
+from chaos.checkers.disasters.targets import PointInTimeChecker
 from chaos.sim.disasters.machines import Machines, Stores
 from chaos.sim.disasters.operator import Interrupted
 from chaos.sim.disasters.traffic import halting_number
@@ -162,10 +162,10 @@ class DisasterWorld(World):
     def _observers(self) -> tuple[Observer, ...]:
         self.machines = Machines(self)
         self.journals = Journals(self)
-        self.owners = Owners(self)
+        self.owners = RangeOwnershipChecker(self)
         self.archives = Archives(self)
-        self.growth = Growth(self)
-        self.targets = Targets(self)
+        self.growth = ArchiveGrowthChecker(self)
+        self.targets = PointInTimeChecker(self)
         self.safety_copies = SafetyCopyChecker(self)
         return self.machines, self.journals, self.owners, self.deletions, self.traces
 

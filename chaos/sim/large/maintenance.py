@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, cast
 
 from chaos.checkers.violation import Violation
 from chaos.sim.node import SimulatedNode
-from chaos.sim.workload import Work
+from chaos.sim.workload import ScheduledOperation
 from cluster.errors import Unavailable
 from cluster.foundation.session.operations import Kind
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
@@ -78,7 +78,11 @@ def _write_to_every_shard(world: World) -> None:
     shard_map = world.splits.shard_map
     for each in shard_map.shards[1:]:
         key = next(key for key in map("maintained{}".format, count()) if shard_map.shard_of("ledger", key) == each.shard)
-        world.after(0.0, "work", Work(0.0, each.shard % len(world.clients), Kind.CREATE, "ledger", key, "", b'{"first":0}'))
+        world.after(
+            0.0,
+            "work",
+            ScheduledOperation(0.0, each.shard % len(world.clients), Kind.CREATE, "ledger", key, "", b'{"first":0}'),
+        )
 
 
 def _set_maintenance(world: World, host: str, duration_ms: int) -> None:

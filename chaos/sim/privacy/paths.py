@@ -25,7 +25,7 @@ PAIRS = tuple(f"{action}/{path}" for action in ACTIONS for path in (*Circumstanc
 """The marks that a batch of seeds must reach."""
 
 
-class Paths:
+class PathCoverage:
     """A coverage tracker that records which code paths delivered data to the viewer during each script of a privacy run."""
 
     def __init__(self, world: PrivacyWorld) -> None:

@@ -20,10 +20,10 @@ import msgspec
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
 from chaos.sim.documents.rooms import OWNER
-from chaos.sim.privacy.paths import Paths
+from chaos.sim.privacy.paths import PathCoverage
 from chaos.sim.privacy.plan import RESUMING, VIEWER, Circumstance, Episode, Interruption, Step
 from chaos.sim.privacy.spaces import AGGREGATE, INDEX, UPGRADES
-from chaos.sim.privacy.visitors import CREDIT_BYTES, CROWD_CREDIT_BYTES, Visitor
+from chaos.sim.privacy.visitors import CREDIT_BYTES, CROWD_CREDIT_BYTES, ScriptedClient
 from chaos.sim.privacy.world import PrivacyWorld
 from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import ShardId
@@ -47,7 +47,7 @@ def run_episodes(world: PrivacyWorld) -> None:
         world.after(fault.start_ms, "begin", fault)
         if fault.end_ms > fault.start_ms:
             world.after(fault.end_ms, "end", fault)
-    paths = Paths(world)
+    paths = PathCoverage(world)
     phases = world.loop.begin(_Phases(world, paths).run())
     try:
         with paths.observed():
@@ -66,7 +66,7 @@ class _Phases:
     watches.
     """
 
-    def __init__(self, world: PrivacyWorld, paths: Paths) -> None:
+    def __init__(self, world: PrivacyWorld, paths: PathCoverage) -> None:
         self._world = world
         self._paths = paths
         self._episodes = world.plan.episodes
@@ -74,15 +74,15 @@ class _Phases:
         self._feeds = {episode.space: "" for episode in self._episodes}
         """The continuation token of each space's feed."""
         numbers = count()
-        self._writer = Visitor(world, next(numbers), OWNER)
-        self._querier = Visitor(world, next(numbers), VIEWER)
-        self._viewers: dict[Circumstance, Visitor] = {}
-        self._owners: dict[Circumstance, Visitor] = {}
+        self._writer = ScriptedClient(world, next(numbers), OWNER)
+        self._querier = ScriptedClient(world, next(numbers), VIEWER)
+        self._viewers: dict[Circumstance, ScriptedClient] = {}
+        self._owners: dict[Circumstance, ScriptedClient] = {}
         for each in Circumstance:
             credit_bytes = CROWD_CREDIT_BYTES if each is Circumstance.IN_A_CROWD else CREDIT_BYTES
             stalls, lags = each is Circumstance.OUT_OF_CREDIT, each is Circumstance.RESUMES_BESIDE_A_LAGGARD
-            self._viewers[each] = Visitor(world, next(numbers), VIEWER, credit_bytes=credit_bytes, stalls=stalls)
-            self._owners[each] = Visitor(world, next(numbers), OWNER, credit_bytes=credit_bytes, stalls=lags)
+            self._viewers[each] = ScriptedClient(world, next(numbers), VIEWER, credit_bytes=credit_bytes, stalls=stalls)
+            self._owners[each] = ScriptedClient(world, next(numbers), OWNER, credit_bytes=credit_bytes, stalls=lags)
 
     async def run(self) -> None:
         await self._phase("prepare", self._prepare)

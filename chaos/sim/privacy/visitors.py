@@ -17,16 +17,16 @@ from cluster.errors import PermissionDenied
 from cluster.foundation.session.client import ClientSession
 from cluster.foundation.session.client_events import (
     Answered,
+    ArgumentsChanged,
     ArgumentsRefused,
-    Asked,
     Changed,
     Consumed,
-    Ended,
     Frame,
     Intent,
     Submitted,
-    Unwatched,
-    Watched,
+    WatchClosed,
+    WatchEnded,
+    WatchOpened,
 )
 from cluster.foundation.session.operations import Delta, Kind, Reply
 
@@ -39,7 +39,7 @@ CROWD_CREDIT_BYTES = 1 << 20
 
 
 @dataclass(slots=True)
-class Screen:
+class WatchedView:
     """A scripted client's state for one watched document or query.
 
     watch: the watch number, or 0 if no watch is open.
@@ -55,7 +55,7 @@ class Screen:
     shown: int = 0
 
 
-class Visitor(SessionClient):
+class ScriptedClient(SessionClient):
     """A scripted client session in a privacy run. If it belongs to the viewer, it records every event that it receives.
 
     stalls: whether each watch runs out of flow-control credit after its first delta.
@@ -70,10 +70,10 @@ class Visitor(SessionClient):
         self.principal = principal
         self._settings = replace(self._settings, watch_credit_bytes=1 if stalls else credit_bytes)
         self.machine = ClientSession(self._make_session, self._source.random, self._settings)
-        self.screens: dict[Name, Screen] = {}
+        self.screens: dict[Name, WatchedView] = {}
         self._stalls = stalls
         self._unconsumed: Counter[int] = Counter()
-        self._by_watch: dict[int, Screen] = {}
+        self._by_watch: dict[int, WatchedView] = {}
         self._answers: dict[int, asyncio.Future[Reply]] = {}
         self._subjects: dict[int, Name] = {}
         """The document of each operation, by its id on the wire."""
@@ -92,28 +92,28 @@ class Visitor(SessionClient):
 
     def watch(self, name: Name, query: str = "") -> None:
         """Watch a document or a query, unless a watch is open. It resumes where the last one ended."""
-        screen = self.screens.setdefault(name, Screen())
+        screen = self.screens.setdefault(name, WatchedView())
         if not screen.watch:
             self._ticket += 1
             screen.watch = self._ticket
             self._by_watch[screen.watch] = screen
             index = -1 if screen.asked else screen.index  # a view that was made with other arguments cannot be resumed
             screen.asked = screen.shown = 0
-            self._step(Watched(screen.watch, *name, screen.epoch, index, b"{}" if query else b"", query))
+            self._step(WatchOpened(screen.watch, *name, screen.epoch, index, b"{}" if query else b"", query))
 
     def ask(self, name: Name, arguments: bytes) -> None:
         """Change the arguments of a watch, if it is open."""
         screen = self.screens[name]
         if screen.watch:
             screen.asked += 1
-            self._step(Asked(screen.watch, arguments, screen.asked))
+            self._step(ArgumentsChanged(screen.watch, arguments, screen.asked))
 
     def leave(self) -> None:
         """End all watches."""
         for screen in self.screens.values():
             watch, screen.watch = screen.watch, 0
             if watch:
-                self._step(Unwatched(watch))
+                self._step(WatchClosed(watch))
 
     def catch_up(self) -> None:
         """Stop stalling."""
@@ -136,7 +136,7 @@ class Visitor(SessionClient):
                 self.world.transcript.add(subject, self.world.now_ms, event)
         super()._on_events(stream, events)
 
-    def _on_happened(self, happened: list[Answered | Changed | ArgumentsRefused | Ended]) -> None:
+    def _on_happened(self, happened: list[Answered | Changed | ArgumentsRefused | WatchEnded]) -> None:
         for each in happened:
             if isinstance(each, Answered):
                 self._answers.pop(each.ticket).set_result(each.reply)
@@ -144,7 +144,7 @@ class Visitor(SessionClient):
                 screen, delta = self._by_watch[each.watch], each.delta
                 screen.epoch, screen.index, screen.shown = delta.epoch, delta.index, delta.arguments
                 self._unconsumed[each.watch] += delta.credit_bytes
-            elif isinstance(each, Ended) and each.failure.reason == PermissionDenied.reason:
+            elif isinstance(each, WatchEnded) and each.failure.reason == PermissionDenied.reason:
                 self._by_watch[each.watch].watch = 0
             else:
                 raise Violation("watches", f"{self.principal} cannot watch any more: {each}")

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 from rich.text import Text
 
-from cluster.cli.archive_options import ArchivePlace, KeyFile, MachineCredentials
+from cluster.cli.archive_options import ArchiveLocation, KeyFile, MachineCredentials
 from cluster.cli.backup.plan import cut_fields, say_cut, say_shards, say_unarchived, say_unreadable_logs, shard_rows, warn
 from cluster.cli.backup.restore_target import check_empty, claimed
 from cluster.cli.cluster_calls import Cluster
@@ -49,7 +49,7 @@ def list_(store: Store, key_file: KeyFile = "", machine: MachineCredentials = Fa
 
     Example: moot backup list s3://backups/moot
     """
-    place = ArchivePlace(store, machine, key_file)
+    place = ArchiveLocation(store, machine, key_file)
     with progress("reading", None) as advance:
         rows = [_row(cluster, *_planned(place.archive(cluster, advance))) for cluster in place.clusters]
     if_json({"clusters": rows})
@@ -78,7 +78,7 @@ def verify(store: Store, cluster: ClusterId = "", key_file: KeyFile = "", machin
     """
     from cluster.node.restore.verify import verify_with_plan
 
-    place = ArchivePlace(store, machine, key_file)
+    place = ArchiveLocation(store, machine, key_file)
     cluster = place.chosen(cluster)
     with progress("reading", None) as advance:
         catalog, plan = verify_with_plan(place.archive(cluster, advance))
@@ -159,7 +159,7 @@ def restore(
     check_node(node_id)
     at_ms = moment_ms(at) if at else math.inf
     check_empty(directory)
-    place = ArchivePlace(store, machine, key_file)
+    place = ArchiveLocation(store, machine, key_file)
     cluster = place.chosen(cluster)
     with progress("reading", None) as advance:
         try:

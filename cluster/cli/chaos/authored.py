@@ -145,7 +145,7 @@ def show_outcomes(declaration: Declaration, ended: Mapping[tuple[str, str], int]
     ended: the count for each pair of channel and outcome.
     labels: the labels that were reached.
     """
-    from chaos.authored.coverage import Reached
+    from chaos.authored.coverage import ChaosCoverage
     from cluster.chaos.actor import DONE, UNKNOWN
 
     ends: dict[str, dict[str, int]] = defaultdict(dict)
@@ -157,7 +157,7 @@ def show_outcomes(declaration: Declaration, ended: Mapping[tuple[str, str], int]
         told = ", ".join(f"{-count:,} {name}" for count, name in refused)
         shown.add(channel, f"{counts.get(DONE, 0):,}", f"{counts.get(UNKNOWN, 0):,}", told)
     out.print(shown)
-    reached = Reached()
+    reached = ChaosCoverage()
     reached.messages = {name for name, counts in ends.items() if counts.get(DONE)}
     reached.labels = set(labels)
     for line in reached.missed(declaration):

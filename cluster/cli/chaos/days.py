@@ -50,16 +50,16 @@ def days(
 
     Example: moot chaos days --seeds 10; moot chaos days --story zone-loss --live
     """
-    from chaos.sim.days import SIMULATED_ONLY, Story
+    from chaos.sim.days import SIMULATED_ONLY, MembershipScenario
 
-    names = {each.value: each for each in Story}
+    names = {each.value: each for each in MembershipScenario}
     unknown = [name for name in story or () if name not in names]
     if unknown:
         raise WrongUsage(f"unknown --story {unknown[0]!r}", next_step=f"one of {STORIES}")
     chosen = (
         [names[name] for name in dict.fromkeys(story)]
         if story
-        else [each for each in Story if not live or each not in SIMULATED_ONLY]
+        else [each for each in MembershipScenario if not live or each not in SIMULATED_ONLY]
     )
     simulated = next((each for each in chosen if live and each in SIMULATED_ONLY), None)
     if simulated is not None:

@@ -16,8 +16,8 @@ from cluster.foundation.command_errors import Exit, WrongUsage
 from cluster.foundation.humanize import counted
 
 if TYPE_CHECKING:
-    from chaos.mutants.results import Conditions, Results
-    from chaos.mutants.runner import Caught
+    from chaos.mutants.results import Results, SeedRange
+    from chaos.mutants.runner import MutantResult
     from chaos.sim.batch import Suite
     from chaos.sim.run import Outcome
 
@@ -314,7 +314,7 @@ def mutants(
 
     Example: moot chaos mutants --only replay_off_by_one; moot chaos mutants --output found.jsonl --jobs 4
     """
-    from chaos.mutants.results import Conditions, markdown
+    from chaos.mutants.results import SeedRange, markdown
     from chaos.mutants.runner import MUTANTS, hunt_all
 
     names = list(dict.fromkeys(only)) if only else list(MUTANTS)
@@ -322,10 +322,10 @@ def mutants(
     if unknown:
         raise WrongUsage(f"there is no mutant {unknown[0]!r}", next_step="moot chaos mutants")
     began = time.monotonic()
-    results, known = _results(output, resume, Conditions(first, seeds_max))
+    results, known = _results(output, resume, SeedRange(first, seeds_max))
     left = [name for name in names if name not in known]
 
-    def tell(one: Caught) -> None:
+    def tell(one: MutantResult) -> None:
         known[one.name] = one
         if results is not None:
             results.add(one)
@@ -348,7 +348,7 @@ def mutants(
     return Exit.DONE if sound else Exit.NO
 
 
-def _results(output: Path | None, resume: Path | None, conditions: Conditions) -> tuple[Results | None, dict[str, Caught]]:
+def _results(output: Path | None, resume: Path | None, conditions: SeedRange) -> tuple[Results | None, dict[str, MutantResult]]:
     """Return the results file, if any, and the results that it already contains."""
     from chaos.mutants.results import Results
 
@@ -365,14 +365,14 @@ def _results(output: Path | None, resume: Path | None, conditions: Conditions) -
         raise WrongUsage(str(error), next_step="start a new file with --output FILE") from None
 
 
-def _how_caught(one: Caught) -> str:
+def _how_caught(one: MutantResult) -> str:
     if not one.caught:
         return f"missed by {counted(one.seeds, 'seed')}"
     others = f" (other checkers failed in {', '.join(map(str, one.stumbled))})" if one.stumbled else ""
     return f"caught by {one.checker} after {counted(one.seeds, 'seed')}{others}, the last {one.seed}"
 
 
-def _show_mutants(found: list[Caught], seconds: float) -> None:
+def _show_mutants(found: list[MutantResult], seconds: float) -> None:
     from chaos.mutants.runner import MUTANTS
 
     shown = table("mutant", "caught by", ">seeds", ">seconds", "story")

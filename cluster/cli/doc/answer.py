@@ -8,7 +8,7 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from cluster.cli.cluster_calls import Cluster, Who, document_of
+from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of
 from cluster.cli.doc.commands import Address
 from cluster.cli.output import changing, if_json, say
 from cluster.client import Ask, Client
@@ -25,7 +25,7 @@ def answer(
     cluster: Cluster,
     document: Address,
     value: Annotated[str, typer.Argument(help="Answer, as JSON.", metavar="JSON")],
-    who: Who = "",
+    who: AsPrincipal = "",
 ) -> None:
     """Answer the oldest ask that a document has addressed to you.
 

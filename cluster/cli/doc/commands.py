@@ -10,7 +10,7 @@ from typing import Annotated, Any, Final
 import typer
 from rich.text import Text
 
-from cluster.cli.cluster_calls import Cluster, Who, document_of, run
+from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of, run
 from cluster.cli.output import changing, command, if_json, named_file, out, print_line, say, show_json, table, wants_json
 from cluster.client import Answer, Change, Client, Consistency
 from cluster.errors import DocumentExists
@@ -86,7 +86,7 @@ def create(
     cluster: Cluster,
     document: Address,
     payload: Payload = "{}",
-    who: Who = "",
+    who: AsPrincipal = "",
     if_not_exists: Annotated[
         bool, typer.Option("--if-not-exists", help="Succeed if the document already exists, and leave it unchanged.")
     ] = False,
@@ -118,7 +118,7 @@ def send(
         str, typer.Argument(help="Channel (handler name), as listed by `moot space show SPACE`.", metavar="CHANNEL")
     ],
     payload: Payload = "{}",
-    who: Who = "",
+    who: AsPrincipal = "",
 ) -> None:
     """Send a message to a document and print the handler's result.
 
@@ -138,7 +138,7 @@ def send(
 def read(
     cluster: Cluster,
     document: Address,
-    who: Who = "",
+    who: AsPrincipal = "",
     at_least: Annotated[
         str, typer.Option("--at-least", help="Read from any replica that has reached this position, EPOCH.INDEX.")
     ] = "",
@@ -169,7 +169,7 @@ def blob(
     document: Address,
     hash: Annotated[str, typer.Argument(help="Blob hash, as shown in the view.", metavar="HASH")],
     output: Annotated[Path, typer.Option("--output", "-o", help="Output file.")],
-    who: Who = "",
+    who: AsPrincipal = "",
 ) -> None:
     """Save a blob of a document to a file.
 
@@ -191,7 +191,7 @@ def blob(
 def watch(
     cluster: Cluster,
     document: Address,
-    who: Who = "",
+    who: AsPrincipal = "",
     count: Annotated[int, typer.Option("--count", help="Number of changes after which to exit; 0 for no limit.", min=0)] = 0,
     resume_after: Annotated[
         str, typer.Option("--after", help="Position (EPOCH.INDEX) to resume after. If it is too old, the full view is printed.")
@@ -271,7 +271,7 @@ def list_(
     space: Annotated[str, typer.Argument(help="Space name.", metavar="SPACE")],
     prefix: Annotated[str, typer.Option("--prefix", help="Key prefix to filter by.")] = "",
     limit: Annotated[int, typer.Option("--limit", help="Maximum number of documents; 0 for all.", min=0)] = 1000,
-    who: Who = "",
+    who: AsPrincipal = "",
 ) -> None:
     """List the documents of a space.
 
@@ -304,7 +304,7 @@ def list_(
 
 
 @changing("moot doc read {document}")
-def delete(cluster: Cluster, document: Address, who: Who = "") -> None:
+def delete(cluster: Cluster, document: Address, who: AsPrincipal = "") -> None:
     """Delete a document.
 
     The key can be reused. A new document with the same key starts in a later epoch.

@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from cluster.cli.cluster_calls import Cluster, Who, document_of
+from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of
 from cluster.cli.doc.commands import Address, place
 from cluster.cli.output import changing, if_json, say
 from cluster.foundation.humanize import day, moment
@@ -19,7 +19,7 @@ def erase(
     document: Address,
     reason: Annotated[str, typer.Option("--reason", help="Reason, recorded in the history.")],
     history: Annotated[bool, typer.Option("--history", help="Erase only the history, and keep the current state.")] = False,
-    who: Who = "",
+    who: AsPrincipal = "",
 ) -> None:
     """Permanently erase a document and all its content.
 

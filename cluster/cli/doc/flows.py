@@ -8,14 +8,14 @@ from typing import Annotated, Any
 
 import typer
 
-from cluster.cli.cluster_calls import Cluster, Who, document_of, run
+from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of, run
 from cluster.cli.doc.commands import Address, place
 from cluster.cli.output import command, if_json, out, say, table
 from cluster.documents.handlers.flows.status import FlowStatus, flows_in
 from cluster.foundation.command_errors import Exit
 from cluster.ids import DocumentId, Position
 from cluster.tools.admin.history import current_record, holder_of
-from cluster.tools.rpc.calls import Place
+from cluster.tools.rpc.calls import NodeRoute
 
 
 @command
@@ -24,7 +24,7 @@ def flows(
     document: Address,
     stop: Annotated[str, typer.Option("--stop", help="ID of a flow to stop.", metavar="ID")] = "",
     reason: Annotated[str, typer.Option("--reason", help="Reason for stopping, recorded in the history.")] = "stopped by hand",
-    who: Who = "",
+    who: AsPrincipal = "",
 ) -> Exit:
     """Show where each flow of a document is waiting, since when, and for what.
 
@@ -60,7 +60,7 @@ def _row(each: FlowStatus) -> dict[str, Any]:
     return asdict(each) | {"since": each.since.isoformat(), "due": None if each.due is None else each.due.isoformat()}
 
 
-async def _flows_of(places: Sequence[Place], document: DocumentId) -> list[FlowStatus]:
+async def _flows_of(places: Sequence[NodeRoute], document: DocumentId) -> list[FlowStatus]:
     """Fetch the flows of a document. Raises UnknownDocument."""
     ask = await holder_of(places, document)
     record = await current_record(ask, document)

@@ -19,7 +19,7 @@ from cluster.ids import DocumentId, Position
 from cluster.replay.timeline import at as position_at
 from cluster.replay.timeline import cut, seen_by
 from cluster.tools.admin.history import exported_state
-from cluster.tools.rpc.calls import Place
+from cluster.tools.rpc.calls import NodeRoute
 from cluster.tools.transfer.restoring import Restorer, Snapshot
 
 
@@ -85,7 +85,7 @@ def _snapshot_at(exported: dict[str, Any], index: int = 0, epoch: int = 0) -> Sn
     return Snapshot(DocumentId.parse(exported["document"]), position, instance.code_hash, instance.dump())
 
 
-async def earlier_snapshot(places: Sequence[Place], document: DocumentId, position: Position) -> Snapshot:
+async def earlier_snapshot(places: Sequence[NodeRoute], document: DocumentId, position: Position) -> Snapshot:
     """Replay a document's history up to a position, where epoch 0 means the last one. Raises UnknownDocument."""
     exported = await exported_state(places, document, (position.epoch, position.index), warn)
     return _snapshot_at(exported, position.index, position.epoch)

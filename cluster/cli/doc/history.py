@@ -49,7 +49,7 @@ from cluster.tools.admin.history import (
     list_commands,
     what_of,
 )
-from cluster.tools.rpc.calls import REFUSALS, Place, ask_all
+from cluster.tools.rpc.calls import REFUSALS, NodeRoute, ask_all
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.rpc.rows import row_of
 
@@ -104,7 +104,7 @@ def _replica_cells(row: dict[str, Any]) -> list[object]:
     return [name, row["position"], *hashes, row["state_bytes"], row["sessions"], row["code_hash"][:12]]
 
 
-async def _inspected(addresses: list[Place], target: DocumentId) -> tuple[list[dict[str, Any]], dict[str, str]]:
+async def _inspected(addresses: list[NodeRoute], target: DocumentId) -> tuple[list[dict[str, Any]], dict[str, str]]:
     """Return a row for each replica that responded, and the error for each one that did not."""
     named = {"space": target.space, "key": target.key}
     places, holders = await holders_of(addresses, target)

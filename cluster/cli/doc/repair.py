@@ -11,7 +11,7 @@ from typing import Annotated, Any
 
 import typer
 
-from cluster.cli.cluster_calls import Cluster, Who, document_of, run
+from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of, run
 from cluster.cli.doc.commands import Address, place, position_of
 from cluster.cli.doc.fork import earlier_snapshot
 from cluster.cli.doc.history import Source, reading, state_of
@@ -54,7 +54,7 @@ def repair(
         bool, typer.Option("--thaw", help="Also unfreeze a document that repeated aborts or `moot shards isolate` froze.")
     ] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the changes without applying them.")] = False,
-    who: Who = "",
+    who: AsPrincipal = "",
 ) -> None:
     """Modify the state of a document manually with a JSON Patch.
 
@@ -151,7 +151,7 @@ def thaw(
     document: Address,
     node: Annotated[str, typer.Option("--from", help="Node whose replica to keep.")],
     reason: Annotated[str, typer.Option("--reason", help="Reason, recorded in the history.")],
-    who: Who = "",
+    who: AsPrincipal = "",
 ) -> None:
     """Unfreeze a document whose replicas have diverged, by choosing the replica to keep.
 

@@ -42,7 +42,7 @@ CONTEXT_VALID_S: Final = 365 * 86_400
 CONTEXT_RENEW_S: Final = 30 * 86_400
 
 NodeName = Annotated[str, typer.Argument(help="Node number or ID, such as 1 or n1, or a router such as r1.", metavar="NODE")]
-Within = Annotated[float, typer.Option("--timeout", help="Time to wait for the cluster to become healthy, in seconds.", min=1)]
+Timeout = Annotated[float, typer.Option("--timeout", help="Time to wait for the cluster to become healthy, in seconds.", min=1)]
 
 
 @command
@@ -75,7 +75,7 @@ def up(
         Path | None,
         typer.Option("--webhook-secrets", help="TOML file of webhook secrets, for nodes started from now on.", metavar="FILE"),
     ] = None,
-    timeout: Within = HEALTHY_TIMEOUT_S,
+    timeout: Timeout = HEALTHY_TIMEOUT_S,
 ) -> None:
     """Start a local cluster and deploy the example document types.
 
@@ -179,7 +179,7 @@ async def _write_context(local: LocalCluster, client: Client) -> None:
     """Write the context file for applications, unless the existing one has the current certificate and a long-lived token."""
     from cluster.client.context_file import Context, ContextInvalid
     from cluster.client.credentials import claims_of
-    from cluster.tools.local.cluster_secrets import FolderSecrets
+    from cluster.tools.local.cluster_secrets import LocalClusterSecrets
 
     who = principal_of("")
     addresses = tuple([router.address for router in local.routers] or local.addresses)
@@ -189,7 +189,7 @@ async def _write_context(local: LocalCluster, client: Client) -> None:
     try:
         written = Context.load(local.context_path)
         lasts = claims_of(written.token).exp > time.time() + CONTEXT_RENEW_S
-        if lasts and set(written.addresses) == set(addresses) and written.ca == FolderSecrets(local).authority:
+        if lasts and set(written.addresses) == set(addresses) and written.ca == LocalClusterSecrets(local).authority:
             return
     except ContextInvalid:
         pass
@@ -350,7 +350,7 @@ def _told(local: LocalCluster, node: LocalNode, what: str, done: bool, hint: str
 
 
 @command
-def restart(name: NodeName, folder: Folder = DEFAULT_FOLDER, timeout: Within = HEALTHY_TIMEOUT_S) -> None:
+def restart(name: NodeName, folder: Folder = DEFAULT_FOLDER, timeout: Timeout = HEALTHY_TIMEOUT_S) -> None:
     """Restart a running node, start a stopped node, or resume a paused node.
 
     The command returns when the other nodes consider the node alive.

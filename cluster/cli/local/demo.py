@@ -72,7 +72,9 @@ def demo(
     if messages:
         recording = recording.first(messages)
     seed = secrets.randbelow(SEED_MAX) if seed is None else seed
-    spectator: Picture | Lines = Lines() if wants_json() or not out.is_terminal else Picture(recording.count)
+    spectator: TerminalProgress | PlainProgress = (
+        PlainProgress() if wants_json() or not out.is_terminal else TerminalProgress(recording.count)
+    )
     result: Result | ConcurrentResult
     with tempfile.TemporaryDirectory(prefix="moot-demo-") as folder, spectator:
         try:
@@ -102,13 +104,13 @@ def _recording(trace: Path | None) -> Recording | ConcurrentRecording:
     return load_concurrent(trace) if is_concurrent(trace) else load(trace)
 
 
-class Lines:
+class PlainProgress:
     """A progress reporter that writes plain lines to stderr, for logs and scripts."""
 
     def __init__(self) -> None:
         self._began_s = time.monotonic()
 
-    def __enter__(self) -> Lines:
+    def __enter__(self) -> PlainProgress:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -149,7 +151,7 @@ class _Bar(ProgressColumn):
         return text
 
 
-class Picture:
+class TerminalProgress:
     """A progress reporter that draws a live progress bar on a terminal."""
 
     def __init__(self, total: int) -> None:
@@ -164,7 +166,7 @@ class Picture:
         )
         self._task: TaskID = self._progress.add_task("", total=total, kills=self._kills)
 
-    def __enter__(self) -> Picture:
+    def __enter__(self) -> TerminalProgress:
         self._progress.start()
         return self
 

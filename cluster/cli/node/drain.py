@@ -9,13 +9,13 @@ from typing import Annotated, Any, Final
 import typer
 
 from cluster.cli.cluster_calls import CHANGE_TIMEOUT_S, Cluster, run
-from cluster.cli.node.target import Subject, WholeHost
+from cluster.cli.node.target import NodeTarget, WholeHost
 from cluster.cli.output import changing, if_json, out, print_json, say, table, wants_json
 from cluster.errors import Applied, ClusterError, OutcomeUnknown, RetryableError
 from cluster.foundation.command_errors import Exit, Refused, Unreachable
 from cluster.foundation.humanize import counted, listed, numbers
 from cluster.ids import SYSTEM_SHARD
-from cluster.tools.rpc.calls import Place, ask_all, ask_one
+from cluster.tools.rpc.calls import NodeRoute, ask_all, ask_one
 from cluster.tools.rpc.gateways import first_answers, gateways
 from cluster.tools.rpc.leader import check_quorum
 from cluster.tools.rpc.rows import row_of
@@ -28,14 +28,14 @@ ASK_TIMEOUT_S: Final = 30.0
 NodeName = Annotated[str, typer.Argument(help="Node name, as shown by `moot nodes`.", metavar="NODE")]
 
 
-async def _ask(addresses: list[Place], subject: Subject, standing: int, *, dry_run: bool = False) -> dict[str, Any]:
+async def _ask(addresses: list[NodeRoute], subject: NodeTarget, standing: int, *, dry_run: bool = False) -> dict[str, Any]:
     """Change a node's membership state (`standing`), and return the result as a --json row."""
     looks = dry_run or standing == admin_pb2.NODE_STANDING_UNSPECIFIED
     fields = {**subject.fields, "standing": standing, "dry_run": dry_run}
     return row_of(await ask_until_answered(addresses, "ChangeStanding", looks=looks, **fields)) | subject.row
 
 
-async def ask_until_answered(addresses: list[Place], method: str, *, looks: bool = False, **fields: Any) -> Any:
+async def ask_until_answered(addresses: list[NodeRoute], method: str, *, looks: bool = False, **fields: Any) -> Any:
     """Return the first response from any node, retrying during leader elections. Raises ClusterError and CommandFailed.
 
     looks: the call is read-only, so it is also retried if its response is lost. A write is not retried in that case, so its
@@ -69,7 +69,7 @@ async def ask_until_answered(addresses: list[Place], method: str, *, looks: bool
     )
 
 
-async def _others_first(addresses: list[Place], subject: Subject) -> list[Place]:
+async def _others_first(addresses: list[NodeRoute], subject: NodeTarget) -> list[NodeRoute]:
     """Return the reachable nodes with the subject's last: they exit once removed, so only the others can confirm that."""
     own = (await _ask(addresses, subject, admin_pb2.NODE_STANDING_UNSPECIFIED))["nodes"] if subject.is_host else [subject.name]
     try:
@@ -87,7 +87,7 @@ def _show_blockers(row: dict[str, Any]) -> None:
     out.print(shown)
 
 
-def refused(subject: Subject, row: dict[str, Any], what: str) -> Exit:
+def refused(subject: NodeTarget, row: dict[str, Any], what: str) -> Exit:
     """Print why a node cannot be drained, stopped or removed. Raises CommandFailed unless --json is set."""
     if wants_json():
         print_json({**row, "done": False})
@@ -100,7 +100,7 @@ def refused(subject: Subject, row: dict[str, Any], what: str) -> Exit:
     )
 
 
-async def _retired_copies(addresses: list[Place], row: dict[str, Any]) -> list[dict[str, Any]]:
+async def _retired_copies(addresses: list[NodeRoute], row: dict[str, Any]) -> list[dict[str, Any]]:
     """Return the retired copies on those nodes of a ChangeStanding row that respond."""
     if row["standing"] == "removed":
         return []
@@ -112,7 +112,7 @@ async def _retired_copies(addresses: list[Place], row: dict[str, Any]) -> list[d
     return retired_rows(statuses.values())
 
 
-def _retired_text(subject: Subject, copies: list[dict[str, Any]]) -> str:
+def _retired_text(subject: NodeTarget, copies: list[dict[str, Any]]) -> str:
     """Describe the retired copies that delay a removal, with the remedy. Returns an empty string if there are none."""
     if not copies:
         return ""
@@ -124,7 +124,7 @@ def _retired_text(subject: Subject, copies: list[dict[str, Any]]) -> str:
     return f"{text}, with data that no replica has; wait for their expiry (moot shards retired list), or run: {remedy}"
 
 
-async def until_left(addresses: list[Place], subject: Subject, key: str, timeout_s: float) -> dict[str, Any]:
+async def until_left(addresses: list[NodeRoute], subject: NodeTarget, key: str, timeout_s: float) -> dict[str, Any]:
     """Wait until the node has no leaderships or no replicas left, printing the remainder whenever it changes.
 
     key: "shards_led" or "shards_held".
@@ -170,7 +170,7 @@ def drain(
 
     Example: moot node drain n2 && ssh n2 reboot
     """
-    addresses, subject = cluster.places, Subject(node, host)
+    addresses, subject = cluster.places, NodeTarget(node, host)
     wanted = admin_pb2.NODE_STANDING_ACTIVE if undo else admin_pb2.NODE_STANDING_DRAINING
     if undo and run(_ask(addresses, subject, admin_pb2.NODE_STANDING_UNSPECIFIED))["standing"] == "decommissioning":
         raise Refused(
@@ -220,7 +220,7 @@ def decommission(
 
     Example: moot node decommission n2 --dry-run
     """
-    addresses, subject = cluster.places, Subject(node, host)
+    addresses, subject = cluster.places, NodeTarget(node, host)
     wanted = admin_pb2.NODE_STANDING_DECOMMISSIONING
     if status or cancel:
         wanted = admin_pb2.NODE_STANDING_ACTIVE if cancel else admin_pb2.NODE_STANDING_UNSPECIFIED
@@ -241,7 +241,7 @@ def decommission(
     return Exit.DONE if done else Exit.NO
 
 
-def _told(subject: Subject, row: dict[str, Any], *, dry_run: bool, cancel: bool) -> str:
+def _told(subject: NodeTarget, row: dict[str, Any], *, dry_run: bool, cancel: bool) -> str:
     held = len(row["shards_held"])
     if row["standing"] == "removed":
         return f"{subject} is permanently removed from the cluster"

@@ -13,11 +13,11 @@ import typer
 from cluster.cli.cluster_calls import Cluster, run
 from cluster.cli.durations import length_ms
 from cluster.cli.node.drain import NodeName, ask_until_answered, refused, until_left
-from cluster.cli.node.target import Subject, WholeHost
+from cluster.cli.node.target import NodeTarget, WholeHost
 from cluster.cli.output import changing, if_json, say, wants_json
 from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.foundation.humanize import duration
-from cluster.tools.rpc.calls import Place
+from cluster.tools.rpc.calls import NodeRoute
 from cluster.tools.rpc.rows import row_of
 from cluster.tools.status.status import overview_data
 
@@ -76,7 +76,7 @@ def maintenance(
         raise _wrong("a command cannot be combined with --end or --dry-run", "omit one of them")
     if work and shutil.which(work[0]) is None:
         raise _wrong(f"command not found: {work[0]!r}", "write it after --, as you would type it")
-    addresses, subject = cluster.places, Subject(node, host)
+    addresses, subject = cluster.places, NodeTarget(node, host)
     answer = run(ask_until_answered(addresses, "SetMaintenance", duration_ms=lasts_ms, dry_run=dry_run, **subject.fields))
     row: dict[str, Any] = subject.row | row_of(answer)
     if row["blockers"]:
@@ -94,7 +94,7 @@ def maintenance(
     return Exit.DONE if row["done"] else Exit.NO
 
 
-def _do(work: list[str], subject: Subject, addresses: list[Place], until_ms: int) -> None:
+def _do(work: list[str], subject: NodeTarget, addresses: list[NodeRoute], until_ms: int) -> None:
     """Run the given command, wait for the node to rejoin a healthy cluster, and end maintenance. Raises CommandFailed."""
     before = run(_generations(addresses, subject))
     code = subprocess.run(work, check=False, stdout=STDERR if wants_json() else None).returncode
@@ -112,13 +112,13 @@ def _do(work: list[str], subject: Subject, addresses: list[Place], until_ms: int
     run(ask_until_answered(addresses, "SetMaintenance", duration_ms=0, **subject.fields))
 
 
-async def _generations(addresses: list[Place], subject: Subject) -> dict[str, int]:
+async def _generations(addresses: list[NodeRoute], subject: NodeTarget) -> dict[str, int]:
     """Return the boot count of each of the subject's nodes, as the cluster knows it."""
     rows = (await overview_data(addresses)).get("nodes", [])
     return {row["node_id"]: row["boot_generation"] for row in rows if subject.includes(row)}
 
 
-async def _missing(addresses: list[Place], subject: Subject, before: dict[str, int], until_ms: int) -> str:
+async def _missing(addresses: list[NodeRoute], subject: NodeTarget, before: dict[str, int], until_ms: int) -> str:
     """Wait until each of the subject's nodes has restarted and the cluster has settled.
 
     Returns an empty string on success, or the reason after a timeout.
@@ -134,7 +134,7 @@ async def _missing(addresses: list[Place], subject: Subject, before: dict[str, i
         await asyncio.sleep(LOOK_EVERY_S)
 
 
-def _told(subject: Subject, row: dict[str, Any], *, dry_run: bool) -> str:
+def _told(subject: NodeTarget, row: dict[str, Any], *, dry_run: bool) -> str:
     if dry_run:
         return f"no blockers: every shard stays available without {subject}"
     if row["maintenance"] is None or not subject.fields.items() <= row["maintenance"].items():

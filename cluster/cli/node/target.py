@@ -11,7 +11,7 @@ WholeHost = Annotated[bool, typer.Option("--host", help="Treat NODE as a host la
 
 
 @dataclass(frozen=True, slots=True)
-class Subject:
+class NodeTarget:
     """The node or host that a command acts on."""
 
     name: str

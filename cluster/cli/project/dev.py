@@ -60,7 +60,7 @@ def dev(
     if supervisor is None and not check:
         raise typer.Exit(supervise(port, _tell_stuck))
     from cluster.foundation.config import NodeConfig
-    from cluster.node.watchdogs.runaway_guard import Guard
+    from cluster.node.watchdogs.runaway_guard import RunawayGuard
     from cluster.tools.devserver.development_node import DevelopmentNode
 
     def printed(line: str) -> None:
@@ -70,7 +70,7 @@ def dev(
             out.print(line, end="", soft_wrap=True)
 
     defaults = NodeConfig(node_id="dev", data_dir=".")
-    guard = Guard(defaults.runaway_cpu_ms, defaults.runaway_memory_bytes, defaults.watchdog_ms)
+    guard = RunawayGuard(defaults.runaway_cpu_ms, defaults.runaway_memory_bytes, defaults.watchdog_ms)
     node = DevelopmentNode(path, lambda: time.time_ns() // 1_000_000, secrets.randbits(64), printed, guard.step)
     if supervisor is None:
         for each in space_paths(path):

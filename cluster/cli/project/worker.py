@@ -20,7 +20,7 @@ from cluster.cli.project.worker_processes import LOOK_S, Supervisor
 from cluster.cli.standard_streams import outlive_hangups
 from cluster.client import Client
 from cluster.client.credentials import claims_of
-from cluster.client.worker_runner import Working
+from cluster.client.worker_runner import WorkerPool
 from cluster.errors import ClusterError, InvalidName, UnknownSpace
 from cluster.foundation import queued_output
 from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
@@ -38,7 +38,7 @@ GRACE_S: Final = 25.0
 
 
 @dataclass(frozen=True, slots=True)
-class _Order:
+class _WorkerConfig:
     """The configuration of one worker process.
 
     first: whether this process prints the list of functions.
@@ -99,7 +99,7 @@ def worker(
             check_space(space)
         except InvalidName as error:
             raise WrongUsage(error.message, next_step="--space shop") from None
-    order = _Order(path, tuple(spaces or ()), concurrency, cluster.way)
+    order = _WorkerConfig(path, tuple(spaces or ()), concurrency, cluster.way)
     outlive_hangups()
     if processes == 1 and not reload and not until_stdin_closes:
         run(_work(order))
@@ -109,7 +109,7 @@ def worker(
     return Exit(supervisor.run(until_stdin_closes=until_stdin_closes))
 
 
-def _in_child(order: _Order) -> int:
+def _in_child(order: _WorkerConfig) -> int:
     """Run the worker in a child process, and return its exit code."""
     try:
         run(_work(order))
@@ -120,7 +120,7 @@ def _in_child(order: _Order) -> int:
     return 0
 
 
-async def _work(order: _Order) -> None:
+async def _work(order: _WorkerConfig) -> None:
     """Answer asks until the process is signaled to stop. Raises CommandFailed."""
     queued_output.install()  # before the project's modules are loaded, which may keep references to the streams
     project, spaces = _loaded(order)
@@ -138,7 +138,7 @@ async def _work(order: _Order) -> None:
     for function in project.functions:
         principals.setdefault(function.principal, []).append(function)
     async with contextlib.AsyncExitStack() as stack:
-        working = Working(order.concurrency, told)
+        working = WorkerPool(order.concurrency, told)
         for principal, functions in principals.items():
             client = await stack.enter_async_context(_client_of(order.way, principal))
             for space in spaces:
@@ -159,7 +159,7 @@ def _stop(stop: asyncio.Event, number: int) -> None:
     stop.set()
 
 
-def _loaded(order: _Order) -> tuple[Project, tuple[str, ...]]:
+def _loaded(order: _WorkerConfig) -> tuple[Project, tuple[str, ...]]:
     try:
         project = load(order.path)
     except Exception as error:

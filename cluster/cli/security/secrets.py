@@ -18,7 +18,7 @@ from cluster.foundation.config import is_host, load
 from cluster.foundation.humanize import moment
 from cluster.foundation.security.certificates import certificate_fingerprint, key_fingerprint
 from cluster.foundation.security.router_credential import RouterCredential
-from cluster.foundation.security.secrets import NODE_KEY_FILE, Secrets, SecretsFolder
+from cluster.foundation.security.secrets import NODE_KEY_FILE, Secrets, SecretsDirectory
 from cluster.node.membership.cluster_file import CLUSTER_FILE
 from cluster.tools.local.node_secrets import NodeSecrets
 from cluster.tools.rpc.rows import row_of
@@ -90,7 +90,7 @@ def status(
     Example: moot secrets status --data-dir /var/lib/moot/n1
     """
     given = data_dir or chosen().node_data or None
-    folder = SecretsFolder(Path(load(config, os.environ, {"data_dir": given, "node_id": ANY_NODE}).data_dir))
+    folder = SecretsDirectory(Path(load(config, os.environ, {"data_dir": given, "node_id": ANY_NODE}).data_dir))
     try:
         secrets = folder.load()
         key = folder.node_key() if secrets is not None and (folder.path / NODE_KEY_FILE).exists() else None

@@ -16,7 +16,7 @@ from cluster.errors import ClusterError
 from cluster.foundation.command_errors import Exit, Unreachable
 from cluster.foundation.humanize import numbers
 from cluster.tools.admin import isolation
-from cluster.tools.rpc.calls import Place
+from cluster.tools.rpc.calls import NodeRoute
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.rpc.leader import Lost, ShardLeader, lost_quorums, way_out
 from cluster.tools.rpc.rows import row_of, value_of
@@ -93,7 +93,7 @@ async def _best_rows(cluster: Cluster) -> tuple[list[dict[str, Any]], int]:
     return [shard_row(best[number][1]) | newest[number] for number in sorted(newest)], max(version, 0)
 
 
-def _list_halted(addresses: list[Place]) -> Exit:
+def _list_halted(addresses: list[NodeRoute]) -> Exit:
     data = run(overview_data(addresses))
     if not data["reachable"]:
         raise Unreachable(next_step=data["next"])
@@ -216,7 +216,7 @@ def transfer(
     return Exit.DONE if done.done else Exit.NO
 
 
-async def _transfer(addresses: list[Place], shard: int, to: str, timeout_s: float) -> Any:
+async def _transfer(addresses: list[NodeRoute], shard: int, to: str, timeout_s: float) -> Any:
     """Transfer the leadership and wait for the result.
 
     If the response is lost, the retry reaches the new leader, which responds.

@@ -22,7 +22,7 @@ from cluster.cli.output import changing, if_json, note, out, say, styled, wants_
 from cluster.cli.shards.commands import ShardNumber
 from cluster.foundation.command_errors import CommandFailed, WrongUsage
 from cluster.foundation.humanize import counted, duration
-from cluster.tools.rpc.calls import Place
+from cluster.tools.rpc.calls import NodeRoute
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.rpc.leader import ShardLeader
 from cluster.tools.rpc.rows import value_of
@@ -162,7 +162,7 @@ def _half_way(progress: Progress) -> str:
     return f"moot shards show {progress.shard} shows the progress; repeat the command to resume"
 
 
-async def _shown(addresses: list[Place], progress: Progress, timeout_s: float, force: bool) -> None:
+async def _shown(addresses: list[NodeRoute], progress: Progress, timeout_s: float, force: bool) -> None:
     if wants_json():
         await _drive(addresses, progress, timeout_s, force, lambda _: None)
         return
@@ -179,7 +179,7 @@ async def _shown(addresses: list[Place], progress: Progress, timeout_s: float, f
 
 
 async def _drive(
-    addresses: list[Place], progress: Progress, timeout_s: float, force: bool, tell: Callable[[str], None]
+    addresses: list[NodeRoute], progress: Progress, timeout_s: float, force: bool, tell: Callable[[str], None]
 ) -> None:
     """Request steps from the leader until the move is complete.
 

@@ -15,7 +15,7 @@ from cluster.foundation.humanize import counted, duration, numbers
 from cluster.tools.rpc.leader import lost_quorums
 from cluster.tools.rpc.rows import row_of
 
-Wanted = Annotated[
+OptionalShard = Annotated[
     int | None,
     typer.Argument(help="Shard number, as shown by `moot shards list`. Default: all shards.", min=0, metavar="SHARD"),
 ]
@@ -38,7 +38,7 @@ def summary(row: dict[str, Any]) -> str:
 
 
 @command
-def why(cluster: Cluster, shard: Wanted = None) -> Exit:
+def why(cluster: Cluster, shard: OptionalShard = None) -> Exit:
     """Show which shards are being moved or split automatically, and why.
 
     Shards that need no action are not listed. Each listed shard is in one of these states:
@@ -99,7 +99,7 @@ def _print(row: dict[str, Any], shard: int | None) -> None:
 
 
 @changing("moot shards why")
-def freeze(cluster: Cluster, shard: Wanted = None) -> None:
+def freeze(cluster: Cluster, shard: OptionalShard = None) -> None:
     """Pause automatic moves of replicas and leaders, for one shard or for all.
 
     Use this while you work on the cluster, or to keep a shard where you placed it manually. Moves in progress are suspended: a
@@ -114,7 +114,7 @@ def freeze(cluster: Cluster, shard: Wanted = None) -> None:
 
 
 @changing("moot shards why")
-def thaw(cluster: Cluster, shard: Wanted = None) -> None:
+def thaw(cluster: Cluster, shard: OptionalShard = None) -> None:
     """Resume automatic moves of replicas and leaders.
 
     Without a shard number, this ends the cluster-wide freeze. A shard that was frozen individually must be thawed individually.

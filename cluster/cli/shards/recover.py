@@ -13,7 +13,7 @@ from typing import Annotated, Any
 
 import typer
 
-from cluster.cli.archive_options import ArchivePlace, KeyFile, MachineCredentials
+from cluster.cli.archive_options import ArchiveLocation, KeyFile, MachineCredentials
 from cluster.cli.backup.plan import SETTINGS_LOST, say_unarchived, say_unreadable_logs
 from cluster.cli.cluster_calls import Cluster, run
 from cluster.cli.output import changing, err, if_json, in_terminal, out, progress, say, styled, table, wants_json
@@ -22,11 +22,11 @@ from cluster.foundation.command_errors import CommandFailed, Refused, WrongUsage
 from cluster.foundation.humanize import counted, moment, numbers
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.node.restore.catalog.catalog import Archive
-from cluster.shard.archive.erasure_markers import ErasedName
+from cluster.shard.archive.erasure_markers import ErasureMarkerName
 from cluster.shard.recovery.plan import RETIRED, Origin, RecoveryPlan, ShardRecovery
 from cluster.tools.admin.recovery import Recovery, RecoveryInterrupted
 from cluster.tools.admin.recovery_safety import SafetyCopyFailed, SafetyStep, SavedCopy
-from cluster.tools.rpc.calls import Place, ask_one
+from cluster.tools.rpc.calls import NodeRoute, ask_one
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.rpc.rows import rows_of
 from cluster.tools.status import lost_code
@@ -114,7 +114,7 @@ def recover(
         return
     names = _named(lost, asked=dry_run or (unsafe and bool(reason)), unsafe=unsafe, needed=not shard)
     gone = _lost_nodes(names, cluster)
-    place = ArchivePlace(archive, machine, key_file) if archive else None
+    place = ArchiveLocation(archive, machine, key_file) if archive else None
     safety = SafetyStep(_say_saved, enabled=not no_safety_copy)
     with progress("planning", None) as advance:
         open_archive = None if place is None else partial(_archive_of, place, advance)
@@ -239,7 +239,7 @@ def _confirm_again(plan: RecoveryPlan) -> None:
         )
 
 
-def _archive_of(place: ArchivePlace, advance: Callable[[], None], cluster: str) -> Archive:
+def _archive_of(place: ArchiveLocation, advance: Callable[[], None], cluster: str) -> Archive:
     """The archive of the cluster. Raises CommandFailed, ConfigurationInvalid and Unavailable."""
     if cluster not in place.clusters:
         raise WrongUsage(
@@ -293,7 +293,7 @@ def _row(plan: RecoveryPlan, *, done: bool) -> dict[str, Any]:
     }
 
 
-def _show(plan: RecoveryPlan, erasures: list[ErasedName], *, offer: bool) -> None:
+def _show(plan: RecoveryPlan, erasures: list[ErasureMarkerName], *, offer: bool) -> None:
     """Print the plan. With `offer`, suggest the archive, which was not read."""
     for warning in _superseded(plan):
         _warn(warning)
@@ -356,7 +356,7 @@ def _origin(each: ShardRecovery) -> str:
     return " and ".join(local + archived) or "nothing"
 
 
-def _list(addresses: list[Place]) -> None:
+def _list(addresses: list[NodeRoute]) -> None:
     """Print earlier recoveries, oldest first, as reported by the first reachable node."""
 
     async def ask() -> Any:

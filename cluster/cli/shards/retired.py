@@ -13,7 +13,7 @@ from cluster.cli.output import changing, command, if_json, in_terminal, out, say
 from cluster.errors import ClusterError, InvalidRequest, UnknownNode
 from cluster.foundation.command_errors import Refused, Unreachable, WrongUsage
 from cluster.foundation.humanize import counted, moment
-from cluster.tools.rpc.calls import Place, ask_one
+from cluster.tools.rpc.calls import NodeRoute, ask_one
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.rpc.rows import Row, rows_of
 from cluster.tools.status.retired_copies import retired_rows
@@ -96,7 +96,7 @@ def give_up(
     say(f"{node} has deleted {counted(len(rows), 'retired copy', 'retired copies')} of shard {shard}")
 
 
-def _locate(cluster: Cluster, name: str) -> tuple[str, Place]:
+def _locate(cluster: Cluster, name: str) -> tuple[str, NodeRoute]:
     """Return a node's ID and the route to it. Raises ClusterError."""
     node, places = cluster.node_id(name), run(gateways(cluster.places))
     if node not in places:
@@ -104,12 +104,12 @@ def _locate(cluster: Cluster, name: str) -> tuple[str, Place]:
     return node, places[node]
 
 
-def _change(node: str, place: Place, method: str, **fields: Any) -> list[Row]:
+def _change(node: str, place: NodeRoute, method: str, **fields: Any) -> list[Row]:
     answer = run(ask_one(place, method, timeout_s=CHANGE_TIMEOUT_S, node_id=node, **fields))
     return [{"node_id": node, **row} for row in rows_of(answer.copies)]
 
 
-def _confirm(node: str, place: Place, shard: int) -> None:
+def _confirm(node: str, place: NodeRoute, shard: int) -> None:
     """Show the copies, and ask for consent. Raises CommandFailed and ClusterError."""
     rows = [row for row in retired_rows([run(ask_one(place, "GetStatus"))]) if row["shard"] == shard]
     if not rows:

@@ -20,7 +20,7 @@ from cluster.foundation.command_errors import CommandFailed, WrongUsage
 from cluster.foundation.humanize import counted, duration, size
 from cluster.ids import SYSTEM_SHARD
 from cluster.shard.map.hashing import HASH_SPACE, key_hash
-from cluster.tools.rpc.calls import Place
+from cluster.tools.rpc.calls import NodeRoute
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.rpc.leader import ShardLeader, check_quorum
 from cluster.tools.rpc.rows import row_of
@@ -30,7 +30,7 @@ POLL_S: Final = 0.1
 
 
 @dataclass(slots=True)
-class Watched:
+class SplitProgress:
     """The progress of a shard split, as observed by `moot shards split`.
 
     changed: whether this command started the split, rather than finding it already planned.
@@ -111,7 +111,7 @@ def split(
     """
     if at and at_key:
         raise _misused("--at and --at-key are mutually exclusive")
-    watched = Watched(shard, _hash_of(at) if at else None)
+    watched = SplitProgress(shard, _hash_of(at) if at else None)
     if at_key:
         document = document_of(at_key)
         watched.at = key_hash(document.space, document.key)
@@ -139,7 +139,7 @@ def _misused(what: str) -> CommandFailed:
     return WrongUsage(what, state="nothing was sent", next_step="moot shards list shows hashes")
 
 
-async def _drive(addresses: list[Place], watched: Watched, timeout_s: float, *, dry_run: bool, wait: bool) -> None:
+async def _drive(addresses: list[NodeRoute], watched: SplitProgress, timeout_s: float, *, dry_run: bool, wait: bool) -> None:
     """Find the split point, store the plan, and poll until both shards are serving.
 
     The split point is fixed first, so that a retry after a lost response requests the same plan.
@@ -174,12 +174,12 @@ async def _drive(addresses: list[Place], watched: Watched, timeout_s: float, *, 
         await asyncio.sleep(POLL_S)
 
 
-def _goes_on(watched: Watched) -> str:
+def _goes_on(watched: SplitProgress) -> str:
     again = f"moot shards split {watched.shard}" + (f" --at {watched.at:08x}" if watched.at is not None else "")
     return f"moot shards show {watched.shard} shows the progress; {again} resumes waiting"
 
 
-def _row(watched: Watched) -> dict[str, Any]:
+def _row(watched: SplitProgress) -> dict[str, Any]:
     return {
         **row_of(watched.answer),
         "shard": watched.shard,
@@ -191,7 +191,7 @@ def _row(watched: Watched) -> dict[str, Any]:
     }
 
 
-def _print(watched: Watched, *, dry_run: bool) -> None:
+def _print(watched: SplitProgress, *, dry_run: bool) -> None:
     answer, content, at = watched.answer, watched.content, watched.at
     if content is not None:
         seen = "" if content.complete else "at least "

@@ -9,7 +9,7 @@ from typing import Annotated, Any, Final
 import msgspec
 import typer
 
-from cluster.cli.cluster_calls import Cluster, Who, run
+from cluster.cli.cluster_calls import AsPrincipal, Cluster, run
 from cluster.cli.output import command, out, print_json, print_line, say, shortened, styled, table, wants_json
 from cluster.cli.space.commands import SpaceName, checked_space
 from cluster.documents.views.indexes import PAGE_SIZE_DEFAULT
@@ -27,7 +27,7 @@ def aggregate(
     name: SpaceName,
     wanted: Annotated[str, typer.Argument(help="Class name of the aggregate.", metavar="AGGREGATE")],
     watch: Follow = False,
-    who: Who = "",
+    who: AsPrincipal = "",
 ) -> None:
     """Show an aggregate over all documents of a space.
 
@@ -91,7 +91,7 @@ def find(
     reverse: Annotated[bool, typer.Option("--reverse", help="Return results in reverse order.")] = False,
     after: Annotated[str, typer.Option("--after", help="Continuation token from the previous page.", metavar="TOKEN")] = "",
     watch: Follow = False,
-    who: Who = "",
+    who: AsPrincipal = "",
 ) -> None:
     """Find documents in a space by an index.
 

@@ -17,11 +17,11 @@ from rich.text import Text
 
 from cluster.cli.cluster_calls import Cluster, run
 from cluster.cli.output import if_json, out, progress, say, shortened_apart, styled, table
-from cluster.cli.space.deploy_edition import Agreed
+from cluster.cli.space.deploy_edition import NegotiatedCode
 from cluster.client import Client
 from cluster.documents.deploy.checks.link_check import BrokenLink, broken_links, may_link, sources_of
 from cluster.documents.deploy.checks.send_check import BrokenMessage, broken_messages, may_send, targets_of
-from cluster.documents.deploy.checks.viewer_check import ChosenViewer, chosen_viewers
+from cluster.documents.deploy.checks.viewer_check import SpoofableViewer, chosen_viewers
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Program
@@ -31,7 +31,7 @@ from cluster.foundation.humanize import counted
 from cluster.ids import DocumentId, Principal
 from cluster.replay.file import abort_of_row, limits_of
 from cluster.replay.redacted_export import NO_SEED
-from cluster.replay.shadow import DIFFERENCES_MAX, Difference, Past, Shadowed, shadow, telling
+from cluster.replay.shadow import DIFFERENCES_MAX, Difference, PastCommand, ShadowResult, shadow, telling
 from cluster.shard.apply.thaws import ThawOrder
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import TIME_PRINCIPAL
@@ -44,7 +44,7 @@ SHOWN_MAX: Final = 30
 DIFFERENCE_KINDS: Final = ("upgrade", "message", "outcome", "answer", "effect", "state", "view", "aggregate", "steps")
 
 
-def check_code(name: str, agreed: Agreed, sample: int, cluster: Cluster) -> Exit:
+def check_code(name: str, agreed: NegotiatedCode, sample: int, cluster: Cluster) -> Exit:
     """Replay the histories and print the differences. The exit code indicates whether there are any."""
     bundle, judged = agreed.bundle, agreed.dry_run
 
@@ -136,7 +136,7 @@ def _say_broken(links: Iterable[BrokenLink], messages: Iterable[BrokenMessage]) 
         say(f"{sent.space}: {sent.message} may reject the message: {sent.why}", "yellow")
 
 
-def _say_chosen(viewers: Iterable[ChosenViewer]) -> None:
+def _say_chosen(viewers: Iterable[SpoofableViewer]) -> None:
     for viewer in viewers:
         say(str(viewer), "yellow")
 
@@ -161,11 +161,11 @@ async def _linked_code(client: Client, name: str, bundle: bytes) -> dict[str, Pr
     return programs
 
 
-def _shadowed(histories: list[dict[str, Any]], bundle: bytes) -> tuple[list[Shadowed], dict[str, str]]:
+def _shadowed(histories: list[dict[str, Any]], bundle: bytes) -> tuple[list[ShadowResult], dict[str, str]]:
     loader = BundleLoader()
     after = loader.load(bundle)
     programs: dict[bytes, Program] = {}
-    found: list[Shadowed] = []
+    found: list[ShadowResult] = []
     skipped: dict[str, str] = {}
     with progress("running histories", len(histories)) as count:
         for exported in histories:
@@ -181,7 +181,7 @@ def _shadowed(histories: list[dict[str, Any]], bundle: bytes) -> tuple[list[Shad
     return found, skipped
 
 
-def _pasts(exported: dict[str, Any]) -> list[Past]:
+def _pasts(exported: dict[str, Any]) -> list[PastCommand]:
     """Return the commands of a history. A truncated history starts with a synthetic thaw that carries its initial state."""
     pasts = [_past(row) for row in exported["commands"]]
     body = base64.b64decode(exported.get("record", ""))
@@ -190,11 +190,11 @@ def _pasts(exported: dict[str, Any]) -> list[Past]:
     time_ms = pasts[0].now_ms if pasts else 0
     order = msgspec.json.encode(ThawOrder("", "", record.epoch, body))
     place = (record.epoch, record.index, "OK", record.code_hash)
-    return [Past("thaw", "", order, Principal.parse(TIME_PRINCIPAL), time_ms, NO_SEED, *place), *pasts]
+    return [PastCommand("thaw", "", order, Principal.parse(TIME_PRINCIPAL), time_ms, NO_SEED, *place), *pasts]
 
 
-def _past(row: dict[str, Any]) -> Past:
-    return Past(
+def _past(row: dict[str, Any]) -> PastCommand:
+    return PastCommand(
         row["kind"],
         row["channel"],
         row["payload"].encode(),
@@ -210,7 +210,7 @@ def _past(row: dict[str, Any]) -> Past:
     )
 
 
-def _row(one: Shadowed) -> dict[str, Any]:
+def _row(one: ShadowResult) -> dict[str, Any]:
     return {
         "document": one.document,
         "commands": one.commands,
@@ -224,7 +224,7 @@ def _row(one: Shadowed) -> dict[str, Any]:
     }
 
 
-def print_differences(found: list[Shadowed], skipped: dict[str, str], dropped: list[str]) -> None:
+def print_differences(found: list[ShadowResult], skipped: dict[str, str], dropped: list[str]) -> None:
     """Print the results of a check.
 
     skipped: why each skipped document was not compared.

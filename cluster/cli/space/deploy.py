@@ -12,7 +12,7 @@ from cluster.cli.cluster_calls import Cluster
 from cluster.cli.output import changing, if_json, in_terminal, print_json, say, styled, wants_json
 from cluster.cli.space.check import check_code, say_doubts, say_warnings
 from cluster.cli.space.commands import SpaceName, checked_space
-from cluster.cli.space.deploy_edition import Agreed, agree
+from cluster.cli.space.deploy_edition import NegotiatedCode, agree
 from cluster.client import Client
 from cluster.documents.deploy.bundle import Bundle, classes_as_typed, code_hash, from_path
 from cluster.documents.deploy.checks.omitted_files import omission_warnings
@@ -175,7 +175,7 @@ def _router_port(cluster: Cluster) -> int:
     return next((each.http_port for each in local.routers if local.process(each)), 0) if local else 0
 
 
-def checked(cluster: Cluster, files: Bundle, order: dict[str, Any]) -> Agreed:
+def checked(cluster: Cluster, files: Bundle, order: dict[str, Any]) -> NegotiatedCode:
     """Have the cluster check a deployment, in the edition that the code gets there. order: the other fields of the request."""
     return agree(cluster, order["space"], files, lambda bundle: call_deploy(cluster, **order, bundle=bundle, check_only=True))
 

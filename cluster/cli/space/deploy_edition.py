@@ -27,7 +27,7 @@ _UNKNOWN_FORMAT: Final = re.compile(r"bundle format \d+ is not (known here|suppo
 
 
 @dataclass(frozen=True, slots=True)
-class Agreed:
+class NegotiatedCode:
     """Code in an edition that the cluster accepts.
 
     dry_run: the cluster's response to the check.
@@ -71,14 +71,14 @@ def deployed_bundle(cluster: Cluster, space: str) -> bytes:
     return cluster.call(fetch)
 
 
-def agree(cluster: Cluster, space: str, files: Bundle, dry_run: Callable[[bytes], Any]) -> Agreed:
+def agree(cluster: Cluster, space: str, files: Bundle, dry_run: Callable[[bytes], Any]) -> NegotiatedCode:
     """Choose the edition of code for a space, and have the cluster check the deployment. Raises ClusterError."""
     current = None if files.is_pinned else _format_of_space(cluster, space)
     newest, choice = FORMAT, _local_choice(files, current, FORMAT)
     while True:
         bundle = choice.bundle if choice else replace(files, format=candidates(files, current, newest)[0])
         try:
-            return Agreed(bundle.encode(), dry_run(bundle.encode()), choice)
+            return NegotiatedCode(bundle.encode(), dry_run(bundle.encode()), choice)
         except InvalidBundle as error:
             if error.details.get("first") != "release" and not _UNKNOWN_FORMAT.search(error.message):
                 raise

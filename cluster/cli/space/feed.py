@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from cluster.cli.cluster_calls import Cluster, Who, run
+from cluster.cli.cluster_calls import AsPrincipal, Cluster, run
 from cluster.cli.output import command, print_line
 from cluster.cli.space.commands import SpaceName, checked_space
 
@@ -18,7 +18,7 @@ def feed(
     aggregate: Annotated[str, typer.Argument(help="Class name of the aggregate.", metavar="AGGREGATE")],
     after: Annotated[str, typer.Option("--after", help="Resume token from an earlier feed.", metavar="TOKEN")] = "",
     count: Annotated[int, typer.Option("--count", help="Number of changes after which to exit; 0 for no limit.", min=0)] = 0,
-    who: Who = "",
+    who: AsPrincipal = "",
     as_json: Annotated[bool, typer.Option("--json", help="Also print errors as JSON.")] = False,
 ) -> None:
     """Stream the values that the documents of a space export to an aggregate, until Ctrl-C.

@@ -13,7 +13,7 @@ from typing import Annotated, Any, Final, get_args
 import typer
 
 from cluster.cli.backup.commands import moment_ms
-from cluster.cli.cluster_calls import Cluster, Who, document_of, reached
+from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of, reached
 from cluster.cli.doc.fork import earlier_snapshot
 from cluster.cli.output import command, failure_of, if_json, named_file, say
 from cluster.cli.space.commands import SpaceName, checked_space
@@ -24,7 +24,7 @@ from cluster.foundation.command_errors import Exit, WrongUsage
 from cluster.ids import DocumentId
 from cluster.tools.admin.history import position_at_time
 from cluster.tools.local.connections import way_of_node
-from cluster.tools.rpc.calls import Place
+from cluster.tools.rpc.calls import NodeRoute
 from cluster.tools.transfer.calls import Admin, Backoff
 from cluster.tools.transfer.restoring import Outcome, Restorer, Result, Snapshot, current_snapshot
 
@@ -54,7 +54,7 @@ def restore(
         Path | None, typer.Option("--log", help="File that records each result, for resuming.", metavar="FILE")
     ] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Check each document without changing it.")] = False,
-    who: Who = "",
+    who: AsPrincipal = "",
 ) -> Exit:
     """Put the documents of a space back to their state at an earlier time.
 
@@ -145,7 +145,7 @@ class _Results:
                 file.write(text)
 
 
-async def _from_history(admin: Admin, places: Sequence[Place], at_ms: float, document: DocumentId) -> Snapshot | Result:
+async def _from_history(admin: Admin, places: Sequence[NodeRoute], at_ms: float, document: DocumentId) -> Snapshot | Result:
     backoff = Backoff()
     while True:
         try:

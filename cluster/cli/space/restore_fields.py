@@ -12,7 +12,7 @@ import json
 from collections.abc import Mapping
 from typing import Any, Final
 
-from cluster.cli.cluster_calls import Cluster, Who, run
+from cluster.cli.cluster_calls import AsPrincipal, Cluster, run
 from cluster.cli.output import changing, if_json, progress, say, styled
 from cluster.cli.space.commands import SpaceName, checked_space
 from cluster.cli.space.fork import PAGE, ask_patiently, in_use, standing_in, used_record
@@ -26,7 +26,7 @@ from cluster.foundation.humanize import counted
 from cluster.ids import DocumentId
 from cluster.replay.dropped_values import regained
 from cluster.tools.admin.history import best_export
-from cluster.tools.rpc.calls import Place
+from cluster.tools.rpc.calls import NodeRoute
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.transfer.restoring import AT_ONCE
 
@@ -38,7 +38,7 @@ BEGINNING: Final = (1, 1)
 
 
 @changing("moot space show {name}")
-def restore_fields(cluster: Cluster, name: SpaceName, who: Who = "") -> Exit:
+def restore_fields(cluster: Cluster, name: SpaceName, who: AsPrincipal = "") -> Exit:
     """Recover the values of fields that a deployment dropped.
 
     First deploy code that has these fields: either roll back, or declare `was="old name"` on the new fields. The command then
@@ -93,7 +93,7 @@ async def _restored(name: str, who: str, cluster: Cluster) -> tuple[int, dict[st
 
 async def _restored_one(
     client: Client,
-    places: Mapping[str, Place],
+    places: Mapping[str, NodeRoute],
     document: DocumentId,
     programs: dict[str, Program],
     codes: Mapping[bytes, Any],

@@ -10,7 +10,7 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from cluster.cli.cluster_calls import Cluster, Who
+from cluster.cli.cluster_calls import AsPrincipal, Cluster
 from cluster.cli.output import command, err, failure_of, if_json, named_file, progress, say
 from cluster.cli.space.commands import SpaceName, checked_space
 from cluster.client import Client
@@ -101,7 +101,7 @@ def import_(
     null: Annotated[str | None, typer.Option("--null", help="Cell that means None in CSV, such as NULL, NA or ''.")] = None,
     encoding: Annotated[str, typer.Option("--encoding", help="Encoding of the file. Default: detected.")] = "",
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Validate the file without changing anything.")] = False,
-    who: Who = "",
+    who: AsPrincipal = "",
 ) -> Exit:
     """Create documents from an export, or from your own CSV or JSON.
 

@@ -16,7 +16,7 @@ from cluster.cli.output import command, if_json, note, out, print_json, print_li
 from cluster.cli.status.report import not_shown, overview, routers_table
 from cluster.foundation.command_errors import Exit
 from cluster.tools.local.local_cluster import LocalCluster
-from cluster.tools.rpc.calls import Place
+from cluster.tools.rpc.calls import NodeRoute
 from cluster.tools.rpc.rows import value_of
 from cluster.tools.status.releases import mixture, python_mixture
 from cluster.tools.status.status import overview_data
@@ -83,7 +83,7 @@ def status(
 
 
 async def _settled(
-    addresses: Sequence[Place], local: LocalCluster | None, timeout_s: float, copies: int | None
+    addresses: Sequence[NodeRoute], local: LocalCluster | None, timeout_s: float, copies: int | None
 ) -> dict[str, Any]:
     shown_s = time.monotonic()
     deadline = shown_s + timeout_s
@@ -97,7 +97,7 @@ async def _settled(
         await asyncio.sleep(0.2)
 
 
-async def _watch(addresses: Sequence[Place], local: LocalCluster | None) -> Exit:
+async def _watch(addresses: Sequence[NodeRoute], local: LocalCluster | None) -> Exit:
     if wants_json():
         while True:
             print_line(await overview_data(addresses, local))

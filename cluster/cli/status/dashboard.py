@@ -19,7 +19,7 @@ from cluster.cli.cluster_calls import Cluster, run
 from cluster.cli.output import cannot_listen, command, print_line, say, wants_json
 from cluster.tools.local.connections import NamedCluster
 from cluster.tools.local.ports import HOST
-from cluster.tools.rpc.calls import Place
+from cluster.tools.rpc.calls import NodeRoute
 
 PORT: Final = 7481
 KEY_VARIABLE: Final = "MOOT_DASHBOARD_KEY"
@@ -91,7 +91,7 @@ async def _serve(way: NamedCluster, listening: socket.socket, key: str, target: 
 
     kept = replace(way, channels={})
 
-    def places() -> Sequence[Place]:
+    def places() -> Sequence[NodeRoute]:
         if kept.local is None:
             return kept.places
         kept.local.refresh()

@@ -15,7 +15,7 @@ from cluster.cli.output import if_json, out, state, styled, table
 from cluster.errors import ClusterError, UnknownNode
 from cluster.foundation.command_errors import Exit, Refused, Unreachable
 from cluster.foundation.humanize import counted, duration
-from cluster.tools.rpc.calls import Place, ask_all
+from cluster.tools.rpc.calls import NodeRoute, ask_all
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.rpc.rows import row_of
 
@@ -31,7 +31,7 @@ _SAYINGS = {
 }
 
 
-def why(node: str, addresses: Sequence[Place]) -> Exit:
+def why(node: str, addresses: Sequence[NodeRoute]) -> Exit:
     """Print every node's view of `node`. Raises CommandFailed."""
     opinions, unmet, silent = run(_opinions(node, addresses))
     if_json({"node_id": node, "opinions": opinions, "unmet": unmet, "silent": silent})
@@ -42,7 +42,7 @@ def why(node: str, addresses: Sequence[Place]) -> Exit:
     return Exit.DONE if all(each["state"] == "alive" for each in opinions) else Exit.NO
 
 
-async def _opinions(node: str, addresses: Sequence[Place]) -> tuple[list[dict[str, Any]], list[str], list[str]]:
+async def _opinions(node: str, addresses: Sequence[NodeRoute]) -> tuple[list[dict[str, Any]], list[str], list[str]]:
     """Return the views of the responding nodes, the nodes that do not know `node`, and the nodes that did not respond."""
     answers = await ask_all(await gateways(list(addresses)), "ExplainNode", node_id=node)
     heard = {name: answer for name, answer in answers.items() if not isinstance(answer, ClusterError)}

@@ -14,17 +14,17 @@ from rich.text import Text
 
 from cluster.cli.cluster_calls import Cluster, run
 from cluster.cli.output import command, if_json, out, styled, table, wants_json
-from cluster.cli.tables import Rows
+from cluster.cli.tables import AdaptiveTable
 from cluster.foundation.command_errors import Exit
 from cluster.foundation.humanize import duration
-from cluster.tools.rpc.calls import Place
+from cluster.tools.rpc.calls import NodeRoute
 from cluster.tools.rpc.next_steps import Unreached
 from cluster.tools.status.load import KINDS, busy_data
 
 REFRESH_S: Final = 1.0
 GAP: Final = 4
 
-Listed = Sequence[dict[str, Any]]
+JsonRows = Sequence[dict[str, Any]]
 
 
 @command
@@ -48,7 +48,7 @@ def top(cluster: Cluster, once: Annotated[bool, typer.Option("--once", help="Pri
     return Exit.DONE
 
 
-async def _follow(places: Sequence[Place]) -> Exit:
+async def _follow(places: Sequence[NodeRoute]) -> Exit:
     """Redraw in place. Pipes and dumb terminals get consecutive frames instead."""
     if not out.is_terminal or out.is_dumb_terminal:
         async for picture in _pictures(places):
@@ -60,7 +60,7 @@ async def _follow(places: Sequence[Place]) -> Exit:
     return Exit.DONE
 
 
-async def _pictures(places: Sequence[Place]) -> AsyncIterator[RenderableType]:
+async def _pictures(places: Sequence[NodeRoute]) -> AsyncIterator[RenderableType]:
     """Yield one frame per second. After the first frame, tolerate unreachable nodes, which may be restarting."""
     yield _shown(await busy_data(places))
     while True:
@@ -81,7 +81,7 @@ def _shown(data: dict[str, Any]) -> RenderableType:
     tables += [show(data[kind]) for kind, show in _OTHERS.items() if data[kind]]
     if not tables and not data["named"]:
         parts.append(Text("\nonly operators can see the load by document and user", style="dim"))
-    line: list[Rows] = []
+    line: list[AdaptiveTable] = []
     for shown in tables:
         if line and sum(each.width + GAP for each in (*line, shown)) - GAP > out.width:
             parts += [Text(), _side_by_side(line)]
@@ -90,7 +90,7 @@ def _shown(data: dict[str, Any]) -> RenderableType:
     return Group(*parts, *([Text(), _side_by_side(line)] if line else []))
 
 
-def _side_by_side(tables: Sequence[Rows]) -> RenderableType:
+def _side_by_side(tables: Sequence[AdaptiveTable]) -> RenderableType:
     grid = Table.grid(padding=(0, GAP, 0, 0))
     for each in tables:
         grid.add_column(width=each.width)
@@ -98,7 +98,7 @@ def _side_by_side(tables: Sequence[Rows]) -> RenderableType:
     return grid
 
 
-def _nodes(rows: Listed) -> Rows:
+def _nodes(rows: JsonRows) -> AdaptiveTable:
     shown = table("node", ">busy", ">calls/s", ">p99", ">disk sync", ">packets resent")
     for row in rows:
         resent = "" if row["resent"] is None else _percent(row["resent"])
@@ -107,28 +107,28 @@ def _nodes(rows: Listed) -> Rows:
     return shown
 
 
-def _spent(kind: str, rows: Listed) -> Rows:
+def _spent(kind: str, rows: JsonRows) -> AdaptiveTable:
     shown = table(kind.removesuffix("s"), ">busy", *(["for"] if "reads" in rows[0] else []))
     for row in rows:
         shown.add(row["name"], _percent(row["busy"]), *([_whose(row)] if "reads" in row else []))
     return shown
 
 
-def _handlers(rows: Listed) -> Rows:
+def _handlers(rows: JsonRows) -> AdaptiveTable:
     shown = table("handler", ">busy", ">each")
     for row in rows:
         shown.add(row["name"], _percent(row["busy"]), _time(row["each_ms"]))
     return shown
 
 
-def _clients(rows: Listed) -> Rows:
+def _clients(rows: JsonRows) -> AdaptiveTable:
     shown = table("client", ">streams", ">watches")
     for row in rows:
         shown.add(row["name"], row["streams"], row["watches"])
     return shown
 
 
-def _workers(rows: Listed) -> Rows:
+def _workers(rows: JsonRows) -> AdaptiveTable:
     shown = table("workers", "of", ">in progress", ">oldest", ">documents waiting", ">behind for")
     for row in rows:
         oldest, behind = [duration(row[name]) if row[name] else "" for name in ("oldest_ms", "behind_ms")]

@@ -18,14 +18,14 @@ HELD_S: Final = 1.0
 """The longest time that an attempt holds its permit. At least 64 attempts therefore start per second, which is cheap."""
 
 
-class Openings:
+class ConnectLimiter:
     """A semaphore that limits concurrent connection attempts within one event loop."""
 
     def __init__(self) -> None:
         self._free = asyncio.Semaphore(OPENING_MAX)
 
     @classmethod
-    def of_this_loop(cls) -> Openings:
+    def of_this_loop(cls) -> ConnectLimiter:
         """Return the running loop's limiter, which lives as long as a client references it."""
         loop = asyncio.get_running_loop()
         found = _of_loops.get(loop)
@@ -33,13 +33,13 @@ class Openings:
             found = _of_loops[loop] = cls()
         return found
 
-    async def turn(self) -> Turn:
+    async def turn(self) -> ConnectPermit:
         """Wait for a permit to open a stream. Start any timeout only after this returns."""
         await self._free.acquire()
-        return Turn(self._free)
+        return ConnectPermit(self._free)
 
 
-class Turn:
+class ConnectPermit:
     """A permit for one connection attempt. It is released by `over`, or automatically after `HELD_S`."""
 
     __slots__ = ("_free", "_timer")
@@ -56,4 +56,4 @@ class Turn:
             self._free.release()
 
 
-_of_loops: Final[WeakValueDictionary[asyncio.AbstractEventLoop, Openings]] = WeakValueDictionary()
+_of_loops: Final[WeakValueDictionary[asyncio.AbstractEventLoop, ConnectLimiter]] = WeakValueDictionary()

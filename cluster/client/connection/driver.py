@@ -21,20 +21,20 @@ from typing import Any, Final
 
 from cluster.client import traces
 from cluster.client.connection.codec import decode_events, decode_limits, encode_frame
-from cluster.client.connection.connect_limiter import Openings, Turn
-from cluster.client.connection.gateway_liveness import Pulse, Pulses
+from cluster.client.connection.connect_limiter import ConnectLimiter, ConnectPermit
+from cluster.client.connection.gateway_liveness import GatewayLiveness, GatewayLivenessRegistry
 from cluster.client.connection.handshake import HandshakeFailed, why_failed
 from cluster.client.connection.heartbeat import SESSION_PROBE, monitor
-from cluster.client.connection.hedging import SecondGateway
-from cluster.client.connection.loop_affinity import OwnLoop
-from cluster.client.connection.pool import Line, Lines, SessionCall, pacer_for, stream_of
+from cluster.client.connection.hedging import GatewayHedge
+from cluster.client.connection.loop_affinity import LoopAffinity
+from cluster.client.connection.pool import ConnectionPool, PooledConnection, SessionCall, pacer_for, stream_of
 from cluster.client.connection.redirects import Redirects
 from cluster.client.connection.slow_start import FIRST_ROUND_BYTES, SlowStart
-from cluster.client.connection.token_refresh import Renewal
+from cluster.client.connection.token_refresh import TokenRefresher
 from cluster.client.credentials import Credentials, Metadata
 from cluster.client.failures import NO_REFUSALS, error_of_rpc, is_from_node
-from cluster.client.tally_coalescing import Additions
-from cluster.client.watch import Arrivals, Watch
+from cluster.client.tally_coalescing import TallyCoalescer
+from cluster.client.watch import DeltaBuffer, Watch
 from cluster.errors import Applied, ClusterError, LeaderOutOfReach, OutcomeUnknown, Unavailable
 from cluster.foundation.http2.client.call import StreamCall
 from cluster.foundation.http2.client.channel import Http2Channel
@@ -42,8 +42,8 @@ from cluster.foundation.http2.status import RpcError
 from cluster.foundation.session.client import ClientSession
 from cluster.foundation.session.client_events import (
     Answered,
+    ArgumentsChanged,
     ArgumentsRefused,
-    Asked,
     Changed,
     Connected,
     Consumed,
@@ -52,13 +52,13 @@ from cluster.foundation.session.client_events import (
     Event,
     Frame,
     Intent,
-    Presented,
+    PresenceChanged,
     Received,
     Settings,
     Submitted,
-    TimeReached,
-    Unwatched,
-    Watched,
+    TimerFired,
+    WatchClosed,
+    WatchOpened,
 )
 from cluster.foundation.session.client_gateways import Gateways
 from cluster.foundation.session.failures import error_of, failure_of
@@ -94,19 +94,19 @@ class Connection:
         settings: Settings,
         open_timeout_ms: int,
         clock_ms: Callable[[], int],
-        lines: Lines | None = None,
+        lines: ConnectionPool | None = None,
         near: DocumentId | None = None,
     ) -> None:
         self._near = near
         self._credentials = credentials
-        self.lines = lines or Lines(credentials)
+        self.lines = lines or ConnectionPool(credentials)
         self._open_timeout_ms = open_timeout_ms
         self._random = random.Random()
         self._gateways = Gateways(addresses, self._random.random)
-        self._redirects = Redirects(self._gateways, self._go_on)
-        self._second = SecondGateway(self._gateways, self.lines, self._is_silent, self._go_on_beside)
+        self._redirects = Redirects(self._gateways, self._follow_redirect)
+        self._second = GatewayHedge(self._gateways, self.lines, self._is_silent, self._fail_over)
         self._loop = asyncio.get_running_loop()
-        self._own_loop = OwnLoop()
+        self._own_loop = LoopAffinity()
         self.check_use = self._own_loop.check
         """Raises WrongLoop or ForkedProcess if the session cannot be used from the calling context."""
         self._began_ms = clock_ms() - self._loop.time() * 1000
@@ -117,14 +117,14 @@ class Connection:
         self._intents: list[Intent] = []
         self._futures: dict[int, asyncio.Future[Reply]] = {}
         self._last_ticket = 0
-        self._watches: dict[int, Arrivals] = {}
+        self._watches: dict[int, DeltaBuffer] = {}
         self._frames: list[Frame] = []
         self._writing = False
         self._wanted = asyncio.Event()
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ms = math.inf
         """When the timer fires. It is tracked here because uvloop's handle has no time for a timer that is already due."""
-        self._line: Line | None = None
+        self._line: PooledConnection | None = None
         """The HTTP/2 connection of the open stream."""
         self._call: SessionCall | None = None
         self._serving: asyncio.Task[None] | None = None
@@ -132,18 +132,18 @@ class Connection:
         """The outcome of opening the first stream, while `start` is waiting for it."""
         self._was_open = False
         self._closed = False
-        self._openings = Openings.of_this_loop()
-        self._pulses = Pulses.of_this_loop()
-        self._pulse = Pulse()
+        self._openings = ConnectLimiter.of_this_loop()
+        self._pulses = GatewayLivenessRegistry.of_this_loop()
+        self._pulse = GatewayLiveness()
         """The liveness record of the current gateway."""
-        self._turn: Turn
+        self._turn: ConnectPermit
         """The permit for the current connection attempt.
 
         All attempts of `start` share one, so it never times out in the queue.
         """
         self._sent_on = False
         """Whether the session has been redirected to a specific gateway."""
-        self._trouble: ClusterError | None = None
+        self._last_error: ClusterError | None = None
         """The error that ended the previous stream."""
         self._over: Failure | None = None
         """The failure that ended the session permanently."""
@@ -157,10 +157,10 @@ class Connection:
         """The pacer of the last open stream, if that followed a cut."""
         self._newer_token = ""
         """A refreshed token that has yet to be sent on the stream."""
-        self.renewal = Renewal(credentials, self._send_token)
+        self.renewal = TokenRefresher(credentials, self._send_token)
         self.on_end: set[Callable[[], object]] = set()
         """Callbacks that cancel this client's other streams to the same gateway when the session leaves it."""
-        self.additions: dict[tuple[str, str, str], Additions[Any]] = {}
+        self.additions: dict[tuple[str, str, str], TallyCoalescer[Any]] = {}
         """The increment coalescer of each tally that has pending increments."""
         self.address = ""
 
@@ -177,9 +177,9 @@ class Connection:
                 await asyncio.shield(self._first)
         except TimeoutError:
             await self.stop()
-            why = f": {self._trouble.message}" if self._trouble else ""
+            why = f": {self._last_error.message}" if self._last_error else ""
             raise Unavailable(f"none of {self._gateways} responded within {self._open_timeout_ms} ms{why}") from (
-                self._trouble and self._trouble.__cause__
+                self._last_error and self._last_error.__cause__
             )
         except BaseException:
             await self.stop()
@@ -311,11 +311,11 @@ class Connection:
 
         def asked(wanted: bytes, version: int) -> None:
             if name in self._watches:
-                self._step(Asked(name, wanted, version))
+                self._step(ArgumentsChanged(name, wanted, version))
 
         def presented(value: bytes) -> None:
             if name in self._watches:
-                self._step(Presented(name, value))
+                self._step(PresenceChanged(name, value))
 
         watch = Watch(close, consumed, asked, presented, refusals, self.check_use)
         if self._over is not None:
@@ -323,13 +323,13 @@ class Connection:
             return watch
         self._watches[name] = watch.arrivals
         weakref.finalize(watch, self._on_left, name).atexit = False
-        self._step(Watched(name, space, key, epoch, index, arguments, query))
+        self._step(WatchOpened(name, space, key, epoch, index, arguments, query))
         self._used()
         return watch
 
     def _unwatch(self, name: int) -> None:
         if self._watches.pop(name, None) is not None:
-            self._step(Unwatched(name))
+            self._step(WatchClosed(name))
 
     def _on_left(self, name: int) -> None:
         """Cancel a watch that is no longer referenced. The garbage collector may call this from any thread at any time."""
@@ -356,7 +356,7 @@ class Connection:
             raise error_of(self._over)
         return None if self._line is None else self._line.channel
 
-    def further_line(self) -> Line | None:
+    def further_line(self) -> PooledConnection | None:
         """Acquire a connection to the current gateway for an additional long-lived stream; None while disconnected.
 
         The caller must release it with `lines.leave`. Raises the same errors as `channel`.
@@ -436,24 +436,24 @@ class Connection:
         if self._call is not None and self.address == address:
             self._call.cancel()
 
-    def _go_on(self, address: str) -> None:
+    def _follow_redirect(self, address: str) -> None:
         """Leave the gateway at `address` to follow a redirect."""
         self._sent_on = True
         self._leave(address)
 
-    def _is_silent(self, line: Line) -> bool:
+    def _is_silent(self, line: PooledConnection) -> bool:
         """Whether the session still uses this connection, and its gateway has not responded since it was probed."""
         if self._line is line:
             self._look_at_time()
         return self._line is line and self._session.liveness.is_doubted
 
-    def _go_on_beside(self, address: str) -> None:
+    def _fail_over(self, address: str) -> None:
         """Switch from the current, unresponsive gateway to the one at `address`."""
         assert self._line is not None
         self._line.failed = True
         self._gateways.avoid(self.address, self._loop.time() * 1000)
         self._gateways.prefer(address)
-        self._go_on(self.address)
+        self._follow_redirect(self.address)
 
     def go_on_elsewhere(self, refusal: LeaderOutOfReach) -> None:
         """Switch gateways after a unary call reported that the current one cannot reach the leader."""
@@ -471,7 +471,7 @@ class Connection:
 
     def _look_at_time(self) -> None:
         heard_ms = -1.0 if self._call is None else 1000 * stream_of(self._call).heard_s
-        self._step(TimeReached(max(heard_ms, self._pulse.heard_ms)))
+        self._step(TimerFired(max(heard_ms, self._pulse.heard_ms)))
 
     # the stream
 
@@ -484,14 +484,14 @@ class Connection:
                 self._turn = await self._openings.turn()  # meanwhile, other sessions may find a working gateway
             address = spare or self._next_address(failures)
             self._opened_s = math.inf
-            error = await self._converse(address)
+            error = await self._serve_gateway(address)
             failures = 0 if self._is_stable else failures + 1
             is_final = self._credentials.is_final(error) or not (self._was_open or error.retryable)
             if is_final and failures >= self._refusals_max:
                 if not self._tell_start(error):
                     self._end(failure_of(error))
                 return
-            self._trouble = error
+            self._last_error = error
             logger.info("the session's stream to %s ended: %s", address, error.message)
             rounds = failures // len(self._gateways)
             spare = await self._redirects.spare() if rounds and not spare else ""
@@ -531,16 +531,16 @@ class Connection:
         self._sent_on = False
         return self._gateways.take()
 
-    async def _call_over(self, line: Line, metadata: Metadata) -> SessionCall:
+    async def _call_over(self, line: PooledConnection, metadata: Metadata) -> SessionCall:
         """Start the session's stream on a connection."""
         return line.call(metadata)
 
-    async def _converse(self, address: str) -> ClusterError:
+    async def _serve_gateway(self, address: str) -> ClusterError:
         """Serve the session at one address for as long as possible. Returns the error that ended its last stream.
 
         A stream that a proxy cuts is replaced on the same connection, without disturbing the other calls on it.
         """
-        line: Line | None = None
+        line: PooledConnection | None = None
         try:
             while True:
                 metadata = await self._credentials.metadata()
@@ -563,7 +563,7 @@ class Connection:
             if line is not None:
                 await self.lines.leave(line)
 
-    async def _stream(self, line: Line, metadata: Metadata) -> ClusterError:
+    async def _stream(self, line: PooledConnection, metadata: Metadata) -> ClusterError:
         """Open a stream and serve it until it ends. Returns the error that ended it."""
         address = line.address
         open_timeout_ms: float = self._open_timeout_ms
@@ -586,7 +586,7 @@ class Connection:
             self._turn.over()
             if first is None or not first.HasField("opened"):
                 return Unavailable(f"{address} did not open the session")
-            if self._is_strange(address, first.opened.cluster_id):
+            if self._is_other_cluster(address, first.opened.cluster_id):
                 self._gateways.forget(address)
                 return Unavailable(f"{address} belongs to another cluster")
             self._resumes = self._was_cut or stream_of(call).is_proxied
@@ -627,7 +627,7 @@ class Connection:
                 if call is not None:
                     self._end_stream(call)
 
-    def _begin_stream(self, line: Line, call: SessionCall, opened: wire.Opened, session: bytes) -> None:
+    def _begin_stream(self, line: PooledConnection, call: SessionCall, opened: wire.Opened, session: bytes) -> None:
         """Start using a stream that the gateway has accepted for the session with this ID."""
         self._gateways.learn(opened.gateways)
         self._opened_s = self._loop.time()
@@ -658,7 +658,7 @@ class Connection:
             self._step(Disconnected())
         call.cancel()
 
-    def _is_strange(self, address: str, cluster: str) -> bool:
+    def _is_other_cluster(self, address: str, cluster: str) -> bool:
         """Whether an address that the cluster advertised leads to a different cluster, as can happen when the client uses a
         tunnel.
 

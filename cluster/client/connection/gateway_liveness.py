@@ -12,7 +12,7 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 
-class Pulse:
+class GatewayLiveness:
     """The liveness record of one gateway.
 
     heard_ms: when any client last received data from the gateway, on the event loop's clock.
@@ -24,14 +24,14 @@ class Pulse:
         self.heard_ms = -1.0
 
 
-class Pulses:
+class GatewayLivenessRegistry:
     """A registry of gateway liveness records for one event loop. A record lives as long as a client references it."""
 
     def __init__(self) -> None:
-        self._known: WeakValueDictionary[tuple[str, frozenset[str]], Pulse] = WeakValueDictionary()
+        self._known: WeakValueDictionary[tuple[str, frozenset[str]], GatewayLiveness] = WeakValueDictionary()
 
     @classmethod
-    def of_this_loop(cls) -> Pulses:
+    def of_this_loop(cls) -> GatewayLivenessRegistry:
         """Return the running loop's registry."""
         loop = asyncio.get_running_loop()
         found = _of_loops.get(loop)
@@ -39,7 +39,7 @@ class Pulses:
             found = _of_loops[loop] = cls()
         return found
 
-    def of(self, address: str, others: Iterable[str]) -> Pulse:
+    def of(self, address: str, others: Iterable[str]) -> GatewayLiveness:
         """Return the liveness record of a gateway.
 
         others: the peers that the gateway advertises. Each gateway lists all but itself, so this distinguishes gateways that
@@ -48,8 +48,8 @@ class Pulses:
         name = (address, frozenset(others))
         found = self._known.get(name)
         if found is None:
-            found = self._known[name] = Pulse()
+            found = self._known[name] = GatewayLiveness()
         return found
 
 
-_of_loops: Final[WeakValueDictionary[asyncio.AbstractEventLoop, Pulses]] = WeakValueDictionary()
+_of_loops: Final[WeakValueDictionary[asyncio.AbstractEventLoop, GatewayLivenessRegistry]] = WeakValueDictionary()

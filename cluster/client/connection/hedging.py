@@ -12,8 +12,8 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
-from cluster.client.connection.connect_limiter import Openings
-from cluster.client.connection.pool import Line, Lines
+from cluster.client.connection.connect_limiter import ConnectLimiter
+from cluster.client.connection.pool import ConnectionPool, PooledConnection
 from cluster.errors import Unavailable
 from cluster.foundation.http2.client.channel import Http2Channel
 from cluster.foundation.http2.status import RpcError
@@ -29,7 +29,7 @@ PAUSE_S: Final = 0.5
 """The delay between rounds of health checks when no gateway is serving."""
 
 
-class SecondGateway:
+class GatewayHedge:
     """A background search for a healthy gateway while the current one is unresponsive.
 
     is_silent: returns whether a connection is still in use and its gateway has still not responded.
@@ -37,18 +37,22 @@ class SecondGateway:
     """
 
     def __init__(
-        self, gateways: Gateways, lines: Lines, is_silent: Callable[[Line], bool], move: Callable[[str], None]
+        self,
+        gateways: Gateways,
+        lines: ConnectionPool,
+        is_silent: Callable[[PooledConnection], bool],
+        move: Callable[[str], None],
     ) -> None:
         self._gateways = gateways
         self._lines = lines
         self._is_silent = is_silent
         self._move = move
-        self._openings = Openings.of_this_loop()
+        self._openings = ConnectLimiter.of_this_loop()
         self._search: asyncio.Task[None] | None = None
-        self._found: Line | None = None
+        self._found: PooledConnection | None = None
         """The connection to the new gateway, held until the session opens a stream on it."""
 
-    def look(self, present: Line) -> None:
+    def look(self, present: PooledConnection) -> None:
         """Start searching for another gateway, unless a search is already running."""
         if self._search is None or self._search.done():
             self._search = asyncio.ensure_future(self._look(present))
@@ -67,7 +71,7 @@ class SecondGateway:
             await asyncio.gather(search, return_exceptions=True)
         await self.let_go()
 
-    async def _look(self, present: Line) -> None:
+    async def _look(self, present: PooledConnection) -> None:
         while self._is_silent(present):
             for address in self._others(present.address):
                 turn = await self._openings.turn()
@@ -84,7 +88,7 @@ class SecondGateway:
         given = [address for address in self._gateways.next_given if address != here]
         return [*given, *self._gateways.spare(now_ms), here]
 
-    async def _try(self, address: str, present: Line) -> bool:
+    async def _try(self, address: str, present: PooledConnection) -> bool:
         """Switch to this gateway if it is serving and the current one is still silent. Returns whether the search is over."""
         try:
             line = self._lines.take(address, beside=present)

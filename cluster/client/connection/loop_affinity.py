@@ -25,7 +25,7 @@ class WrongLoop(RejectedError, RuntimeError):
         self.applied = applied
 
 
-class OwnLoop:
+class LoopAffinity:
     """A guard that binds a client to the event loop, thread and process in which it was created."""
 
     __slots__ = ("_generation", "_loop", "_thread")

@@ -38,7 +38,7 @@ def pacer_for(call: SessionCall) -> SlowStart:
     return call.shared.pacer if isinstance(call, UserCall) else SlowStart()
 
 
-class Line:
+class PooledConnection:
     """A pooled HTTP/2 connection to a gateway, which connects when its first stream starts.
 
     streams: the number of long-lived streams on the connection, plus the number of users that are multiplexed on shared
@@ -95,7 +95,7 @@ class Line:
         self._answered.set()
 
 
-class Lines:
+class ConnectionPool:
     """A client's pool of HTTP/2 connections to gateways.
 
     credentials: the source of the TLS configuration for new connections.
@@ -103,11 +103,11 @@ class Lines:
 
     def __init__(self, credentials: Credentials) -> None:
         self._credentials = credentials
-        self._lines: list[Line] = []
+        self._lines: list[PooledConnection] = []
         self.cluster = ""
         """The cluster ID; empty until known."""
 
-    def take(self, address: str, beside: Line | None = None) -> Line:
+    def take(self, address: str, beside: PooledConnection | None = None) -> PooledConnection:
         """Acquire a connection to a gateway for one more stream, excluding the connection `beside`. Release it with `leave`.
 
         Raises Unavailable.
@@ -116,12 +116,12 @@ class Lines:
             if line.address == address and line.streams < STREAMS_MAX and not line.failed and line is not beside:
                 break
         else:
-            line = Line(address, open_channel(address, self._credentials))
+            line = PooledConnection(address, open_channel(address, self._credentials))
             self._lines.append(line)
         line.streams += 1
         return line
 
-    async def leave(self, line: Line) -> None:
+    async def leave(self, line: PooledConnection) -> None:
         """Release a connection. When its last stream ends, the connection is closed and its in-flight calls fail."""
         line.left()
         if not line.streams:
@@ -141,6 +141,6 @@ class Lines:
         return min(addresses, key=streams.__getitem__)
 
     @property
-    def serving(self) -> list[Line]:
+    def serving(self) -> list[PooledConnection]:
         """The working connections that carry sessions."""
         return [line for line in self._lines if line.serves and not line.failed]

@@ -17,7 +17,7 @@ PAUSE_S: Final = 1.0
 """The minimum delay between refreshes. Some sources return the same token until it has almost expired."""
 
 
-class Renewal:
+class TokenRefresher:
     """A background refresher for the token of one user's open streams.
 
     send: sends a new token on the session's stream.

@@ -15,7 +15,7 @@ from typing import Any, Final
 from weakref import WeakValueDictionary
 
 from cluster.client.connection.driver import Connection
-from cluster.client.connection.pool import Line, SessionCall
+from cluster.client.connection.pool import PooledConnection, SessionCall
 from cluster.client.credentials import Credentials, Metadata, Token
 from cluster.errors import LeaderOutOfReach, Unavailable
 from cluster.foundation.http2.client.channel import Http2Channel
@@ -49,7 +49,7 @@ class UserConnection(Connection):
         self._wake()
         return None
 
-    def further_line(self) -> Line | None:
+    def further_line(self) -> PooledConnection | None:
         """See `Connection.further_line`."""
         line = super().further_line()
         if line is None:
@@ -61,7 +61,7 @@ class UserConnection(Connection):
         super().go_on_elsewhere(refusal)
         self._wake()
 
-    async def _call_over(self, line: Line, metadata: Metadata) -> SessionCall:
+    async def _call_over(self, line: PooledConnection, metadata: Metadata) -> SessionCall:
         return await line.call_of_user(metadata)
 
     def _used(self) -> None:
@@ -114,7 +114,7 @@ class UserConnection(Connection):
             self._awake.discard(self)
 
 
-class Users:
+class UserSessions:
     """A registry of the sessions of the users that one client acts as.
 
     make: creates a user's session, given the shared set of active sessions and the user's credentials.

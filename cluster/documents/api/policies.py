@@ -69,7 +69,7 @@ class Problem(NamedTuple):
         return self.where[1], f"{self.reason}: {self.replacement}"
 
 
-class Resolved(NamedTuple):
+class ResolvedPolicy(NamedTuple):
     """The result of resolving a policy.
 
     policy: the effective policy.
@@ -80,43 +80,43 @@ class Resolved(NamedTuple):
     problem: Problem | None = None
 
 
-def resolve_policy(cls: type, named: Policy, semantics: int, owner: type | None = None, role: str = "") -> Resolved:
+def resolve_policy(cls: type, named: Policy, semantics: int, owner: type | None = None, role: str = "") -> ResolvedPolicy:
     """Return the effective policy for instances of `cls` when a declaration names `named`.
 
     owner: the class whose body contains the declaration.
     role: "gate" or "listing", if the policy is used in that role.
     """
     if not inspect.isfunction(named):  # code of format 1 may name any value
-        return Resolved(named)
+        return ResolvedPolicy(named)
     holder = holder_of(cls, named)
     where = (holder or owner or cls, named.__name__)
     if misuse := wrong_parameters(named):
-        return Resolved(NOBODY, Problem(where, *misuse))
+        return ResolvedPolicy(NOBODY, Problem(where, *misuse))
     if holder is None and (misuse := wrong_self(named, cls)):
-        return Resolved(named if is_from_mixin(named) else NOBODY, Problem(where, *misuse))
+        return ResolvedPolicy(named if is_from_mixin(named) else NOBODY, Problem(where, *misuse))
     resolved = _overridden(cls, named, semantics, owner, role)
     if resolved.problem is None and role and (rival := _unmarked_rival(cls, named, resolved.policy, role)):
         reason = f"{role} is not marked as the {role}, so {named.__name__} would be used instead"
         problem = Problem((cls, role), reason, f"override the {role} of the base under its own name, with @read.{role}")
-        return Resolved(AllOf((resolved.policy, rival)), problem)
+        return ResolvedPolicy(AllOf((resolved.policy, rival)), problem)
     return resolved
 
 
-def _overridden(cls: type, named: Policy, semantics: int, owner: type | None, role: str) -> Resolved:
+def _overridden(cls: type, named: Policy, semantics: int, owner: type | None, role: str) -> ResolvedPolicy:
     names = _hooks_of(cls, owner, role) if named is anyone else _names_of(cls, named)
     if names and role and inspect.getattr_static(cls, role, named) is not named:
         names += [role] if any(vars(kind).get(role) is named for kind in cls.__mro__) else []
     found = {name: inspect.getattr_static(cls, name) for name in names}
     overrides = {name: value for name, value in found.items() if value is not named}
     if not overrides:
-        return Resolved(named)
+        return ResolvedPolicy(named)
     name, override = next(iter(overrides.items()))
     fault = _ambiguity(named, found, name, owner) or _misfit(named, name, override)
     problem = Problem((cls, name), *fault) if fault else _collision(cls, named, name)
     if problem is None and semantics >= RESOLVING_SEMANTICS:
-        return Resolved(override)
+        return ResolvedPolicy(override)
     candidates = [value if inspect.isfunction(value) else None for value in overrides.values()]
-    return Resolved(AllOf((named, *candidates)), problem)
+    return ResolvedPolicy(AllOf((named, *candidates)), problem)
 
 
 def holder_of(cls: type, value: object) -> type | None:

@@ -181,7 +181,7 @@ def _paid(payload: bytes) -> dict[str, Any]:
     return given
 
 
-class Answering(Channel):
+class AnswerChannel(Channel):
     """An @on.answer handler. Its only parameter is a Maybe that holds the answer to an ask, or is empty if no answer
     arrived.
     """
@@ -243,7 +243,7 @@ class Export:
 
 
 @dataclass(slots=True, frozen=True)
-class Guarded:
+class GuardedField:
     """A field whose visibility is controlled by a policy.
 
     by_row: whether the field is a table whose policy is evaluated for each row.
@@ -254,7 +254,7 @@ class Guarded:
     by_row: bool
 
 
-class Adding:
+class TallyIncrementHandler:
     """The built-in handler through which clients increment a Tally that is declared with `add=`."""
 
     __slots__ = ("_answers", "_name")

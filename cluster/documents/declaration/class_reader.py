@@ -18,13 +18,13 @@ from cluster.documents.api.document import RESERVED, Before, Document, FieldDesc
 from cluster.documents.api.policies import NOBODY, RESOLVING_SEMANTICS, Policy, Problem, holder_of, resolve_policy
 from cluster.documents.declaration.aggregates import Aggregate, indexed_exports, read_aggregates
 from cluster.documents.declaration.channels import (
-    Adding,
-    Answering,
+    AnswerChannel,
     Channel,
     Export,
-    Guarded,
+    GuardedField,
     HiddenTally,
     Parameter,
+    TallyIncrementHandler,
     View,
     is_for_everyone,
 )
@@ -345,7 +345,9 @@ class _ClassReader:
             self.declaration.exposures.append(f"other documents that add to {name} receive its sum")
         made = Channel if public else HiddenTally
         allow = self._for_commands(policy, self._owners[name], f"add= of {name}")
-        self.declaration.channels[name] = made(name, Adding(name, answers=answers), (by,), _INT if answers else None, allow)
+        self.declaration.channels[name] = made(
+            name, TallyIncrementHandler(name, answers=answers), (by,), _INT if answers else None, allow
+        )
 
     def _visibility(self, spec: FieldSpec) -> Any:
         """Return a field's visibility: "public", "private" or the resolved policy."""
@@ -354,7 +356,7 @@ class _ClassReader:
             return NOBODY  # a new deployment of such code is rejected
         return self._resolved(spec.visibility, self._owners[spec.name]) if callable(spec.visibility) else spec.visibility
 
-    def _guarded(self, spec: FieldSpec) -> Guarded:
+    def _guarded(self, spec: FieldSpec) -> GuardedField:
         policy = spec.visibility
         if not is_policy(policy):
             self._refuse(policy, "policy", f"the visibility of field {spec.name} is not a policy", "mark it with @read.policy")
@@ -368,7 +370,7 @@ class _ClassReader:
             )
         if count not in (2, 3):
             self._refuse(policy, "policy", "a policy must take (self, who) or (self, row, who)", "change its parameters")
-        return Guarded(spec.name, policy, by_row)
+        return GuardedField(spec.name, policy, by_row)
 
     # Functions
 
@@ -553,7 +555,7 @@ class _ClassReader:
             )
             return
         channel = self._channel(name, function, mark, {**hints, parameters[0]: get_args(annotation)[0]})
-        self.declaration.answers[name] = Answering(name, function, channel.parameters, channel.result)
+        self.declaration.answers[name] = AnswerChannel(name, function, channel.parameters, channel.result)
 
     def _channel(self, name: str, function: Callable[..., Any], mark: Mark, hints: dict[str, Any] | None = None) -> Channel:
         parameters = list(inspect.signature(function).parameters.values())

@@ -80,7 +80,7 @@ class Change:
 
 
 @dataclass(frozen=True, slots=True)
-class Carried:
+class MigrationPlan:
     """The migration plan for the fields of a document between two code versions.
 
     sources: maps each new field to the old field that supplies its value.
@@ -100,7 +100,9 @@ def _not_run(hook: Callable[..., Any], record: type, row: Any) -> Any:
     raise AssertionError("hooks run only during an upgrade")
 
 
-def carried(old: Declaration, new: Declaration, run: Callable[[Callable[..., Any], type, Any], Any] = _not_run) -> Carried:
+def carried(
+    old: Declaration, new: Declaration, run: Callable[[Callable[..., Any], type, Any], Any] = _not_run
+) -> MigrationPlan:
     """Plan how the fields of `old` become those of `new`. `run` calls a record class's hook on an old record."""
     sources: dict[str, str] = {}
     changes: list[Change] = []
@@ -138,7 +140,7 @@ def carried(old: Declaration, new: Declaration, run: Callable[[Callable[..., Any
             changes.append(Change(name, "upgrade", what, f"{instead}, or {_hook(old)}"))
     kept = set(sources.values())
     dropped = {name: alike(kind, new_types, sources) for name, kind in old_types.items() if name not in kept}
-    return Carried(sources, tuple(changes), dropped | found.dropped, conversions)
+    return MigrationPlan(sources, tuple(changes), dropped | found.dropped, conversions)
 
 
 def misnamed(old: Declaration, new: Declaration) -> list[Change]:
@@ -385,7 +387,7 @@ def _classes_changed(old: Declaration, new: Declaration) -> Iterator[tuple[str, 
 
 
 def place_after(place: list[Any], old: Declaration, new: Declaration, sources: dict[str, str]) -> list[Any]:
-    """Translate a path into the state across an upgrade that may have renamed fields. For `sources`, see `Carried`."""
+    """Translate a path into the state across an upgrade that may have renamed fields. For `sources`, see `MigrationPlan`."""
     name = next((name for name, source in sources.items() if source == place[0]), None)
     if name is None:
         return place
@@ -416,7 +418,7 @@ _ARRAYS: Final = (ListType, TupleType)
 """Types that accept any array whose items they accept."""
 
 
-class _Texts(NamedTuple):
+class _ErrorTemplates(NamedTuple):
     """Templates for error texts that explain why values of one type cannot be read as another type.
 
     The default templates are worded for comparing two versions of a document class.
@@ -435,17 +437,17 @@ class _Texts(NamedTuple):
     unset: str = ""
 
 
-_VERSIONS: Final = _Texts()
+_VERSIONS: Final = _ErrorTemplates()
 
 
-def texts_of_link(giver: str, taker: str) -> _Texts:
+def texts_of_link(giver: str, taker: str) -> _ErrorTemplates:
     """Return the templates for a link in space `taker` that does not match an export. Links ignore unknown fields."""
     return texts_of_message(giver, taker)._replace(field="", unset="")
 
 
-def texts_of_message(giver: str, taker: str) -> _Texts:
+def texts_of_message(giver: str, taker: str) -> _ErrorTemplates:
     """Return the templates for a message from space `giver` that space `taker` does not accept."""
-    return _Texts(
+    return _ErrorTemplates(
         other=f"it is {{}} in {giver} and {{}} in {taker}",
         member=f"{{!r}} is {{}} in {giver} and {{}} in {taker}",
         members=f"{{}} has {{}} only in {giver}",
@@ -456,7 +458,7 @@ def texts_of_message(giver: str, taker: str) -> _Texts:
     )
 
 
-def unreadable(old: StateType, new: StateType, *, wire: bool = False, texts: _Texts = _VERSIONS) -> str:
+def unreadable(old: StateType, new: StateType, *, wire: bool = False, texts: _ErrorTemplates = _VERSIONS) -> str:
     """Explain why values of type `old` cannot be read as `new`. Returns an empty string if they can.
 
     wire: whether the values come from clients of the old code. If so, a record must not lose fields, and all reasons are
@@ -466,7 +468,7 @@ def unreadable(old: StateType, new: StateType, *, wire: bool = False, texts: _Te
     return _unreadable(old, new, wire, set(), texts)
 
 
-def _unreadable(old: StateType, new: StateType, wire: bool, seen: set[tuple[int, int]], texts: _Texts) -> str:
+def _unreadable(old: StateType, new: StateType, wire: bool, seen: set[tuple[int, int]], texts: _ErrorTemplates) -> str:
     if old is new or (id(old), id(new)) in seen:
         return ""
     seen.add((id(old), id(new)))
@@ -500,12 +502,16 @@ def _unreadable(old: StateType, new: StateType, wire: bool, seen: set[tuple[int,
     return next((why for one, other in parts if (why := _unreadable(one, other, wire, seen, texts))), "")
 
 
-def _members_unreadable(old: MembersType, new: MembersType, wire: bool, seen: set[tuple[int, int]], texts: _Texts) -> str:
+def _members_unreadable(
+    old: MembersType, new: MembersType, wire: bool, seen: set[tuple[int, int]], texts: _ErrorTemplates
+) -> str:
     reasons = _misfits(old, new, wire, seen, texts)
     return "; ".join(reasons) if wire else next(reasons, "")
 
 
-def _misfits(old: MembersType, new: MembersType, wire: bool, seen: set[tuple[int, int]], texts: _Texts) -> Iterator[str]:
+def _misfits(
+    old: MembersType, new: MembersType, wire: bool, seen: set[tuple[int, int]], texts: _ErrorTemplates
+) -> Iterator[str]:
     for name, kind in new.fields.items():
         if name not in old.fields:
             if name not in new.defaults:
@@ -522,7 +528,7 @@ def _misfits(old: MembersType, new: MembersType, wire: bool, seen: set[tuple[int
         yield texts.unset.format(new.name, ", ".join(unset))
 
 
-def _tuple_unreadable(old: FixedTupleType, new: FixedTupleType, seen: set[tuple[int, int]], texts: _Texts) -> str:
+def _tuple_unreadable(old: FixedTupleType, new: FixedTupleType, seen: set[tuple[int, int]], texts: _ErrorTemplates) -> str:
     """Compare tuple types in messages. Clients send an array, so members at the same position must have the same name."""
     both = min(len(old.items), len(new.items))
     if old.of is not tuple and new.of is not tuple and old.names[:both] != new.names[:both]:

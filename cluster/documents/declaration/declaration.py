@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.documents.api.document import Document
 from cluster.documents.declaration.aggregates import AggregateDeclaration
-from cluster.documents.declaration.channels import Answering, Channel, Export, Guarded, View
+from cluster.documents.declaration.channels import AnswerChannel, Channel, Export, GuardedField, View
 from cluster.documents.declaration.links import Linked
 from cluster.documents.declaration.presence import PresenceField
 from cluster.documents.declaration.routes import Routes
@@ -66,7 +66,7 @@ class Declaration:
     fields: dict[str, FieldSpec] = field(default_factory=dict)
     channels: dict[str, Channel] = field(default_factory=dict)
     alarms: dict[str, Channel] = field(default_factory=dict)
-    answers: dict[str, Answering] = field(default_factory=dict)
+    answers: dict[str, AnswerChannel] = field(default_factory=dict)
     after_sends: frozenset[str] = frozenset()
     """The answer handlers that only receive the result of a `ctx.send`. Workers never answer them."""
     blobs: BlobFields = field(default_factory=lambda: BlobFields({}))
@@ -86,7 +86,7 @@ class Declaration:
     listing: StatelessGate | None = None
     """Decides who may list all documents, in addition to owners and operators."""
     public: tuple[str, ...] = ()
-    guarded: tuple[Guarded, ...] = ()
+    guarded: tuple[GuardedField, ...] = ()
     views: tuple[View, ...] = ()
     exports: tuple[Export, ...] = ()
     aggregates: dict[str, AggregateDeclaration] = field(default_factory=dict)

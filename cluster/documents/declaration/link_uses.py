@@ -29,7 +29,7 @@ def link_uses(declaration: Declaration) -> LinkUses:
     """Return what the links of a class are used for."""
     if not declaration.links:
         return NO_LINK_USES
-    reach = _Reach(declaration)
+    reach = _Reachability(declaration)
     export_policies = reach.links(export.to for export in declaration.exports)
     return LinkUses(
         access=reach.links(_deciders(declaration)),
@@ -50,7 +50,7 @@ def _deciders(declaration: Declaration) -> Iterator[object]:
         yield from (member for member in vars(owner).values() if any(mark.kind in _DECIDING for mark in marks_of(member)))
 
 
-class _Reach:
+class _Reachability:
     """The reachability of the author's definitions from one another."""
 
     def __init__(self, declaration: Declaration) -> None:

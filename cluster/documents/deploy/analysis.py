@@ -17,15 +17,15 @@ from typing import NamedTuple
 
 from cluster.documents.declaration.class_source import ClassSource, source_in
 from cluster.documents.deploy import bundle as bundles
-from cluster.documents.deploy.checks.aliasing import StoredAgain, stored_again
+from cluster.documents.deploy.checks.aliasing import AliasingStore, stored_again
 from cluster.documents.deploy.checks.findings import Finding, invalid
-from cluster.documents.deploy.checks.immutable_records import Uses, uses_in
+from cluster.documents.deploy.checks.immutable_records import AttributeUses, uses_in
 from cluster.documents.deploy.checks.lint import document_family, findings_in, parse, private_names
 from cluster.documents.deploy.checks.lint_rules import FRAMEWORK_PRIVATE, NAMED_TUPLE
 from cluster.documents.deploy.checks.patterns import refused_patterns
 from cluster.documents.deploy.checks.registries import decorators_in
 from cluster.documents.deploy.checks.shared_arguments import shared_arguments
-from cluster.documents.deploy.checks.subclasses import StoredNew, stored_new
+from cluster.documents.deploy.checks.subclasses import ConstructorStore, stored_new
 from cluster.documents.deploy.checks.used_names import names_used, only_after_sends
 from cluster.documents.deploy.outline import outline
 from cluster.documents.http.static_files import StaticFile, static_files
@@ -37,12 +37,12 @@ from cluster.documents.sandbox.rewrite.instrument import instrument
 from cluster.documents.source import classes_in, parsed
 
 
-class WrittenClass(NamedTuple):
+class ClassFacts(NamedTuple):
     """The facts extracted from the source of one class, for class_reader.py, stored_twice.py and subclasses.py."""
 
     source: ClassSource = ClassSource()
-    stored_again: tuple[StoredAgain, ...] = ()
-    stored_new: tuple[StoredNew, ...] = ()
+    stored_again: tuple[AliasingStore, ...] = ()
+    stored_new: tuple[ConstructorStore, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,13 +78,13 @@ class Analysis:
     waits: bool
     static_files: dict[str, StaticFile]
     zones: Zones
-    uses: Uses | None
-    classes: Mapping[tuple[str, str], WrittenClass]
+    uses: AttributeUses | None
+    classes: Mapping[tuple[str, str], ClassFacts]
 
-    def written(self, cls: type) -> WrittenClass:
+    def written(self, cls: type) -> ClassFacts:
         """Return the source facts for a class of the bundle. They are empty for Moot's own classes."""
         namespace, _, module = cls.__module__.partition(".")
-        return self.classes.get((module if namespace.startswith(PREFIX) else "", cls.__name__), WrittenClass())
+        return self.classes.get((module if namespace.startswith(PREFIX) else "", cls.__name__), ClassFacts())
 
 
 def namespace_of(code_hash: bytes) -> str:
@@ -176,14 +176,14 @@ def analyse(data: bytes, origins: Mapping[str, str] = MappingProxyType({})) -> A
     )
 
 
-def _written(sources: Mapping[str, ast.Module]) -> dict[tuple[str, str], WrittenClass]:
+def _written(sources: Mapping[str, ast.Module]) -> dict[tuple[str, str], ClassFacts]:
     """Build `Analysis.classes`. If a module has several classes with the same name, the first is used."""
     bodies = {(module, body.name): body for module, tree in sources.items() for body in reversed(classes_in([tree]))}
     functions = {place: [part for part in body.body if isinstance(part, ast.FunctionDef)] for place, body in bodies.items()}
     times = Counter(function.name for function in chain(*functions.values()))
     methods = {function.name: function for function in chain(*functions.values()) if times[function.name] == 1}
     return {
-        place: WrittenClass(
+        place: ClassFacts(
             source_in(body),
             tuple(line for function in functions[place] for line in stored_again(function, methods)),
             tuple(line for function in functions[place] for line in stored_new(function)),

@@ -22,9 +22,9 @@ from cluster.documents.state.values.record import record_type_of
 _COUNTS_ROWS: Final = re.compile(rb'storedSize = \(field\) => (false \? .* : )?read\("#"')
 """The TypeScript library's `table.size`, unless it was built for edition 0.3."""
 
-Place = tuple[str, int]
+SourceLine = tuple[str, int]
 """A file in the bundle, and a line."""
-Search = Callable[[DocumentProgram], Iterable[Place]]
+Search = Callable[[DocumentProgram], Iterable[SourceLine]]
 
 
 class EditionChange(NamedTuple):
@@ -41,7 +41,7 @@ class EditionChange(NamedTuple):
     is_feature: bool = False
     before: str = ""
 
-    def places(self, program: DocumentProgram) -> list[Place]:
+    def places(self, program: DocumentProgram) -> list[SourceLine]:
         """Return the lines of a program that the change may affect, in order."""
         return sorted(set(self.search(program)))
 
@@ -58,7 +58,7 @@ def _nodes(kinds: type | tuple[type, ...], pattern: str, containing: str = "") -
     containing: a string without which a program need not be parsed.
     """
 
-    def search(program: DocumentProgram) -> Iterator[Place]:
+    def search(program: DocumentProgram) -> Iterator[SourceLine]:
         for path, tree in _trees(program).items() if containing in program.text else ():
             found = [node for node in walk(tree) if isinstance(node, kinds) and re.match(pattern, ast.unparse(node), re.DOTALL)]
             yield from ((path, getattr(node, "lineno", 1)) for node in found)
@@ -71,7 +71,7 @@ def _manifest(pattern: str) -> Search:
     return lambda program: [program.place_of("")] if program.engine and re.search(pattern, program.text) else []
 
 
-def _strings_of_records(program: DocumentProgram) -> Iterator[Place]:
+def _strings_of_records(program: DocumentProgram) -> Iterator[SourceLine]:
     records = [name for name, cls in program.classes.items() if issubclass(cls, Record) and _has_hidden_fields(cls)]
     trees = _trees(program) if records else {}
     for path, tree in trees.items():
@@ -85,11 +85,11 @@ def _has_hidden_fields(record: type[Record]) -> bool:
         return False
 
 
-def _adoptions(program: DocumentProgram) -> list[Place]:
+def _adoptions(program: DocumentProgram) -> list[SourceLine]:
     return [*_nodes(ast.Attribute, r"on\.adopt$")(program), *_manifest(r'"adopt": ?\{')(program)]
 
 
-def _json_bodies(program: DocumentProgram) -> list[Place]:
+def _json_bodies(program: DocumentProgram) -> list[SourceLine]:
     return [*_nodes(ast.Call, r"request\.json\(")(program), *_manifest(r'"body": ?"(?!form"|")')(program)]
 
 
@@ -155,7 +155,7 @@ CHANGES: Final = (
 )
 
 
-def missing_features(bundle: Bundle, program: DocumentProgram) -> list[Place]:
+def missing_features(bundle: Bundle, program: DocumentProgram) -> list[SourceLine]:
     """Return the lines that use a feature of a later edition than the bundle's, which would fail only when they run."""
     if bundle.manifest and bundle.format < 4 and _COUNTS_ROWS.search(module_of(bundle)[1]) and "Table[" in program.text:
         return [program.place_of("")]

@@ -26,7 +26,7 @@ from cluster.documents.deploy.checks.findings import Finding
 from cluster.documents.deploy.importer import BundleModules, defined_in
 from cluster.documents.source import parsed, walk
 from cluster.documents.state import FieldOptions, Record, state_type
-from cluster.documents.state.load_registry import Census, taking_census
+from cluster.documents.state.load_registry import LoadRegistry, taking_census
 from cluster.documents.state.values.record import RecordType, record_type_of
 
 _IGNORED: Final = (
@@ -43,7 +43,7 @@ class PrivacyCheck:
     Create it after the modules have run and before the document class is read.
     """
 
-    def __init__(self, modules: BundleModules, census: Census, semantics: int) -> None:
+    def __init__(self, modules: BundleModules, census: LoadRegistry, semantics: int) -> None:
         self._modules = modules
         self._census = census
         self._semantics = semantics

@@ -28,7 +28,7 @@ from cluster.documents.deploy.checks.findings import Finding, invalid
 from cluster.documents.deploy.checks.typescript_terms import spelt
 from cluster.documents.state import Record
 from cluster.documents.wasm.compiling import compile_module
-from cluster.documents.wasm.document_class import DocumentClasses, Place
+from cluster.documents.wasm.document_class import DocumentClasses, ManifestPath
 from cluster.documents.wasm.guest import Guest, Program, UnfitModule
 from cluster.documents.wasm.manifest import Manifest
 from cluster.documents.wasm.packing import unpacked
@@ -67,7 +67,7 @@ class ManifestModule:
         self.namespace = namespace_of(code_hash)
         self.filename = filename_of(self.path, code_hash, origins)
         self.files = {self.filename: self.path}
-        self.places: dict[str, Place] = {}
+        self.places: dict[str, ManifestPath] = {}
         self._is_authors = self.path in origins
         self._written = SourceMap.beside(self.path, dict(bundle.files))
         """The manifest's source map, if the manifest was generated."""
@@ -85,7 +85,7 @@ class ManifestModule:
         sys.modules[self.module.__name__] = self.module
         linecache.cache[self.filename] = (len(text), None, text.splitlines(keepends=True), self.filename)
 
-    def line_of(self, place: Place) -> int:
+    def line_of(self, place: ManifestPath) -> int:
         """Return the line number of a member in the manifest."""
         at = 0
         for name in place:
@@ -101,14 +101,14 @@ class ManifestModule:
             return self._author_place(("records", owner.__name__))
         return self._author_place(self.places.get(member, ("document",)))
 
-    def _author_place(self, place: Place) -> tuple[str, int]:
+    def _author_place(self, place: ManifestPath) -> tuple[str, int]:
         """Return the original source location of a member, or else of the nearest preceding line that has one."""
         line = self.line_of(place)
         written = self._written
         found = None if written is None else next(filter(None, map(written.place, range(line, 0, -1))), None)
         return (self.path, line) if found is None else (found.source, found.line)
 
-    def finding(self, place: Place, reason: str, instead: str = "") -> Finding:
+    def finding(self, place: ManifestPath, reason: str, instead: str = "") -> Finding:
         """Build a finding about a member of the manifest. For a generated manifest, it links to the TypeScript guide."""
         instead = instead or (_HOW_IN_TYPESCRIPT if self.is_generated else _HOW)
         reason = f"{'.'.join(place)}: {reason}" if place else reason
@@ -191,7 +191,7 @@ def _manifest(module: ManifestModule, members: object) -> Manifest:
         raise invalid(found or [module.finding((), str(error))]) from None
 
 
-def _misfits(members: object) -> Iterator[tuple[Place, str]]:
+def _misfits(members: object) -> Iterator[tuple[ManifestPath, str]]:
     """Yield every malformed member with its location.
 
     msgspec reports only the first, and omits dictionary keys from its path.
@@ -243,7 +243,7 @@ def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledMani
     return made
 
 
-def _place_of(where: object, found: DocumentClasses) -> Place:
+def _place_of(where: object, found: DocumentClasses) -> ManifestPath:
     """Map a finding about the generated class to a location in the manifest."""
     owner = where[0] if isinstance(where, tuple) else where
     if isinstance(owner, type) and owner in found.aggregates.values():

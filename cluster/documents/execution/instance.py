@@ -399,7 +399,7 @@ class DocumentInstance:
         semantics = self._program.declaration.semantics
         flows = None if self.pending is None else self.pending.flows
         stop = None if flows is None else partial(flows.stop, take_back=self.take_back, now_ms=invocation.now_ms)
-        parts = repairs.Parts(
+        parts = repairs.RepairTargets(
             self._root, self._journal, self._blobs, stop, lambda state: self._program.load(self._id, state)._root
         )
         return repairs.write(parts, self._settings, invocation, semantics=semantics, keep=keep)

@@ -18,7 +18,7 @@ from msgspec import UNSET
 from cluster.documents import canonical_json
 from cluster.documents.api.document import excludes
 from cluster.documents.declaration.aggregates import AggregateDeclaration
-from cluster.documents.declaration.channels import NO_CONTEXT, Adding, Channel
+from cluster.documents.declaration.channels import NO_CONTEXT, Channel, TallyIncrementHandler
 from cluster.documents.declaration.declaration import NO_CONSTRUCT, Declaration
 from cluster.documents.declaration.link_uses import link_uses
 from cluster.documents.declaration.schema import document_schema
@@ -231,7 +231,7 @@ class DocumentProgram:
     def tally(self, name: str) -> Channel:
         """Return the channel through which clients increment a Tally. Raises UnknownChannel."""
         found = self.declaration.channels.get(name)
-        if found is None or not isinstance(found.function, Adding):
+        if found is None or not isinstance(found.function, TallyIncrementHandler):
             raise UnknownChannel(
                 f"{self.declaration.cls.__name__} has no Tally {name!r} that clients may increment (declared with add=)"
             )

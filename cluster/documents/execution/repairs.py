@@ -103,7 +103,7 @@ def order_of(payload: bytes) -> RepairOrder:
     return order
 
 
-class Parts(NamedTuple):
+class RepairTargets(NamedTuple):
     """The components of a document that a repair modifies.
 
     stop: terminates the flow with a given ID. None if the class has no flows.
@@ -117,7 +117,7 @@ class Parts(NamedTuple):
     load: Callable[[bytes], StateRoot]
 
 
-def write(parts: Parts, settings: Settings, invocation: Invocation, *, semantics: int, keep: bool) -> Changes | None:
+def write(parts: RepairTargets, settings: Settings, invocation: Invocation, *, semantics: int, keep: bool) -> Changes | None:
     """Apply a repair.
 
     semantics: the runtime version of the document's code (see meter.py).

@@ -26,7 +26,7 @@ from cluster.documents.meter import METER
 from cluster.documents.runtime import Code, Invocation, Outcome
 from cluster.documents.state import Record
 from cluster.documents.state.node import Node, hand_out
-from cluster.documents.state.old_state import Renewal
+from cluster.documents.state.old_state import OldStateTypes
 from cluster.errors import InvalidRequest, StorageDamaged
 from cluster.ids import DocumentId
 
@@ -124,7 +124,7 @@ def _with_new_classes(before: DocumentProgram, after: DocumentProgram) -> Docume
     """Return a copy of the old program that loads values as instances of the new code's classes, where they are compatible."""
     declaration = copy.copy(before.declaration)
     hooked = {record for since, record in after.declaration.record_upgrades if since == declaration.version}
-    declaration.fields = Renewal(after.classes, hooked, after.declaration.semantics).fields(declaration.fields)
+    declaration.fields = OldStateTypes(after.classes, hooked, after.declaration.semantics).fields(declaration.fields)
     renewed = copy.copy(before)
     renewed.declaration = declaration
     return renewed

@@ -34,9 +34,9 @@ from cluster.documents.runtime import (
     ANSWER_CHANNEL,
     ASKS_MAX_BEFORE_3,
     UNDO_PREFIX,
-    Due,
     Limits,
     OpenAsk,
+    ScheduledCommand,
     Settings,
 )
 from cluster.documents.sandbox.costs import charge_traversal
@@ -121,18 +121,18 @@ _FIELDS: Final = {
 }
 
 
-class _Held(msgspec.Struct, rename=_FIELDS):
+class _StoredWork(msgspec.Struct, rename=_FIELDS):
     """The internal fields of a document's serialized state that describe its pending work, such as alarms and asks."""
 
-    alarms: dict[str, _HeldAlarm] = {}
-    asks: dict[str, _HeldAsk] = {}
+    alarms: dict[str, _StoredAlarm] = {}
+    asks: dict[str, _StoredAsk] = {}
     connections: dict[str, str] = {}
     woken: bool = False
-    outbox: dict[str, _HeldItem] = {}
-    flows: dict[str, _HeldFlow] = {}
+    outbox: dict[str, _StoredItem] = {}
+    flows: dict[str, _StoredFlow] = {}
 
 
-class _HeldAlarm(msgspec.Struct):
+class _StoredAlarm(msgspec.Struct):
     """The fields of a stored alarm that `waits_of` reads."""
 
     handler: str
@@ -141,7 +141,7 @@ class _HeldAlarm(msgspec.Struct):
     arguments: bytes = b""
 
 
-class _HeldAsk(msgspec.Struct):
+class _StoredAsk(msgspec.Struct):
     """The fields of a stored ask that `waits_of` reads."""
 
     to: str
@@ -149,13 +149,13 @@ class _HeldAsk(msgspec.Struct):
     due: int
 
 
-class _HeldItem(msgspec.Struct):
+class _StoredItem(msgspec.Struct):
     """The field of a stored outbox message that `waits_of` reads."""
 
     then: str
 
 
-class _HeldFlow(msgspec.Struct):
+class _StoredFlow(msgspec.Struct):
     """The fields of a stored flow that `waits_of` reads."""
 
     at: str
@@ -163,7 +163,7 @@ class _HeldFlow(msgspec.Struct):
 
 
 @dataclass(frozen=True, slots=True)
-class Waits:
+class WorkSummary:
     """A summary of a document's pending work, read from its serialized state.
 
     due_ms: the earliest deadline of an alarm or ask, or None if there is none.
@@ -183,14 +183,14 @@ class Waits:
     sends: bool = False
 
 
-NO_WAITS: Final = Waits(None, (), frozenset())
+NO_WAITS: Final = WorkSummary(None, (), frozenset())
 
 _HIDDEN: Final = tuple(name.encode() for name in _FIELDS.values() if name != FLOWS_FIELD)
 """The flows field is omitted because a document with flows always has the alarms field too."""
-_decode_held = msgspec.msgpack.Decoder(_Held).decode
+_decode_held = msgspec.msgpack.Decoder(_StoredWork).decode
 
 
-def waits_of(state: bytes) -> Waits:
+def waits_of(state: bytes) -> WorkSummary:
     """Read a document's pending work from its dump, without loading its code.
 
     Returns NO_WAITS for a dump that is unreadable or belongs to another runtime.
@@ -201,7 +201,7 @@ def waits_of(state: bytes) -> Waits:
         held = _decode_held(state)
     except (msgspec.DecodeError, RecursionError):
         return NO_WAITS
-    items: list[_HeldAlarm | _HeldAsk] = [*held.alarms.values(), *held.asks.values()]
+    items: list[_StoredAlarm | _StoredAsk] = [*held.alarms.values(), *held.asks.values()]
     due_ms = min((item.due for item in items), default=None)
     asked = tuple(sorted({ask.to for ask in held.asks.values()}))
     handlers = frozenset([*[item.handler for item in items], *[item.then for item in held.outbox.values() if item.then]])
@@ -209,7 +209,7 @@ def waits_of(state: bytes) -> Waits:
     handlers |= _zones_needed(held.alarms.values())
     if held.flows:
         handlers |= needed_by((flow.at, flow.classes) for flow in held.flows.values())
-    return Waits(due_ms, asked, handlers, bool(held.connections), held.woken, bool(held.outbox))
+    return WorkSummary(due_ms, asked, handlers, bool(held.connections), held.woken, bool(held.outbox))
 
 
 def needed_by(flows: Iterable[tuple[str, Iterable[str]]]) -> frozenset[str]:
@@ -220,7 +220,7 @@ def needed_by(flows: Iterable[tuple[str, Iterable[str]]]) -> frozenset[str]:
     return frozenset(names)
 
 
-def _zones_needed(alarms: Iterable[Alarm | _HeldAlarm]) -> set[str]:
+def _zones_needed(alarms: Iterable[Alarm | _StoredAlarm]) -> set[str]:
     zones = (decode_cron_call(alarm.arguments).zone for alarm in alarms if alarm.every == CRON)
     return {NEEDED_ZONE + zone for zone in zones if zone}
 
@@ -436,7 +436,7 @@ class PendingHandlers:
             heapq.heappop(heap)
         return heap[0][0] if heap else None
 
-    def due(self, now_ms: int, limit: int) -> list[Due]:
+    def due(self, now_ms: int, limit: int) -> list[ScheduledCommand]:
         """Return the first `limit` items that are due, as commands to propose. See `_Entry` for their order."""
         heap = self._heap
         found: list[_Entry] = []
@@ -449,9 +449,9 @@ class PendingHandlers:
         for entry in found:
             heapq.heappush(heap, entry)
         return [
-            Due(ANSWER_CHANNEL, canonical_json.encode({"ask": id}), due_ms)
+            ScheduledCommand(ANSWER_CHANNEL, canonical_json.encode({"ask": id}), due_ms)
             if is_ask
-            else Due(ALARM_CHANNEL, canonical_json.encode({"alarm": id}), due_ms)
+            else ScheduledCommand(ALARM_CHANNEL, canonical_json.encode({"alarm": id}), due_ms)
             for due_ms, is_ask, _, id in found
         ]
 
@@ -518,7 +518,7 @@ class PendingHandlers:
 
     @property
     def handlers(self) -> frozenset[str]:
-        """See `Waits.handlers`."""
+        """See `WorkSummary.handlers`."""
         pending = frozenset(
             [*[alarm.handler for alarm in self._alarms.values()], *[ask.handler for ask in self._asks.values()]]
         ) - {""}

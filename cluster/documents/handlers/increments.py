@@ -21,7 +21,7 @@ NOT_ASKED: Final = {"by": "budget"}
 """The denial for a principal that was not checked because the message ran out of budget. Its increment can be retried."""
 
 
-class Additions(Struct, frozen=True):
+class IncrementBatch(Struct, frozen=True):
     """A batch of increments to one tally, sent as one message on the built-in channel `ADDED_CHANNEL`.
 
     by: the amount that each principal adds.
@@ -31,7 +31,7 @@ class Additions(Struct, frozen=True):
     by: dict[str, int]
 
 
-class Added(Struct, frozen=True):
+class IncrementResult(Struct, frozen=True):
     """The result of a batch of tally increments.
 
     value: the tally's new value, or None if all principals were denied.
@@ -42,16 +42,16 @@ class Added(Struct, frozen=True):
     denied: dict[str, dict[str, str]]
 
 
-_decode = msgspec.json.Decoder(Additions).decode
-decode_added = msgspec.json.Decoder(Added).decode
+_decode = msgspec.json.Decoder(IncrementBatch).decode
+decode_added = msgspec.json.Decoder(IncrementResult).decode
 
 
-def encode_additions(additions: Additions) -> bytes:
+def encode_additions(additions: IncrementBatch) -> bytes:
     """Encode a batch of increments as canonical JSON."""
     return canonical_json.encode({"by": additions.by, "tally": additions.tally})
 
 
-def decode_additions(payload: bytes) -> Additions:
+def decode_additions(payload: bytes) -> IncrementBatch:
     """Decode and validate a batch of increments. Raises InvalidPayload or InvalidName."""
     try:
         additions = _decode(payload)
@@ -66,6 +66,6 @@ def decode_additions(payload: bytes) -> Additions:
 
 
 def encode_added(value: bytes, denied: dict[str, bytes]) -> bytes:
-    """Encode an `Added` result from values that are already JSON."""
+    """Encode an `IncrementResult` result from values that are already JSON."""
     refusals = b",".join([b"%b:%b" % (canonical_json.encode(who), why) for who, why in denied.items()])
     return b'{"denied":{%b},"value":%b}' % (refusals, value)

@@ -15,7 +15,7 @@ from cluster.documents.state import StateRoot
 _NAMED_MAX: Final = 20
 
 
-class Debt(NamedTuple):
+class Obligation(NamedTuple):
     """An answer that a flow holds, an open undo ask, or a message without a result.
 
     to: the principal that answered, or the target of the message.
@@ -27,7 +27,7 @@ class Debt(NamedTuple):
     survives_deletion: bool = False
 
 
-def debts_of(root: StateRoot) -> list[Debt]:
+def debts_of(root: StateRoot) -> list[Obligation]:
     """Return everything that a document owes."""
 
     def items(field: str) -> Iterator[tuple[str, Any]]:
@@ -35,9 +35,13 @@ def debts_of(root: StateRoot) -> list[Debt]:
 
     with uncounted():
         return [
-            *[Debt(id, str(answer.by)) for id, answer in items(ANSWERS_FIELD)],
-            *[Debt(id.removeprefix(UNDO_PREFIX), str(ask.to)) for id, ask in items(ASKS_FIELD) if id.startswith(UNDO_PREFIX)],
-            *[Debt(id, sent.to, survives_deletion=True) for id, sent in items(OUTBOX_FIELD)],
+            *[Obligation(id, str(answer.by)) for id, answer in items(ANSWERS_FIELD)],
+            *[
+                Obligation(id.removeprefix(UNDO_PREFIX), str(ask.to))
+                for id, ask in items(ASKS_FIELD)
+                if id.startswith(UNDO_PREFIX)
+            ],
+            *[Obligation(id, sent.to, survives_deletion=True) for id, sent in items(OUTBOX_FIELD)],
         ]
 
 

@@ -80,7 +80,7 @@ class Delivery(Struct, frozen=True):
     defaults: Raw | UnsetType = UNSET
 
 
-class Conclusion(Struct, frozen=True):
+class DeliveryResult(Struct, frozen=True):
     """The payload of the command that reports the result of an outbox message to its sender.
 
     code: the outcome code of the target's handler, or a negative number if the handler did not run
@@ -97,7 +97,7 @@ _NOTHING: Final = b"{}"
 """The arguments of a withdrawn item."""
 
 _decode_delivery = msgspec.json.Decoder(Delivery).decode
-_decode_conclusion = msgspec.json.Decoder(Conclusion).decode
+_decode_conclusion = msgspec.json.Decoder(DeliveryResult).decode
 
 
 def decode_delivery(payload: bytes) -> Delivery:
@@ -108,7 +108,7 @@ def decode_delivery(payload: bytes) -> Delivery:
         raise InvalidPayload(f"invalid message delivery: {error}") from None
 
 
-def decode_conclusion(payload: bytes) -> Conclusion:
+def decode_conclusion(payload: bytes) -> DeliveryResult:
     """Decode the payload of a conclusion. Raises InvalidPayload."""
     try:
         return _decode_conclusion(payload)
@@ -260,7 +260,7 @@ def made_by(id: str) -> int:
     return int(index) if id.startswith(MADE_ID) and index.isdecimal() else 0
 
 
-def shows_fault(conclusion: Conclusion) -> bool:
+def shows_fault(conclusion: DeliveryResult) -> bool:
     """Whether a result indicates a problem that no handler can resolve, in the code, the deployment or the history."""
     answer: object = canonical_json.decode(bytes(conclusion.answer))
     if conclusion.code == Code.REJECTED:
@@ -268,7 +268,7 @@ def shows_fault(conclusion: Conclusion) -> bool:
     return conclusion.code == LOST or (conclusion.code == ABSENT and answer == {"reason": UnknownSpace.reason})
 
 
-def dead_letter(outcome: Outcome, to: str, channel: str, conclusion: Conclusion, invocation: Invocation) -> Outcome:
+def dead_letter(outcome: Outcome, to: str, channel: str, conclusion: DeliveryResult, invocation: Invocation) -> Outcome:
     """Add an error for operators to `outcome` if the item failed.
 
     Used for results that have no handler or that indicate a fault.

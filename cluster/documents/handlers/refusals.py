@@ -28,7 +28,7 @@ from cluster.documents.state.values.record import record_type_of
 
 
 @dataclass(frozen=True, slots=True)
-class Carried:
+class RefusalParameter:
     """A parameter of a refusal's constructor, whose value is sent to the caller.
 
     type: None if the parameter has no annotation, or one that is not a valid state type.
@@ -51,7 +51,7 @@ class Constructor:
     """
 
     signature: inspect.Signature
-    parameters: tuple[Carried, ...]
+    parameters: tuple[RefusalParameter, ...]
     more: str
     loose: str
 
@@ -84,7 +84,7 @@ def _read(refusal: type, function: Callable[..., None]) -> Constructor:
     for one in named:
         annotation = TYPES_BY_GUARD.get(hints.get(one.name), hints.get(one.name))
         kind = _type_of(annotation, refusal)
-        found.append(Carried(one.name, annotation, kind, one.default is one.empty, one.kind is one.KEYWORD_ONLY))
+        found.append(RefusalParameter(one.name, annotation, kind, one.default is one.empty, one.kind is one.KEYWORD_ONLY))
     more, loose = (
         next((one.name for one in parameters if one.kind is kind), "")
         for kind in (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)

@@ -57,14 +57,14 @@ BLOBS_FIELD: Final = "-blobs"
 _STORE: Final = BlobStoreType("blobs")
 
 
-class _Kept(msgspec.Struct, rename={"blobs": BLOBS_FIELD}):
+class _StoredBlobs(msgspec.Struct, rename={"blobs": BLOBS_FIELD}):
     """A schema for decoding only the hidden blob field from a serialized state."""
 
     blobs: dict[str, msgspec.Raw] = {}
 
 
 _MARK: Final = BLOBS_FIELD.encode()
-_decode_kept: Final = msgspec.msgpack.Decoder(_Kept).decode
+_decode_kept: Final = msgspec.msgpack.Decoder(_StoredBlobs).decode
 _FIRST_OF_BYTES: Final = frozenset((0xC4, 0xC5, 0xC6))
 """The MessagePack type tags for binary data. Any other value in the field is a file size."""
 

@@ -25,7 +25,7 @@ class Marker(NamedTuple):
 
 
 @dataclass(slots=True)
-class Census:
+class LoadRegistry:
     """An inventory of the privacy-relevant objects that a bundle created while it loaded.
 
     markers: the visibility markers.
@@ -38,13 +38,13 @@ class Census:
     metadata: list[tuple[object, type]] = field(default_factory=list)
 
 
-_CURRENT: Final[ContextVar[Census | None]] = ContextVar("census", default=None)
+_CURRENT: Final[ContextVar[LoadRegistry | None]] = ContextVar("census", default=None)
 
 
 @contextmanager
-def taking_census() -> Iterator[Census]:
+def taking_census() -> Iterator[LoadRegistry]:
     """Collect a census of the objects that are created within the block."""
-    census = Census()
+    census = LoadRegistry()
     token = _CURRENT.set(census)
     try:
         yield census

@@ -21,7 +21,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn, TypeVar
 
-from cluster.documents.meter import ITEMS_PER_STEP, METER, Stored, charge_since, charge_visited
+from cluster.documents.meter import ITEMS_PER_STEP, METER, TrackedContainer, charge_since, charge_visited
 from cluster.documents.state.errors import StaleHandle
 from cluster.documents.state.journal import Journal, Lifetime
 
@@ -159,7 +159,7 @@ def stored(value: Node) -> None:
 def stored_plain(value: list[Any] | dict[Any, Any], kept: Node) -> None:
     """Record the node that the state keeps for an author's plain list or dict. See `check_stored`."""
     if METER.semantics >= 2 and METER.runs and not METER.sends:
-        METER.stored.setdefault(id(value), Stored(value, value.copy(), kept))
+        METER.stored.setdefault(id(value), TrackedContainer(value, value.copy(), kept))
 
 
 def check_stored() -> None:

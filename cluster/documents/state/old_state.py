@@ -71,7 +71,7 @@ class _RenewedSet(OrderedSetType):
         return self.make(self.item.from_plains(plain))
 
 
-class Renewal:
+class OldStateTypes:
     """A resolver for the state types with which an upgrade loads the old state.
 
     classes: the new code's classes, by name.

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.documents.meter import Series
+from cluster.documents.meter import ExecutionGroup
 from cluster.documents.quarantine import QUARANTINE, Read, ReadAborted
 
 ROW_STEPS_MAX: Final = 10_000
@@ -24,7 +24,7 @@ PASS_CPU_MS: Final = 1_000
 """The CPU time after which a pass over a table is slow, regardless of its steps."""
 
 
-class RowPass(Series):
+class RowPass(ExecutionGroup):
     """The cost of one pass of a row policy over a table, for one viewer.
 
     runs: the number of policy runs so far.
@@ -51,7 +51,7 @@ class RowPass(Series):
         return excess * (self.runs + pending) > FIELD_STEPS_MAX * self.runs or self.spent_ms > PASS_CPU_MS
 
 
-class FieldBudget(Series):
+class FieldBudget(ExecutionGroup):
     """The step budget shared by the policies of all records in one field, or of all events, for one viewer.
 
     read: identifies the field and the viewer.

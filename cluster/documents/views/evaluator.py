@@ -39,7 +39,7 @@ from cluster.documents.views.budget import ROW_STEPS_MAX, FieldBudget, RowPass
 from cluster.documents.views.interval import Interval
 from cluster.documents.views.parts import AbortedPart, Part, Patch, Reads, Source, members
 from cluster.documents.views.tables import TableSource
-from cluster.documents.views.visible_rows import Rows, SeenRows, Viewers
+from cluster.documents.views.visible_rows import Rows, VisibleRows, VisibleRowsCache
 from cluster.errors import TooLarge, shortened
 from cluster.foundation.empty import NO_ENTRIES
 from cluster.foundation.payloads import Redacted
@@ -164,16 +164,16 @@ class Evaluator:
         """The budget for the record policies in that member. None until the first one runs."""
         self.revision = 0
         self.rights_revision = 0
-        self._viewers: Viewers | None = None
+        self._viewers: VisibleRowsCache | None = None
         self._interval: Interval | None = None
         self._written_at: dict[str, int] | None = None
         """The revision of the last write to each field. Tracking starts at the first `mark`."""
 
     @property
-    def viewers(self) -> Viewers:
+    def viewers(self) -> VisibleRowsCache:
         """The cache of visible rows for tables with a row policy."""
         if self._viewers is None:
-            self._viewers = Viewers()
+            self._viewers = VisibleRowsCache()
         return self._viewers
 
     @property
@@ -438,7 +438,7 @@ class Evaluator:
         budget.spend(self.steps - steps, what)
         return said, reads
 
-    def seen_rows(self, source: TableSource, who: Principal) -> SeenRows:
+    def seen_rows(self, source: TableSource, who: Principal) -> VisibleRows:
         """Return the rows of a table that a viewer may currently see. Raises ReadAborted."""
         seen = self.viewers.rows_of(source, who)
         seen.follow(self)

@@ -48,7 +48,7 @@ _UNFIT: Final = (TypeError, ValueError, InvalidName, msgspec.DecodeError, Recurs
 _KEY: Final = StrType("str")
 
 
-class Question(Struct, omit_defaults=True, forbid_unknown_fields=True):
+class IndexQuery(Struct, omit_defaults=True, forbid_unknown_fields=True):
     """A query for one page of an aggregate's index. Values are JSON values, or JSON strings that encode them, as in URLs.
 
     where: the required values of the index's leading sort fields.
@@ -108,7 +108,7 @@ class Range(NamedTuple):
     mark: str
 
 
-class Reach(NamedTuple):
+class AffectedRange(NamedTuple):
     """The key range of an index in which inserting or removing a row can change one page of a query's result.
 
     It extends from `low` (inclusive) to `high` (exclusive).
@@ -121,7 +121,7 @@ class Reach(NamedTuple):
     high: Row
 
 
-EVERYWHERE: Final = Reach((), (), (_LAST,))
+EVERYWHERE: Final = AffectedRange((), (), (_LAST,))
 """The reach of a result that depends on all documents."""
 
 
@@ -294,7 +294,7 @@ class Index:
         rows, behind = self._page(self._order.range(asked, who))
         return self._order.part(rows, behind is not None)
 
-    def reach(self, asked: bytes, who: str) -> Reach:
+    def reach(self, asked: bytes, who: str) -> AffectedRange:
         """Return the key range on which the result of `page` depends. Raises the same errors as `page`.
 
         It includes the first row after the page, because removing that row may remove the next page.
@@ -302,10 +302,10 @@ class Index:
         wanted = self._order.range(asked, who)
         _, behind = self._page(wanted)
         if behind is None:
-            return Reach(wanted.first, wanted.low, wanted.high)
+            return AffectedRange(wanted.first, wanted.low, wanted.high)
         if wanted.reverse:
-            return Reach(wanted.first, behind, wanted.high)
-        return Reach(wanted.first, wanted.low, (*behind, _LAST))
+            return AffectedRange(wanted.first, behind, wanted.high)
+        return AffectedRange(wanted.first, wanted.low, (*behind, _LAST))
 
     def _page(self, wanted: Range) -> tuple[list[Row], Row | None]:
         if self._rows is None:
@@ -395,5 +395,5 @@ def _first(rows: Iterable[Row], limit: int) -> tuple[list[Row], Row | None]:
     return page, None
 
 
-_decode_question: Final = msgspec.json.Decoder(Question, strict=False).decode
+_decode_question: Final = msgspec.json.Decoder(IndexQuery, strict=False).decode
 _decode_part: Final = msgspec.json.Decoder(tuple[bool, list[list[Any]], list[Raw]]).decode

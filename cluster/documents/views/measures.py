@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 
 from cluster.documents import canonical_json
 from cluster.documents.state import StateType
-from cluster.documents.views.indexes import Index, Reach, Row, Show, whole
+from cluster.documents.views.indexes import AffectedRange, Index, Row, Show, whole
 from cluster.errors import InvalidName
 from cluster.foundation.empty import NO_ENTRIES, NO_ITEMS
 
@@ -276,7 +276,7 @@ def _field(value: Any, name: str) -> Any:
     return value[name] if name else value
 
 
-class _Given(NamedTuple):
+class _Contribution(NamedTuple):
     """One document's contribution to the measures and indexes of an aggregate. See `Measure.change`."""
 
     value: Any
@@ -284,7 +284,7 @@ class _Given(NamedTuple):
     rows: tuple[list[Row], ...]
 
 
-_LEFT_OUT: Final = _Given(None, NO_ENTRIES, ())
+_LEFT_OUT: Final = _Contribution(None, NO_ENTRIES, ())
 """Marks a document whose export is missing or unreadable."""
 
 
@@ -323,7 +323,7 @@ class AggregateTotal:
         self._indexes = indexes
         self._documents = 0
         self._left_out = 0
-        self._recent: dict[str, tuple[bytes, _Given | None]] = {}
+        self._recent: dict[str, tuple[bytes, _Contribution | None]] = {}
         """The last value passed to `replace` for each key, and its decoded contribution."""
 
     @property
@@ -360,7 +360,7 @@ class AggregateTotal:
             moved += [(name, row) for row in index.replace(old, new)]
         return moved
 
-    def _given(self, key: str, shown: bytes | None) -> _Given | None:
+    def _given(self, key: str, shown: bytes | None) -> _Contribution | None:
         """Decode a document's contribution. Returns None if the document does not participate."""
         if shown is None:
             return None
@@ -372,7 +372,7 @@ class AggregateTotal:
             text = canonical_json.encode(self._show(value)) if self._indexes else b""
         except (LookupError, TypeError, ValueError, InvalidName):  # exported by older code
             return _LEFT_OUT
-        return _Given(value, fields, tuple([index.rows(key, value, fields, text) for index in self._indexes.values()]))
+        return _Contribution(value, fields, tuple([index.rows(key, value, fields, text) for index in self._indexes.values()]))
 
     def partial(self) -> bytes:
         """See runtime.Total."""
@@ -383,7 +383,7 @@ class AggregateTotal:
         """See runtime.Total."""
         return self._indexes[index].page(asked, who)
 
-    def reach(self, index: str, asked: bytes, who: str) -> Reach:
+    def reach(self, index: str, asked: bytes, who: str) -> AffectedRange:
         """See runtime.Total."""
         return self._indexes[index].reach(asked, who)
 

@@ -30,8 +30,8 @@ from cluster.documents.state.record_redaction import Policy, Redactor
 from cluster.documents.state.values.table import TableType
 from cluster.documents.views.arguments import Arguments
 from cluster.documents.views.parts import ABSENT, Patch, Reads
-from cluster.documents.views.visible_rows import Rows, SeenRows
-from cluster.documents.views.windows import WantedRows
+from cluster.documents.views.visible_rows import Rows, VisibleRows
+from cluster.documents.views.windows import RowRange
 from cluster.ids import Principal
 
 if TYPE_CHECKING:
@@ -131,14 +131,14 @@ class TablePart:
         self._source = source
         self._arguments = arguments
         window = source.window
-        self._wanted = None if window is None else WantedRows.of(source.kind, window, arguments.of(source.name))
+        self._wanted = None if window is None else RowRange.of(source.kind, window, arguments.of(source.name))
         self._counts: dict[str, int] = {}
         """The counts that accompany a window's rows: `total` and possibly `older`."""
         self._order: list[str] = []
         """The row names, if the view includes an explicit order."""
         self.present = False
         self.asked: Reads = frozenset()
-        self.seen: SeenRows | None = None
+        self.seen: VisibleRows | None = None
         self.shown: Rows = {}
 
     def fill(self, evaluator: Evaluator, who: Principal) -> None:
@@ -162,7 +162,7 @@ class TablePart:
         self.asked |= self.seen.asked
         return self.seen.rows
 
-    def _choose(self, wanted: WantedRows, evaluator: Evaluator, who: Principal) -> list[Any]:
+    def _choose(self, wanted: RowRange, evaluator: Evaluator, who: Principal) -> list[Any]:
         """The names of the rows that the window shows, in the order of the table."""
         visible = self._visible(evaluator, who)
         self._counts = {"total": len(visible)}
@@ -269,7 +269,7 @@ class TablePart:
         change.before, change.after, change.left = tail, after, left
         return change.patch((source.name,), touched.names)
 
-    def _moved_window(self, wanted: WantedRows, touched: TableWrites, evaluator: Evaluator, who: Principal) -> TablePart:
+    def _moved_window(self, wanted: RowRange, touched: TableWrites, evaluator: Evaluator, who: Principal) -> TablePart:
         """Return a new part with the rows that the window now shows."""
         source, shown, rows = self._source, self.shown, evaluator.rows(self._source.name)
         now = self.copy()

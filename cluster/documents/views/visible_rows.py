@@ -41,12 +41,12 @@ RESTARTS_MAX: Final = 2
 """After this many restarts, a pass that is not slow finishes at once: the policy may read fields that change constantly."""
 
 
-class SeenRows:
+class VisibleRows:
     """The cached set of rows in one table that one viewer may see.
 
     rows: the visible rows, in table order if the table has a window.
     asked: the document fields that the row policy has read in addition to the row itself.
-    counted: the size that this object currently contributes to the total size of the `Viewers` cache.
+    counted: the size that this object currently contributes to the total size of the `VisibleRowsCache` cache.
     was_costly: whether running the policy over the table has ever taken more than one time slice (`SLICE_STEPS` steps).
     """
 
@@ -202,7 +202,7 @@ class SeenRows:
         self.rows = dict.fromkeys(sorted(self.rows, key=evaluator.order(self._source.name).__getitem__))
 
 
-class Viewers:
+class VisibleRowsCache:
     """One document's cache of the table rows that each viewer may see, with the recent changes needed to update those rows.
 
     It is created lazily, because most documents never need it.
@@ -213,8 +213,8 @@ class Viewers:
     def __init__(self) -> None:
         self._changes: deque[Changes] = deque()
         self._changes_bytes = 0
-        self._seen: WeakValueDictionary[tuple[str, Principal], SeenRows] = WeakValueDictionary()
-        self._last: OrderedDict[tuple[str, Principal], SeenRows] = OrderedDict()
+        self._seen: WeakValueDictionary[tuple[str, Principal], VisibleRows] = WeakValueDictionary()
+        self._last: OrderedDict[tuple[str, Principal], VisibleRows] = OrderedDict()
         """An LRU cache for viewers who may read again, most recent last. Watches hold their own references."""
         self._counted = 0
         """The total size of the entries in `_last`, in rows."""
@@ -242,11 +242,11 @@ class Viewers:
             return None
         return list(islice(self._changes, len(self._changes) - count, None))
 
-    def rows_of(self, source: TableSource, who: Principal) -> SeenRows:
+    def rows_of(self, source: TableSource, who: Principal) -> VisibleRows:
         """Return a viewer's cache entry for a table, which may be stale. Call `keep` after updating it."""
         seen = self._seen.get((source.name, who))
         if seen is None:
-            seen = self._seen[source.name, who] = SeenRows(source, who)
+            seen = self._seen[source.name, who] = VisibleRows(source, who)
         return seen
 
     def release(self, source: TableSource, who: Principal) -> None:
@@ -255,7 +255,7 @@ class Viewers:
         if seen is not None:
             self._counted -= seen.counted
 
-    def keep(self, source: TableSource, who: Principal, seen: SeenRows) -> None:
+    def keep(self, source: TableSource, who: Principal, seen: VisibleRows) -> None:
         """Cache a viewer's entry, evicting the least recently used ones if the cache is full."""
         last, key = self._last, (source.name, who)
         self._counted -= seen.counted if last.pop(key, None) is seen else 0

@@ -27,7 +27,7 @@ BESIDE: Final = {LATEST: "before", FIRST: "after"}
 
 
 @dataclass(slots=True, frozen=True)
-class WantedRows:
+class RowRange:
     """The range of rows that a viewer requests from a windowed table.
 
     count: the maximum number of rows.
@@ -41,7 +41,7 @@ class WantedRows:
     beside: tuple[Any, ...] | None = None
 
     @classmethod
-    def of(cls, table: TableType, window: Window, given: Mapping[str, Any]) -> WantedRows:
+    def of(cls, table: TableType, window: Window, given: Mapping[str, Any]) -> RowRange:
         """Build the range from validated arguments."""
         if given.keys() <= {LATEST}:
             return cls(given.get(LATEST, window.latest))

@@ -34,7 +34,7 @@ from cluster.documents.state.values.lists import ListType
 from cluster.documents.state.values.record import RecordType
 from cluster.documents.wasm import manifest as declared
 from cluster.documents.wasm.aggregates import aggregate_class
-from cluster.documents.wasm.calls import Declared, GuestFunction, Parameter, Read, entry_types
+from cluster.documents.wasm.calls import GuestFunction, Parameter, Read, SharedDeclarations, entry_types
 from cluster.documents.wasm.conditions import asks_for_rows, parse_condition, policies_of
 from cluster.documents.wasm.guest import Guest, Program
 from cluster.documents.wasm.http_calls import FORM, RESPONSE, body_reader
@@ -45,12 +45,12 @@ from cluster.errors import InvalidName
 from cluster.ids import Principal, check_space
 
 R = TypeVar("R", bound=Record)
-Place = tuple[str, ...]
+ManifestPath = tuple[str, ...]
 """A location in the manifest, as a path of member names."""
 GATE: Final = "gate"
 LISTING: Final = "listing"
 _UNNAMED: Final = ("routes", "links", "upgrades", "record_upgrades", "construct", "adopt", "connect", "disconnect", "delete")
-_DECORATORS: Final[Mapping[Place, Callable[[Any], Any]]] = {(GATE,): read.gate, (LISTING,): read.listing}
+_DECORATORS: Final[Mapping[ManifestPath, Callable[[Any], Any]]] = {(GATE,): read.gate, (LISTING,): read.listing}
 """The decorators for conditions that are not ordinary policies."""
 _RESERVED: Final = {"view": ("who",), "route": ("who", "request")}
 """The keyword arguments that these kinds of function receive in addition to their declared ones."""
@@ -78,13 +78,13 @@ class DocumentClasses:
         guest: Guest | Program,
         module: str,
         filename: str,
-        line_of: Callable[[Place], int],
+        line_of: Callable[[ManifestPath], int],
         semantics: int,
     ) -> None:
-        self.findings: list[tuple[Place, str]] = []
+        self.findings: list[tuple[ManifestPath, str]] = []
         self.document: type[Document] = Document
         self.aggregates: dict[str, type[Aggregate]] = {}
-        self.places: dict[str, Place] = {}
+        self.places: dict[str, ManifestPath] = {}
         """Where each attribute of the class is declared."""
         self.warnings: list[tuple[str, str]] = []
         """Additions to `Declaration.warnings` that cannot be derived from the class."""
@@ -100,7 +100,7 @@ class DocumentClasses:
         """Stubs for the messages and exports of other document classes, by space and name."""
         self._others: dict[str, type[Document]] = {}
         """The classes that hold those stubs, under names that authors cannot use."""
-        self.declared = Declared(guest, self._types)
+        self.declared = SharedDeclarations(guest, self._types)
         self._refuse_newer()
         self._make_records()
         self._read_fields()
@@ -220,9 +220,11 @@ class DocumentClasses:
                 self._annotations[name] = self._type(one.type)
                 self._types[name] = state_type(self._annotations[name], owner=Document, key=one.key, index=one.index)
 
-    def _make_policies(self, filename: str, line_of: Callable[[Place], int]) -> None:
+    def _make_policies(self, filename: str, line_of: Callable[[ManifestPath], int]) -> None:
         manifest, conditions, lines = self._manifest, {}, {}
-        texts: list[tuple[str, str, Place]] = [(name, text, ("policies", name)) for name, text in manifest.policies.items()]
+        texts: list[tuple[str, str, ManifestPath]] = [
+            (name, text, ("policies", name)) for name, text in manifest.policies.items()
+        ]
         if isinstance(manifest.gate, str) and manifest.gate != anyone.__name__:
             texts.append((GATE, manifest.policies.get(manifest.gate, manifest.gate), (GATE,)))
         if manifest.listing is not None:
@@ -422,7 +424,7 @@ class DocumentClasses:
             other: Any = DocumentType(f"-{space}", (Document,), {"__module__": self._module, **functions}, space=space)
             self._others[other.__name__] = other
 
-    def _make_aggregates(self, filename: str, line_of: Callable[[Place], int]) -> None:
+    def _make_aggregates(self, filename: str, line_of: Callable[[ManifestPath], int]) -> None:
         for name, aggregate in self._manifest.aggregates.items():
             with self._at("aggregates", name):
                 if name in self.by_name:
@@ -566,7 +568,9 @@ class DocumentClasses:
             taken = [Argument(one.name, Taken.KEYWORD_ONLY, annotation=one.annotation, default=one.default) for one in taken]
         return tuple(parameters), taken
 
-    def _add(self, place: Place, name: str, mark: Callable[..., Any], function: Any, taken: list[Taken], answers: Any) -> None:
+    def _add(
+        self, place: ManifestPath, name: str, mark: Callable[..., Any], function: Any, taken: list[Taken], answers: Any
+    ) -> None:
         """Add a function to the class under a unique name."""
         if place[0] in _UNNAMED:
             name = "-".join(place)  # never called by name, so use one that cannot collide with an author's
@@ -614,5 +618,5 @@ def _default(given: declared.Argument, kind: StateType) -> Any:
     return ABSENT if given.default is UNSET else kind.from_json(given.default)
 
 
-def _place_of(do: str, name: str) -> Place:
+def _place_of(do: str, name: str) -> ManifestPath:
     return (f"{do}s", name) if name else (do,)

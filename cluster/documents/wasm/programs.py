@@ -20,7 +20,7 @@ from cluster.documents.runtime import READ_BYTES_MAX
 from cluster.documents.state.operator_patch import OPERATIONS_MAX, check_operations
 from cluster.documents.state.values.table import RowIdType, TableType
 from cluster.documents.wasm.calls import GuestFunction, entry_types, random_digits
-from cluster.documents.wasm.guest import PROGRAM_FUEL_PER_STEP, Ended, Unreadable
+from cluster.documents.wasm.guest import PROGRAM_FUEL_PER_STEP, CallOutcome, Unreadable
 
 READ_STEPS: Final = 16
 """The fixed cost of a read."""
@@ -56,7 +56,7 @@ class ProgramFunction(GuestFunction):
     def _add_chance(self, request: dict[str, Any], ctx: Command) -> None:
         """Do nothing, because programs read random digits on demand (see `ASKED`)."""
 
-    def _run(self, request: bytes, fuel: int, document: Document, ctx: Command | None) -> Ended:
+    def _run(self, request: bytes, fuel: int, document: Document, ctx: Command | None) -> CallOutcome:
         def read(field: str, key: str) -> tuple[bytes, int]:
             if ctx is not None and (asked := ASKED.get((field, key))) is not None:
                 return asked(ctx).encode(), READ_STEPS * PROGRAM_FUEL_PER_STEP

@@ -27,7 +27,7 @@ _FRAME: Final = re.compile(r"^(?P<function> *at .*?)\(?<input>:(?P<line>\d+):(?P
 """Matches a QuickJS stack frame. QuickJS always names the program `<input>`."""
 
 
-class Place(NamedTuple):
+class SourceLocation(NamedTuple):
     """A location in a source file. Lines and columns are 1-based."""
 
     source: str
@@ -76,14 +76,14 @@ class SourceMap:
         except (ValueError, LookupError):
             return None
 
-    def place(self, line: int, column: int = 1) -> Place | None:
+    def place(self, line: int, column: int = 1) -> SourceLocation | None:
         """Return the original location of a position, or None for generated or library code."""
         marks = self._lines[line - 1] if 0 < line <= len(self._lines) else []
         at = bisect_right(marks, column - 1, key=lambda mark: mark[0]) - 1
         if at < 0 or marks[at][1] in self._ignored or not 0 <= marks[at][1] < len(self._sources):
             return None
         _, source, found, place = marks[at]
-        return Place(self._sources[source], found + 1, place + 1)
+        return SourceLocation(self._sources[source], found + 1, place + 1)
 
     def traced(self, text: str) -> str:
         """Translate an interpreter stack trace, keeping only the frames in the author's code."""

@@ -15,7 +15,7 @@ from typing import Any, Final
 PIECE_BYTES: Final = 64 * 1024
 
 
-class PacedTransport(asyncio.Transport):
+class ChunkedTransport(asyncio.Transport):
     """A transport wrapper that splits large writes into chunks, in order to bound the buffers of the TLS layer.
 
     The protocol must forward `pause`, `resume` and `lost` to it.

@@ -566,14 +566,14 @@ class Endpoint(ABC, Generic[HeadT]):
         if not more or stream.window_out > frames.WINDOW_MAX:
             self._reset_by_rule(stream, ErrorCode.FLOW_CONTROL_ERROR if more else ErrorCode.PROTOCOL_ERROR)
             return
-        self._go_on(stream)
+        self._resume_sending(stream)
 
     def _unblock(self) -> None:
         """Resume the streams that are blocked on the connection window, in round-robin order."""
         while self._blocked and self._window_out > 0 and not self._paused:
-            self._go_on(self._blocked.popitem(last=False)[1])
+            self._resume_sending(self._blocked.popitem(last=False)[1])
 
-    def _go_on(self, stream: Stream[HeadT]) -> None:
+    def _resume_sending(self, stream: Stream[HeadT]) -> None:
         if stream.unsent and self._send_unsent(stream):
             if stream.last is not None:
                 self._send_last(stream)
@@ -644,7 +644,7 @@ class Endpoint(ABC, Generic[HeadT]):
                 if stream.window_out > frames.WINDOW_MAX:
                     raise Failed(ErrorCode.FLOW_CONTROL_ERROR, "a flow-control window exceeds the maximum size")
                 if more > 0:
-                    self._go_on(stream)
+                    self._resume_sending(stream)
         elif name == frames.MAX_FRAME_SIZE:
             if not frames.FRAME_SIZE_DEFAULT <= value <= frames.FRAME_SIZE_MAX:
                 raise Failed(ErrorCode.PROTOCOL_ERROR, "SETTINGS_MAX_FRAME_SIZE is out of range")

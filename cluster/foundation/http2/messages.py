@@ -177,7 +177,7 @@ def framed(message: bytes) -> bytes:
     return PREFIX.pack(0, len(message)) + message
 
 
-class Packed(bytes):
+class CompressedMessage(bytes):
     """A gRPC message that is still compressed.
 
     A frame of compressed messages can expand a thousandfold, but the connection's limits count only the compressed bytes. Each
@@ -209,7 +209,7 @@ class MessageReader:
         return self._needed - self.size if self.size else 0
 
     def feed(self, data: bytes) -> list[bytes]:
-        """Add a chunk and return the completed messages, which may be `Packed`. Raises CallFailed."""
+        """Add a chunk and return the completed messages, which may be `CompressedMessage`. Raises CallFailed."""
         if self.size or len(data) < self._needed:
             self._held += data
             self.size += len(data)
@@ -230,13 +230,13 @@ class MessageReader:
             if data[at] and (data[at] != 1 or not self._window_bits):
                 raise CallFailed(StatusCode.INTERNAL, "a message is compressed, but no compression was negotiated")
             message = data[at + PREFIX_BYTES : end]
-            found.append(Packed(message) if data[at] else message)
+            found.append(CompressedMessage(message) if data[at] else message)
             at = end
         self._held = bytearray(data[at:])
         self.size = size - at
         return found
 
-    def plain(self, message: Packed) -> bytes:
+    def plain(self, message: CompressedMessage) -> bytes:
         """Decompress a message. Raises CallFailed."""
         decompressor = zlib.decompressobj(self._window_bits)
         try:

@@ -54,7 +54,7 @@ class Certificate:
 
 
 @dataclass(frozen=True, slots=True)
-class Proof:
+class CertificateIdentity:
     """The identity that a certificate from this cluster establishes.
 
     uri: `moot://CLUSTER/node/NAME` or `moot://CLUSTER/gateway/NAME`.
@@ -162,7 +162,7 @@ def node_uri(cluster_id: str, node: str) -> str:
     return f"moot://{cluster_id}/node/{node}"
 
 
-def proof_of(certificate_der: bytes, authority_pem: bytes = b"") -> Proof | None:
+def proof_of(certificate_der: bytes, authority_pem: bytes = b"") -> CertificateIdentity | None:
     """Return the identity in a certificate that TLS has verified, or None if it is not a node or gateway certificate.
 
     authority_pem: the cluster's current CA. Without it, every certificate counts as current.
@@ -176,7 +176,7 @@ def proof_of(certificate_der: bytes, authority_pem: bytes = b"") -> Proof | None
     if len(uris) != 1:
         return None
     key = _fingerprint_of(certificate.public_key())  # type: ignore[arg-type]  # nodes have EC keys only
-    return Proof(uris[0], key, not authority_pem or _is_signed_by(certificate, authority_pem), certificate_der)
+    return CertificateIdentity(uris[0], key, not authority_pem or _is_signed_by(certificate, authority_pem), certificate_der)
 
 
 def key_fingerprint(key: ec.EllipticCurvePrivateKey) -> bytes:

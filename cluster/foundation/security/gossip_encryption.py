@@ -42,7 +42,7 @@ _NONCE: Final = slice(_PREFIX.size, _PREFIX.size + _PROCESS_BYTES + _TIME_BYTES)
 _TAG_BYTES: Final = 16
 
 
-class Drop(enum.StrEnum):
+class DropReason(enum.StrEnum):
     """The reason why an encrypted gossip packet was dropped. The values are human-readable."""
 
     OTHER_KEY = "the packet is not encrypted with this cluster's key: the sender has different secrets, or none"
@@ -58,10 +58,10 @@ class Drop(enum.StrEnum):
         Two reasons are routine: packets in flight when a node starts look like replays, and nodes switch to a new key at
         slightly different times.
         """
-        return self not in (Drop.REPLAYED, Drop.FORMER_KEY)
+        return self not in (DropReason.REPLAYED, DropReason.FORMER_KEY)
 
 
-class Seal:
+class GossipCipher:
     """One process's cipher for gossip packets, which provides authenticated encryption and replay protection.
 
     key: the 32-byte key that all nodes share.
@@ -73,7 +73,7 @@ class Seal:
     """The number of bytes that sealing adds to a packet."""
 
     def __init__(self, key: bytes, cluster_id: str, *, clock_us: Callable[[], int], entropy: Callable[[int], bytes]) -> None:
-        self.dropped: Counter[Drop] = Counter()
+        self.dropped: Counter[DropReason] = Counter()
         self._cluster_id = cluster_id
         self._former: set[bytes] = set()
         """The packet prefixes of earlier keys."""
@@ -83,7 +83,7 @@ class Seal:
         self._process = entropy(_PROCESS_BYTES)
         self._sealed_us = 0
         self._began_us = clock_us()
-        self._heard: dict[bytes, _Heard] = {}
+        self._heard: dict[bytes, _ReplayWindow] = {}
         self._forget_at = SILENT_PROCESSES_MIN
 
     def replace_key(self, key: bytes) -> None:
@@ -105,7 +105,7 @@ class Seal:
     def open(self, sealed: bytes, question: bytes = b"") -> bytes | None:
         """Decrypt a packet, or count it as dropped and return None. For a response, `question` is the nonce of the request."""
         opened = self._open(sealed, question)
-        if isinstance(opened, Drop):
+        if isinstance(opened, DropReason):
             self.dropped[opened] += 1
             return None
         return opened
@@ -115,14 +115,14 @@ class Seal:
         """Return the nonce of a sealed request, to which its response is bound."""
         return sealed[_NONCE]
 
-    def _open(self, sealed: bytes, question: bytes) -> bytes | Drop:
+    def _open(self, sealed: bytes, question: bytes) -> bytes | DropReason:
         if len(sealed) < self.overhead or not sealed.startswith(self._prefix):
-            return Drop.FORMER_KEY if sealed[: _PREFIX.size] in self._former else Drop.OTHER_KEY
+            return DropReason.FORMER_KEY if sealed[: _PREFIX.size] in self._former else DropReason.OTHER_KEY
         nonce = sealed[_NONCE]
         try:
             data = self._cipher.decrypt(nonce, sealed[_NONCE.stop :], self._context + question)
         except InvalidTag:
-            return Drop.FORGED
+            return DropReason.FORGED
         process, time_us = nonce[:_PROCESS_BYTES], int.from_bytes(nonce[_PROCESS_BYTES:], "big")
         heard = self._heard.get(process)
         if heard is None:
@@ -132,12 +132,12 @@ class Seal:
             if question:
                 first_us = min(first_us, time_us)
             elif abs(time_us - now_us) > SKEW_US_MAX:
-                return Drop.WRONG_TIME
+                return DropReason.WRONG_TIME
             elif time_us < first_us:
-                return Drop.REPLAYED  # leave the process unknown, so that its next response can make it known
-            heard = self._heard[process] = _Heard(first_us)
+                return DropReason.REPLAYED  # leave the process unknown, so that its next response can make it known
+            heard = self._heard[process] = _ReplayWindow(first_us)
             self._forget_silent()
-        return data if heard.take(time_us) else Drop.REPLAYED
+        return data if heard.take(time_us) else DropReason.REPLAYED
 
     def _next_nonce(self) -> bytes:
         now_us = self._clock_us()
@@ -156,7 +156,7 @@ class Seal:
         self._forget_at = max(SILENT_PROCESSES_MIN, 2 * len(self._heard))
 
 
-class _Heard:
+class _ReplayWindow:
     """The replay window for gossip from one process. Timestamps before `first_us` are rejected."""
 
     __slots__ = ("_after_us", "_kept", "_order", "latest_us")

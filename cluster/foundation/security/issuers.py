@@ -24,7 +24,7 @@ from cluster.errors import Unavailable
 from cluster.foundation.access import Authority, Issuer
 from cluster.foundation.decoding import UNDECODABLE
 from cluster.foundation.security.key_sets import SHARED_SECRET
-from cluster.foundation.security.tokens import REMEMBERED_MAX, Signatures, Token, check_times, principal_of, refuse
+from cluster.foundation.security.tokens import REMEMBERED_MAX, SignatureVerifier, Token, check_times, principal_of, refuse
 
 KINDS: Final = ("", "jwt", "at+jwt")
 """The accepted `typ` values. Issuers use the same keys for tokens that do not authenticate a user, such as `logout+jwt`."""
@@ -58,7 +58,7 @@ class _Claims(msgspec.Struct):
     """`azp` and `token_use` identify the provider of a token that has no audience."""
 
 
-class IssuedTokens:
+class IssuerTokenVerifier:
     """A caching verifier for tokens from external OpenID Connect issuers."""
 
     def __init__(self, keys: KeySource) -> None:
@@ -105,7 +105,7 @@ class IssuedTokens:
         url: str,
         header: Mapping[str, Any],
         payload: bytes,
-        signatures: Signatures,
+        signatures: SignatureVerifier,
         address: str,
         now_s: float,
     ) -> Token:

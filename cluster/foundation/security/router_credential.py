@@ -17,7 +17,7 @@ from typing import Final
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 
 from cluster.errors import ConfigurationInvalid
-from cluster.foundation.security.certificates import Certificate, Proof
+from cluster.foundation.security.certificates import Certificate, CertificateIdentity
 from cluster.foundation.security.secrets import Secrets
 from cluster.foundation.text_files import cause_without_secrets, json_of
 
@@ -92,7 +92,7 @@ def invalid_credential(source: str, cause: str = "a certificate or key is damage
     )
 
 
-def valid_until_s(secrets: Secrets, shown: Proof) -> float:
+def valid_until_s(secrets: Secrets, shown: CertificateIdentity) -> float:
     """Return the Unix time until which a certificate admits a router, or 0 if it does not."""
     if shown.is_router_of(secrets.authority.certificate_pem):
         return math.inf

@@ -47,7 +47,7 @@ CLIENTS_GO_ON_S: Final = 30 * 86_400
 
 
 @dataclass(frozen=True, slots=True)
-class Former:
+class RetiredSecrets:
     """The public parts of cluster secrets that a rotation has replaced.
 
     authority: the old CA certificate (PEM).
@@ -77,7 +77,7 @@ class Secrets:
     gossip_key: bytes = field(repr=False)
     token_key: Ed25519PrivateKey = field(repr=False)
     number: int = 0
-    former: tuple[Former, ...] = field(default=(), repr=False)
+    former: tuple[RetiredSecrets, ...] = field(default=(), repr=False)
 
     @classmethod
     def create(cls) -> Secrets:
@@ -91,7 +91,7 @@ class Secrets:
         stolen: whether the old secrets are compromised, in which case clients get no grace period.
         """
         new = Secrets.create()
-        own = Former(
+        own = RetiredSecrets(
             self.authority.certificate_pem,
             self.authority.sign_successor(new.authority),
             self.token_key.public_key(),
@@ -167,7 +167,7 @@ class Secrets:
         return sha256(self.encode().encode()).hexdigest()[:16]
 
 
-def _encode_former(one: Former) -> dict[str, object]:
+def _encode_former(one: RetiredSecrets) -> dict[str, object]:
     return {
         "authority": one.authority.decode(),
         "successor": one.successor.decode(),
@@ -176,20 +176,20 @@ def _encode_former(one: Former) -> dict[str, object]:
     }
 
 
-def _decode_former(values: dict[str, Any]) -> Former:
+def _decode_former(values: dict[str, Any]) -> RetiredSecrets:
     """Raises ValueError, KeyError, TypeError or AttributeError."""
     authority, successor = values["authority"].encode(), values["successor"].encode()
     for certificate in (authority, successor):
         certificate_fingerprint(certificate)
     token_key = Ed25519PublicKey.from_public_bytes(base64.b64decode(values["token_key"], validate=True))
-    return Former(authority, successor, token_key, int(values["clients_until_s"]))
+    return RetiredSecrets(authority, successor, token_key, int(values["clients_until_s"]))
 
 
 def _next_file(number: int, fingerprint: str) -> str:
     return f"next-{number}-{fingerprint}.json"
 
 
-class SecretsFolder:
+class SecretsDirectory:
     """The `secrets/` directory, in which a node stores the cluster secrets and its own private key."""
 
     def __init__(self, data_dir: Path) -> None:

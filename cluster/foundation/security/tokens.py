@@ -36,7 +36,7 @@ from cluster.ids import Principal
 
 if TYPE_CHECKING:
     from cluster.foundation.access import Authority
-    from cluster.foundation.security.issuers import IssuedTokens
+    from cluster.foundation.security.issuers import IssuerTokenVerifier
 
 ALGORITHM: Final = "EdDSA"
 KEY_ID_CHARACTERS: Final = 16
@@ -81,7 +81,7 @@ _Seconds = Annotated[int, msgspec.Meta(ge=-(2**53), le=2**53)]
 """A bounded timestamp. Times are compared with the clock before the signature check, and huge ones could overflow a float."""
 
 
-class _Issued(msgspec.Struct):
+class _IssuerClaim(msgspec.Struct):
     """The issuer claim of a token, which selects how the token is verified."""
 
     iss: str = ""
@@ -133,7 +133,7 @@ class TokenSigner:
         return token
 
 
-class Signatures:
+class SignatureVerifier:
     """A verifier of token signatures that rate-limits failed attempts per client address."""
 
     def __init__(self) -> None:
@@ -175,11 +175,11 @@ class TokenVerifier:
     issued: the verifier for tokens from external issuers, or None if the cluster accepts none.
     """
 
-    def __init__(self, keys: Iterable[Ed25519PublicKey], cluster_id: str, issued: IssuedTokens | None = None) -> None:
+    def __init__(self, keys: Iterable[Ed25519PublicKey], cluster_id: str, issued: IssuerTokenVerifier | None = None) -> None:
         self.replace_keys((key, math.inf) for key in keys)
         self._cluster_id = cluster_id
         self._issued = issued
-        self._signatures = Signatures()
+        self._signatures = SignatureVerifier()
 
     def replace_keys(self, keys: Iterable[tuple[Ed25519PublicKey, float]]) -> None:
         """Accept tokens from only these keys from now on, each until its given time in Unix seconds."""
@@ -277,7 +277,7 @@ def _refuse_strange() -> NoReturn:
 def _issuer_of(payload: bytes) -> str:
     """Return the unverified issuer of a token."""
     try:
-        return msgspec.json.decode(payload, type=_Issued).iss
+        return msgspec.json.decode(payload, type=_IssuerClaim).iss
     except UNDECODABLE:
         _refuse_strange()
 

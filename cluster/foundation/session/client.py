@@ -24,35 +24,35 @@ from collections.abc import Callable
 from itertools import chain, takewhile
 
 from cluster.errors import InvalidArguments, InvalidName, InvalidRequest, OutcomeUnknown, Overloaded
-from cluster.foundation.session.client_backoff import Pauses
+from cluster.foundation.session.client_backoff import RetryQueue
 from cluster.foundation.session.client_events import (
     Answered,
+    ArgumentsChanged,
     ArgumentsRefused,
-    Asked,
     Changed,
     Connected,
     Consumed,
     Disconnected,
     Effects,
-    Ended,
     Event,
     Frame,
     Intent,
-    Presented,
+    PresenceChanged,
     Received,
     Settings,
     StreamLimits,
     Submitted,
-    TimeReached,
-    Unwatched,
-    Watched,
+    TimerFired,
+    WatchClosed,
+    WatchEnded,
+    WatchOpened,
     overload_patience_ms,
 )
-from cluster.foundation.session.client_liveness import Liveness, Look
-from cluster.foundation.session.client_watch import After, Fit, WatchState
+from cluster.foundation.session.client_liveness import Liveness, LivenessAction
+from cluster.foundation.session.client_watch import DeltaFit, WatchEndAction, WatchState
 from cluster.foundation.session.client_writes import (
     DocumentWrites,
-    Pending,
+    PendingOperation,
     Verdict,
     after_lost_attempt,
     excess,
@@ -103,15 +103,15 @@ class ClientSession:
         self._forget_at = self._settings.documents_max
         self._busy: dict[DocumentWrites, None] = {}
         self._ready: dict[DocumentWrites, None] = {}
-        self._reads: deque[Pending] = deque()
-        self._in_flight: dict[int, Pending] = {}
-        self._deadlines: deque[Pending] = deque()
+        self._reads: deque[PendingOperation] = deque()
+        self._in_flight: dict[int, PendingOperation] = {}
+        self._deadlines: deque[PendingOperation] = deque()
         self._queued = 0
         self._watches: dict[int, WatchState] = {}
         self._subscriptions: dict[int, WatchState] = {}
         self._to_watch: dict[WatchState, None] = {}
-        self._asked: dict[int, tuple[WatchState, int, Asked | Presented]] = {}
-        self._pauses: Pauses[DocumentWrites | Pending | WatchState] = Pauses(
+        self._asked: dict[int, tuple[WatchState, int, ArgumentsChanged | PresenceChanged]] = {}
+        self._pauses: RetryQueue[DocumentWrites | PendingOperation | WatchState] = RetryQueue(
             self._settings.backoff_min_ms, self._settings.backoff_max_ms, jitter
         )
         self.liveness = Liveness(self._settings)
@@ -135,7 +135,7 @@ class ClientSession:
 
     @property
     def wake_at_ms(self) -> float | None:
-        """When to call `step` with `TimeReached`, unless another event comes first."""
+        """When to call `step` with `TimerFired`, unless another event comes first."""
         times = []
         if (pause_over_ms := self._pauses.next_ms) is not None:
             times.append(pause_over_ms)
@@ -183,18 +183,18 @@ class ClientSession:
                 self._on_connected(event)
             case Disconnected():
                 self._on_disconnected()
-            case Watched():
+            case WatchOpened():
                 self._on_watched(event)
-            case Asked() | Presented():
+            case ArgumentsChanged() | PresenceChanged():
                 self._on_asked(event)
-            case Unwatched():
+            case WatchClosed():
                 self._on_unwatched(event.watch)
             case Consumed():
                 watch = self._watches.get(event.watch)
                 if watch is not None:
                     self._give_credit(watch, watch.consumed(event.size))
             case _:
-                assert isinstance(event, TimeReached)
+                assert isinstance(event, TimerFired)
                 self.liveness.heard(event.heard_ms)
         self._on_time()
         if self._connected:
@@ -215,7 +215,7 @@ class ClientSession:
                 continue
             self._queued += 1
             document = self._document(intent.space, intent.key)
-            pending = Pending(intent, document, deadline_ms)
+            pending = PendingOperation(intent, document, deadline_ms)
             self._deadlines.append(pending)
             if intent.kind == _READ:
                 self._reads.append(pending)
@@ -228,11 +228,11 @@ class ClientSession:
             # Settled intents accumulate behind an unanswered one, because the queue is only popped from the front.
             self._deadlines = deque(pending for pending in self._deadlines if not pending.settled)
 
-    def _on_watched(self, event: Watched) -> None:
+    def _on_watched(self, event: WatchOpened) -> None:
         assert event.watch not in self._watches, "a watch is opened once"
         error = excess(event.arguments, self._limits.payload_bytes_max)
         if error is not None:
-            self._effects.happened.append(Ended(event.watch, failure_of(error)))
+            self._effects.happened.append(WatchEnded(event.watch, failure_of(error)))
             return
         document = self._document(event.space, event.key)
         document.watches += 1
@@ -240,24 +240,26 @@ class ClientSession:
         self._watches[event.watch] = watch
         self._to_watch[watch] = None
 
-    def _on_asked(self, event: Asked | Presented) -> None:
+    def _on_asked(self, event: ArgumentsChanged | PresenceChanged) -> None:
         watch = self._watches.get(event.watch)
         if watch is None:
             return  # the watch has ended
-        version, payload = (event.version, event.arguments) if isinstance(event, Asked) else (0, event.value)
+        version, payload = (event.version, event.arguments) if isinstance(event, ArgumentsChanged) else (0, event.value)
         error = excess(payload, self._limits.payload_bytes_max)
         if error is not None:
             self._effects.happened.append(ArgumentsRefused(watch.watch, version, failure_of(error)))
-            if isinstance(event, Asked):
+            if isinstance(event, ArgumentsChanged):
                 return
-            event = Presented(event.watch, b"")  # clear the presence, so that other viewers do not see a stale one
+            event = PresenceChanged(event.watch, b"")  # clear the presence, so that other viewers do not see a stale one
         self._last_wire_id += 1
         operation = watch.ask(event, self._last_wire_id)
         if operation is not None and self._connected:
             self._asked[operation.id] = (watch, watch.wire_id, event)
             self._outgoing.add(operation, b"")
 
-    def _on_arguments_answered(self, watch: WatchState, of: int, asked: Asked | Presented, failure: Failure | None) -> None:
+    def _on_arguments_answered(
+        self, watch: WatchState, of: int, asked: ArgumentsChanged | PresenceChanged, failure: Failure | None
+    ) -> None:
         over = watch.wire_id != of  # a newer subscription has repeated the request
         if failure is None or over or self._watches.get(watch.watch) is not watch:
             return
@@ -360,7 +362,7 @@ class ClientSession:
             self._block(document, reply.failure, verdict)
         self._ready[document] = None
 
-    def _too_late(self, pending: Pending, failure: Failure | None, again_ms: float) -> bool:
+    def _too_late(self, pending: PendingOperation, failure: Failure | None, again_ms: float) -> bool:
         """Whether to stop retrying an operation that was rejected as overloaded, so that the application can react early.
 
         again_ms: the earliest time of the next attempt.
@@ -370,7 +372,7 @@ class ClientSession:
         asked_ms = pending.deadline_ms - self._settings.operation_timeout_ms
         return again_ms >= asked_ms + overload_patience_ms(self._settings)
 
-    def _on_read_reply(self, pending: Pending, reply: Reply) -> None:
+    def _on_read_reply(self, pending: PendingOperation, reply: Reply) -> None:
         if pending.settled:
             self._queued -= 1
             return
@@ -389,13 +391,13 @@ class ClientSession:
             return
         self._conclude(pending, reply)
 
-    def _conclude(self, pending: Pending, reply: Reply) -> None:
+    def _conclude(self, pending: PendingOperation, reply: Reply) -> None:
         """Finish an intent whose result is known, and report the result unless the intent has already timed out."""
         self._queued -= 1
         if not pending.settled:
             self._answer(pending, reply)
 
-    def _answer(self, pending: Pending, reply: Reply) -> None:
+    def _answer(self, pending: PendingOperation, reply: Reply) -> None:
         assert not pending.settled
         pending.settled = True
         if reply.failure is None:
@@ -428,16 +430,16 @@ class ClientSession:
             self._subscription_ended(watch, delta.failure)
             return
         match watch.fit(delta):
-            case Fit.SHOW:
+            case DeltaFit.SHOW:
                 watch.document.saw(delta.epoch, delta.index)
                 self._effects.happened.append(Changed(watch.watch, delta))
-            case Fit.DUPLICATE:
+            case DeltaFit.DUPLICATE:
                 self._give_credit(watch, watch.grant(delta.credit_bytes))
-            case Fit.GAP:
+            case DeltaFit.GAP:
                 self._close_subscription(watch)
                 watch.start_over()
                 self._subscribe_later(watch, None)
-            case Fit.STALE:
+            case DeltaFit.STALE:
                 self._close_subscription(watch)
                 self._subscribe_later(watch, None)
 
@@ -454,12 +456,12 @@ class ClientSession:
         elif failure.reason == InvalidArguments.reason and len(watch.arguments) > 1:
             self._effects.happened.append(ArgumentsRefused(watch.watch, watch.version, failure))
             watch.refuse(watch.version)
-        elif after is After.END:
+        elif after is WatchEndAction.END:
             del self._watches[watch.watch]
             watch.document.watches -= 1
-            self._effects.happened.append(Ended(watch.watch, failure))
+            self._effects.happened.append(WatchEnded(watch.watch, failure))
             return
-        if after is After.START_OVER:
+        if after is WatchEndAction.START_OVER:
             watch.start_over()
         self._subscribe_later(watch, failure)
 
@@ -487,7 +489,7 @@ class ClientSession:
             if isinstance(what, DocumentWrites):
                 what.pausing = False
                 self._ready[what] = None
-            elif isinstance(what, Pending):
+            elif isinstance(what, PendingOperation):
                 self._reads.append(what)
             elif self._watches.get(what.watch) is what and not what.wire_id:
                 self._to_watch[what] = None
@@ -501,7 +503,7 @@ class ClientSession:
         if self._in_flight and self._connected:
             self._look_at_gateway()
 
-    def _oldest(self) -> Pending:
+    def _oldest(self) -> PendingOperation:
         """The oldest operation in flight."""
         return next(iter(self._in_flight.values()))
 
@@ -509,18 +511,18 @@ class ClientSession:
         """Check that the gateway is alive if replies are overdue."""
         oldest = self._oldest()
         look = self.liveness.look(oldest, self._now_ms)
-        if look is Look.ASK:
+        if look is LivenessAction.ASK:
             # UNWATCH of an unknown watch serves as a probe: in every release, the gateway itself acknowledges it.
             self._last_wire_id += 1
             document = oldest.document
             self._outgoing.add(Operation(self._last_wire_id, Kind.UNWATCH.value, document.space, document.key, ""), b"")
-        elif look is Look.DOUBT:
+        elif look is LivenessAction.DOUBT:
             self._effects.doubt = True
-        elif look is Look.LEAVE:
+        elif look is LivenessAction.LEAVE:
             self._effects.disconnect = True
             self._on_disconnected()
 
-    def _give_up(self, pending: Pending, refused: Failure | None = None) -> None:
+    def _give_up(self, pending: PendingOperation, refused: Failure | None = None) -> None:
         """Fail an intent that has timed out. `refused` is the rejection that prevented a retry, if any.
 
         A write that may have executed is still retried until its result is known. Its sequence number cannot be reassigned,
@@ -603,14 +605,14 @@ class ClientSession:
             for pending in [sent[0]] if probing else sent:
                 self._send_write(pending, acked_through)
 
-    def _send_write(self, pending: Pending, acked_through: int) -> None:
+    def _send_write(self, pending: PendingOperation, acked_through: int) -> None:
         document = pending.document
         operation = write_operation(pending, acked_through)
         document.in_flight += 1
         pending.floor = document.consumed_through
         self._send(pending, operation, document.session)
 
-    def _send(self, pending: Pending, operation: Operation, session: bytes) -> None:
+    def _send(self, pending: PendingOperation, operation: Operation, session: bytes) -> None:
         self._last_wire_id += 1
         operation.id = pending.wire_id = self._last_wire_id
         pending.attempts += 1

@@ -14,7 +14,7 @@ _MISROUTED = frozenset((NotLeader.reason, StaleRoute.reason))
 T = TypeVar("T")
 
 
-class Pauses(Generic[T]):
+class RetryQueue(Generic[T]):
     """A timer queue of items that await a retry. The delay doubles with each failure, and is at least what the server requests.
 
     min_ms, max_ms: the bounds of a delay before jitter, which scales it by 0.5 to 1.5.

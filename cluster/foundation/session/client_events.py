@@ -107,7 +107,7 @@ class Submitted(Struct, gc=False):
     intents: list[Intent]
 
 
-class Watched(Struct, gc=False):
+class WatchOpened(Struct, gc=False):
     """An input event: the application opens a watch on a document.
 
     watch: the application's ID for the watch.
@@ -125,7 +125,7 @@ class Watched(Struct, gc=False):
     query: str = ""
 
 
-class Asked(Struct, gc=False):
+class ArgumentsChanged(Struct, gc=False):
     """An input event: the application changes a watch's arguments, which parameterize view methods and paginated tables.
 
     version: a number that increases with each change of the arguments.
@@ -136,7 +136,7 @@ class Asked(Struct, gc=False):
     version: int
 
 
-class Presented(Struct, gc=False):
+class PresenceChanged(Struct, gc=False):
     """An input event: the application changes the presence value that the document's other viewers see.
 
     value: JSON, or empty for no presence.
@@ -147,7 +147,7 @@ class Presented(Struct, gc=False):
     version: int = 0
 
 
-class Unwatched(Struct, gc=False):
+class WatchClosed(Struct, gc=False):
     """An input event: the application closes a watch."""
 
     watch: int
@@ -180,7 +180,7 @@ class Received(Struct, gc=False):
     events: list[Reply | Delta]
 
 
-class TimeReached(Struct, gc=False):
+class TimerFired(Struct, gc=False):
     """An input event: the timer set for `ClientSession.wake_at_ms` has fired.
 
     heard_ms: when the gateway last sent any data, including data for other sessions. Transport pings do not count, because a
@@ -190,7 +190,18 @@ class TimeReached(Struct, gc=False):
     heard_ms: float = -1.0
 
 
-Event = Submitted | Watched | Asked | Presented | Unwatched | Consumed | Connected | Disconnected | Received | TimeReached
+Event = (
+    Submitted
+    | WatchOpened
+    | ArgumentsChanged
+    | PresenceChanged
+    | WatchClosed
+    | Consumed
+    | Connected
+    | Disconnected
+    | Received
+    | TimerFired
+)
 
 
 # Effects
@@ -224,7 +235,7 @@ class ArgumentsRefused(Struct, gc=False):
     failure: Failure
 
 
-class Ended(Struct, gc=False):
+class WatchEnded(Struct, gc=False):
     """An output event: a watch has ended permanently."""
 
     watch: int
@@ -259,7 +270,7 @@ class Effects:
     """
 
     frames: list[Frame] = field(default_factory=list)
-    happened: list[Answered | Changed | ArgumentsRefused | Ended] = field(default_factory=list)
+    happened: list[Answered | Changed | ArgumentsRefused | WatchEnded] = field(default_factory=list)
     disconnect: bool = False
     doubt: bool = False
     elsewhere: Failure | None = None

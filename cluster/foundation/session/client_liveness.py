@@ -17,7 +17,7 @@ from __future__ import annotations
 import enum
 
 from cluster.foundation.session.client_events import Settings
-from cluster.foundation.session.client_writes import Pending
+from cluster.foundation.session.client_writes import PendingOperation
 
 SHARE = 0.2
 """The silence before a probe, and again before suspicion, as a fraction of `reply_timeout_ms`."""
@@ -28,13 +28,13 @@ HELD_UP_MS = 500.0
 BYTES_PER_MS = 100
 """The assumed rate of a slow network, used to estimate when a large operation has been sent completely."""
 WAITS_MAX = 8
-"""Caps the effect of `Pending.patience` on the disconnect timeouts.
+"""Caps the effect of `PendingOperation.patience` on the disconnect timeouts.
 
 The suspicion timeout is much shorter, so it may grow more.
 """
 
 
-class Look(enum.Enum):
+class LivenessAction(enum.Enum):
     """The action that a liveness check calls for: wait, probe the gateway (ASK), suspect it (DOUBT) or disconnect (LEAVE)."""
 
     WAIT = "wait"
@@ -69,31 +69,31 @@ class Liveness:
             self._since_ms = max(at_ms, self._since_ms)
             self.questions, self.is_doubted, self._again_ms = 0, False, 0.0
 
-    def due_ms(self, oldest: Pending) -> float:
+    def due_ms(self, oldest: PendingOperation) -> float:
         """When to check again, unless a message arrives first."""
         return min(self._next_ms(oldest), self._reply_lost_ms(oldest))
 
-    def look(self, oldest: Pending, now_ms: float) -> Look:
+    def look(self, oldest: PendingOperation, now_ms: float) -> LivenessAction:
         """Decide what to do now. If the result is ASK, the probe is recorded as sent."""
         if now_ms >= self._reply_lost_ms(oldest):
             self.is_doubted = True
-            return Look.LEAVE
+            return LivenessAction.LEAVE
         late_ms = now_ms - self._next_ms(oldest)
         if late_ms < 0:
-            return Look.WAIT
+            return LivenessAction.WAIT
         if not self.questions:
             self.questions, self._asked_ms = 1, now_ms
-            return Look.ASK
+            return LivenessAction.ASK
         if late_ms >= HELD_UP_MS and not self._again_ms:
             self._again_ms = now_ms + HELD_UP_MS
-            return Look.WAIT
+            return LivenessAction.WAIT
         self._again_ms = 0.0
         if self.is_doubted:
-            return Look.LEAVE
+            return LivenessAction.LEAVE
         self.is_doubted = True
-        return Look.DOUBT
+        return LivenessAction.DOUBT
 
-    def _next_ms(self, oldest: Pending) -> float:
+    def _next_ms(self, oldest: PendingOperation) -> float:
         if self._again_ms:
             return self._again_ms
         sent_ms = oldest.sent_ms + len(oldest.intent.payload) // BYTES_PER_MS
@@ -106,5 +106,5 @@ class Liveness:
         # Probe less often as the wait grows, so that many waiting clients do not add to the load.
         return silent_since_ms + max(pause_ms, min((self._since_ms - sent_ms) / 2, self._silence_ms))
 
-    def _reply_lost_ms(self, oldest: Pending) -> float:
+    def _reply_lost_ms(self, oldest: PendingOperation) -> float:
         return oldest.sent_ms + self._lost_ms * min(oldest.patience, WAITS_MAX)

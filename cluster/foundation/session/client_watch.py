@@ -9,14 +9,14 @@ from __future__ import annotations
 import enum
 
 from cluster.errors import HistoryTrimmed, OutcomeUnknown, PositionRewound
-from cluster.foundation.session.client_events import Asked, Presented, Watched
+from cluster.foundation.session.client_events import ArgumentsChanged, PresenceChanged, WatchOpened
 from cluster.foundation.session.client_writes import DocumentWrites
 from cluster.foundation.session.operations import CREDIT_BYTES_MAX, Delta, Failure, Kind, Operation
 
 _START_OVER = frozenset((PositionRewound.reason, HistoryTrimmed.reason))
 
 
-class Fit(enum.Enum):
+class DeltaFit(enum.Enum):
     """How a received delta relates to the view that the application already has."""
 
     SHOW = "show"
@@ -25,7 +25,7 @@ class Fit(enum.Enum):
     GAP = "gap"
 
 
-class After(enum.Enum):
+class WatchEndAction(enum.Enum):
     """The action to take after the server has ended a watch's subscription."""
 
     RESUME = "resume"
@@ -71,7 +71,7 @@ class WatchState:
         "wire_id",
     )
 
-    def __init__(self, wanted: Watched, document: DocumentWrites, credit_max: int) -> None:
+    def __init__(self, wanted: WatchOpened, document: DocumentWrites, credit_max: int) -> None:
         self.arguments = {0: wanted.arguments}
         self.version = self.shown_version = self.opened_version = 0
         self.presence = b""
@@ -108,12 +108,12 @@ class WatchState:
         operation.credit = max(1, self.credit_max - self.outstanding)
         return operation
 
-    def ask(self, wanted: Asked | Presented, wire_id: int) -> Operation | None:
+    def ask(self, wanted: ArgumentsChanged | PresenceChanged, wire_id: int) -> Operation | None:
         """Change the arguments or the presence, and return the operation to send.
 
         Returns None if no subscription is open, because the next one will carry the new values.
         """
-        if isinstance(wanted, Presented):
+        if isinstance(wanted, PresenceChanged):
             self.presence = wanted.value
             operation = self._operation(wire_id, Kind.PRESENT)
             operation.shown = wanted.value
@@ -126,9 +126,9 @@ class WatchState:
         operation.watch = self.wire_id
         return operation if self.wire_id else None
 
-    def wants(self, asked: Asked | Presented) -> bool:
+    def wants(self, asked: ArgumentsChanged | PresenceChanged) -> bool:
         """Whether `asked` holds the newest arguments or presence."""
-        return asked.version == self.version if isinstance(asked, Asked) else asked.value == self.presence
+        return asked.version == self.version if isinstance(asked, ArgumentsChanged) else asked.value == self.presence
 
     def refuse(self, version: int) -> None:
         """Discard rejected arguments and fall back to the newest remaining version. Version 0 clears the presence."""
@@ -147,22 +147,22 @@ class WatchState:
     def _operation(self, wire_id: int, kind: Kind) -> Operation:
         return Operation(wire_id, kind.value, self.document.space, self.document.key, "")
 
-    def fit(self, delta: Delta) -> Fit:
+    def fit(self, delta: Delta) -> DeltaFit:
         """Classify a delta, and advance the position if the delta can be delivered."""
         here = (self.epoch, self.index, self.shown_version)
         there = (delta.epoch, delta.index, delta.arguments)
         if delta.reset:
             if there[:2] < self.shown or (self.index >= 0 and there[:2] < here[:2]):
-                return Fit.STALE
+                return DeltaFit.STALE
         elif (delta.from_epoch, delta.from_index, delta.from_arguments) != here:
-            return Fit.DUPLICATE if self.index >= 0 and there <= here else Fit.GAP
+            return DeltaFit.DUPLICATE if self.index >= 0 and there <= here else DeltaFit.GAP
         self.epoch, self.index, self.shown_version = there
         self.shown = there[:2]
         if len(self.arguments) > 1 and delta.arguments in self.arguments:
             self.arguments = {number: given for number, given in self.arguments.items() if number >= delta.arguments}
         self.failures = 0
         self.outstanding += delta.credit_bytes
-        return Fit.SHOW
+        return DeltaFit.SHOW
 
     def consumed(self, size: int) -> int:
         """Record that the application has consumed `size` bytes, and return the credit to grant now."""
@@ -178,11 +178,11 @@ class WatchState:
         due, self.granted_late = self.granted_late, 0
         return due
 
-    def after(self, failure: Failure) -> After:
+    def after(self, failure: Failure) -> WatchEndAction:
         """Decide what to do after the server has ended the subscription with this failure."""
         if failure.reason in _START_OVER:
-            return After.START_OVER
-        return After.RESUME if failure.retryable or failure.reason == OutcomeUnknown.reason else After.END
+            return WatchEndAction.START_OVER
+        return WatchEndAction.RESUME if failure.retryable or failure.reason == OutcomeUnknown.reason else WatchEndAction.END
 
     def start_over(self) -> None:
         """Request a full view in the next subscription."""

@@ -41,7 +41,7 @@ _CONSUMING = frozenset(error.reason for error in (HandlerRefused, HandlerFailed,
 _BOUNDS = frozenset(error.reason for error in (Overloaded, StorageFull))
 
 
-class Pending:
+class PendingOperation:
     """A submitted operation whose result is not yet known.
 
     wire_id: the ID of the attempt in flight, or 0 between attempts.
@@ -138,8 +138,8 @@ class DocumentWrites:
         self.session = session
         self.next_sequence = 1
         self.consumed_through = 0
-        self.sent: deque[Pending] = deque()
-        self.waiting: deque[Pending] = deque()
+        self.sent: deque[PendingOperation] = deque()
+        self.waiting: deque[PendingOperation] = deque()
         self.in_flight = 0
         self.blocked = False
         self.failed = False
@@ -173,7 +173,7 @@ class DocumentWrites:
         self.resend_at_ms = now_ms
         self.expected = None
 
-    def judge(self, pending: Pending, failure: Failure | None) -> Verdict:
+    def judge(self, pending: PendingOperation, failure: Failure | None) -> Verdict:
         """Classify the reply to an attempt, and record which sequence numbers are consumed."""
         if failure is None or failure.reason != SequenceGap.reason:  # a gap is only the result of an earlier rejection
             self.refusal = failure if failure is not None and failure.reason in _BOUNDS else None
@@ -204,7 +204,7 @@ class DocumentWrites:
     def _consumed(self, sequence: int) -> None:
         self.consumed_through = max(self.consumed_through, sequence)
 
-    def _resend_from(self, expected: int | None, pending: Pending) -> Verdict:
+    def _resend_from(self, expected: int | None, pending: PendingOperation) -> Verdict:
         if expected is None:
             return Verdict.RESEND_LATER
         if expected <= pending.floor:
@@ -216,7 +216,7 @@ class DocumentWrites:
         """Resend immediately, or with backoff after repeated failures."""
         return Verdict.RESEND if self.failures < 2 else Verdict.RESEND_LATER
 
-    def renumber(self, make_session: Callable[[], bytes]) -> list[Pending]:
+    def renumber(self, make_session: Callable[[], bytes]) -> list[PendingOperation]:
         """Assign sequence numbers to the unanswered writes for the next attempt. No attempt may be in flight.
 
         Returns the writes that cannot be resent because they may have executed or may still execute.
@@ -230,7 +230,7 @@ class DocumentWrites:
         assert self.in_flight == 0
         if self.expected is not None:  # another write may have consumed this number since the server reported it
             self.expected = max(self.expected, self.consumed_through + 1)
-        given_up: list[Pending] = []
+        given_up: list[PendingOperation] = []
         moves = self.expected is not None and bool(self.sent) and (self.reused or self.expected < self.sent[0].sequence)
         leaves = self.forgotten or (moves and (self.tainted or any(pending.ambiguous for pending in self.sent)))
         if leaves:
@@ -291,7 +291,7 @@ def excess(payload: bytes, payload_bytes_max: int) -> ClusterError | None:
     return None
 
 
-def read_operation(pending: Pending) -> Operation:
+def read_operation(pending: PendingOperation) -> Operation:
     """Build a read that requires at least the last position that the application has seen."""
     intent = pending.intent
     operation = Operation(0, intent.kind, intent.space, intent.key, "", intent.channel, intent.payload)
@@ -312,7 +312,7 @@ def rewound_to(failure: Failure | None) -> tuple[int, int] | None:
     return None if epoch is None or index is None else (epoch, index)
 
 
-def write_operation(pending: Pending, acked_through: int) -> Operation:
+def write_operation(pending: PendingOperation, acked_through: int) -> Operation:
     """Build a write operation with its sequence number."""
     intent = pending.intent
     names = (0, intent.kind, intent.space, intent.key, "", intent.channel, intent.payload)
@@ -322,7 +322,7 @@ def write_operation(pending: Pending, acked_through: int) -> Operation:
     return operation
 
 
-def out_of_time(pending: Pending) -> Failure:
+def out_of_time(pending: PendingOperation) -> Failure:
     """The failure to report for an intent that has timed out."""
     if pending.intent.kind != Kind.READ and (pending.wire_id or pending.ambiguous):
         return failure_of(OutcomeUnknown("the operation timed out; it may have been applied, or may still be applied"))

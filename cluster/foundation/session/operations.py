@@ -116,7 +116,7 @@ class Operation(Struct, array_like=True, gc=False):
         {"ask", "value"}. For SEND and READ on HTTP_CHANNEL, it is an HTTP request. For WORK, it is a worker's request. For
         REPAIR, THAW, FORK and ERASE, which clients cannot send, it is an operator's order. For DELIVER, which only documents
         send, it is a Delivery (`cluster.documents.handlers.outbox`). For a WATCH of an export by the principal SUBSCRIBER, it
-        is a FollowOrder (`cluster.shard.reads.subscribers`).
+        is a SubscribeOrder (`cluster.shard.reads.subscribers`).
     session, sequence, acked_through: identify a command for deduplication (`cluster.foundation.session.table`). With sequence
         0, `session` is an idempotency key and implies no order. A WATCH of a document has a session if its client can resume it
         at another gateway (`cluster.shard.reads.presence.connection_name`).
@@ -190,8 +190,8 @@ class Operation(Struct, array_like=True, gc=False):
     # shard, also the hash of the code that defines it.
     aggregate = cast(str, _Alias("channel"))
     code_hash = cast(bytes, _Alias("session"))
-    # One of: the requested page of an index, as JSON (`cluster.documents.views.indexes.Question`); for a feed, the resume token
-    # as JSON (a leader receives a `cluster.shard.reads.changes.Cursor`); or empty.
+    # One of: the requested page of an index, as JSON (`cluster.documents.views.indexes.IndexQuery`); for a feed, the resume
+    # token as JSON (a leader receives a `cluster.shard.reads.changes.Cursor`); or empty.
     page = cast(bytes, _Alias("payload"))
     # Set by the leader for its own use: the result includes all changes up to this log entry (`cluster.shard.reads.totals`).
     last_change = cast(int, _Alias("epoch"))

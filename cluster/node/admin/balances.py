@@ -13,7 +13,7 @@ from cluster.foundation.session.operations import Kind, Operation
 from cluster.node.admin.context import AdminContext, Row, list_limit
 from cluster.node.admin.spaces import deployments
 from cluster.node.system_document import send_until_answered
-from cluster.shard.model.usage import ACCOUNTS, Uses
+from cluster.shard.model.usage import ACCOUNTS, StepCounts
 
 ACCOUNT: Final = Path(__file__).with_name("account.py")
 
@@ -52,7 +52,7 @@ async def get_usage(context: AdminContext, request: Row) -> Row:
     return found
 
 
-def _most(uses: Uses, limit: int) -> list[Row]:
+def _most(uses: StepCounts, limit: int) -> list[Row]:
     return [{"name": name, "steps": steps} for name, steps in uses.most(limit)]
 
 

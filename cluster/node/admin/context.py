@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 import msgspec
 
 from cluster.errors import Applied, InvalidRequest, NoReplica, NotLeader, Unavailable, UnknownShard
-from cluster.foundation.access import SecretsInForce
+from cluster.foundation.access import CurrentSecrets
 from cluster.foundation.session.operations import Operation, Reply
 from cluster.ids import DocumentId, NodeId, ShardId
 from cluster.node.admin.leader_calls import LeaderCalls
@@ -22,12 +22,12 @@ from cluster.node.loop import monotonic_ms
 from cluster.node.membership.join_server import wall_ms
 from cluster.node.membership.membership import NodeStatus
 from cluster.node.membership.shared_secrets import SharedSecrets
-from cluster.node.monitoring.call_latency import CallTimes
+from cluster.node.monitoring.call_latency import LatencyHistogram
 from cluster.node.monitoring.peer_packets import PeerPackets
 from cluster.node.safety_copies import SafetyCopies
 from cluster.node.system_document import Ask, SystemDocumentClient
 from cluster.node.transport.delayed_links import DelayedLinks
-from cluster.shard.archive.objects import Objects
+from cluster.shard.archive.objects import ObjectReader
 from cluster.shard.map.map import Shard, ShardMap
 from cluster.shard.model.failures import HandlerFailure
 from cluster.shard.replica import ShardReplica
@@ -48,10 +48,10 @@ Row = dict[str, Any]
 """An admin.proto message in the gateway's representation: fields by name, enums as names, and None for unset fields."""
 
 Item = TypeVar("Item")
-ReadArchive = Callable[[Callable[[Objects], Any]], Awaitable[Any]]
+ReadArchive = Callable[[Callable[[ObjectReader], Any]], Awaitable[Any]]
 
 
-class OwnSecrets(SharedSecrets, Protocol):
+class RotatableSecrets(SharedSecrets, Protocol):
     """A node's copy of the cluster secrets, with the ability to rotate them."""
 
     @property
@@ -59,7 +59,7 @@ class OwnSecrets(SharedSecrets, Protocol):
         """The time, in Unix seconds, until which client credentials from the previous secrets work; 0 if those were stolen."""
         ...
 
-    def make_next(self, after: SecretsInForce, now_s: int, *, stolen: bool) -> SecretsInForce:
+    def make_next(self, after: CurrentSecrets, now_s: int, *, stolen: bool) -> CurrentSecrets:
         """Generate new secrets, which take effect once the rotation is committed.
 
         after: the secrets currently in force.
@@ -79,7 +79,7 @@ class Security:
     signer: TokenSigner
     authority_fingerprint: bytes
     client_authority: str = ""
-    secrets: OwnSecrets | None = None
+    secrets: RotatableSecrets | None = None
 
 
 async def no_replies(operations: list[Operation], timeout_ms: float) -> list[Reply]:
@@ -90,7 +90,7 @@ async def no_metrics() -> Mapping[str, float]:
     return {}
 
 
-class EpochsRead:
+class EpochCache:
     """A cache of the epochs in the most recently read document history.
 
     The cache avoids reading the epochs again for each page. Every page of a history lists all epochs, and a document that was
@@ -154,7 +154,7 @@ class AdminContext:
     peer_refusals: Callable[[], Mapping[NodeId, str]] = dict
     versions: Callable[[], Mapping[NodeId, int]] = dict
     node_metrics: Callable[[], Awaitable[Mapping[str, float]]] = no_metrics
-    times: CallTimes = field(default_factory=CallTimes)
+    times: LatencyHistogram = field(default_factory=LatencyHistogram)
     packets: PeerPackets = field(default_factory=lambda: PeerPackets(dict))
     streams: Callable[[], Mapping[str, int]] = dict
     streams_max: int = 0
@@ -168,7 +168,7 @@ class AdminContext:
     monotonic_ms: Callable[[], float] = monotonic_ms
     wall_ms: Callable[[], int] = wall_ms
     started_ms: float = field(default_factory=monotonic_ms)
-    histories: EpochsRead = field(default_factory=EpochsRead)
+    histories: EpochCache = field(default_factory=EpochCache)
     freezing: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     @property

@@ -1,4 +1,4 @@
-"""Drains and decommissions nodes by changing their membership state (`Standing`), and removes them once they are empty.
+"""Drains and decommissions nodes by changing their membership state (`MembershipState`), and removes them once they are empty.
 
 The state change itself moves nothing: the node transfers its leaderships (`cluster.node.leader_transfer`), and the placement
 controller moves its replicas. Any node can serve these calls from its shard map, which is at most about a second stale.
@@ -24,16 +24,19 @@ from cluster.node.core.node_core import NodeCore
 from cluster.node.membership.membership import NodeStatus
 from cluster.node.system_document import SystemDocumentClient
 from cluster.shard.map import nodes as registry
-from cluster.shard.map.nodes import Nodes, Standing
-from cluster.shard.placement.drain import Blocker, Others, blocks_decommission, blocks_drain
+from cluster.shard.map.nodes import MembershipState, Nodes
+from cluster.shard.placement.drain import Blocker, RemainingNodes, blocks_decommission, blocks_drain
 from cluster.shard.system.program import OPERATOR
 
 EMPTY_CHECKS_MIN = 3
 """The number of consecutive checks that must find a node empty, because a new replica may not be in the shard map yet."""
 CHECK_EVERY_S = 1.0
 _log = logging.getLogger(__name__)
-_STANDINGS = {f"NODE_STANDING_{each.name}": each for each in Standing}
-_IMPLIED = {(Standing.DECOMMISSIONING, Standing.DRAINING), (Standing.REMOVED, Standing.DECOMMISSIONING)}
+_STANDINGS = {f"NODE_STANDING_{each.name}": each for each in MembershipState}
+_IMPLIED = {
+    (MembershipState.DECOMMISSIONING, MembershipState.DRAINING),
+    (MembershipState.REMOVED, MembershipState.DECOMMISSIONING),
+}
 """The pairs of a current and a requested state for which the request succeeds without a change."""
 
 
@@ -64,7 +67,7 @@ async def change_standing(core: NodeCore, nodes: list[NodeStatus], system_docume
     if standing is None or not pending:
         return _standing_row(core, name, named, [], changed=False)
     check_members(pending)
-    if standing is Standing.REMOVED and not request["dry_run"]:
+    if standing is MembershipState.REMOVED and not request["dry_run"]:
         raise InvalidRequest(f"a node cannot be removed directly; decommission it with: moot node decommission {named[0].node}")
     blockers = _blockers(core, nodes, named, standing)
     if blockers or request["dry_run"]:
@@ -79,17 +82,17 @@ async def change_standing(core: NodeCore, nodes: list[NodeStatus], system_docume
     return _standing_row(core, name, after, [], changed=changed)
 
 
-def _blockers(core: NodeCore, nodes: list[NodeStatus], named: Nodes, standing: Standing) -> list[Blocker]:
+def _blockers(core: NodeCore, nodes: list[NodeStatus], named: Nodes, standing: MembershipState) -> list[Blocker]:
     if all(standing <= each.standing for each in named):
         return []
     metadata = core.metadata.current
     shards = core.router.map.shards
     leaving = {each.node for each in named}
     alive = {each.node for each in nodes if each.state in (State.ALIVE, State.SUSPECT)}
-    active = {each.node for each in metadata.nodes if each.standing is Standing.ACTIVE} & alive
+    active = {each.node for each in metadata.nodes if each.standing is MembershipState.ACTIVE} & alive
     factor = metadata.placement.replication_factor
-    others = Others(frozenset(alive - leaving), frozenset(active - leaving), factor)
-    if standing is Standing.DRAINING:
+    others = RemainingNodes(frozenset(alive - leaving), frozenset(active - leaving), factor)
+    if standing is MembershipState.DRAINING:
         return blocks_drain(leaving, shards, others)
     return blocks_decommission(leaving, shards, others, answering=leaving & alive)
 
@@ -138,7 +141,7 @@ async def remove_empty_nodes(
             try:
                 if not _is_written_off(core, nodes(), node) and await has_copies(node):
                     continue
-                await system_document.send("node", {"do": "standing", "node": node, "standing": Standing.REMOVED})
+                await system_document.send("node", {"do": "standing", "node": node, "standing": MembershipState.REMOVED})
                 _log.info(
                     "removed node %(peer)s from the cluster, because it has no replicas left",
                     log_event("node_removed", peer=node),
@@ -161,7 +164,7 @@ def _empty_nodes(core: NodeCore) -> list[NodeId]:
 
     Returns none while their copies of code may still be needed.
     """
-    leaving = [each.node for each in core.metadata.current.nodes if each.standing is Standing.DECOMMISSIONING]
+    leaving = [each.node for each in core.metadata.current.nodes if each.standing is MembershipState.DECOMMISSIONING]
     if not leaving or core.code_spreads or not _is_map_confirmed(core):
         return []
     holders = {place.node for shard in core.router.map.shards for place in shard.replicas}

@@ -21,7 +21,7 @@ from cluster.node.admin.leader_messages import SET_MAINTENANCE, Blocker, SetMain
 from cluster.node.admin.status import current_maintenance, voters_by_shard
 from cluster.node.core.node_core import NodeCore
 from cluster.shard.map.nodes import HOST_PREFIX, MAINTAINED_HOST_CHARACTERS_MAX
-from cluster.shard.placement.drain import Lack
+from cluster.shard.placement.drain import Impairment
 from cluster.shard.placement.move import CATCH_UP_ENTRIES
 from cluster.shard.placement.tolerance import Tolerance
 from cluster.shard.placement.view import ShardReport
@@ -86,7 +86,7 @@ def _blockers(context: AdminContext, nodes: set[NodeId]) -> tuple[Blocker, ...]:
     if not lost and core.placement.automatic:
         for report in _reports(core):
             _check_caught_up(report, nodes, alive)
-    return tuple([Blocker(shard, f"SHARD_LACK_{Lack.QUORUM.name}", why) for shard, why in lost.items()])
+    return tuple([Blocker(shard, f"SHARD_LACK_{Impairment.QUORUM.name}", why) for shard, why in lost.items()])
 
 
 def _reports(core: NodeCore) -> list[ShardReport]:

@@ -7,7 +7,7 @@ from typing import Protocol, TypeVar
 
 from cluster.foundation.session.operations import Operation, Reply
 from cluster.node.core.node_core import NodeCore
-from cluster.node.monitoring.call_latency import CallTimes
+from cluster.node.monitoring.call_latency import LatencyHistogram
 from cluster.shard.messages.ready import StreamKey
 
 Result = TypeVar("Result")
@@ -18,7 +18,7 @@ class AdminLoop(Protocol):
 
     core: NodeCore
     turns: int
-    sync_times: CallTimes
+    sync_times: LatencyHistogram
     on_control: Callable[[StreamKey, Operation], None]
 
     def wake(self) -> None: ...

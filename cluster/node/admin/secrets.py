@@ -17,7 +17,7 @@ from cluster.foundation.access import caller_of
 from cluster.gossip.messages import State
 from cluster.ids import NodeId
 from cluster.node.admin.access import decide, known_access, security_of
-from cluster.node.admin.context import AdminContext, OwnSecrets, Row, wait_until
+from cluster.node.admin.context import AdminContext, RotatableSecrets, Row, wait_until
 from cluster.node.admin.node_calls import call_node
 from cluster.node.admin.status import voters_by_shard
 from cluster.node.membership.shared_secrets import lacks_secrets
@@ -100,7 +100,7 @@ async def replace_secrets(context: AdminContext, now_s: int, request: Row) -> in
     return await _replace(context, now_s, request)
 
 
-def _own_secrets(context: AdminContext) -> OwnSecrets:
+def _own_secrets(context: AdminContext) -> RotatableSecrets:
     """Return this node's secrets. Raises InvalidRequest in a plain cluster."""
     own = security_of(context).secrets
     assert own is not None, "a node of a secure cluster must have secrets"

@@ -29,7 +29,7 @@ from cluster.node.admin.shards.incomplete import incomplete_replicas
 from cluster.node.admin.shards.listing import shards_changing
 from cluster.node.admin.shards.replays import replaying_replicas
 from cluster.node.core.node_core import NodeCore
-from cluster.node.core.replicas.lagging import Lagging
+from cluster.node.core.replicas.lagging import LaggingFollower
 from cluster.node.membership.membership import NodeStatus
 from cluster.node.monitoring.resource_usage import MEBIBYTE
 from cluster.raft.messages import Configuration
@@ -171,7 +171,7 @@ async def explain_node(context: AdminContext, request: Row) -> Row:
     return context.explain_node(NodeId(request["node_id"]))
 
 
-def lagging_replicas(context: AdminContext) -> list[Lagging]:
+def lagging_replicas(context: AdminContext) -> list[LaggingFollower]:
     """Return the lagging followers that are not accepting this node's entries although their nodes are alive."""
     found = context.core.lagging.found(context.core.now_ms)
     if not found:

@@ -20,7 +20,7 @@ from cluster.shard.storage.keys import document_of
 from cluster.shard.system.program import SYSTEM_CODE
 
 
-class BaseChecks:
+class BaseVerifier:
     """The verifier of base backups during one run of the archive's retention.
 
     If several bases reference the same bundle, it reads that bundle only once. It also reads a pack only once, provided that

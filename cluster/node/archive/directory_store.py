@@ -27,7 +27,7 @@ _DRAFT: Final = "draft#"
 _UNLISTED: Final = re.compile(r"#[0-9]+\Z")
 
 
-class FolderStore:
+class DirectoryStore:
     """Reads, lists and deletes the files below a directory, with the interface of an obstore store. Methods raise OSError."""
 
     def __init__(self, root: Path) -> None:

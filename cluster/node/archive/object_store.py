@@ -27,7 +27,7 @@ from cluster.foundation.config import ARCHIVE
 from cluster.foundation.durable_files import sync_directory
 from cluster.foundation.private_directories import tighten
 from cluster.foundation.text_files import MARKS, json_of
-from cluster.node.archive.directory_store import FolderStore, create_file
+from cluster.node.archive.directory_store import DirectoryStore, create_file
 from cluster.node.archive.encryption import NO_KEYS, ArchiveKeys
 from cluster.node.archive.endpoint import ENDPOINT_FILE, ENDPOINTS, ArchiveEndpoint, endpoint_of
 from cluster.node.archive.mount import MOUNT_FILE, ArchiveMount
@@ -78,7 +78,7 @@ class Created(enum.Enum):
 
 
 class ObjectStore:
-    """A client for one cluster's directory under an archive URL. Implements `cluster.shard.archive.objects.Objects`.
+    """A client for one cluster's directory under an archive URL. Implements `cluster.shard.archive.objects.ObjectReader`.
 
     credentials: `environment` or `machine`, as in the setting `archive_credentials`.
     keys: the keys that encrypt and decrypt objects.
@@ -221,7 +221,7 @@ class ObjectStore:
         folder, above = self._path(prefix).rstrip("/"), len(self._path(""))
         try:
             client = self._client()
-            if isinstance(client, FolderStore):
+            if isinstance(client, DirectoryStore):
                 return {path[above:]: size for path, size in client.sizes(folder)}
             return {found["path"][above:]: found["size"] for page in client.list(folder, chunk_size=1_000) for found in page}
         except self._errors as error:
@@ -315,7 +315,7 @@ class ObjectStore:
             self._mount.check()
         except OSError as error:
             raise self._unavailable(error) from None
-        return FolderStore(self._root)
+        return DirectoryStore(self._root)
 
     def _make_durable(self, name: str) -> None:
         """Sync a local file and its directories, and make them private to this user. Remote stores need neither."""

@@ -19,7 +19,7 @@ from cluster.errors import Unavailable
 from cluster.node.archive.object_store import ObjectStore
 from cluster.node.core.archiving.archiver import Archiver
 from cluster.node.loop import NodeLoop
-from cluster.shard.archive.objects import Download, Objects
+from cluster.shard.archive.objects import Download, ObjectReader
 
 THREADS: Final = 8
 """The number of concurrent reads. A read spends almost all of its time waiting for the store."""
@@ -48,7 +48,7 @@ class ArchiveReads:
         for download in self._archiver.take_downloads():
             self._put(partial(self._read, download))
 
-    async def ask(self, question: Callable[[Objects], Any]) -> Any:
+    async def ask(self, question: Callable[[ObjectReader], Any]) -> Any:
         """Call a function with the archive in a thread. Propagates its exceptions, and raises Unavailable on timeout."""
         answer = self._event_loop.create_future()
         self._put(partial(self._call, question, answer))
@@ -78,7 +78,7 @@ class ArchiveReads:
             content = _outcome(lambda: download.read(store))
             self._tell(self._answered, download, content)
 
-    def _call(self, question: Callable[[Objects], Any], answer: asyncio.Future[Any]) -> None:
+    def _call(self, question: Callable[[ObjectReader], Any], answer: asyncio.Future[Any]) -> None:
         if not answer.done():
             self._tell(_answer, answer, _outcome(lambda: question(self._store)))
 

@@ -25,7 +25,7 @@ from cluster.errors import ArchiveDamaged, ClusterError, Unavailable
 from cluster.foundation.logs import log_event
 from cluster.ids import NodeId, ShardId
 from cluster.node.admin.node_calls import Row
-from cluster.node.archive.base_checks import BaseChecks
+from cluster.node.archive.base_checks import BaseVerifier
 from cluster.node.archive.object_store import ObjectStore
 from cluster.node.core.archiving.identity.known_timelines import KnownHistory
 from cluster.node.membership.join_server import wall_ms
@@ -33,7 +33,7 @@ from cluster.node.restore.catalog.catalog import Archive
 from cluster.shard.archive.bases import BaseEnd, decode_end, decode_files
 from cluster.shard.archive.erasure_markers import parse_erased_name
 from cluster.shard.archive.files import parse_file_name
-from cluster.shard.archive.hints import Abandoned, NamedAgain, parse_hint
+from cluster.shard.archive.hints import FileReuseHint, IsolationHint, parse_hint
 from cluster.shard.archive.history import parse_history_name
 from cluster.shard.archive.logs import LogPart, decode_parts
 from cluster.shard.archive.names import (
@@ -50,7 +50,7 @@ from cluster.shard.archive.names import (
     parse_log_name,
 )
 from cluster.shard.archive.objects import ObjectGone
-from cluster.shard.archive.retention import Needed, needed_for, outlived_markers
+from cluster.shard.archive.retention import RetainedObjects, needed_for, outlived_markers
 
 EVERY_S: Final = 24 * 3600.0
 LOOK_EVERY_S: Final = 3600.0
@@ -143,8 +143,8 @@ def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, known: Know
     for base, end in complete.items():
         _check_known(known, base.end, base.shard, base.line, day_of(end.now_ms))
     hints = list(map(parse_hint, store.names(HINTS)))
-    abandoned = [each for each in hints if isinstance(each, Abandoned)]
-    checks = BaseChecks(Archive(store, cluster))
+    abandoned = [each for each in hints if isinstance(each, IsolationHint)]
+    checks = BaseVerifier(Archive(store, cluster))
     needed = yield from _needed(checks, days, complete, abandoned, now_ms, known)
     if needed is None:
         return
@@ -177,7 +177,7 @@ def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, known: Know
     for name in unreadable:
         _warn(ArchiveDamaged(f"{name} cannot be read, so all large files are kept, even erased data", object=name))
         needed = needed._replace(files_day="")
-    again = [each for each in hints if isinstance(each, NamedAgain)]
+    again = [each for each in hints if isinstance(each, FileReuseHint)]
     named.update([each.hash for each in again if each.day >= needed.files_day])
     yield from [(str(each), each.day < needed.files_day) for each in again]
     for page in store.pages(FILES):
@@ -211,13 +211,13 @@ def _check_known(known: KnownHistory, name: str, shard: ShardId, line: int, day:
 
 
 def _needed(
-    checks: BaseChecks,
+    checks: BaseVerifier,
     days: int,
     complete: dict[BaseName, BaseEnd],
-    abandoned: list[Abandoned],
+    abandoned: list[IsolationHint],
     now_ms: int,
     known: KnownHistory,
-) -> Generator[tuple[str, bool], None, Needed | None]:
+) -> Generator[tuple[str, bool], None, RetainedObjects | None]:
     """Return the result of `needed_for`, ignoring bases that are unreadable or come from an abandoned run.
 
     Yields the objects that it reads, like `judged`.
@@ -238,7 +238,7 @@ def _needed(
     return needed
 
 
-def _read(checks: BaseChecks, base: BaseName, end: BaseEnd) -> Generator[tuple[str, bool], None, bool]:
+def _read(checks: BaseVerifier, base: BaseName, end: BaseEnd) -> Generator[tuple[str, bool], None, bool]:
     """Read a base, and return whether it can be restored."""
     for name, damage in checks.read(base, end):
         if damage is not None:

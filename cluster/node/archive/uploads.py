@@ -34,7 +34,7 @@ _log = logging.getLogger(__name__)
 Outcome = Created | Exception
 
 
-class Archiving:
+class ArchiveUploader:
     """The background uploader of a node's archive objects.
 
     archiver: the node core's archiver.

@@ -25,11 +25,11 @@ from cluster.node.core.node_core import NodeCore
 from cluster.node.guest_spaces import GuestSpaces
 from cluster.node.loop import monotonic_ms
 from cluster.node.membership.membership import NodeStatus
-from cluster.node.monitoring.call_latency import CallTimes
+from cluster.node.monitoring.call_latency import LatencyHistogram
 from cluster.node.public_pages import PublicPages
 from cluster.node.router_failures import serve_failures
-from cluster.node.telemetry.metrics import NodeMetrics, Sources
-from cluster.node.watchdogs.open_files import OpenFiles
+from cluster.node.telemetry.metrics import MetricSources, NodeMetrics
+from cluster.node.watchdogs.open_files import DescriptorBudget
 from cluster.router.auth.guest_admission import GuestAdmission
 from cluster.router.auth.identity import InsecureHeader
 from cluster.router.auth.logins import providers
@@ -136,7 +136,7 @@ def build_gateway(
     services: Services,
     security: NodeSecurity | None,
     *,
-    files: OpenFiles,
+    files: DescriptorBudget,
     ready: Callable[[], bool],
     streams: Callable[[], Mapping[str, int]],
 ) -> Gateways:
@@ -145,7 +145,7 @@ def build_gateway(
     ready: returns whether load balancers should send clients to this node.
     streams: returns the number of open streams of each principal.
     """
-    loop, times = network.loop, CallTimes()
+    loop, times = network.loop, LatencyHistogram()
     ask = partial(run_operation, loop)
 
     async def ask_node(operation: Operation, timeout_ms: float, node: NodeId) -> Reply:
@@ -154,7 +154,7 @@ def build_gateway(
     def expiries() -> Mapping[str, float]:
         return {} if security is None else security.expiries()
 
-    sources = Sources(
+    sources = MetricSources(
         loop,
         network.gossip.core,
         network.members.node_statuses,
@@ -214,8 +214,8 @@ def build_servers(
     backend: NodeBackend,
     security: NodeSecurity | RouterSecurity | None,
     node_metrics: NodeMetrics,
-    times: CallTimes,
-    files: OpenFiles,
+    times: LatencyHistogram,
+    files: DescriptorBudget,
     nodes: Callable[[], list[NodeStatus]],
 ) -> Gateways:
     """Build the servers of a member or router. nodes: returns the nodes to which its clients may fail over."""
@@ -300,7 +300,7 @@ def _http_gateway(
     )
 
 
-def _metrics_server(config: NodeConfig, node_metrics: NodeMetrics, times: CallTimes) -> HttpServer | None:
+def _metrics_server(config: NodeConfig, node_metrics: NodeMetrics, times: LatencyHistogram) -> HttpServer | None:
     if not config.metrics_port:
         return None
     from cluster.node.telemetry.prometheus import metrics_server
@@ -308,7 +308,7 @@ def _metrics_server(config: NodeConfig, node_metrics: NodeMetrics, times: CallTi
     return metrics_server(node_metrics, times, config.metrics_port)
 
 
-def _metrics_app(node_metrics: NodeMetrics, times: CallTimes) -> App:
+def _metrics_app(node_metrics: NodeMetrics, times: LatencyHistogram) -> App:
     from cluster.node.telemetry.prometheus import metrics_app
 
     return metrics_app(node_metrics, times)

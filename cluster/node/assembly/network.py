@@ -32,7 +32,7 @@ from cluster.node.membership.join_server import (
 )
 from cluster.node.membership.membership import Membership
 from cluster.node.membership.router_server import ROUTERS_MAX, RouterServer
-from cluster.node.monitoring.clock_skew import OwnClock
+from cluster.node.monitoring.clock_skew import ClockSkewMonitor
 from cluster.node.monitoring.peer_packets import PeerPackets
 from cluster.node.system_document import SystemDocumentClient
 from cluster.node.transport.delayed_links import DelayedLinks
@@ -40,7 +40,7 @@ from cluster.node.transport.peer import PeerEvents
 from cluster.node.transport.tcp import TcpPeerTransport
 from cluster.node.transport.tcp_inbound import OnIntroduction
 from cluster.node.watchdogs.disk_space import DiskSpace
-from cluster.node.watchdogs.runaway_guard import Guard
+from cluster.node.watchdogs.runaway_guard import RunawayGuard
 from cluster.node.watchdogs.stall_heartbeats import StallHeartbeater
 from cluster.shard.map.nodes import Nodes
 
@@ -77,7 +77,7 @@ class Network:
     disk: DiskSpace
     loop: NodeLoop
     gossip: NodeGossip
-    own_clock: OwnClock
+    own_clock: ClockSkewMonitor
     own_access: NodeAccess
     saved_peers: SavedPeers
     members: Membership
@@ -91,7 +91,7 @@ def build_network(
     storage: Storage,
     core: NodeCore,
     security: NodeSecurity | None,
-    guard: Guard,
+    guard: RunawayGuard,
     *,
     inbound_max: int,
     events: PeerEvents,
@@ -195,7 +195,7 @@ def build_network(
         disk=disk,
         loop=loop,
         gossip=gossip,
-        own_clock=OwnClock(core.clocks),
+        own_clock=ClockSkewMonitor(core.clocks),
         own_access=own_access,
         saved_peers=saved_peers,
         members=members,

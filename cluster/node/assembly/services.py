@@ -24,7 +24,7 @@ from cluster.node.native_code import NativeCode
 if TYPE_CHECKING:
     from cluster.node.archive.object_store import ObjectStore
     from cluster.node.archive.reads import ArchiveReads
-    from cluster.node.archive.uploads import Archiving
+    from cluster.node.archive.uploads import ArchiveUploader
     from cluster.node.telemetry.span_export import SpanExport
     from cluster.node.telemetry.tracing import Tracing
 
@@ -36,7 +36,7 @@ class Services:
     """The helpers that do slow work for the node core in other threads. Those that are not configured are None."""
 
     code: CodeAnalysis
-    archiving: Archiving | None
+    archiving: ArchiveUploader | None
     archive_reads: ArchiveReads | None
     tracing: Tracing | None
 
@@ -55,9 +55,9 @@ def build_services(
     archiving = archive_reads = None
     if store is not None and archiver is not None:
         from cluster.node.archive.reads import ArchiveReads
-        from cluster.node.archive.uploads import Archiving
+        from cluster.node.archive.uploads import ArchiveUploader
 
-        archiving = Archiving(loop, archiver, store.of(storage.cluster_id.hex()), deletes=bool(config.archive_days))
+        archiving = ArchiveUploader(loop, archiver, store.of(storage.cluster_id.hex()), deletes=bool(config.archive_days))
         archive_reads = ArchiveReads(loop, archiver, archiving.store)
     return Services(code, archiving, archive_reads, None if export is None else build_tracing(config, loop, export))
 

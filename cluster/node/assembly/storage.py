@@ -15,7 +15,7 @@ from cluster.node.safety_copies import DiskSafetyCopies
 from cluster.node.watchdogs.last_resort import Watchdog
 from cluster.node.watchdogs.poison import PageMarker
 from cluster.node.watchdogs.power_loss import PowerLossDetector, kernel_boot_id
-from cluster.node.watchdogs.runaway_guard import Guard
+from cluster.node.watchdogs.runaway_guard import RunawayGuard
 from cluster.node.watchdogs.stuck_reads import StuckReads
 from cluster.shard.storage.rocks import RocksEngine
 
@@ -50,7 +50,7 @@ class Storage:
         return measure(str(self.path), self.engine.reserved_bytes)
 
 
-def build_storage(opened: Bootstrap, guard: Guard) -> Storage:
+def build_storage(opened: Bootstrap, guard: RunawayGuard) -> Storage:
     """Read how the previous process ended, and record that this one is running."""
     config, generation = opened.config, opened.identity.boot_generation
     path = Path(config.data_dir)

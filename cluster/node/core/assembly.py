@@ -19,7 +19,7 @@ from cluster.ids import SYSTEM_SHARD, NodeId, ReplicaId, ShardId, is_router
 from cluster.node.core import node_metadata
 from cluster.node.core.deploy.bundles import BundleFetch
 from cluster.node.core.node_core import CoreConfig, NodeCore
-from cluster.node.core.node_metadata import Held, HeldShards
+from cluster.node.core.node_metadata import ReplicaRecord, ReplicaRecords
 from cluster.node.core.peers.liveness import GroupLiveness, NodeLiveness
 from cluster.node.core.snapshot.transfers import TransferConfig, Transfers
 from cluster.raft.config import RaftConfig
@@ -204,7 +204,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
 
     router = Router(around.node, ShardMap(decided) if decided is not None else first_map)
 
-    def open_held(one: Held, now_ms: float) -> ShardReplica:
+    def open_held(one: ReplicaRecord, now_ms: float) -> ShardReplica:
         number = one.shard.shard
         mapped = router.map.get(number)
         if mapped is not None and mapped == one.shard:
@@ -279,7 +279,7 @@ def _first_map(around: CoreDependencies, decided: MapState | None) -> ShardMap:
 
 
 def _opened(
-    held: HeldShards, open_held: Callable[[Held, float], ShardReplica], engine: Engine, now_ms: float
+    held: ReplicaRecords, open_held: Callable[[ReplicaRecord, float], ShardReplica], engine: Engine, now_ms: float
 ) -> dict[ShardId, ShardReplica]:
     """Open the local replicas. Any that cannot be opened are marked as lost in `held`."""
     replicas: dict[ShardId, ShardReplica] = {}
@@ -292,7 +292,7 @@ def _opened(
     return replicas
 
 
-def _lost(one: Held, error: OperatorError, engine: Engine) -> Held:
+def _lost(one: ReplicaRecord, error: OperatorError, engine: Engine) -> ReplicaRecord:
     """Durably mark a replica as lost, because it may have acknowledged entries and granted votes that it no longer has."""
     lost = msgspec.structs.replace(one, replica=ReplicaId(0), lost=one.replica, why=error.message)
     batch = Batch()

@@ -20,7 +20,7 @@ from cluster.ids import NodeId, ShardId
 if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica
 
-WorkFor = Callable[["ShardReplica"], AbstractContextManager[None]]
+FaultBoundary = Callable[["ShardReplica"], AbstractContextManager[None]]
 """The type of `ReplicaFailures.work_for`, which confines an unexpected exception to one replica."""
 
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from cluster.ids import NodeId, ShardId
 from cluster.node.core.clocks import Clocks
 from cluster.node.core.cluster_time import ClusterTime
-from cluster.node.core.containment import Containment, WorkFor
+from cluster.node.core.containment import Containment, FaultBoundary
 from cluster.node.core.peers.liveness import NodeLiveness
 from cluster.node.core.peers.pacing import Pacer
 from cluster.node.core.schedule import Schedule
@@ -63,5 +63,5 @@ class CoreContext:
     slice: Callable[..., Callable[[], bool]]
     replica_changed: Callable[[ShardReplica, float], None]
     containment: Containment
-    work_for: WorkFor
+    work_for: FaultBoundary
     contain: Callable[[ShardReplica, Exception], None]

@@ -15,7 +15,7 @@ from cluster.node.core.replicas.custody import Custody
 from cluster.node.core.replicas.halts import Halts
 from cluster.node.core.replicas.lagging import LaggingReplicas
 from cluster.node.core.replicas.lifecycle import ReplicaLifecycle
-from cluster.node.core.replicas.split_cleanup import Narrowing
+from cluster.node.core.replicas.split_cleanup import SplitCleanupGuard
 from cluster.node.core.retention.eviction import Evictor
 from cluster.node.core.retention.log_age import LogRetention
 from cluster.node.core.retention.purger import Purger
@@ -41,7 +41,7 @@ class Housekeeping:
         lifecycle: ReplicaLifecycle,
         custody: Custody,
         retired_history: RetiredHistory,
-        narrowing: Narrowing,
+        narrowing: SplitCleanupGuard,
         halts: Halts,
         lagging: LaggingReplicas,
         log_retention: LogRetention,

@@ -127,7 +127,7 @@ class Scope(Enum):
 REPLICA, PEER, NODE = Scope
 
 
-class Row(NamedTuple):
+class DispatchEntry(NamedTuple):
     """An entry in the dispatch table, which defines how peer messages (items) of one type are validated and handled.
 
     identified: whether items are ignored until the sender's identity is verified (see `cluster.node.core.heartbeats`).
@@ -181,61 +181,62 @@ class Inbox:
     ) -> None:
         self.entries_bytes = 0
         """The remaining budget of bytes for essential entries while the disk is full. The node core's driver sets it."""
-        self.rows: Mapping[type, Row] = {
+        self.rows: Mapping[type, DispatchEntry] = {
             # Between the replicas of a shard.
-            RaftItem: Row(self._on_message, REPLICA, identified=True, check=check_message),
-            LogShortItem: Row(lost_logs.on_log_short, REPLICA, identified=True),
-            **dict.fromkeys(get_args(TransferItem | PullItem), Row(self._on_transfer, REPLICA, identified=False)),
+            RaftItem: DispatchEntry(self._on_message, REPLICA, identified=True, check=check_message),
+            LogShortItem: DispatchEntry(lost_logs.on_log_short, REPLICA, identified=True),
+            **dict.fromkeys(get_args(TransferItem | PullItem), DispatchEntry(self._on_transfer, REPLICA, identified=False)),
             **dict.fromkeys(
-                (AppliedItem, HealedItem, *get_args(DivergenceItem)), Row(self._on_comparison, REPLICA, identified=True)
+                (AppliedItem, HealedItem, *get_args(DivergenceItem)),
+                DispatchEntry(self._on_comparison, REPLICA, identified=True),
             ),
-            HaltQuery: Row(halts.on_query, REPLICA, identified=True, check=check_halt),
-            AbortQuery: Row(aborts.on_query, REPLICA, identified=True, check=check_abort),
-            AbortReply: Row(aborts.on_reply, REPLICA, identified=True),
+            HaltQuery: DispatchEntry(halts.on_query, REPLICA, identified=True, check=check_halt),
+            AbortQuery: DispatchEntry(aborts.on_query, REPLICA, identified=True, check=check_abort),
+            AbortReply: DispatchEntry(aborts.on_reply, REPLICA, identified=True),
             # No check: its numbers are only compared with those of the local halt.
-            HaltReply: Row(halts.on_reply, REPLICA, identified=True),
+            HaltReply: DispatchEntry(halts.on_reply, REPLICA, identified=True),
             # Replica lifecycle and placement.
-            AbsentItem: Row(lifecycle.on_absent, REPLICA, identified=True, check=check_replica),
-            InquiryItem: Row(lifecycle.on_inquiry, PEER, identified=True, check=check_replica),
-            InviteItem: Row(lifecycle.on_invite, NODE, identified=True, check=check_placed),
-            RemovedItem: Row(lifecycle.on_removed, NODE, identified=True, check=check_removed),
+            AbsentItem: DispatchEntry(lifecycle.on_absent, REPLICA, identified=True, check=check_replica),
+            InquiryItem: DispatchEntry(lifecycle.on_inquiry, PEER, identified=True, check=check_replica),
+            InviteItem: DispatchEntry(lifecycle.on_invite, NODE, identified=True, check=check_placed),
+            RemovedItem: DispatchEntry(lifecycle.on_removed, NODE, identified=True, check=check_removed),
             # No check: its numbers are only compared with those of local replicas.
-            LossItem: Row(lost_logs.on_loss, NODE, identified=True),
-            LostItem: Row(lost_logs.on_lost, NODE, identified=True, check=check_placed),
-            CopyQuery: Row(witnesses.on_query, PEER, identified=True),
-            CopyReply: Row(witnesses.on_reply, PEER, identified=True),
+            LossItem: DispatchEntry(lost_logs.on_loss, NODE, identified=True),
+            LostItem: DispatchEntry(lost_logs.on_lost, NODE, identified=True, check=check_placed),
+            CopyQuery: DispatchEntry(witnesses.on_query, PEER, identified=True),
+            CopyReply: DispatchEntry(witnesses.on_reply, PEER, identified=True),
             # No check: its numbers are only compared with those of stored rows.
-            RetiredHistoryPull: Row(retired_history.on_pull, PEER, identified=True),
-            RetiredHistoryChunk: Row(retired_history.on_chunk, REPLICA, identified=True),
-            ReportItem: Row(placement.on_item, NODE, identified=True, check=check_report),
-            OrderItem: Row(placement.on_item, NODE, identified=True, check=check_orders),
-            ArchivedItem: Row(self._on_archived, NODE, identified=True),
+            RetiredHistoryPull: DispatchEntry(retired_history.on_pull, PEER, identified=True),
+            RetiredHistoryChunk: DispatchEntry(retired_history.on_chunk, REPLICA, identified=True),
+            ReportItem: DispatchEntry(placement.on_item, NODE, identified=True, check=check_report),
+            OrderItem: DispatchEntry(placement.on_item, NODE, identified=True, check=check_orders),
+            ArchivedItem: DispatchEntry(self._on_archived, NODE, identified=True),
             # Large files.
-            HoldRequest: Row(files.quorum.on_request, NODE, identified=True, check=check_hold),
-            HoldQuery: Row(files.quorum.on_query, NODE, identified=True),
-            HoldReply: Row(files.quorum.on_reply, NODE, identified=True, check=check_hold),
+            HoldRequest: DispatchEntry(files.quorum.on_request, NODE, identified=True, check=check_hold),
+            HoldQuery: DispatchEntry(files.quorum.on_query, NODE, identified=True),
+            HoldReply: DispatchEntry(files.quorum.on_reply, NODE, identified=True, check=check_hold),
             # No check: its number is only compared with the current time.
-            HoldOverdue: Row(files.reconciler.on_overdue, NODE, identified=True),
-            FilesQuery: Row(files.catch_up.on_query, NODE, identified=True),
-            FilesReply: Row(files.catch_up.on_reply, NODE, identified=True),
-            PartRequest: Row(files.fetcher.on_request, PEER, identified=True, check=check_part),
-            PartReply: Row(files.fetcher.on_part, NODE, identified=True, check=check_part),
-            FileArchived: Row(self._on_file_archived, NODE, identified=True, check=check_file),
+            HoldOverdue: DispatchEntry(files.reconciler.on_overdue, NODE, identified=True),
+            FilesQuery: DispatchEntry(files.catch_up.on_query, NODE, identified=True),
+            FilesReply: DispatchEntry(files.catch_up.on_reply, NODE, identified=True),
+            PartRequest: DispatchEntry(files.fetcher.on_request, PEER, identified=True, check=check_part),
+            PartReply: DispatchEntry(files.fetcher.on_part, NODE, identified=True, check=check_part),
+            FileArchived: DispatchEntry(self._on_file_archived, NODE, identified=True, check=check_file),
             # Between a client's gateway and the leaders of shards.
-            ForwardItem: Row(self._on_forwarded, PEER, identified=False),
-            AnswerItem: Row(self._on_answer, PEER, identified=False),
-            GrantItem: Row(self._on_grant, PEER, identified=False),
-            CloseItem: Row(self._on_close, PEER, identified=False),
-            ResetItem: Row(self._on_reset, NODE, identified=False),
-            ReachRequest: Row(routes.unreachable_leaders.on_item, PEER, identified=True),
-            ReachReply: Row(routes.unreachable_leaders.on_item, NODE, identified=True),
+            ForwardItem: DispatchEntry(self._on_forwarded, PEER, identified=False),
+            AnswerItem: DispatchEntry(self._on_answer, PEER, identified=False),
+            GrantItem: DispatchEntry(self._on_grant, PEER, identified=False),
+            CloseItem: DispatchEntry(self._on_close, PEER, identified=False),
+            ResetItem: DispatchEntry(self._on_reset, NODE, identified=False),
+            ReachRequest: DispatchEntry(routes.unreachable_leaders.on_item, PEER, identified=True),
+            ReachReply: DispatchEntry(routes.unreachable_leaders.on_item, NODE, identified=True),
             # Cluster metadata and deployed code.
-            MetadataRequest: Row(metadata_sync.on_request, PEER, identified=False),
-            MetadataReply: Row(metadata_sync.on_reply, NODE, identified=True),
-            BundleRequest: Row(self._on_bundle_request, PEER, identified=False),
-            BundleReply: Row(self._on_bundle, NODE, identified=False),
-            CompileRequest: Row(compilations.on_request, NODE, identified=False),
-            CompiledItem: Row(compilations.on_compiled, NODE, identified=False),
+            MetadataRequest: DispatchEntry(metadata_sync.on_request, PEER, identified=False),
+            MetadataReply: DispatchEntry(metadata_sync.on_reply, NODE, identified=True),
+            BundleRequest: DispatchEntry(self._on_bundle_request, PEER, identified=False),
+            BundleReply: DispatchEntry(self._on_bundle, NODE, identified=False),
+            CompileRequest: DispatchEntry(compilations.on_request, NODE, identified=False),
+            CompiledItem: DispatchEntry(compilations.on_compiled, NODE, identified=False),
         }
         self._context = context
         self._traces = traces

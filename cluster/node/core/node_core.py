@@ -31,7 +31,7 @@ from cluster.foundation.session.operations import Operation
 from cluster.ids import NodeId, ShardId, Term, is_router
 from cluster.node.core import node_metadata
 from cluster.node.core.archiving.archiver import Archiver
-from cluster.node.core.archiving.code_fetcher import LostCode
+from cluster.node.core.archiving.code_fetcher import ArchivedCodeFetcher
 from cluster.node.core.background_task import BackgroundTask
 from cluster.node.core.clients.aggregates import Aggregates
 from cluster.node.core.clients.balances import Balances
@@ -55,7 +55,7 @@ from cluster.node.core.files.task import FilesTask
 from cluster.node.core.heartbeats import Heartbeats
 from cluster.node.core.housekeeping import Housekeeping
 from cluster.node.core.inbox import Inbox
-from cluster.node.core.node_metadata import Aside, Held, HeldShards
+from cluster.node.core.node_metadata import RelocatedCopyRecord, ReplicaRecord, ReplicaRecords
 from cluster.node.core.outbox import Outbox, Ready
 from cluster.node.core.peers.frames import UnreadableFrames
 from cluster.node.core.peers.lanes import Lane
@@ -73,15 +73,15 @@ from cluster.node.core.replicas.lifecycle import ReplicaLifecycle
 from cluster.node.core.replicas.lost_logs import LostLogs
 from cluster.node.core.replicas.peer_failures import PeerFailures
 from cluster.node.core.replicas.quorum_recovery import QuorumRecovery
-from cluster.node.core.replicas.registry import HeldReplicas
-from cluster.node.core.replicas.retired_store import CopiesAside, CopyShard
-from cluster.node.core.replicas.split_cleanup import Narrowing
+from cluster.node.core.replicas.registry import ReplicaRegistry
+from cluster.node.core.replicas.retired_store import CopyRelocator, CopyShard
+from cluster.node.core.replicas.split_cleanup import SplitCleanupGuard
 from cluster.node.core.replicas.splits import SplitExecutor
 from cluster.node.core.replicas.survivors import Survivors
 from cluster.node.core.replicas.unquiesce import Unquiescer
 from cluster.node.core.replicas.witnesses import Witnesses
 from cluster.node.core.retention.eviction import Evictor
-from cluster.node.core.retention.history import HistoryCutter
+from cluster.node.core.retention.history import HistoryRetention
 from cluster.node.core.retention.log_age import LogRetention
 from cluster.node.core.retention.log_budget import LogBudget
 from cluster.node.core.retention.purger import Purger
@@ -89,7 +89,7 @@ from cluster.node.core.routers import Routers
 from cluster.node.core.schedule import Schedule
 from cluster.node.core.snapshot.retired_history import RetiredHistory
 from cluster.node.core.snapshot.transfers import Transfers
-from cluster.raft.effects import Loss
+from cluster.raft.effects import LeaderLossReason
 from cluster.raft.events import Campaign, Persisted
 from cluster.router.routing import Router
 from cluster.shard.accounting.recent_work import RecentWork
@@ -149,9 +149,9 @@ class NodeCore:
         liveness: NodeLiveness,
         shared_groups: Counter[NodeId],
         replicas: dict[ShardId, ShardReplica],
-        held: HeldShards,
-        aside: dict[ShardId, Aside],
-        open_held: Callable[[Held, float], ShardReplica],
+        held: ReplicaRecords,
+        aside: dict[ShardId, RelocatedCopyRecord],
+        open_held: Callable[[ReplicaRecord, float], ShardReplica],
         blank: bool,
         bundles: BundleFetch,
         transfers: Transfers,
@@ -195,7 +195,7 @@ class NodeCore:
         self.garbage_frames = 0
         self.unreadable: dict[NodeId, UnreadableFrames] = {}
         """Peers that sent undecodable frames, possibly because they run an incompatible release."""
-        self.leader_changes: list[tuple[ShardId, Term, NodeId | None, Loss]] = []
+        self.leader_changes: list[tuple[ShardId, Term, NodeId | None, LeaderLossReason]] = []
         """The leader changes since the driver last cleared this list, each with why the previous leader was lost.
 
         For logging.
@@ -253,14 +253,14 @@ class NodeCore:
         self._peer_failures = PeerFailures(context, self.streams, transfers, timeout_ms)
         self.changes = ConfigurationChanges(context)
         self.placement = PlacementAgent(context, self.changes, self.streams, self.routes.leader, config.placement)
-        self._held = HeldReplicas(context, held, aside, open_held, transfers, self._outbox, self.document_streams)
-        self.copies_aside = copies_aside = CopiesAside(context, files, self._held, copy_shard, read_salvage)
+        self._held = ReplicaRegistry(context, held, aside, open_held, transfers, self._outbox, self.document_streams)
+        self.copies_aside = copies_aside = CopyRelocator(context, files, self._held, copy_shard, read_salvage)
         retired_history = RetiredHistory(
             context, transfers.bucket, config.snapshot_chunk_bytes, copies_aside.place_with, history_of
         )
         self.witnesses = witnesses = Witnesses(context, files, self._held, retired_history)
         self.custody = Custody(context, self._held, copies_aside, witnesses, read_salvage)
-        narrowing = Narrowing(context, self._held, copies_aside, self.custody, witnesses)
+        narrowing = SplitCleanupGuard(context, self._held, copies_aside, self.custody, witnesses)
         self._lost_logs = LostLogs(context, self._held, self.custody, self.changes, read_salvage, blank=blank)
         self.lagging = LaggingReplicas(context, transfers)
         self.halts = Halts(context)
@@ -293,7 +293,7 @@ class NodeCore:
         )
         archive = None if self.archiver is None else self.archiver.history
         packs = config.archive is not None and config.archive.cold_after_ms > 0
-        history_cutter = HistoryCutter(context, now_ms, archive, packs=packs)
+        history_cutter = HistoryRetention(context, now_ms, archive, packs=packs)
 
         # Cluster metadata and code.
         self._compilations = CompilationExchange(context)
@@ -368,9 +368,9 @@ class NodeCore:
         self._parts_due_ms = now_ms
         """The earliest deadline of any background task, valid until `Schedule.parts_called` is set."""
         archiving: tuple[BackgroundTask, ...] = ()
-        self._lost_code: LostCode | None = None
+        self._lost_code: ArchivedCodeFetcher | None = None
         if self.archiver is not None:
-            self._lost_code = LostCode(context, self.archiver.downloads, self._take_code)
+            self._lost_code = ArchivedCodeFetcher(context, self.archiver.downloads, self._take_code)
             archiving = self.archiver, self._lost_code
         self._parts_after: tuple[BackgroundTask, ...] = (
             self.streams,
@@ -993,7 +993,7 @@ class NodeCore:
         return self.connected - (self._heartbeats.identified - self.liveness.silent)
 
     @property
-    def lost(self) -> dict[ShardId, Held]:
+    def lost(self) -> dict[ShardId, ReplicaRecord]:
         """The shards whose local replica lost its log and has not been replaced yet."""
         return self._held.lost
 

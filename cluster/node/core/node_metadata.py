@@ -42,7 +42,7 @@ _CLUSTER_AHEAD = b"\x00cluster-ahead"
 _DIVERGENCES = b"\x00divergences"
 
 
-class Held(Struct, frozen=True, array_like=True):
+class ReplicaRecord(Struct, frozen=True, array_like=True):
     """The persistent metadata of a node's replica of one shard. It outlives the replica.
 
     shard: the shard's description as of the replica's creation or the latest split.
@@ -85,13 +85,13 @@ class Phase(IntEnum):
     RETURNING = 3
 
 
-class Aside(Struct, frozen=True, array_like=True):
+class RelocatedCopyRecord(Struct, frozen=True, array_like=True):
     """The persistent metadata of a retired copy whose data is moved aside so that its shard can have a new local replica.
 
     place: its storage ID. Release 0.4 stores none, and uses `keys.aside`.
     """
 
-    reserve: Held
+    reserve: ReplicaRecord
     phase: Phase
     place: ShardId = ShardId(0)
 
@@ -100,7 +100,7 @@ class Aside(Struct, frozen=True, array_like=True):
         return self.reserve.shard.shard
 
 
-class Agreed(Struct, frozen=True, array_like=True):
+class AcceptedRecovery(Struct, frozen=True, array_like=True):
     """One shard's part of a quorum recovery plan that this node has accepted: the stored form of a `Continuation`.
 
     extent: the timeline, term and index at the end of the log from which the shard is recovered.
@@ -188,7 +188,7 @@ def agreed(engine: Engine) -> list[Continuation]:
     """The recovery plans that this node has accepted (`Survey.agreed`). Raises StorageDamaged."""
     stored = _get(engine, _AGREED)
     try:
-        rows = [] if stored is None else msgspec.msgpack.decode(stored, type=list[Agreed])
+        rows = [] if stored is None else msgspec.msgpack.decode(stored, type=list[AcceptedRecovery])
     except msgspec.DecodeError as error:
         raise StorageDamaged(f"the plan of the last recovery cannot be read: {error}") from error
     return [
@@ -201,7 +201,9 @@ def agreed(engine: Engine) -> list[Continuation]:
 
 def remember_agreed(batch: Batch, continuations: list[Continuation]) -> None:
     rows = [
-        Agreed(each.shard, each.start, each.end, each.log_start, astuple(each.extent), each.forfeited, each.history_deleted)
+        AcceptedRecovery(
+            each.shard, each.start, each.end, each.log_start, astuple(each.extent), each.forfeited, each.history_deleted
+        )
         for each in continuations
     ]
     _put(batch, _AGREED, msgspec.msgpack.encode(rows))
@@ -251,7 +253,7 @@ def remember_divergence_reports(batch: Batch, reports: list[Divergence]) -> None
     _put(batch, _DIVERGENCES, msgspec.msgpack.encode(reports))
 
 
-class HeldShards(MutableMapping[ShardId, Held]):
+class ReplicaRecords(MutableMapping[ShardId, ReplicaRecord]):
     """A map from each shard with a current or former local replica to that replica's persistent metadata.
 
     Values stay encoded to save memory: there can be thousands of values, and they are needed only when replicas are created or
@@ -263,10 +265,10 @@ class HeldShards(MutableMapping[ShardId, Held]):
     def __init__(self) -> None:
         self._encoded: dict[ShardId, bytes] = {}
 
-    def __getitem__(self, shard: ShardId) -> Held:
-        return msgspec.msgpack.decode(self._encoded[shard], type=Held)
+    def __getitem__(self, shard: ShardId) -> ReplicaRecord:
+        return msgspec.msgpack.decode(self._encoded[shard], type=ReplicaRecord)
 
-    def __setitem__(self, shard: ShardId, one: Held) -> None:
+    def __setitem__(self, shard: ShardId, one: ReplicaRecord) -> None:
         self._encoded[shard] = msgspec.msgpack.encode(one)
 
     def __delitem__(self, shard: ShardId) -> None:
@@ -279,7 +281,7 @@ class HeldShards(MutableMapping[ShardId, Held]):
         return len(self._encoded)
 
 
-def held(engine: Engine, node: NodeId, first_map: ShardMap) -> HeldShards:
+def held(engine: Engine, node: NodeId, first_map: ShardMap) -> ReplicaRecords:
     """Read the metadata of all current and former local replicas. Raises StorageDamaged.
 
     In a new data directory, it is initialized from `first_map`. Later shard maps do not change it.
@@ -289,14 +291,14 @@ def held(engine: Engine, node: NodeId, first_map: ShardMap) -> HeldShards:
         for shard in first_map.shards:
             replica = shard.replica_on(node)
             if replica is not None:
-                remember_held(batch, Held(shard, replica, replica, first_configuration(shard)))
+                remember_held(batch, ReplicaRecord(shard, replica, replica, first_configuration(shard)))
         _put(batch, _BEGUN, b"")
         engine.write(batch)
         engine.sync()
-    found = HeldShards()
+    found = ReplicaRecords()
     for key, value in engine.scan(_META, _HELD, keys.after_prefix(_HELD)):
         try:
-            one = msgspec.msgpack.decode(keys.unseal(_META, key, value), type=Held)
+            one = msgspec.msgpack.decode(keys.unseal(_META, key, value), type=ReplicaRecord)
         except msgspec.DecodeError as error:
             raise StorageDamaged(f"the metadata of this node's replicas cannot be read: {error}") from error
         found[one.shard.shard] = one
@@ -314,30 +316,30 @@ def _configuration_of(replicas: tuple[Placement, ...]) -> Configuration:
     return Configuration(tuple([replica for replica, _ in places]), places=places)
 
 
-def remember_held(batch: Batch, one: Held) -> None:
+def remember_held(batch: Batch, one: ReplicaRecord) -> None:
     _put(batch, _HELD + one.shard.shard.to_bytes(4, "big"), msgspec.msgpack.encode(one))
 
 
-def aside(engine: Engine) -> dict[ShardId, Aside]:
+def aside(engine: Engine) -> dict[ShardId, RelocatedCopyRecord]:
     """Return the retired copies whose data has been moved aside or is being moved, by storage ID. Raises StorageDamaged."""
     pairs = [pair for prefix in (_ASIDE, _FURTHER_ASIDE) for pair in engine.scan(_META, prefix, keys.after_prefix(prefix))]
     try:
-        found = [msgspec.msgpack.decode(keys.unseal(_META, key, value), type=Aside) for key, value in pairs]
+        found = [msgspec.msgpack.decode(keys.unseal(_META, key, value), type=RelocatedCopyRecord) for key, value in pairs]
     except msgspec.DecodeError as error:
         raise StorageDamaged(f"the metadata of this node's retired copies cannot be read: {error}") from error
     placed = [msgspec.structs.replace(each, place=each.place or keys.aside(each.shard)) for each in found]
     return {each.place: each for each in placed}
 
 
-def remember_aside(batch: Batch, one: Aside) -> None:
+def remember_aside(batch: Batch, one: RelocatedCopyRecord) -> None:
     _put(batch, _aside_key(one), msgspec.msgpack.encode(one))
 
 
-def forget_aside(batch: Batch, one: Aside) -> None:
+def forget_aside(batch: Batch, one: RelocatedCopyRecord) -> None:
     batch.delete(_META, _aside_key(one))
 
 
-def _aside_key(one: Aside) -> bytes:
+def _aside_key(one: RelocatedCopyRecord) -> bytes:
     """Return the key of a copy's metadata. Release 0.4 sees only the copy in the place that it knows."""
     if one.place == keys.aside(one.shard):
         return _ASIDE + one.shard.to_bytes(4, "big")

@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 from contextlib import nullcontext
 
 from cluster.ids import NodeId, ShardId
-from cluster.node.core.containment import WorkFor
+from cluster.node.core.containment import FaultBoundary
 from cluster.raft.effects import Role
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.replica import ShardReplica
@@ -49,7 +49,7 @@ class Schedule:
         self,
         expect: Callable[[ShardReplica, float], float] = lambda replica, time_ms: time_ms,
         ring_pause_ms: float = 0.0,
-        work_for: WorkFor = lambda replica: nullcontext(),
+        work_for: FaultBoundary = lambda replica: nullcontext(),
     ) -> None:
         self._expect = expect
         self._work_for = work_for

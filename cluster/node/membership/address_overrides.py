@@ -16,7 +16,7 @@ PeerAddress = tuple[str, int]
 
 
 @dataclass(slots=True)
-class _Told:
+class _ReportedAddress:
     """The new address (`new`) that a node has reported, and the state of the attempts to connect to that node.
 
     registered: the address in the registry when the node reported `new`.
@@ -30,17 +30,17 @@ class _Told:
     failed: bool = False
 
 
-class Relocated:
+class AddressOverrides:
     """A table of temporary address overrides for nodes whose registered address is out of date."""
 
     def __init__(self) -> None:
-        self._told: dict[NodeId, _Told] = {}
+        self._told: dict[NodeId, _ReportedAddress] = {}
 
     def learn(self, registered: RegisteredNode, told: RegisteredNode) -> bool:
         """Record a node's reported address, and return whether the address to dial has changed."""
         before = self.address_of(registered)
         after = told.host, told.peer_port
-        self._told[told.node] = _Told((registered.host, registered.peer_port), after, after)
+        self._told[told.node] = _ReportedAddress((registered.host, registered.peer_port), after, after)
         return after != before
 
     def address_of(self, registered: RegisteredNode) -> PeerAddress:

@@ -62,7 +62,7 @@ from cluster.node.membership.data_directory import (
 from cluster.node.membership.hosts import hosts_to_separate, with_host_label
 from cluster.node.membership.join_server import STARTING_PROTOCOL_VERSION, wall_ms
 from cluster.node.transport.gossip import bind_udp
-from cluster.node.transport.introduction import Introduced, IsNode, introduce, is_any_node
+from cluster.node.transport.introduction import IntroductionResponse, IsNode, introduce, is_any_node
 from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Introduction
 from cluster.node.watchdogs.disk_space import engine_settings
 from cluster.node.watchdogs.open_files import open_files
@@ -91,7 +91,7 @@ PeerAddresses = list[tuple[str, int]]
 
 
 @dataclass(frozen=True, slots=True)
-class Shown:
+class JoinCredentials:
     """The credentials that a node of a secure cluster presents to a peer when it asks to join or to update its address.
 
     key: the fingerprint of the node's key, in hexadecimal.
@@ -393,7 +393,7 @@ async def _with_metadata(config: NodeConfig, path: Path, opened: Bootstrap) -> B
 
 
 @dataclass(frozen=True, slots=True)
-class JoinAnswer:
+class JoinResponse:
     """A cluster member's response to a node's request to join or to update its address.
 
     encoded: the cluster metadata as received.
@@ -406,7 +406,7 @@ class JoinAnswer:
     secrets: str = field(default="", repr=False)
 
 
-Introduce = Callable[[str, int], Awaitable[JoinAnswer]]
+Introduce = Callable[[str, int], Awaitable[JoinResponse]]
 """Introduces this node to the node at (host, peer port). Raises like `introduce_to`."""
 
 
@@ -463,16 +463,16 @@ async def _ask(
     cluster_id: bytes,
     identity: DirectoryIdentity,
     credentials: Credentials | None,
-) -> JoinAnswer:
+) -> JoinResponse:
     shown = credentials.shown(cluster_id, config.node_id) if credentials is not None else None
 
-    async def introduce_at(host: str, port: int) -> JoinAnswer:
+    async def introduce_at(host: str, port: int) -> JoinResponse:
         return await introduce_to(host, port, config, cluster_id, identity.store, shown=shown)
 
     return await ask_until_answered(addresses, introduce_at, random.Random())
 
 
-async def ask_until_answered(addresses: PeerAddresses, introduce_at: Introduce, source: random.Random) -> JoinAnswer:
+async def ask_until_answered(addresses: PeerAddresses, introduce_at: Introduce, source: random.Random) -> JoinResponse:
     """Try each address in turn, with exponential backoff, until a node responds. A rejection is raised."""
     wait_s = ASK_AGAIN_S_MIN
     rounds, last = 0, "no address is known"
@@ -496,10 +496,10 @@ async def introduce_to(
     cluster_id: bytes,
     store: bytes,
     *,
-    shown: Shown | None = None,
+    shown: JoinCredentials | None = None,
     starting: bool = False,
     version_min: int = PROTOCOL_VERSION_MIN,
-) -> JoinAnswer:
+) -> JoinResponse:
     """Introduce this node to another one. Raises Unavailable if that node cannot respond now, or its error if it rejects.
 
     shown: the credentials to present, or None in a plain cluster.
@@ -534,7 +534,7 @@ def introduction_of(config: NodeConfig, cluster_id: bytes, store: bytes, now_ms:
     )
 
 
-def check_accepted(answer: Introduced, took_ms: float, address: str) -> None:
+def check_accepted(answer: IntroductionResponse, took_ms: float, address: str) -> None:
     """Raise the error in a response, or Unavailable if a retry may succeed."""
     if answer.failure is not None:
         error = error_of(answer.failure)
@@ -543,7 +543,7 @@ def check_accepted(answer: Introduced, took_ms: float, address: str) -> None:
         raise error
 
 
-def check_answer(answer: Introduced, took_ms: float, address: str, cluster_id: bytes) -> JoinAnswer:
+def check_answer(answer: IntroductionResponse, took_ms: float, address: str, cluster_id: bytes) -> JoinResponse:
     """Validate and decode the response from the node at `address`. Raises like `introduce_to`."""
     check_accepted(answer, took_ms, address)
     try:
@@ -552,7 +552,7 @@ def check_answer(answer: Introduced, took_ms: float, address: str, cluster_id: b
         raise Unavailable(f"{address} sent a response that this release cannot decode") from None
     if cluster_id and found != cluster_id:
         raise WrongCluster(f"{address} belongs to cluster {found.hex()}", found=found.hex())
-    return JoinAnswer(found, read_metadata(answer.metadata), answer.metadata, answer.secrets)
+    return JoinResponse(found, read_metadata(answer.metadata), answer.metadata, answer.secrets)
 
 
 async def _ask_to_start(
@@ -580,7 +580,7 @@ async def _ask_to_start(
     own = config.advertised_host, config.advertised_peer_port  # a copy of this node may respond at its old registered address
     peers = [(each.host, each.peer_port) for each in cluster_file.peers if (each.host, each.peer_port) != own]
 
-    async def accepts(host: str, port: int) -> JoinAnswer | None:
+    async def accepts(host: str, port: int) -> JoinResponse | None:
         try:
             return await introduce_to(
                 host, port, config, cluster_id, store, shown=shown, starting=True, version_min=version_min
@@ -606,7 +606,7 @@ async def _ask_to_start(
 
     places = {*named, *random.Random().sample(peers, min(len(peers), ASKED_MAX))}
     asked = [asyncio.ensure_future(accepts(*place)) for place in places]
-    answers: list[JoinAnswer] = []
+    answers: list[JoinResponse] = []
     try:
         async with asyncio.timeout(CHECK_S):
             for each in asyncio.as_completed(asked):
@@ -627,7 +627,7 @@ async def _ask_to_start(
     return credentials.renewed(path, most_agreed(answers)[0]) if credentials is not None and answers else credentials
 
 
-def most_agreed(answers: Sequence[JoinAnswer]) -> tuple[JoinAnswer, int]:
+def most_agreed(answers: Sequence[JoinResponse]) -> tuple[JoinResponse, int]:
     """Return a response that names the most commonly reported secrets, and its count. Ties favour one that carries secrets."""
     counts = Counter(each.metadata.access.secrets for each in answers)
     found = max(answers, key=lambda each: (counts[each.metadata.access.secrets], bool(each.secrets)))

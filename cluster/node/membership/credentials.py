@@ -20,15 +20,15 @@ from pathlib import Path
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from cluster.errors import ConfigurationInvalid, InvitationInvalid
-from cluster.foundation.access import SecretsInForce
+from cluster.foundation.access import CurrentSecrets
 from cluster.foundation.config import NodeConfig
 from cluster.foundation.logs import log_event
 from cluster.foundation.security.certificates import certificate_fingerprint, key_fingerprint
 from cluster.foundation.security.invitation import Invitation
-from cluster.foundation.security.secrets import Secrets, SecretsFolder
+from cluster.foundation.security.secrets import Secrets, SecretsDirectory
 from cluster.foundation.security.tls import PeerContexts, newcomer_context, peer_contexts
 from cluster.foundation.text_files import text_of
-from cluster.node.membership.bootstrap import Introduce, JoinAnswer, Shown, introduce_to
+from cluster.node.membership.bootstrap import Introduce, JoinCredentials, JoinResponse, introduce_to
 from cluster.node.transport.introduction import fetch_authority
 
 _log = logging.getLogger(__name__)
@@ -51,12 +51,12 @@ class Credentials:
         older = b"".join(each.authority for each in self.secrets.former) if former else b""
         return peer_contexts(own, self.secrets.authority.certificate_pem, older)
 
-    def shown(self, cluster_id: bytes, node: str) -> Shown:
+    def shown(self, cluster_id: bytes, node: str) -> JoinCredentials:
         """Return the credentials for an introduction, for use before the node knows its peers' keys."""
         tls = self.contexts(cluster_id, node, former=False).dialling
-        return Shown(tls, key_fingerprint(self.key).hex(), secrets=self.secrets.number)
+        return JoinCredentials(tls, key_fingerprint(self.key).hex(), secrets=self.secrets.number)
 
-    def renewed(self, path: Path, answer: JoinAnswer) -> Credentials:
+    def renewed(self, path: Path, answer: JoinResponse) -> Credentials:
         """Return these credentials updated with the secrets in a peer's response, if any; see `with_newer`."""
         secrets = read_newer(answer.secrets, answer.metadata.access.secrets) if answer.secrets else None
         return self if secrets is None else self.with_newer(path, secrets)
@@ -68,7 +68,7 @@ class Credentials:
         stolen, this raises OSError instead.
         """
         try:
-            SecretsFolder(path).store(secrets)
+            SecretsDirectory(path).store(secrets)
         except OSError as error:
             own = self.secrets.authority.certificate_pem
             if not any(each.authority == own and each.clients_until_s for each in secrets.former):
@@ -81,7 +81,7 @@ class Credentials:
         return replace(self, secrets=secrets)
 
 
-def read_newer(text: str, wanted: SecretsInForce) -> Secrets | None:
+def read_newer(text: str, wanted: CurrentSecrets) -> Secrets | None:
     """Decode secrets from a peer, or return None if they are not the wanted ones, as happens when the peer is also behind."""
     try:
         secrets = Secrets.decode(text, "the response of another node")
@@ -93,7 +93,7 @@ def read_newer(text: str, wanted: SecretsInForce) -> Secrets | None:
 
 def load_credentials(path: Path) -> Credentials | None:
     """Load the credentials in the data directory `path`, or return None in a plain cluster. Raises StorageDamaged."""
-    folder = SecretsFolder(path)
+    folder = SecretsDirectory(path)
     secrets = folder.load()
     return Credentials(secrets, folder.node_key()) if secrets is not None else None
 
@@ -153,8 +153,8 @@ def first_credentials(config: NodeConfig, path: Path) -> Credentials:
         )
     else:
         return found
-    SecretsFolder(path).store(secrets)
-    return Credentials(secrets, SecretsFolder(path).node_key())
+    SecretsDirectory(path).store(secrets)
+    return Credentials(secrets, SecretsDirectory(path).node_key())
 
 
 def _read_secrets(file: str) -> Secrets:
@@ -186,13 +186,13 @@ def introduce_with_invitation(config: NodeConfig, path: Path, store: bytes) -> I
     It first fetches the cluster's CA certificate, and presents the invitation only to a node that this CA authenticates, so an
     impostor learns nothing. Raises ConfigurationInvalid.
     """
-    invitation, folder = read_invitation(config.invitation), SecretsFolder(path)
+    invitation, folder = read_invitation(config.invitation), SecretsDirectory(path)
     key = key_fingerprint(folder.node_key()).hex()
 
-    async def introduce_at(host: str, port: int) -> JoinAnswer:
+    async def introduce_at(host: str, port: int) -> JoinResponse:
         authority = await fetch_authority(host, port)
         _check_authority(authority, invitation, f"{host}:{port}")
-        shown = Shown(newcomer_context(authority), key, invitation.secret.hex())
+        shown = JoinCredentials(newcomer_context(authority), key, invitation.secret.hex())
         answer = await introduce_to(host, port, config, b"", store, shown=shown)
         secrets = Secrets.decode(answer.secrets, f"the response of {host}:{port}")
         _check_authority(secrets.authority.certificate_pem, invitation, f"{host}:{port}")

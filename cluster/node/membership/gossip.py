@@ -29,7 +29,7 @@ from cluster.node.transport.gossip import GossipTransport, clock_ms
 from cluster.shard.placement.view import Liveness
 
 if TYPE_CHECKING:
-    from cluster.foundation.security.gossip_encryption import Seal
+    from cluster.foundation.security.gossip_encryption import GossipCipher
 
 LOAD_EVERY_MS: Final = 5_000
 """How often changes in load are gossiped. In a small cluster, a new shard map version is gossiped immediately."""
@@ -105,7 +105,7 @@ class NodeGossip:
         map_version: Callable[[], int],
         heard_ago_ms: Callable[[NodeId], float],
         probe: Callable[[NodeId], None],
-        seal: Seal | None = None,
+        seal: GossipCipher | None = None,
     ) -> None:
         self.node = NodeId(config.node_id)
         self.generation = generation

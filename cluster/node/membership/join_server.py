@@ -45,16 +45,16 @@ from cluster.node.membership.clone_detection import check_not_running
 from cluster.node.membership.router_server import RouterServer
 from cluster.node.membership.shared_secrets import SharedSecrets, may_give
 from cluster.node.system_document import SystemDocumentClient, refusal_of
-from cluster.node.transport.introduction import Introduced
+from cluster.node.transport.introduction import IntroductionResponse
 from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Introduction
 from cluster.router.auth import audit
 from cluster.shard.map import nodes as registry
-from cluster.shard.map.nodes import RegisteredNode, Standing
+from cluster.shard.map.nodes import MembershipState, RegisteredNode
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.system import nodes as requests
 
 if TYPE_CHECKING:
-    from cluster.foundation.security.certificates import Proof
+    from cluster.foundation.security.certificates import CertificateIdentity
 
 ACCESS_PROTOCOL_VERSION = 2
 """The first protocol version that supports the system document's channels `join` and `access`."""
@@ -79,7 +79,7 @@ def wall_ms() -> int:
 def initial_registration(listed: InitialNode) -> RegisteredNode:
     """Return the registry entry for one of the cluster's initial nodes."""
     return RegisteredNode(
-        listed.node_id, Standing.ACTIVE, b"", listed.host, listed.peer_port, listed.gossip_port, listed.client_port
+        listed.node_id, MembershipState.ACTIVE, b"", listed.host, listed.peer_port, listed.gossip_port, listed.client_port
     )
 
 
@@ -141,7 +141,7 @@ class JoinServer:
         self._has_address = has_address
         self._routers = routers
 
-    async def answer(self, introduction: Introduction, proof: Proof | None = None) -> Introduced:
+    async def answer(self, introduction: Introduction, proof: CertificateIdentity | None = None) -> IntroductionResponse:
         """Respond to an introduction with the cluster metadata or a rejection.
 
         proof: the identity from the node's certificate, if it presented one.
@@ -156,7 +156,7 @@ class JoinServer:
                 _audit(introduction, "ok")
             metadata = self._core.metadata.encode()
             given = self._given(introduction, secrets, invited=registered and bool(invitation)) if secrets is not None else ""
-            return Introduced(self._cluster_id.hex(), metadata, self._clock_ms(), cluster.__version__, secrets=given)
+            return IntroductionResponse(self._cluster_id.hex(), metadata, self._clock_ms(), cluster.__version__, secrets=given)
         except ClusterError as error:
             level = logging.DEBUG if error.retryable else logging.WARNING
             node, host = _printable(introduction.node), _printable(introduction.host)
@@ -174,15 +174,17 @@ class JoinServer:
             )
             if self._secrets is not None and not error.retryable:
                 _audit(introduction, error.reason)
-            return Introduced("", b"", self._clock_ms(), cluster.__version__, failure_of(error))
+            return IntroductionResponse("", b"", self._clock_ms(), cluster.__version__, failure_of(error))
         except Exception as error:  # a node of another release may send a request that this one cannot handle
             _log.exception(
                 "the introduction of %(peer)s failed", log_event("introduction_failed", peer=_printable(introduction.node))
             )
             failed = InvalidRequest(f"the introduction failed: {type(error).__name__}")
-            return Introduced("", b"", self._clock_ms(), cluster.__version__, failure_of(failed))
+            return IntroductionResponse("", b"", self._clock_ms(), cluster.__version__, failure_of(failed))
 
-    def _answer_router(self, routers: RouterServer, introduction: Introduction, proof: Proof | None) -> Introduced:
+    def _answer_router(
+        self, routers: RouterServer, introduction: Introduction, proof: CertificateIdentity | None
+    ) -> IntroductionResponse:
         """Attach a router unless it is only looking for the cluster, and send it any metadata that it lacks."""
         token_keys, metadata = routers.authenticate(proof, self._clock_ms()), b""
         self._check_release_and_cluster(introduction)
@@ -194,7 +196,7 @@ class JoinServer:
             routers.attach(introduction, proof)
         if introduction.metadata_version < self._core.metadata.current.version:
             metadata = self._core.metadata.encode()
-        return Introduced(self._cluster_id.hex(), metadata, self._clock_ms(), cluster.__version__, secrets=token_keys)
+        return IntroductionResponse(self._cluster_id.hex(), metadata, self._clock_ms(), cluster.__version__, secrets=token_keys)
 
     async def register(self, node: dict[str, object], access: NodeAccess, invitation: str = "") -> dict[str, Any]:
         """Send a registration to the system document, and return its response. Raises ClusterError.
@@ -224,7 +226,7 @@ class JoinServer:
         lacks = invited or introduction.secrets < secrets.number
         return secrets.text if lacks and may_give(secrets, self._core.metadata.current.access) else ""
 
-    async def _check_proof(self, introduction: Introduction, proof: Proof | None, secrets: SharedSecrets) -> str:
+    async def _check_proof(self, introduction: Introduction, proof: CertificateIdentity | None, secrets: SharedSecrets) -> str:
         """Authenticate a node by its certificate and key, or by an invitation, in which case return the invitation's digest.
 
         Raises InvitationInvalid, IdentityFenced or NodeRemoved, or Unavailable if this node's own secrets are too old to
@@ -375,7 +377,7 @@ def _node_of(introduction: Introduction, now_ms: int) -> RegisteredNode:
     fields = register_message(
         RegisteredNode(
             NodeId(introduction.node),
-            Standing.ACTIVE,
+            MembershipState.ACTIVE,
             _directory(introduction.directory),
             introduction.host,
             introduction.peer_port,

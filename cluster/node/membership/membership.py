@@ -19,19 +19,19 @@ from typing import Protocol
 import msgspec
 
 from cluster.errors import ClusterError, IdentityFenced, NodeRemoved, Unavailable
-from cluster.foundation.access import NodeAccess, SecretsInForce
+from cluster.foundation.access import CurrentSecrets, NodeAccess
 from cluster.foundation.config import InitialNode, NodeConfig, address_text
 from cluster.foundation.logs import log_event
 from cluster.gossip.core import Gossip
 from cluster.gossip.messages import Address, Load, State, Tags
 from cluster.ids import SYSTEM_SHARD, NodeId
 from cluster.node.core.node_core import NodeCore
-from cluster.node.membership.address_overrides import Relocated
+from cluster.node.membership.address_overrides import AddressOverrides
 from cluster.node.membership.bootstrap import Introduce, configured_node, named_addresses
 from cluster.node.membership.join_server import initial_registration, register_message, wall_ms
 from cluster.node.membership.shared_secrets import SharedSecrets, lacks_secrets
 from cluster.shard.map import nodes as registry
-from cluster.shard.map.nodes import Nodes, RegisteredNode, Standing
+from cluster.shard.map.nodes import MembershipState, Nodes, RegisteredNode
 
 INTRODUCE_RETRY_S = 0.5
 RECHECK_S = 5.0
@@ -133,7 +133,7 @@ class Membership:
         self._secrets = secrets
         self._warned = False
         self._introduced = False
-        self._relocated = Relocated()
+        self._relocated = AddressOverrides()
         self._configured = named_addresses(config)
         self._barred_by: set[NodeId] = set()
         self._barred = asyncio.Event()
@@ -181,7 +181,7 @@ class Membership:
     def drained(self) -> bool:
         """Whether this node should lead no shards."""
         own = registry.find(self.nodes, self._core.node)
-        leaves = own is not None and own.standing in (Standing.DRAINING, Standing.DECOMMISSIONING)
+        leaves = own is not None and own.standing in (MembershipState.DRAINING, MembershipState.DECOMMISSIONING)
         return leaves or (own is not None and registry.covers(self._maintained, own.node, own.host_label))
 
     @property
@@ -251,7 +251,7 @@ class Membership:
         return bool(self.nodes) and system is not None and system.leads and registry.find(self.nodes, self._core.node) is None
 
     @property
-    def _wanted(self) -> SecretsInForce:
+    def _wanted(self) -> CurrentSecrets:
         return self._core.metadata.current.access.secrets
 
     @property

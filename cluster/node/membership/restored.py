@@ -21,7 +21,7 @@ from cluster.node.membership.cluster_file import ClusterFile, store_cluster_file
 from cluster.node.membership.data_directory import RESTORING_FILE, open_directory
 from cluster.node.restore.catalog.catalog import Archive
 from cluster.node.restore.restore import Plan, Restore
-from cluster.shard.map.nodes import RegisteredNode, Standing
+from cluster.shard.map.nodes import MembershipState, RegisteredNode
 from cluster.shard.storage.rocks import RocksSettings
 
 CLUSTER_ID_BYTES = 16
@@ -41,16 +41,16 @@ def write_directory(path: Path, node: NodeId, archive: Archive, plan: Plan, numb
     engine, _ = open_directory(path, RocksSettings(), cluster_id, node, replaceable=False)
     try:
         store = node_metadata.own_store(engine, os.urandom)
-        owner = RegisteredNode(node, Standing.ACTIVE, store, *UNKNOWN_PLACE)
+        owner = RegisteredNode(node, MembershipState.ACTIVE, store, *UNKNOWN_PLACE)
         restore = Restore(archive, plan, number, engine, owner, lambda pause_ms: time.sleep(pause_ms / 1000))
         yield from restore.run(int(time.time() * 1000))
         engine.flush()
     finally:
         engine.close()
     if plan.metadata.access.secure:
-        from cluster.foundation.security.secrets import Secrets, SecretsFolder
+        from cluster.foundation.security.secrets import Secrets, SecretsDirectory
 
-        SecretsFolder(path).store(Secrets.create())
+        SecretsDirectory(path).store(Secrets.create())
     shards, factor = len(plan.shard_map.shards) - 1, plan.metadata.placement.replication_factor
     store_cluster_file(path, ClusterFile(cluster_id, (), shards, factor, ()))
     (path / RESTORING_FILE).unlink()

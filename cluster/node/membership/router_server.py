@@ -19,7 +19,7 @@ from cluster.node.core.routers import AttachedRouter
 from cluster.node.transport.peer_wire import Introduction
 
 if TYPE_CHECKING:
-    from cluster.foundation.security.certificates import Proof
+    from cluster.foundation.security.certificates import CertificateIdentity
     from cluster.node.security import NodeSecurity
 
 ROUTERS_PROTOCOL_VERSION: Final = 4
@@ -58,7 +58,7 @@ class RouterServer:
         self._credentials: dict[NodeId, tuple[int, float]] = {}
         """For each router of a secure cluster: the number of the secrets that admitted it, and when its credential ends."""
 
-    def authenticate(self, proof: Proof | None, wall_ms: int) -> str:
+    def authenticate(self, proof: CertificateIdentity | None, wall_ms: int) -> str:
         """Check a router's credential, and return the public token keys. Raises ConfigurationInvalid or Unavailable."""
         security = self._security
         if security is None:
@@ -85,7 +85,7 @@ class RouterServer:
         if not self._core.metadata.current.version:
             raise Unavailable("this cluster is still bootstrapping", retry_after_ms=500)
 
-    def attach(self, introduction: Introduction, proof: Proof | None = None) -> None:
+    def attach(self, introduction: Introduction, proof: CertificateIdentity | None = None) -> None:
         """Dial back to an authenticated router, unless it is attached already. Raises ClusterError."""
         core, router = self._core, NodeId(introduction.node)
         if router in core.routers.attached:

@@ -1,6 +1,6 @@
 """The rules for distributing rotated secrets to running and returning nodes.
 
-The system document records only which secrets are in force (`SecretsInForce`). The node that generated them sends them to nodes
+The system document records only which secrets are in force (`CurrentSecrets`). The node that generated them sends them to nodes
 that introduce themselves, and those nodes pass them on.
 
 Invariant: a node shares secrets only once its own metadata includes their rotation. A distrusted node is fenced by that same
@@ -11,13 +11,13 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from cluster.foundation.access import Access, SecretsInForce
+from cluster.foundation.access import Access, CurrentSecrets
 
 
 class SharedSecrets(Protocol):
     """One node's copy of the shared secrets of a secure cluster.
 
-    number: their sequence number; see `SecretsInForce`.
+    number: their sequence number; see `CurrentSecrets`.
     text: their encoded form, which is sent to other nodes.
     authority: the fingerprint of the certificate authority.
     """
@@ -31,10 +31,10 @@ class SharedSecrets(Protocol):
     @property
     def authority(self) -> bytes: ...
 
-    def take(self, text: str, wanted: SecretsInForce) -> None:
+    def take(self, text: str, wanted: CurrentSecrets) -> None:
         """Store and use these secrets, if they match `wanted`."""
 
-    def take_own(self, wanted: SecretsInForce) -> None:
+    def take_own(self, wanted: CurrentSecrets) -> None:
         """Store and use the secrets that this node generated itself, if they match `wanted`."""
 
 

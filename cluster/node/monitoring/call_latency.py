@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from cluster.foundation.session.operations import Delta, Operation, Reply
-from cluster.shard.accounting.recent_work import Slices
+from cluster.shard.accounting.recent_work import SlidingWindow
 
 RANGES_PER_OCTAVE: Final = 4
 OCTAVES: Final = 22
@@ -21,7 +21,7 @@ BOUNDS_MS: Final = [FIRST_MS * 2 ** (place / RANGES_PER_OCTAVE) for place in ran
 """The upper bound of each bucket, from 31 µs to two minutes. One more bucket holds all longer durations."""
 
 
-class CallTimes:
+class LatencyHistogram:
     """A latency histogram, such as the one for all client calls of a node.
 
     total_ms: the sum of all recorded latencies.
@@ -31,7 +31,7 @@ class CallTimes:
 
     def __init__(self) -> None:
         self._counts = [0] * (len(BOUNDS_MS) + 1)
-        self._recent: Slices[dict[int, int]] = Slices(dict)
+        self._recent: SlidingWindow[dict[int, int]] = SlidingWindow(dict)
         self.total_ms = 0.0
         self.refused = 0
 
@@ -71,10 +71,10 @@ class CallTimes:
                 yield BOUNDS_MS[place] / 1000, total
 
 
-class OpenCalls:
+class InFlightCalls:
     """A tracker of the in-flight calls of one stream, which records their latency when they complete."""
 
-    def __init__(self, times: CallTimes) -> None:
+    def __init__(self, times: LatencyHistogram) -> None:
         self._times = times
         self._since_ms: dict[int, float] = {}
 

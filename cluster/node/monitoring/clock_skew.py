@@ -18,7 +18,7 @@ RIGHT_MS: Final = RESIGN_OFF_MS / 2
 _log = logging.getLogger(__name__)
 
 
-class OwnClock:
+class ClockSkewMonitor:
     """A monitor that logs the skew of this machine's clock relative to the other nodes.
 
     clocks: this node's estimates of the clock offsets.

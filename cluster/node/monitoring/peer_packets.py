@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 
 from cluster.ids import NodeId
 from cluster.node.transport.tcp_packets import Packets
-from cluster.shard.accounting.recent_work import SLICE_S, Slices
+from cluster.shard.accounting.recent_work import SLICE_S, SlidingWindow
 
 ByPeer = dict[NodeId, Packets]
 
@@ -20,7 +20,7 @@ class PeerPackets:
 
     def __init__(self, take: Callable[[], Mapping[NodeId, Packets]]) -> None:
         self._take = take
-        self._slices: Slices[ByPeer] = Slices(dict)
+        self._slices: SlidingWindow[ByPeer] = SlidingWindow(dict)
         self._due_s = 0.0
         self.totals: ByPeer = {}
 

@@ -32,7 +32,7 @@ _GUARD = f"{PACKAGE}.node.watchdogs.runaway_guard"
 _log = logging.getLogger(__name__)
 
 
-class LongTurns:
+class SlowTurnProfiler:
     """A sampling profiler that logs slow turns. It must be created in the event loop's thread."""
 
     def __init__(self) -> None:

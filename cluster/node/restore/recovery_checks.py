@@ -13,10 +13,10 @@ from itertools import islice
 
 from cluster.errors import ArchiveDamaged
 from cluster.ids import DocumentId
-from cluster.node.restore.catalog.dependencies import Lacks, Load, documents_of
+from cluster.node.restore.catalog.dependencies import Load, MissingObjects, documents_of
 from cluster.node.restore.catalog.source import RestoreSource
 from cluster.node.restore.catalog.stubs import Stub
-from cluster.node.restore.catalog.unreadable import Unreadable
+from cluster.node.restore.catalog.unreadable import UnreadableObject
 from cluster.node.restore.survivors import ArchiveSource
 from cluster.shard.archive.names import code_name
 from cluster.shard.map.hashing import key_hash
@@ -38,7 +38,7 @@ def loads_of(source: ArchiveSource, plan: RecoveryPlan) -> list[Load]:
     return loads
 
 
-def check_code(lacks: Lacks, held: Container[bytes]) -> None:
+def check_code(lacks: MissingObjects, held: Container[bytes]) -> None:
     """Raise ArchiveDamaged if the plan needs a bundle that is neither in the archive nor `held` by a survivor."""
     for code_hash, lacking in sorted(lacks.code.items()):
         if code_hash not in held:
@@ -49,19 +49,19 @@ def check_code(lacks: Lacks, held: Container[bytes]) -> None:
             )
 
 
-def endangered_documents(plan: RecoveryPlan, lacks: Lacks) -> Iterator[Unreadable]:
+def endangered_documents(plan: RecoveryPlan, lacks: MissingObjects) -> Iterator[UnreadableObject]:
     """Yield, for each shard, an unreadable pack whose stubs would replace documents that a survivor may still have."""
     for order in plan.shards:
         stubs = _stubs_of(order, lacks)
         if stubs and order.has_replica:
-            yield Unreadable(
+            yield UnreadableObject(
                 stubs[0].pack,
                 f"the archive would replace {documents_of(stubs)} in shard {order.shard} with stubs, but a survivor may have "
                 f"the last copy: {lacks.problems[stubs[0].pack]}",
             )
 
 
-def refuse_unreadable(kinds: Iterable[Iterator[Unreadable]], objects: int) -> None:
+def refuse_unreadable(kinds: Iterable[Iterator[UnreadableObject]], objects: int) -> None:
     """Raise ArchiveDamaged if there are losses. The message names the first of each kind, because one flag accepts them all.
 
     objects: the number of unusable objects.
@@ -75,7 +75,7 @@ def refuse_unreadable(kinds: Iterable[Iterator[Unreadable]], objects: int) -> No
         )
 
 
-def cautioned(plan: RecoveryPlan, loads: Iterable[Load], lacks: Lacks) -> RecoveryPlan:
+def cautioned(plan: RecoveryPlan, loads: Iterable[Load], lacks: MissingObjects) -> RecoveryPlan:
     """Return the plan with a warning for each shard whose base is torn, or that loses documents to unreadable packs."""
     torn = {each.shard for each in loads if isinstance(each.source, RestoreSource) and each.source.is_torn}
     shards = []
@@ -96,5 +96,5 @@ def _owns(order: ShardRecovery, document: DocumentId) -> bool:
     return not order.end or order.start <= key_hash(*document) < order.end
 
 
-def _stubs_of(order: ShardRecovery, lacks: Lacks) -> list[Stub]:
+def _stubs_of(order: ShardRecovery, lacks: MissingObjects) -> list[Stub]:
     return [stub for stub in lacks.stubs if stub.shard == order.shard]

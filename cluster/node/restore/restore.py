@@ -28,21 +28,21 @@ from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, NodeId, ShardId, Ter
 from cluster.node.core import node_metadata
 from cluster.node.restore.catalog.abandoned import carrying
 from cluster.node.restore.catalog.catalog import Archive, Catalog, read_catalog, reset_cuts, sound
-from cluster.node.restore.catalog.dependencies import Lacks, Load, documents_of, find_lacks, listed_files
+from cluster.node.restore.catalog.dependencies import Load, MissingObjects, documents_of, find_lacks, listed_files
 from cluster.node.restore.catalog.fallback import exclude_damaged, fall_back
 from cluster.node.restore.catalog.source import LogSegment, RestoreSource, SourceMissing, entries_after, older_pasts, past_of
 from cluster.node.restore.catalog.stubs import Stub
-from cluster.node.restore.catalog.unreadable import Unreadable, hidden_from_restore
+from cluster.node.restore.catalog.unreadable import UnreadableObject, hidden_from_restore
 from cluster.node.restore.planning.consistency import (
-    Ending,
-    LeftOut,
+    OmittedEntries,
+    RestorePoint,
     commands_of,
     end_at_cut,
     end_at_latest,
     end_salvaged,
     newest_restored_ms,
 )
-from cluster.node.restore.planning.erased import Erased, erased_later, without
+from cluster.node.restore.planning.erased import ErasedDocuments, erased_later, without
 from cluster.node.restore.planning.gaps import end_before_lone_bases, end_ranges_before_gaps, end_system_before_gap, refuse_gaps
 from cluster.node.restore.planning.latest_sources import newest_sources, update_gaps, with_newest
 from cluster.node.restore.planning.layout import Layout, arrange, superseded_shards
@@ -65,7 +65,7 @@ from cluster.raft.messages import Configuration, HardState, Run, SnapshotMeta
 from cluster.shard.apply.cold_storage import whole_record
 from cluster.shard.archive.bases import LastRow
 from cluster.shard.archive.names import FILES, code_name, parse_base_name
-from cluster.shard.faults.isolations import IsolationNote, LoggedIsolation, logged_in, store_note
+from cluster.shard.faults.isolations import IsolationRecord, LoggedIsolation, logged_in, store_note
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.map.map import MapState, Shard
 from cluster.shard.map.nodes import RegisteredNode
@@ -75,7 +75,7 @@ from cluster.shard.model.entries import FirstRow, decode_row, encode_row, entry_
 from cluster.shard.persistence.snapshot import ShardMetadata
 from cluster.shard.storage import keys
 from cluster.shard.storage.bundles import BundleStore, bundle_hash
-from cluster.shard.storage.checkpoints import NOT_WAITING, RecordStore
+from cluster.shard.storage.checkpoints import NOT_WAITING, CheckpointStore
 from cluster.shard.storage.engine import Batch, Engine
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.storage.log import NO_HARD_STATE, NO_SNAPSHOT, found_log, put_entries
@@ -112,10 +112,10 @@ class Plan:
     metadata: ClusterMetadata
     shard_map: MapState
     pasts: dict[ShardId, RestoreSource]
-    erased: Erased
+    erased: ErasedDocuments
     files: bool
     newest_ms: int
-    left_out: list[LeftOut]
+    left_out: list[OmittedEntries]
     unverified: list[str]
     hidden: dict[ShardId, str]
     earlier_clusters: list[str]
@@ -270,7 +270,7 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
 
 def _regular_ending(
     archive: Archive, catalog: Catalog, system: SystemDocument, *, latest: bool, before_gaps: bool
-) -> tuple[Ending, Layout]:
+) -> tuple[RestorePoint, Layout]:
     """Return where the shards that are believed to exist end, and their layout with `latest`. Raises ArchiveDamaged."""
     sources = newest_sources(catalog, system, before_gaps=before_gaps)
     stale = StaleCopies(archive, catalog, ArchivedRanges(catalog, system.ranges))
@@ -351,9 +351,9 @@ def refuse_losses(plan: Plan, stubs: Sequence[Stub] = ()) -> None:
     found = []
     if plan.hidden:
         shard = min(plan.hidden)
-        found.append(Unreadable(plan.hidden[shard], f"it may have later entries of shard {shard}"))
+        found.append(UnreadableObject(plan.hidden[shard], f"it may have later entries of shard {shard}"))
     if stubs:
-        found.append(Unreadable(stubs[0].pack, f"{documents_of(stubs)} exist only in unreadable packs"))
+        found.append(UnreadableObject(stubs[0].pack, f"{documents_of(stubs)} exist only in unreadable packs"))
     if found:
         what = ". Also, ".join(f"{plan.catalog.problems[each.name]}, and {each.reason}" for each in found)
         raise ArchiveDamaged(
@@ -377,7 +377,7 @@ def _find_code(archive: Archive, catalog: Catalog, system: SystemDocument, past:
             }
 
 
-def _check_code(plan: Plan, lacks: Lacks) -> None:
+def _check_code(plan: Plan, lacks: MissingObjects) -> None:
     """Raise ArchiveDamaged if documents, spaces or commands need unreadable code that no replayed deployment carries."""
     lacking = {code_hash: each for code_hash, each in lacks.code.items() if code_hash not in plan.system.bundles}
     for code_hash, each in lacking.items():
@@ -483,7 +483,7 @@ class Restore:
     def _write_records(self, shard: Shard) -> Iterator[str]:
         """Write the checkpoints of a shard's base, which may be a base of one of its ancestors."""
         past = self._plan.pasts[shard.shard]
-        records = RecordStore(self._engine, shard.shard)
+        records = CheckpointStore(self._engine, shard.shard)
         if past.base is None:
             return
         for name, (pieces, rows) in sound(self._archive.with_rows(past.base)):
@@ -558,7 +558,7 @@ class Restore:
             now_ms,
             has_files=self._plan.files,
         )
-        RecordStore(self._engine, SYSTEM_SHARD).put(batch, 0, system.live.id, system.record(metadata, log.lineage))
+        CheckpointStore(self._engine, SYSTEM_SHARD).put(batch, 0, system.live.id, system.record(metadata, log.lineage))
         log.found(log.lineage.fork, Term(1), [], system.time_ms, batch)
         node_metadata.remember_directory(batch, metadata.encode())
 
@@ -601,7 +601,7 @@ class _Log:
             if index > past.point:
                 term = next(term for first, term in reversed(starts) if first <= index)
                 put_entries(self.shard, Run(index, term, [encode(self._configuration(index))]), batch)
-        store_note(RecordStore(self._engine, self.shard), IsolationNote(tuple(self._isolations)), batch)
+        store_note(CheckpointStore(self._engine, self.shard), IsolationRecord(tuple(self._isolations)), batch)
         self.found(past.point, begun[0], starts, begun[1], batch)
 
     def found(self, point: LogIndex, term: Term, starts: list[tuple[LogIndex, Term]], now_ms: int, batch: Batch) -> None:
@@ -618,7 +618,7 @@ class _Log:
             snapshot = SnapshotMeta(point, term, configuration, configuration.lineage.fork)
         newest = changes[-1][1] if changes else term
         found_log(self.shard, HardState(newest, NO_HARD_STATE.vote, configured), snapshot, batch, changes)
-        RecordStore(self._engine, self.shard).put_metadata(batch, msgspec.msgpack.encode(ShardMetadata(now_ms)))
+        CheckpointStore(self._engine, self.shard).put_metadata(batch, msgspec.msgpack.encode(ShardMetadata(now_ms)))
 
     def _configuration(self, index: LogIndex) -> Configuration:
         """Return the configuration at `index`: the new node as the only voter, and the lineage up to that index."""

@@ -12,20 +12,20 @@ from itertools import chain, pairwise
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId, Term
 from cluster.node.restore.catalog.catalog import Archive, Catalog, read_catalog, sound
-from cluster.node.restore.catalog.dependencies import Lacks, Load
+from cluster.node.restore.catalog.dependencies import Load, MissingObjects
 from cluster.node.restore.catalog.fallback import fall_back
 from cluster.node.restore.catalog.overlaps import Overlaps, has_taken_over, successors_of
 from cluster.node.restore.catalog.provenance import Provenance
 from cluster.node.restore.catalog.source import Base, LogSegment, RestoreSource
 from cluster.node.restore.catalog.timeline_order import abandoned_until_ms
-from cluster.node.restore.catalog.unreadable import Unreadable, hiding_objects, later_bases
+from cluster.node.restore.catalog.unreadable import UnreadableObject, hiding_objects, later_bases
 from cluster.node.restore.planning.consistency import restored_ms_at
 from cluster.node.restore.planning.erased import erased_key_hashes, lost_erasures
 from cluster.node.restore.planning.sources import NEVER, ArchivedRanges
 from cluster.node.restore.planning.stale import StaleCopies, last_owned
 from cluster.raft.messages import Run
 from cluster.shard.archive.bases import Records
-from cluster.shard.archive.erasure_markers import ErasedName, parse_erased_name
+from cluster.shard.archive.erasure_markers import ErasureMarkerName, parse_erased_name
 from cluster.shard.archive.names import ERASED
 from cluster.shard.map.hashing import HASH_SPACE, Interval, key_hash
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, Isolation, decode_entry
@@ -72,7 +72,7 @@ class ArchiveSource:
         self._ranges = ArchivedRanges(catalog, _widened(archive, catalog, known))
         self._find_histories()
 
-    def fall_back(self, loads: Sequence[Load], lacks: Lacks) -> bool:
+    def fall_back(self, loads: Sequence[Load], lacks: MissingObjects) -> bool:
         """Withdraw the histories whose bases these loads cannot use. Returns whether the recovery needs a new plan."""
         excluded = fall_back(self.archive, self._catalog, loads, lacks)
         if excluded:
@@ -116,7 +116,7 @@ class ArchiveSource:
             reached = max(reached, end) if start <= reached else reached
         return reached >= history.end
 
-    def hidden_entries(self, plan: RecoveryPlan) -> Iterator[Unreadable]:
+    def hidden_entries(self, plan: RecoveryPlan) -> Iterator[UnreadableObject]:
         """Yield, for each shard of a plan, an unreadable object that may prevent it from keeping later entries."""
         known = self._known.union(each.shard for each in self.histories)
         ends = {each.shard: (each.line, each.last_index) for each in sorted(self.histories, key=lambda each: each.recency)}
@@ -132,7 +132,7 @@ class ArchiveSource:
                 continue
             name = min(hiding or self.problems)
             last = order.extent.index if order.halted_at else order.kept[1]
-            yield Unreadable(name, f"the archive {later}, and only those up to {last} can be used: {self.problems[name]}")
+            yield UnreadableObject(name, f"the archive {later}, and only those up to {last} can be used: {self.problems[name]}")
 
     def _bases_of_ancestors(self, order: ShardRecovery) -> Iterator[str]:
         """Yield the unreadable bases that may have a newer copy of a range whose source ends before its split."""
@@ -245,14 +245,14 @@ class ArchiveSource:
         past = self._pasts[order.archived]
         return past.lineage.until(past.point).line
 
-    def lost_erasures(self, plan: RecoveryPlan) -> list[ErasedName]:
+    def lost_erasures(self, plan: RecoveryPlan) -> list[ErasureMarkerName]:
         """Return the archived erasures that a plan does not keep, whose data therefore reappears. Raises Unavailable."""
         orders = {each.shard: self._with_stale_end(each) for each in plan.shards if each.shard != SYSTEM_SHARD}
         oldest = min(map(self._proven_line, orders.values()), default=math.inf)
         hashes = erased_key_hashes(self._catalog.lines)
         from_ancestors = [each for each in orders.values() if each.origin is not Origin.NOTHING and each.log_start < each.start]
 
-        def is_kept(note: ErasedName) -> bool:
+        def is_kept(note: ErasureMarkerName) -> bool:
             at = hashes.get(note, HASH_SPACE)
             if any(each.start <= at < each.end and each.kept < (note.line, note.entry) for each in from_ancestors):
                 return False  # the shard that logged the erasure may keep it, but no longer has the document

@@ -14,7 +14,7 @@ from cluster.node.core import node_metadata
 from cluster.node.core.assembly import CoreDependencies, open_core
 from cluster.node.core.node_core import CoreConfig, NodeCore
 from cluster.node.loop import monotonic_ms
-from cluster.node.membership.bootstrap import JoinAnswer
+from cluster.node.membership.bootstrap import JoinResponse
 from cluster.node.watchdogs.stuck_reads import log_interrupted
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.failures import OnFailure
@@ -47,7 +47,7 @@ class NoCrashRecord:
 
 
 def build_core(
-    config: NodeConfig, node: NodeId, found: JoinAnswer, engine: Engine, loader: Loader, on_failure: OnFailure
+    config: NodeConfig, node: NodeId, found: JoinResponse, engine: Engine, loader: Loader, on_failure: OnFailure
 ) -> NodeCore:
     """Build the core on an empty engine, from the metadata that a member has sent."""
     node_metadata.begin_joined(engine, os.urandom(node_metadata.STORE_BYTES), found.encoded)

@@ -10,10 +10,10 @@ from msgspec.structs import replace
 from cluster.errors import ConfigurationInvalid, InvitationInvalid, ReleaseMismatch, Unavailable, WrongCluster
 from cluster.foundation.config import NodeConfig, address_text
 from cluster.ids import NodeId
-from cluster.node.membership.bootstrap import JoinAnswer, check_accepted, check_answer, introduction_of
+from cluster.node.membership.bootstrap import JoinResponse, check_accepted, check_answer, introduction_of
 from cluster.node.membership.join_server import wall_ms
 from cluster.node.membership.router_server import ROUTERS_PROTOCOL_VERSION
-from cluster.node.transport.introduction import NOT_INVITED, Introduced, introduce, is_any_node
+from cluster.node.transport.introduction import NOT_INVITED, IntroductionResponse, introduce, is_any_node
 
 if TYPE_CHECKING:
     from cluster.node.router.security import RouterSecurity
@@ -33,7 +33,7 @@ class Introductions:
         self._cluster_id = b""
         self.security: RouterSecurity | None = None
 
-    async def find(self, host: str, port: int) -> JoinAnswer:
+    async def find(self, host: str, port: int) -> JoinResponse:
         """Fetch the cluster metadata from a member. The first response determines the router's cluster."""
         found = check_answer(*await self._ask(host, port, starting=True), address_text(host, port), self._cluster_id)
         self._cluster_id = found.cluster_id
@@ -47,7 +47,9 @@ class Introductions:
             self.security.take_token_keys(answer.secrets)
         return answer.metadata
 
-    async def _ask(self, host: str, port: int, *, starting: bool, metadata_version: int = 0) -> tuple[Introduced, float]:
+    async def _ask(
+        self, host: str, port: int, *, starting: bool, metadata_version: int = 0
+    ) -> tuple[IntroductionResponse, float]:
         introduction = replace(
             introduction_of(self._config, self._cluster_id, b"", wall_ms()),
             node=self._node,

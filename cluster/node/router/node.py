@@ -34,8 +34,8 @@ from cluster.node.core.deploy.metadata import read_metadata
 from cluster.node.core.node_core import NodeCore
 from cluster.node.core.peers.lanes import Lane
 from cluster.node.loop import NodeLoop, monotonic_ms
-from cluster.node.membership.bootstrap import JoinAnswer, ask_until_answered, named_addresses
-from cluster.node.monitoring.call_latency import CallTimes
+from cluster.node.membership.bootstrap import JoinResponse, ask_until_answered, named_addresses
+from cluster.node.monitoring.call_latency import LatencyHistogram
 from cluster.node.monitoring.resource_usage import measure
 from cluster.node.native_code import NativeCode
 from cluster.node.node import log_fatal
@@ -45,12 +45,12 @@ from cluster.node.router.attachments import Attachments, members_of
 from cluster.node.router.core import NoCrashRecord, build_core
 from cluster.node.router.introductions import Introductions
 from cluster.node.router_failures import FailureRelay
-from cluster.node.telemetry.metrics import NodeMetrics, Sources
+from cluster.node.telemetry.metrics import MetricSources, NodeMetrics
 from cluster.node.transport.peer import PeerCounters
 from cluster.node.transport.tcp import TcpPeerTransport
 from cluster.node.watchdogs.disk_space import DiskSpace
 from cluster.node.watchdogs.open_files import open_files, raise_limit
-from cluster.node.watchdogs.runaway_guard import Guard
+from cluster.node.watchdogs.runaway_guard import RunawayGuard
 from cluster.node.watchdogs.stall_heartbeats import StallHeartbeater
 from cluster.shard.storage.engine import Engine
 from cluster.shard.storage.memory import MemoryEngine
@@ -133,7 +133,7 @@ class RouterNode:
 
         return RouterKeys(self.config)
 
-    def _build_security(self, keys: RouterKeys, found: JoinAnswer) -> RouterSecurity:
+    def _build_security(self, keys: RouterKeys, found: JoinResponse) -> RouterSecurity:
         from cluster.node.router.security import RouterSecurity
 
         security = RouterSecurity(
@@ -145,9 +145,9 @@ class RouterNode:
             self._spawn(keys.certificate.follow())
         return security
 
-    def _build_guard(self) -> Guard:
+    def _build_guard(self) -> RunawayGuard:
         """Limit the document code that runs on a router: the policies of listings and aggregates."""
-        guard = Guard(self.config.runaway_cpu_ms, self.config.runaway_memory_bytes, self.config.watchdog_ms)
+        guard = RunawayGuard(self.config.runaway_cpu_ms, self.config.runaway_memory_bytes, self.config.watchdog_ms)
         if self._owns_process:
             guard.install(queued_output.for_crashes(sys.stderr.fileno()))
             QUARANTINE.attach(NoCrashRecord())
@@ -196,11 +196,11 @@ class RouterNode:
         return transport
 
     def _build_gateways(self, counters: PeerCounters) -> Gateways:
-        config, times, tracing = self.config, CallTimes(), None
+        config, times, tracing = self.config, LatencyHistogram(), None
         if export := build_span_export(config):
             tracing = build_tracing(config, self.loop, export)
             self._shutdown.push_async_callback(tracing.stop)
-        sources = Sources(
+        sources = MetricSources(
             loop=self.loop,
             gossip=None,
             nodes=list,
@@ -220,7 +220,7 @@ class RouterNode:
 
     # -- tasks -------------------------------------------------------------------------------------------------------
 
-    async def _find(self, introductions: Introductions) -> JoinAnswer:
+    async def _find(self, introductions: Introductions) -> JoinResponse:
         return await ask_until_answered(named_addresses(self.config), introductions.find, random.Random())
 
     async def _attach(self, introductions: Introductions, host: str, port: int) -> None:

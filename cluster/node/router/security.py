@@ -12,7 +12,7 @@ from cluster.foundation.access import Access
 from cluster.foundation.config import NodeConfig
 from cluster.foundation.logs import log_event
 from cluster.foundation.security.certificates import hosts_of
-from cluster.foundation.security.issuers import IssuedTokens
+from cluster.foundation.security.issuers import IssuerTokenVerifier
 from cluster.foundation.security.router_credential import RouterCredential, decode_token_keys, invalid_credential
 from cluster.foundation.security.tls import gateway_context, peer_contexts
 from cluster.foundation.security.tokens import TokenSigner, TokenVerifier
@@ -66,7 +66,7 @@ class RouterSecurity:
         self._number = -1
         self.proof = PeerAuthenticator(keys.peers, cluster, key_of, lambda: access().distrusted, refused=refused_peer)
         self.issuer_keys = DelegatedKeys(core, ask)
-        self._verifier = TokenVerifier([], cluster, IssuedTokens(self.issuer_keys))
+        self._verifier = TokenVerifier([], cluster, IssuerTokenVerifier(self.issuer_keys))
         self.identity = TokenIdentity(
             self._verifier,
             access,
@@ -83,7 +83,7 @@ class RouterSecurity:
         if number > self._number:
             self._number = number
             self._verifier.replace_keys([*keys, (self._keys.credential.page_key.public_key(), math.inf)])
-            self.identity.judge_streams()
+            self.identity.revalidate_streams()
             if number > self._keys.credential.number:
                 _log.warning(
                     "the cluster's secrets were rotated; restart this router with a new credential: moot secrets router",

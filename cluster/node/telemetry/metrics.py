@@ -22,7 +22,7 @@ from cluster.node.admin.status import voters_by_shard
 from cluster.node.core.node_core import NodeCore
 from cluster.node.loop import NodeLoop, monotonic_ms
 from cluster.node.membership.membership import NodeStatus
-from cluster.node.monitoring.call_latency import CallTimes
+from cluster.node.monitoring.call_latency import LatencyHistogram
 from cluster.node.monitoring.resource_usage import MEBIBYTE, ResourceUsage
 from cluster.node.telemetry.labelled_metrics import LabelledMetrics
 from cluster.node.transport.peer import PeerCounters
@@ -98,7 +98,7 @@ COUNTERS: Final[Mapping[str, str]] = {
 
 
 @dataclass(frozen=True, slots=True)
-class Sources:
+class MetricSources:
     """The data sources of a node's metrics.
 
     gossip: None on a router, which does not report the cluster's health.
@@ -115,7 +115,7 @@ class Sources:
     resource_usage: Callable[[], ResourceUsage]
     storage_bytes: Callable[[], int]
     disk_free_bytes_min: int
-    times: CallTimes
+    times: LatencyHistogram
     failures: Mapping[str, int]
     flow_failures: Mapping[str, int]
     expiries: Callable[[], Mapping[str, float]]
@@ -127,7 +127,7 @@ class Sources:
 class NodeMetrics:
     """The metrics of one node, computed on demand in its event loop."""
 
-    def __init__(self, sources: Sources) -> None:
+    def __init__(self, sources: MetricSources) -> None:
         self._sources = sources
         self.labelled = LabelledMetrics(
             sources.loop.core, sources.failures, sources.flow_failures, sources.expiries, sources.packets

@@ -16,23 +16,23 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
-from cluster.node.monitoring.call_latency import CallTimes
+from cluster.node.monitoring.call_latency import LatencyHistogram
 from cluster.node.telemetry.labelled_metrics import LABELLED
 from cluster.node.telemetry.metrics import COUNTERS, GAUGES, NodeMetrics
-from cluster.router.http.guard import App, Receive, Rules, Scope, Send
+from cluster.router.http.guard import App, GuardRules, Receive, Scope, Send
 from cluster.router.http_server import HttpServer
 
 HISTOGRAMS: Final[Mapping[str, str]] = {
     "moot_call_seconds": "Latency of client calls, from arrival at this node to the response.",
 }
 CONNECTIONS_MAX: Final = 16
-RULES: Final = Rules(body_bytes_max=0, requests_max=4, json_only=False, headers=())
+RULES: Final = GuardRules(body_bytes_max=0, requests_max=4, json_only=False, headers=())
 
 
 class NodeCollector(Collector):
     """A Prometheus collector that exposes the values from the last `NodeMetrics.read`."""
 
-    def __init__(self, node_metrics: NodeMetrics, times: CallTimes) -> None:
+    def __init__(self, node_metrics: NodeMetrics, times: LatencyHistogram) -> None:
         self._node_metrics = node_metrics
         self._times = times
 
@@ -56,7 +56,7 @@ class NodeCollector(Collector):
             yield HistogramMetricFamily(name, text, buckets=buckets, sum_value=self._times.total_ms / 1000)
 
 
-def metrics_app(node_metrics: NodeMetrics, times: CallTimes) -> App:
+def metrics_app(node_metrics: NodeMetrics, times: LatencyHistogram) -> App:
     """Return an ASGI application that serves the metrics at every path."""
     registry = CollectorRegistry(auto_describe=False)
     registry.register(NodeCollector(node_metrics, times))
@@ -69,6 +69,6 @@ def metrics_app(node_metrics: NodeMetrics, times: CallTimes) -> App:
     return app
 
 
-def metrics_server(node_metrics: NodeMetrics, times: CallTimes, port: int) -> HttpServer:
+def metrics_server(node_metrics: NodeMetrics, times: LatencyHistogram, port: int) -> HttpServer:
     """Create the server for the metrics endpoint. The caller starts it."""
     return HttpServer(metrics_app(node_metrics, times), RULES, port, connections_max=CONNECTIONS_MAX)

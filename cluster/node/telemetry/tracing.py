@@ -17,7 +17,7 @@ from cluster.foundation.session.operations import COMMAND_KINDS, Delta, Kind, Op
 from cluster.foundation.session.trace_context import NO_SPAN, TRACE_BYTES, Context, parent_of
 from cluster.node.backend import ClientStream
 from cluster.node.loop import NodeLoop
-from cluster.node.monitoring.call_latency import CallTimes, OpenCalls
+from cluster.node.monitoring.call_latency import InFlightCalls, LatencyHistogram
 from cluster.router.backend import Deliver
 from cluster.shard.accounting.traces import CALL, Span, Stream, Traces
 
@@ -66,7 +66,7 @@ class Tracing:
         self._export = export
         traces.spans = []
 
-    def open(self, loop: NodeLoop, deliver: Deliver, times: CallTimes) -> ClientStream:
+    def open(self, loop: NodeLoop, deliver: Deliver, times: LatencyHistogram) -> ClientStream:
         """Open a client stream whose calls are traced."""
         return _TracedStream(self, loop, deliver, times)
 
@@ -85,16 +85,16 @@ class Tracing:
 class _TracedStream(ClientStream):
     """A client's stream on a node that exports traces."""
 
-    def __init__(self, tracing: Tracing, loop: NodeLoop, deliver: Deliver, times: CallTimes) -> None:
+    def __init__(self, tracing: Tracing, loop: NodeLoop, deliver: Deliver, times: LatencyHistogram) -> None:
         super().__init__(loop, deliver, times)
         self._calls = calls = TracedCalls(times, tracing, (tracing.traces.node, self._number))
         self.follow = calls.follow
 
 
-class TracedCalls(OpenCalls):
+class TracedCalls(InFlightCalls):
     """A tracker of the in-flight calls of one client stream, which also records spans for them."""
 
-    def __init__(self, times: CallTimes, tracing: Tracing, stream: Stream) -> None:
+    def __init__(self, times: LatencyHistogram, tracing: Tracing, stream: Stream) -> None:
         super().__init__(times)
         self._tracing = tracing
         self._stream = stream
@@ -108,7 +108,7 @@ class TracedCalls(OpenCalls):
         self._parents = parents
 
     def arrived(self, operations: Sequence[Operation], now_ms: float) -> None:
-        """See OpenCalls."""
+        """See InFlightCalls."""
         super().arrived(operations, now_ms)
         self._open.update({operation.id: operation for operation in operations})
         chosen = [operations[place] for place in self._tracing.sampler.choose(len(operations))]
@@ -127,7 +127,7 @@ class TracedCalls(OpenCalls):
             self._tracing.traces.arrived(self._stream, [(call, self._recorded[call][1]) for call in commands])
 
     def answered(self, events: Sequence[Reply | Delta], now_ms: float) -> None:
-        """See OpenCalls."""
+        """See InFlightCalls."""
         slow_before_ms = now_ms - self._tracing.slow_ms
         for event in reversed(events):
             if type(event) is not Reply:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection
 
-from cluster.foundation.security.certificates import Proof, node_uri, proof_of
+from cluster.foundation.security.certificates import CertificateIdentity, node_uri, proof_of
 from cluster.foundation.security.tls import PeerContexts
 from cluster.ids import NodeId, is_router
 from cluster.node.transport.peer import Refusal
@@ -38,7 +38,7 @@ class PeerAuthenticator:
         distrusted: Callable[[], Collection[str]] = tuple,
         unaware: Callable[[], bool] = lambda: False,
         refused: Callable[[str, str, str], None] = lambda name, address, reason: None,
-        admits_router: Callable[[Proof], bool] = lambda shown: False,
+        admits_router: Callable[[CertificateIdentity], bool] = lambda shown: False,
     ) -> None:
         self.contexts = contexts
         self._nodes = node_uri(cluster_id, "")
@@ -56,7 +56,7 @@ class PeerAuthenticator:
         """Wrap an outbound connection in TLS."""
         return TlsTransport(transport, self.contexts.dialling, server_side=False, read=self._read)
 
-    def judge(self, shown: Proof | None, node: str) -> Refusal | None:
+    def judge(self, shown: CertificateIdentity | None, node: str) -> Refusal | None:
         """Return why a peer fails to authenticate as `node`, or None if it succeeds. `shown` is None without a certificate."""
         if is_router(node):
             return None if shown is not None and self._admits_router(shown) else Refusal.UNPROVEN
@@ -75,11 +75,11 @@ class PeerAuthenticator:
         node = shown.uri.removeprefix(self._nodes)
         return shown.is_node and self.judge(shown, node) is None and node not in self._distrusted()
 
-    def _read(self, certificate_der: bytes) -> Proof | None:
+    def _read(self, certificate_der: bytes) -> CertificateIdentity | None:
         return proof_of(certificate_der, self.contexts.authority)
 
     @staticmethod
-    def describe(shown: Proof | None) -> str:
+    def describe(shown: CertificateIdentity | None) -> str:
         """Describe the peer's certificate for logs."""
         return (
             f"peer presented {shown.uri} with key {shown.key.hex()}" if shown is not None else "peer presented no certificate"

@@ -49,7 +49,7 @@ from cluster.ids import NodeId
 from cluster.node.transport.dialling import dial
 
 if TYPE_CHECKING:
-    from cluster.foundation.security.gossip_encryption import Seal
+    from cluster.foundation.security.gossip_encryption import GossipCipher
 
 STREAM_TIMEOUT_MS: Final = 2_000
 """The maximum lifetime of a stream, counted from connecting or accepting."""
@@ -107,7 +107,7 @@ class GossipTransport:
         on_changes: Callable[[list[MemberChange]], None],
         on_cut: Callable[[Cut], None] = lambda cut: None,
         data_path: Callable[[NodeId], tuple[int, bool] | None] = lambda node: None,
-        seal: Seal | None = None,
+        seal: GossipCipher | None = None,
     ) -> None:
         self.core = core
         self.host = host

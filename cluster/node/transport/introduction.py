@@ -52,7 +52,7 @@ It allows for a leader election in the system shard, which the response waits fo
 DIAL_TIMEOUT_MS: Final = 2_000
 
 
-class Introduced(Struct, frozen=True, array_like=True):
+class IntroductionResponse(Struct, frozen=True, array_like=True):
     """The response to a node's request to join the cluster or update its addresses (Introduction).
 
     metadata: the cluster metadata, including the requester's registration.
@@ -70,7 +70,7 @@ class Introduced(Struct, frozen=True, array_like=True):
     secrets: str = ""
 
 
-NOT_INVITED: Final = Introduced(
+NOT_INVITED: Final = IntroductionResponse(
     "",
     b"",
     0,
@@ -78,7 +78,7 @@ NOT_INVITED: Final = Introduced(
     failure_of(InvitationInvalid("joining a secure cluster requires an invitation; create one with `moot node invite`")),
 )
 """A secure cluster's response to a node that has no secrets and therefore connects without TLS."""
-_decoder = msgspec.msgpack.Decoder(Introduced)
+_decoder = msgspec.msgpack.Decoder(IntroductionResponse)
 IsNode = Callable[[bytes], bool]
 """Tests whether a certificate (DER) that TLS has verified belongs to a node."""
 
@@ -91,7 +91,7 @@ def is_any_node(certificate_der: bytes) -> bool:
     return shown is not None and shown.is_node
 
 
-def encode_introduced(answer: Introduced) -> bytes:
+def encode_introduced(answer: IntroductionResponse) -> bytes:
     """Encode the response as a complete frame."""
     payload = MAGIC + msgspec.msgpack.encode(answer)
     return frame_header(payload) + payload
@@ -103,7 +103,7 @@ async def introduce(
     introduction: Introduction,
     tls: ssl.SSLContext | None = None,
     is_node: IsNode = is_any_node,
-) -> tuple[Introduced, float]:
+) -> tuple[IntroductionResponse, float]:
     """Send an introduction, and return the response and its latency in milliseconds.
 
     tls: a context that trusts only the cluster's CAs. Nothing is sent until the remote end has authenticated as a node.

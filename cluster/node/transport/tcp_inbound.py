@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final, cast
 from cluster.foundation.logs import log_event
 from cluster.ids import NodeId, is_router
 from cluster.node.core.peers.lanes import FRAME_BYTES_MAX, Lane
-from cluster.node.transport.introduction import INTRODUCTION_TIMEOUT_MS, NOT_INVITED, Introduced, encode_introduced
+from cluster.node.transport.introduction import INTRODUCTION_TIMEOUT_MS, NOT_INVITED, IntroductionResponse, encode_introduced
 from cluster.node.transport.peer import Refusal
 from cluster.node.transport.peer_wire import (
     HELLO_BYTES_MAX,
@@ -34,7 +34,7 @@ from cluster.node.transport.peer_wire import (
 from cluster.node.transport.tcp_local import HANDSHAKE_TIMEOUT_MS, LocalEnd, reason_of, tune
 
 if TYPE_CHECKING:
-    from cluster.foundation.security.certificates import Proof
+    from cluster.foundation.security.certificates import CertificateIdentity
     from cluster.node.transport.tcp_tls import TlsTransport
 
 INBOUND_CONNECTIONS_MAX: Final = 1024
@@ -47,7 +47,7 @@ INTRODUCTIONS_MAX: Final = 16
 half are reserved for nodes with a certificate.
 """
 NAME_LOGGED_MAX: Final = 64
-OnIntroduction = Callable[[Introduction, "Proof | None"], Awaitable[Introduced]]
+OnIntroduction = Callable[[Introduction, "CertificateIdentity | None"], Awaitable[IntroductionResponse]]
 """The handler for introductions. It receives the caller's certified identity, or None without a certificate."""
 
 _log = logging.getLogger(__name__)
@@ -203,7 +203,7 @@ class Inbound(asyncio.Protocol):
         """The highest protocol version that the peer supports."""
 
     @property
-    def shown(self) -> Proof | None:
+    def shown(self) -> CertificateIdentity | None:
         """The identity in the peer's certificate, or None without a certificate."""
         return self._tls.shown if self._tls is not None else None
 

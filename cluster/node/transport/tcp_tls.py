@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, Final
 
-from cluster.foundation.security.certificates import Proof, proof_of
+from cluster.foundation.security.certificates import CertificateIdentity, proof_of
 
 RECORD_BYTES_MAX: Final = 16 * 1024
 """The maximum size of a TLS record. Smaller buffers are coalesced, because each record has a fixed overhead."""
@@ -35,7 +35,7 @@ class TlsTransport:
         context: ssl.SSLContext,
         *,
         server_side: bool,
-        read: Callable[[bytes], Proof | None] = proof_of,
+        read: Callable[[bytes], CertificateIdentity | None] = proof_of,
     ) -> None:
         self._transport = transport
         self._read_certificate = read
@@ -43,7 +43,7 @@ class TlsTransport:
         self._ssl = context.wrap_bio(self._incoming, self._outgoing, server_side)
         self.established = False
         """Whether the handshake is complete."""
-        self.shown: Proof | None = None
+        self.shown: CertificateIdentity | None = None
         """The identity in the peer's certificate, after the handshake."""
         if not server_side:
             with suppress(ssl.SSLWantReadError):

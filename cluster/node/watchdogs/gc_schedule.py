@@ -31,7 +31,7 @@ BLOCK_BYTES: Final = 64
 """The typical size of a small object. These can fill freed memory that is still resident, so they are counted separately."""
 
 
-class Collector:
+class GcScheduler:
     """The collection schedule of one process."""
 
     def __init__(self) -> None:

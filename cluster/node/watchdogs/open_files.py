@@ -20,7 +20,7 @@ _log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OpenFiles:
+class DescriptorBudget:
     """The number of file descriptors that each part of a node may use.
 
     tables: table files of the storage engine.
@@ -37,13 +37,13 @@ class OpenFiles:
     http: int
 
 
-def divide(files: int) -> OpenFiles:
+def divide(files: int) -> DescriptorBudget:
     """Divide a file descriptor limit into budgets."""
     sixteenth = files // 16
-    return OpenFiles(tables=4 * sixteenth, peers=2 * sixteenth, clients=6 * sixteenth, http=sixteenth)
+    return DescriptorBudget(tables=4 * sixteenth, peers=2 * sixteenth, clients=6 * sixteenth, http=sixteenth)
 
 
-def open_files() -> OpenFiles:
+def open_files() -> DescriptorBudget:
     """Return the budgets for this process's limit."""
     return divide(limit())
 
@@ -62,7 +62,7 @@ def raise_limit() -> None:
         )
 
 
-class Shortage:
+class DescriptorMonitor:
     """A monitor that logs when the process runs short of file descriptors for new connections, and when it recovers."""
 
     def __init__(self) -> None:

@@ -32,7 +32,7 @@ STUCK_SIGNAL: Final = signal.SIGPROF
 """The signal that terminates a process that is stuck in C."""
 
 
-class Guard:
+class RunawayGuard:
     """A per-process limiter of the CPU time and memory of document code. It is inactive until installed.
 
     time_ms, memory_bytes: the CPU time and memory that one command or read may use. Both limits are multiplied by

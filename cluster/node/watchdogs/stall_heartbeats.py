@@ -21,7 +21,7 @@ from collections.abc import Callable
 from cluster.foundation.logs import log_event
 from cluster.node.core.peers.frames import pack_liveness
 from cluster.node.core.peers.lanes import Lane
-from cluster.node.core.peers.liveness import Repeatable
+from cluster.node.core.peers.liveness import LastHeartbeatRound
 from cluster.node.transport.peer import PeerTransport
 
 LOOKS_PER_TIMEOUT = 5
@@ -52,7 +52,7 @@ class StallHeartbeater:
         self._step_ms_max = step_ms_max
         self._lock = threading.Lock()
         """Held while the thread sends. The loop acquires it to end a step, so the two never use the transport concurrently."""
-        self._step: tuple[float, Repeatable] | None = None
+        self._step: tuple[float, LastHeartbeatRound] | None = None
         """The start time of the current step, and the heartbeats to resend during it."""
         self._stopped = threading.Event()
         self._thread = threading.Thread(target=self._watch, name="long steps", daemon=True)
@@ -65,7 +65,7 @@ class StallHeartbeater:
         if self._thread.is_alive():
             self._thread.join(timeout=1)
 
-    def begin(self, now_ms: float, repeatable: Repeatable | None) -> None:
+    def begin(self, now_ms: float, repeatable: LastHeartbeatRound | None) -> None:
         """Begin a step that does not use the transport. All earlier frames must already have been passed to the transport."""
         self._step = (now_ms, repeatable) if repeatable is not None else None
 

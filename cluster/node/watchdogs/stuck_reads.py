@@ -25,7 +25,7 @@ from cluster.documents.quarantine import ALL_DOCUMENTS, QUARANTINE, Read, ReadAb
 from cluster.documents.runaways import Runaway
 from cluster.foundation.durable_files import replace_file
 from cluster.foundation.logs import log_event
-from cluster.node.watchdogs.runaway_guard import Guard
+from cluster.node.watchdogs.runaway_guard import RunawayGuard
 
 PAUSE_S: Final = 3600.0
 """The length of the quarantine after the first crash. It doubles with each further crash."""
@@ -54,7 +54,9 @@ class StuckReads:
     was_stuck: whether the previous process was killed because it was stuck.
     """
 
-    def __init__(self, directory: Path, guard: Guard, *, was_stuck: bool, wall_s: Callable[[], float] = time.time) -> None:
+    def __init__(
+        self, directory: Path, guard: RunawayGuard, *, was_stuck: bool, wall_s: Callable[[], float] = time.time
+    ) -> None:
         self._path = directory / "stuck_reads.json"
         self._guard = guard
         self._wall_s = wall_s

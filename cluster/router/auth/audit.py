@@ -124,7 +124,7 @@ def refused_site(address: str, site: str) -> None:
         _write("", address, "HTTP", site[:TARGET_CHARACTERS_MAX], f"{PermissionDenied.reason} site")
 
 
-class Looks:
+class RecentEvents:
     """A cache of recently logged audit events, used to suppress repeats for `REPEATED_EVERY_S`."""
 
     def __init__(self) -> None:
@@ -144,13 +144,13 @@ class Looks:
         self._until_s.pop(caller, None)
 
 
-_LOOKS: Final = Looks()
-_REFUSALS_SEEN: Final = Looks()
+_LOOKS: Final = RecentEvents()
+_REFUSALS_SEEN: Final = RecentEvents()
 _ADDRESSES: Final[dict[str, str]] = {}
 """The most recent address of each user."""
 
 
-class Budget:
+class AuditRateLimit:
     """A per-second rate limit on audit log lines.
 
     Lines above the limit are suppressed. The first line that is logged in a later second reports the number of suppressed
@@ -177,8 +177,8 @@ class Budget:
         return self._count <= self._most
 
 
-_FAILED: Final = Budget()
-_REFUSED: Final = Budget(REFUSALS_PER_SECOND, "refusals")
+_FAILED: Final = AuditRateLimit()
+_REFUSED: Final = AuditRateLimit(REFUSALS_PER_SECOND, "refusals")
 """A separate budget, so that a user cannot hide failed authentications by causing denials."""
 
 

@@ -16,7 +16,7 @@ from cluster.foundation.access import Access, Role
 from cluster.ids import DocumentId, Principal
 
 
-class Needs(enum.Enum):
+class RequiredRole(enum.Enum):
     """The role that an admin method requires. Operators may call every method."""
 
     ANY_ROLE = enum.auto()
@@ -31,74 +31,74 @@ class Needs(enum.Enum):
 
 
 NEEDS: Final = {
-    "GetStatus": Needs.ANY_ROLE,
-    "ListNodes": Needs.ANY_ROLE,
-    "GetCounters": Needs.OBSERVER,
-    "GetDiagnostics": Needs.OPERATOR,
-    "ExplainNode": Needs.OBSERVER,
-    "ChangeStanding": Needs.OPERATOR,
-    "SetMaintenance": Needs.OPERATOR,
-    "ListShards": Needs.OBSERVER,
-    "GetShardConfiguration": Needs.OBSERVER,
-    "MoveReplica": Needs.OPERATOR,
-    "TransferLeader": Needs.OPERATOR,
-    "SplitShard": Needs.OPERATOR,
-    "KeepRetiredCopies": Needs.OPERATOR,
-    "GiveUpRetiredCopies": Needs.OPERATOR,
-    "SurveyReplicas": Needs.OBSERVER,
-    "VerifyReplica": Needs.OBSERVER,
-    "SaveSafetyCopy": Needs.OPERATOR,
-    "BarNodes": Needs.OPERATOR,
-    "RecordRecovery": Needs.OPERATOR,
-    "InstallCode": Needs.OPERATOR,
-    "InstallArchived": Needs.OPERATOR,
-    "AppendArchived": Needs.OPERATOR,
-    "RecoverShard": Needs.OPERATOR,
-    "ListRecoveries": Needs.OBSERVER,
-    "ExplainPlacement": Needs.OBSERVER,
-    "FreezePlacement": Needs.OPERATOR,
-    "FinishUpgrade": Needs.OPERATOR,
-    "ReleaseAlarms": Needs.OPERATOR,
-    "SetDocumentSpeed": Needs.OPERATOR,
-    "Where": Needs.OBSERVER_OR_OWNER,
-    "DeploySpace": Needs.OWNER,
-    "RollbackSpace": Needs.OWNER,
-    "RetryUpgrades": Needs.OWNER,
-    "DeleteSpace": Needs.OPERATOR,
-    "FundSpace": Needs.OPERATOR,
-    "GetUsage": Needs.OWNER,  # the response names documents and users
-    "ConfigureSpace": Needs.OWNER,
-    "GetSpaceSettings": Needs.OBSERVER_OR_OWNER,
-    "ListSpaces": Needs.OBSERVER,
-    "GetSpace": Needs.OBSERVER_OR_OWNER,
-    "GetBundle": Needs.ANY_OWNER,
-    "ListSpaceErrors": Needs.OWNER,  # an error message may quote a document
-    "ReadHistory": Needs.OWNER,
-    "InspectDocument": Needs.OWNER,
-    "RepairDocument": Needs.OWNER,
-    "ThawDocument": Needs.OWNER,
-    "ExportDocuments": Needs.OWNER,
-    "ExportFile": Needs.OWNER,
-    "ImportDocuments": Needs.OWNER,
-    "ImportFile": Needs.OWNER,
-    "ForkDocument": Needs.OWNER,
-    "RestoreDocument": Needs.OWNER,
-    "EraseDocument": Needs.OWNER,
-    "ListHalted": Needs.OBSERVER,
-    "ListDivergences": Needs.OBSERVER,
-    "PoisonCommand": Needs.OPERATOR,
-    "Checkpoint": Needs.OPERATOR,
-    "CauseFault": Needs.OPERATOR,
-    "CreateToken": Needs.OPERATOR,
-    "RevokeTokens": Needs.OPERATOR,
-    "AddAuthority": Needs.OPERATOR,
-    "RemoveAuthority": Needs.OPERATOR,
-    "GrantRole": Needs.OPERATOR,
-    "RevokeRole": Needs.OPERATOR,
-    "ListAccess": Needs.OBSERVER,
-    "CreateInvitation": Needs.OPERATOR,
-    "RotateSecrets": Needs.OPERATOR,
-    "DistrustNode": Needs.OPERATOR,
+    "GetStatus": RequiredRole.ANY_ROLE,
+    "ListNodes": RequiredRole.ANY_ROLE,
+    "GetCounters": RequiredRole.OBSERVER,
+    "GetDiagnostics": RequiredRole.OPERATOR,
+    "ExplainNode": RequiredRole.OBSERVER,
+    "ChangeStanding": RequiredRole.OPERATOR,
+    "SetMaintenance": RequiredRole.OPERATOR,
+    "ListShards": RequiredRole.OBSERVER,
+    "GetShardConfiguration": RequiredRole.OBSERVER,
+    "MoveReplica": RequiredRole.OPERATOR,
+    "TransferLeader": RequiredRole.OPERATOR,
+    "SplitShard": RequiredRole.OPERATOR,
+    "KeepRetiredCopies": RequiredRole.OPERATOR,
+    "GiveUpRetiredCopies": RequiredRole.OPERATOR,
+    "SurveyReplicas": RequiredRole.OBSERVER,
+    "VerifyReplica": RequiredRole.OBSERVER,
+    "SaveSafetyCopy": RequiredRole.OPERATOR,
+    "BarNodes": RequiredRole.OPERATOR,
+    "RecordRecovery": RequiredRole.OPERATOR,
+    "InstallCode": RequiredRole.OPERATOR,
+    "InstallArchived": RequiredRole.OPERATOR,
+    "AppendArchived": RequiredRole.OPERATOR,
+    "RecoverShard": RequiredRole.OPERATOR,
+    "ListRecoveries": RequiredRole.OBSERVER,
+    "ExplainPlacement": RequiredRole.OBSERVER,
+    "FreezePlacement": RequiredRole.OPERATOR,
+    "FinishUpgrade": RequiredRole.OPERATOR,
+    "ReleaseAlarms": RequiredRole.OPERATOR,
+    "SetDocumentSpeed": RequiredRole.OPERATOR,
+    "Where": RequiredRole.OBSERVER_OR_OWNER,
+    "DeploySpace": RequiredRole.OWNER,
+    "RollbackSpace": RequiredRole.OWNER,
+    "RetryUpgrades": RequiredRole.OWNER,
+    "DeleteSpace": RequiredRole.OPERATOR,
+    "FundSpace": RequiredRole.OPERATOR,
+    "GetUsage": RequiredRole.OWNER,  # the response names documents and users
+    "ConfigureSpace": RequiredRole.OWNER,
+    "GetSpaceSettings": RequiredRole.OBSERVER_OR_OWNER,
+    "ListSpaces": RequiredRole.OBSERVER,
+    "GetSpace": RequiredRole.OBSERVER_OR_OWNER,
+    "GetBundle": RequiredRole.ANY_OWNER,
+    "ListSpaceErrors": RequiredRole.OWNER,  # an error message may quote a document
+    "ReadHistory": RequiredRole.OWNER,
+    "InspectDocument": RequiredRole.OWNER,
+    "RepairDocument": RequiredRole.OWNER,
+    "ThawDocument": RequiredRole.OWNER,
+    "ExportDocuments": RequiredRole.OWNER,
+    "ExportFile": RequiredRole.OWNER,
+    "ImportDocuments": RequiredRole.OWNER,
+    "ImportFile": RequiredRole.OWNER,
+    "ForkDocument": RequiredRole.OWNER,
+    "RestoreDocument": RequiredRole.OWNER,
+    "EraseDocument": RequiredRole.OWNER,
+    "ListHalted": RequiredRole.OBSERVER,
+    "ListDivergences": RequiredRole.OBSERVER,
+    "PoisonCommand": RequiredRole.OPERATOR,
+    "Checkpoint": RequiredRole.OPERATOR,
+    "CauseFault": RequiredRole.OPERATOR,
+    "CreateToken": RequiredRole.OPERATOR,
+    "RevokeTokens": RequiredRole.OPERATOR,
+    "AddAuthority": RequiredRole.OPERATOR,
+    "RemoveAuthority": RequiredRole.OPERATOR,
+    "GrantRole": RequiredRole.OPERATOR,
+    "RevokeRole": RequiredRole.OPERATOR,
+    "ListAccess": RequiredRole.OBSERVER,
+    "CreateInvitation": RequiredRole.OPERATOR,
+    "RotateSecrets": RequiredRole.OPERATOR,
+    "DistrustNode": RequiredRole.OPERATOR,
 }
 
 
@@ -110,17 +110,17 @@ def check_role(access: Access, caller: str, method: str, request: dict[str, Any]
     who = Principal.parse(caller)
     if access.allows(who, Role.OPERATOR):
         return
-    needs = NEEDS.get(method, Needs.OPERATOR)
+    needs = NEEDS.get(method, RequiredRole.OPERATOR)
     missing = "operator"
-    if needs in (Needs.ANY_ROLE, Needs.OBSERVER, Needs.OBSERVER_OR_OWNER):
+    if needs in (RequiredRole.ANY_ROLE, RequiredRole.OBSERVER, RequiredRole.OBSERVER_OR_OWNER):
         missing = "observer"
         if access.allows(who, Role.OBSERVER):
             return
-    if needs in (Needs.ANY_ROLE, Needs.ANY_OWNER):
-        missing = "observer" if needs is Needs.ANY_ROLE else "owner:SPACE"
+    if needs in (RequiredRole.ANY_ROLE, RequiredRole.ANY_OWNER):
+        missing = "observer" if needs is RequiredRole.ANY_ROLE else "owner:SPACE"
         if any(each.principal == caller and each.role is Role.OWNER for each in access.grants):
             return
-    if needs in (Needs.OWNER, Needs.OBSERVER_OR_OWNER):
+    if needs in (RequiredRole.OWNER, RequiredRole.OBSERVER_OR_OWNER):
         spaces = _spaces_of(request)
         foreign = [space for space in spaces if not access.allows(who, Role.OWNER, space)]
         if spaces and not foreign:

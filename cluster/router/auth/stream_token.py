@@ -14,10 +14,10 @@ from cluster.router.auth.identity import Caller
 from cluster.router.auth.token_identity import TokenIdentity
 
 if TYPE_CHECKING:
-    from cluster.router.auth.token_identity import Metadata, Proof
+    from cluster.router.auth.token_identity import Metadata, VerifiedCredentials
     from cluster.router.calls import Identity
 
-Lost = Callable[[ClusterError], None]
+OnInvalidated = Callable[[ClusterError], None]
 """Ends a stream with an error."""
 
 AHEAD_MS: Final = 1_000
@@ -25,7 +25,7 @@ AHEAD_MS: Final = 1_000
 """
 
 
-def proven(identity: Identity, peer: str, metadata: Metadata, lost: Lost) -> tuple[Caller, StreamToken | None]:
+def proven(identity: Identity, peer: str, metadata: Metadata, lost: OnInvalidated) -> tuple[Caller, StreamToken | None]:
     """Authenticate the caller that opens a session. In a secure cluster, the session ends when the token becomes invalid.
 
     Propagates errors from `Identity.authenticate`.
@@ -44,12 +44,12 @@ class StreamToken:
     lost: called once, when the token becomes invalid.
     """
 
-    def __init__(self, identity: TokenIdentity, peer: str, metadata: Metadata, lost: Lost) -> None:
+    def __init__(self, identity: TokenIdentity, peer: str, metadata: Metadata, lost: OnInvalidated) -> None:
         self._identity = identity
         self._peer = peer
         self._lost = lost
         self._timer: asyncio.TimerHandle | None = None
-        self._proof: Proof
+        self._proof: VerifiedCredentials
         self.caller = self._take(metadata)
         identity.streams.add(self)
 
@@ -86,10 +86,10 @@ class StreamToken:
             why = f"the new token must be for {self.caller.principal} and for the same spaces"
             raise Unauthenticated(why, cause="principal")
 
-    def judge(self) -> None:
+    def revalidate(self) -> None:
         """End the stream if a change of the access configuration has invalidated its token."""
         try:
-            if self._identity.judge(self._proof) != self.caller:
+            if self._identity.revalidate(self._proof) != self.caller:
                 self._end(Unavailable("the spaces that this token may use have changed: reopen the stream"))
         except ClusterError as error:
             self._end(error)

@@ -37,7 +37,7 @@ VISIT_S: Final = 30 * 86_400
 Metadata = Iterable[tuple[str, str | bytes]]
 
 
-class Proof(NamedTuple):
+class VerifiedCredentials(NamedTuple):
     """The verified credentials that a caller presented.
 
     user: the user for whom the caller wants to act, or empty if it acts as itself.
@@ -140,7 +140,7 @@ class TokenIdentity:
         now_s = max(int(self._clock_s()), self._revoked.get(self._anyone, 0) + 1)
         return self._signer.create(self._anyone, life_s, now_s, spaces)
 
-    def examine(self, peer: str, metadata: Metadata) -> tuple[Caller, Proof]:
+    def examine(self, peer: str, metadata: Metadata) -> tuple[Caller, VerifiedCredentials]:
         """Like `authenticate`, but also returns the verified credentials."""
         proof = self._proven(peer, metadata)
         try:
@@ -155,7 +155,7 @@ class TokenIdentity:
             audit.acted_for(caller.delegate, address, caller.principal)
         return caller, proof
 
-    def judge(self, proof: Proof) -> Caller:
+    def revalidate(self, proof: VerifiedCredentials) -> Caller:
         """Revalidate an open stream's credentials against the current keys and access configuration.
 
         Raises like `caller_of`.
@@ -172,7 +172,7 @@ class TokenIdentity:
         """The clock against which tokens expire, in Unix milliseconds."""
         return int(self._clock_s() * 1000)
 
-    def _proven(self, peer: str, metadata: Metadata) -> Proof:
+    def _proven(self, peer: str, metadata: Metadata) -> VerifiedCredentials:
         given = user = ""
         for name, value in metadata:
             if name == TOKEN_METADATA:
@@ -194,11 +194,11 @@ class TokenIdentity:
         if token.startswith(GUEST_TOKEN):
             if user:
                 _refuse_header()
-            return Proof(self._guest_claims(token, peer))
+            return VerifiedCredentials(self._guest_claims(token, peer))
         verified = self._verifier.verify(token.strip(), host_of(peer), self._clock_s())
         if is_guest(user) or (verified.principal.authority == GUEST_AUTHORITY and is_guest(str(verified.principal))):
             _refuse("authority", "only a guest token can prove the identity of a guest")
-        return Proof(verified, user)
+        return VerifiedCredentials(verified, user)
 
     def _guest_claims(self, token: str, peer: str) -> Token:
         from cluster.foundation.security.tokens import Token  # plain clusters do not load the cryptography libraries
@@ -225,14 +225,16 @@ class TokenIdentity:
         self._with_role = frozenset(each.principal for each in access.grants)
         self._verifier.know(access.authorities)
         if self.streams:
-            asyncio.get_running_loop().call_soon(self.judge_streams)  # deferred, because one of the streams may be the caller
+            asyncio.get_running_loop().call_soon(
+                self.revalidate_streams
+            )  # deferred, because one of the streams may be the caller
 
-    def judge_streams(self) -> None:
+    def revalidate_streams(self) -> None:
         """End the streams whose tokens are no longer valid."""
         for stream in list(self.streams):
-            stream.judge()
+            stream.revalidate()
 
-    def caller_of(self, proof: Proof) -> Caller:
+    def caller_of(self, proof: VerifiedCredentials) -> Caller:
         """Return the caller, restricted to the spaces that both the token and its authority allow.
 
         Raises Unauthenticated or PermissionDenied if the access configuration rejects the token or the delegation.

@@ -32,7 +32,7 @@ Key = bytes | Ed25519PublicKey
 """An HMAC-SHA256 key, or a public key."""
 
 
-class Verified(NamedTuple):
+class VerifiedDelivery(NamedTuple):
     """An authentic delivery.
 
     id: the same for all redeliveries of an event.
@@ -51,7 +51,7 @@ class Scheme(NamedTuple):
     """
 
     key_of: Callable[[str], Key]
-    verify: Callable[[Sequence[Key], Mapping[str, str], bytes, float], Verified]
+    verify: Callable[[Sequence[Key], Mapping[str, str], bytes, float], VerifiedDelivery]
 
 
 def unverified(cause: str, why: str) -> Unauthenticated:
@@ -65,17 +65,17 @@ def _standard_key(secret: str) -> Key:
     return Ed25519PublicKey.from_public_bytes(key) if prefix == "whpk_" else key
 
 
-def _standard(keys: Sequence[Key], headers: Mapping[str, str], body: bytes, now_s: float) -> Verified:
+def _standard(keys: Sequence[Key], headers: Mapping[str, str], body: bytes, now_s: float) -> VerifiedDelivery:
     prefix = "svix" if "svix-id" in headers and "webhook-id" not in headers else "webhook"  # Svix predates the standard
     id, timestamp, signatures = (_header(headers, f"{prefix}-{name}") for name in ("id", "timestamp", "signature"))
     signed = f"{id}.{timestamp}.".encode("latin-1") + body
     if not _has_ed25519_signature(keys, signed, signatures.split()):
         _check_signatures(keys, signed, signatures.split(), lambda mac: f"v1,{base64.b64encode(mac).decode()}")
     _check_timestamp(timestamp, now_s)
-    return Verified(id)
+    return VerifiedDelivery(id)
 
 
-def _stripe(keys: Sequence[Key], headers: Mapping[str, str], body: bytes, now_s: float) -> Verified:
+def _stripe(keys: Sequence[Key], headers: Mapping[str, str], body: bytes, now_s: float) -> VerifiedDelivery:
     items = [item.strip() for item in _header(headers, "stripe-signature").split(",")]
     timestamp = next((item.removeprefix("t=") for item in items if item.startswith("t=")), "")
     _check_signatures(keys, f"{timestamp}.".encode("latin-1") + body, items, lambda mac: f"v1={mac.hex()}")
@@ -86,13 +86,13 @@ def _stripe(keys: Sequence[Key], headers: Mapping[str, str], body: bytes, now_s:
         id = ""
     if not id:
         raise InvalidPayload("a Stripe event must be a JSON object with an `id`")
-    return Verified(id)
+    return VerifiedDelivery(id)
 
 
-def _github(keys: Sequence[Key], headers: Mapping[str, str], body: bytes, now_s: float) -> Verified:
+def _github(keys: Sequence[Key], headers: Mapping[str, str], body: bytes, now_s: float) -> VerifiedDelivery:
     _check_signatures(keys, body, [_header(headers, "x-hub-signature-256")], lambda mac: f"sha256={mac.hex()}")
     # GitHub does not sign this ID. A hash of the body would be authentic, but would drop distinct events with equal bodies.
-    return Verified(_header(headers, "x-github-delivery"), headers.get("x-github-event", ""))
+    return VerifiedDelivery(_header(headers, "x-github-delivery"), headers.get("x-github-event", ""))
 
 
 SCHEMES: Final = {

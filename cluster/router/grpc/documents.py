@@ -20,7 +20,7 @@ from cluster.router.grpc.shared_stream import SharedStream, SharedUser
 from cluster.router.grpc.worker_leases import Worker
 from cluster.router.grpc_errors import FailedCall
 from cluster.router.limits import Limits
-from cluster.router.port_state import Entrance
+from cluster.router.port_state import PortState
 from cluster.router.sessions import codec
 from cluster.router.sessions.delta_stream import follow
 from cluster.v1 import documents_pb2 as wire
@@ -35,7 +35,7 @@ class DocumentService:
     It tracks open sessions and workers, so that it can redirect their clients to another gateway on shutdown.
     """
 
-    def __init__(self, entrance: Entrance) -> None:
+    def __init__(self, entrance: PortState) -> None:
         self._entrance = entrance
         self._limits = entrance.limits
         self._identity = entrance.identity
@@ -79,7 +79,7 @@ class DocumentService:
         call.answer(method.response(request, reply).SerializeToString())
 
     def _start(self, name: str, method: UnaryMethod, data: bytes, call: Call) -> bool:
-        """The fast path of `_call`, which needs no task if the first attempt succeeds. See `Direct`."""
+        """The fast path of `_call`, which needs no task if the first attempt succeeds. See `FastPath`."""
         try:
             caller = caller_of(self._identity, call)
         except ClusterError as error:

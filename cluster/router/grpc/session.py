@@ -8,14 +8,14 @@ from functools import partial
 
 from cluster.errors import InvalidRequest
 from cluster.foundation.http2.server.call import Call
-from cluster.foundation.http2.server.queued_call import LinedCall
+from cluster.foundation.http2.server.queued_call import QueuedCall
 from cluster.foundation.session.spreading import BALANCING
 from cluster.ids import check_key, check_space
 from cluster.router.auth.identity import Caller
 from cluster.router.auth.stream_token import StreamToken
 from cluster.router.grpc.events import encode_events
 from cluster.router.grpc.stream import GrpcStream, nobody_reads
-from cluster.router.port_state import Entrance
+from cluster.router.port_state import PortState
 from cluster.router.sessions.anonymous_throttle import AnonymousSessionThrottle
 from cluster.router.sessions.resumption import superseded
 from cluster.router.sessions.session import MOVING_S, Session, goaway
@@ -25,7 +25,7 @@ from cluster.v1 import documents_pb2 as wire
 class GrpcSession(GrpcStream):
     """The gRPC transport of one client session. `run` serves the stream from its first frame to its end."""
 
-    def __init__(self, entrance: Entrance, caller: Caller, call: Call, proof: StreamToken | None) -> None:
+    def __init__(self, entrance: PortState, caller: Caller, call: Call, proof: StreamToken | None) -> None:
         super().__init__(entrance.limits, call)
         self._proof = proof
         self._caller = caller
@@ -35,7 +35,7 @@ class GrpcSession(GrpcStream):
         self._tasks: list[asyncio.Task[None]] = []
         self._dependencies = entrance.dependencies
         self._session = Session(entrance.backend, entrance.limits, caller, entrance.clock_ms)
-        self._backlog = call.backlog if isinstance(call, LinedCall) else None
+        self._backlog = call.backlog if isinstance(call, QueuedCall) else None
         """The response budget, if the caller has no account."""
         self._throttle = None if self._backlog is None else AnonymousSessionThrottle(self._session, self._backlog)
         self._reading_done = False

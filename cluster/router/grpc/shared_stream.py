@@ -35,7 +35,7 @@ from cluster.router.calls import has_account
 from cluster.router.grpc.events import encode_events
 from cluster.router.grpc.stream import GrpcStream
 from cluster.router.grpc_errors import fill_error, internal_failure
-from cluster.router.port_state import Entrance
+from cluster.router.port_state import PortState
 from cluster.router.sessions.resumption import superseded
 from cluster.router.sessions.session import MOVING_S, OVERLOADED_RETRY_MS, Session, goaway
 from cluster.v1 import documents_pb2 as wire
@@ -248,7 +248,7 @@ class SharedStream(GrpcStream):
     everybody: the users of all shared streams on this gateway.
     """
 
-    def __init__(self, entrance: Entrance, call: Call, everybody: set[SharedUser]) -> None:
+    def __init__(self, entrance: PortState, call: Call, everybody: set[SharedUser]) -> None:
         super().__init__(entrance.limits, call)
         self.entrance = entrance
         self.limits_of_users = replace(self._limits, frame_bytes_max=self._limits.frame_bytes_max - WRAPPING_BYTES)

@@ -44,7 +44,7 @@ Ask = tuple[str, str]
 """(document key, ask id)."""
 
 
-class _Work(msgspec.Struct):
+class _LeasedAsk(msgspec.Struct):
     """One ask that a shard's leader has leased to a worker (see `cluster.shard.proposals.asks`)."""
 
     key: str
@@ -57,14 +57,14 @@ class _Work(msgspec.Struct):
     traceparent: str = ""
 
 
-class _HandedOut(msgspec.Struct):
+class _LeaseReply(msgspec.Struct):
     """A shard leader's reply to a lease request: the leased asks, and whether more are available."""
 
-    work: list[_Work] = []
+    work: list[_LeasedAsk] = []
     more: bool = False
 
 
-_decode = msgspec.json.Decoder(_HandedOut).decode
+_decode = msgspec.json.Decoder(_LeaseReply).decode
 
 
 class Worker:

@@ -47,7 +47,7 @@ from cluster.documents.http.requests import (
 from cluster.documents.runtime import HTTP_CHANNEL
 from cluster.documents.state.values.blob import is_blob_hash
 from cluster.documents.state.values.media_types import inline_type
-from cluster.documents.views.indexes import Question
+from cluster.documents.views.indexes import IndexQuery
 from cluster.errors import (
     ClusterError,
     CodeMissing,
@@ -62,7 +62,7 @@ from cluster.errors import (
 )
 from cluster.foundation.http2.server.asgi import send_whole
 from cluster.foundation.http2.server.protocol import peer_name
-from cluster.foundation.http2.server.request_budget import Unfinished
+from cluster.foundation.http2.server.request_budget import RequestBudget
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Failure, Kind, Operation, Reply
 from cluster.ids import DocumentId, check_key, check_space
@@ -75,21 +75,21 @@ from cluster.router.calls import Identity
 from cluster.router.grpc_errors import FailedCall, internal_failure
 from cluster.router.http.files import PATH as UPLOAD_PATH
 from cluster.router.http.files import Calls, HttpFiles, Outcome
-from cluster.router.http.guard import STRANGER, Receive, Rules, Scope, Send, client_of
+from cluster.router.http.guard import STRANGER, GuardRules, Receive, Scope, Send, client_of
 from cluster.router.http.replies import Steps, answer_of, redirect, shown_headers
 from cluster.router.http.responses.compression import Compress, Compressor
-from cluster.router.http.responses.errors import HIDDEN, NOT_FOUND, Answer, Headers, answer_to, error_answer
+from cluster.router.http.responses.errors import HIDDEN, NOT_FOUND, Headers, HttpResponse, answer_to, error_answer
 from cluster.router.http.responses.page_policy import SECURITY_HEADERS
 from cluster.router.http.responses.ranges import extent_of, in_part
 from cluster.router.http.static_files import STATIC_PATH, hosted_file, may_be_public, public_read, static_answer
 from cluster.router.http.upload_body import UploadBody
 from cluster.router.http.virtual_hosts import HOSTED_FILE
-from cluster.router.http.watch import AGGREGATE_PATH, BEGINS_ANEW, Watches, asks_to_follow
+from cluster.router.http.watch import AGGREGATE_PATH, BEGINS_ANEW, SseWatches, asks_to_follow
 from cluster.router.http.watch import PATH as WATCH_PATH
 from cluster.router.http.webhooks import verified_operation, webhook_in
 from cluster.router.http.websocket_sessions import PATH as SESSION_PATH
 from cluster.router.limits import IDEMPOTENCY_KEY_BYTES_MAX
-from cluster.router.sessions.codec import ShownFile, add_operation, find_operation, shown_blob
+from cluster.router.sessions.codec import LargeBlobReply, add_operation, find_operation, shown_blob
 
 AS: Final = "as"
 """The query parameter that names the principal, for links, which cannot set a header."""
@@ -100,7 +100,7 @@ send only that URL, as the Referer, with the further requests.
 BLOB_PATH: Final = f"/{BLOB}/"
 ADD_PATH: Final = f"/{ADD}/"
 """The path prefix of a document's tallies."""
-ABOUT_PAGES: Final = frozenset(Question.__struct_fields__) - {"where"}
+ABOUT_PAGES: Final = frozenset(IndexQuery.__struct_fields__) - {"where"}
 """The paging parameters of an index query. All other parameters name fields of the index."""
 TOKEN_PATH: Final = f"/{TOKEN}"
 """The path under a document at which its pages get a token for their space."""
@@ -118,7 +118,7 @@ WEBHOOK_ORIGIN: Final = "webhook-request-origin"
 """The header with which a CloudEvents sender requests permission to deliver, in an OPTIONS request."""
 CONSENT: Final = [(b"webhook-allowed-origin", b"*"), (b"webhook-allowed-rate", b"*")]
 ALLOWED: Final = "DELETE, GET, HEAD, PATCH, POST, PUT"
-RULES: Final = Rules(
+RULES: Final = GuardRules(
     body_bytes_max=REQUEST_BODY_BYTES_MAX,
     requests_max=REQUESTS_MAX,
     json_only=False,
@@ -143,7 +143,7 @@ class _LargeFile(Exception):
     asked: the request headers.
     """
 
-    def __init__(self, document: DocumentId, hash: str, shown: ShownFile, asked: Mapping[str, str]) -> None:
+    def __init__(self, document: DocumentId, hash: str, shown: LargeBlobReply, asked: Mapping[str, str]) -> None:
         super().__init__(hash)
         self.document = document
         self.hash = hash
@@ -159,14 +159,14 @@ class HttpEdge:
         self,
         calls: Calls,
         identity: Identity,
-        watches: Watches,
+        watches: SseWatches,
         has_page: Callable[[str], bool] = lambda space: False,
-        unfinished: Unfinished | None = None,
+        unfinished: RequestBudget | None = None,
         webhooks: WebhookSecrets | None = None,
         code_keeps: Callable[[str, str, str], bool] = lambda space, key, name: False,
     ) -> None:
         self._calls = calls
-        self._files = HttpFiles(calls, unfinished or Unfinished())
+        self._files = HttpFiles(calls, unfinished or RequestBudget())
         self._compressor = Compressor()
         self._watches = watches
         self._webhooks = webhooks or WebhookSecrets()
@@ -270,7 +270,7 @@ class HttpEdge:
         """Whether the principal is a specific user rather than the anonymous principal."""
         return not (isinstance(self._identity, TokenIdentity) and self._identity.is_anyone(principal))
 
-    async def run(self, steps: Steps, outcome: Outcome | bytes | None = None, parent: str = "") -> Answer:
+    async def run(self, steps: Steps, outcome: Outcome | bytes | None = None, parent: str = "") -> HttpResponse:
         """Run the steps of a request.
 
         outcome: the result of the last step that `steps` has yielded, if any.
@@ -280,7 +280,7 @@ class HttpEdge:
             while True:
                 outcome = await self.perform(steps.send(outcome), parent)
         except StopIteration as end:
-            answer: Answer = end.value
+            answer: HttpResponse = end.value
             return answer
 
     async def perform(self, step: Operation | Compress, parent: str) -> Outcome | bytes | None:
@@ -345,7 +345,7 @@ class HttpEdge:
             asked, shown = headers if method == "GET" else {}, shown_blob(blob.payload)
             if has_content(headers.get("if-none-match", ""), f'"{hash}"'):
                 return 304, _blob_headers(hash, "", 0)[:2], b""
-            if isinstance(shown, ShownFile):
+            if isinstance(shown, LargeBlobReply):
                 raise _LargeFile(DocumentId(space, key), hash, shown, asked)
             return in_part((200, _blob_headers(hash, shown.media_type, len(shown.data)), shown.data), asked)
         if method == "POST" and path.startswith(ADD_PATH) and self._serves(space, key, ADD):
@@ -479,7 +479,7 @@ class HttpEdge:
         return failure
 
 
-def answer_to_error(scope: Scope, error: Exception) -> Answer:
+def answer_to_error(scope: Scope, error: Exception) -> HttpResponse:
     """Convert an exception to the error response that the caller may see."""
     if isinstance(error, FailedCall):
         return answer_to(scope["headers"], NOT_FOUND if error.failure.reason in HIDDEN else error.failure)
@@ -619,7 +619,7 @@ def _blob_headers(hash: str, media_type: str, size: int) -> Headers:
     return [*headers, (b"content-length", b"%d" % size)]
 
 
-def _kept_by_nobody(body: bytes, media_type: bytes) -> Answer:
+def _kept_by_nobody(body: bytes, media_type: bytes) -> HttpResponse:
     """Build a response that must not be cached."""
     headers = [(b"content-type", media_type), (b"cache-control", b"no-store"), (b"content-length", b"%d" % len(body))]
     return 200, headers, body

@@ -14,9 +14,9 @@ from urllib.parse import unquote
 import h11
 from uvicorn.protocols.http.h11_impl import STATUS_PHRASES, H11Protocol
 
-from cluster.foundation.http2.server.asgi import DirectApp, never
+from cluster.foundation.http2.server.asgi import FastPathApp, never
 from cluster.foundation.logs import log_event
-from cluster.router.http.fast_parser import WholeRequest, whole_request
+from cluster.router.http.fast_parser import ParsedRequest, whole_request
 from cluster.router.http.responses.errors import Headers
 
 logger = logging.getLogger(__name__)
@@ -25,17 +25,17 @@ JOINED_BYTES_MAX: Final = 64 * 1024
 """A larger body is written separately from its headers, to avoid a copy."""
 
 
-class DirectConnection(H11Protocol):
+class FastPathConnection(H11Protocol):
     """An extension of uvicorn's HTTP/1.1 protocol that serves common requests through a fast path, without creating an asyncio
     task.
 
     direct: the fast-path handler, which is tried before the application.
     """
 
-    def __init__(self, *given: Any, direct: DirectApp = never, **named: Any) -> None:
+    def __init__(self, *given: Any, direct: FastPathApp = never, **named: Any) -> None:
         super().__init__(*given, **named)
         self.direct = direct
-        self._asked: WholeRequest | None = None
+        self._asked: ParsedRequest | None = None
         """The request that `direct` is serving."""
         self._early = b""
         """Pipelined input that arrived meanwhile."""

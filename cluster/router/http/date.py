@@ -12,7 +12,7 @@ from functools import lru_cache
 from cluster.router.http.guard import App, Message, Receive, Scope, Send
 
 
-class Dated:
+class DateMiddleware:
     """ASGI middleware that adds the Date header to every response."""
 
     def __init__(self, app: App) -> None:

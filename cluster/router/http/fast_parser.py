@@ -22,7 +22,7 @@ _UNUSUAL: Final = frozenset((b"expect", b"transfer-encoding", b"upgrade"))
 _STAYS_OPEN: Final = {b"keep-alive": True, b"close": False}
 
 
-class WholeRequest(NamedTuple):
+class ParsedRequest(NamedTuple):
     """A complete HTTP/1.1 request, as parsed by the fast path.
 
     headers: the headers, with unique lower-case names.
@@ -36,7 +36,7 @@ class WholeRequest(NamedTuple):
     stays_open: bool
 
 
-def whole_request(data: bytes) -> WholeRequest | None:
+def whole_request(data: bytes) -> ParsedRequest | None:
     """Parse `data` if it is exactly one conventional request, or else return None."""
     end = data.find(_END, 0, HEAD_BYTES_MAX) + len(_END)
     found = _HEAD.fullmatch(data, 0, end)
@@ -57,4 +57,4 @@ def whole_request(data: bytes) -> WholeRequest | None:
         or not _UNUSUAL.isdisjoint(named)
     ):
         return None
-    return WholeRequest(method.decode(), target, headers, data[end:], stays_open)
+    return ParsedRequest(method.decode(), target, headers, data[end:], stays_open)

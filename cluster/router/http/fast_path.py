@@ -22,14 +22,14 @@ from cluster.router.http.date import date
 from cluster.router.http.files import PATH as UPLOAD_PATH
 from cluster.router.http.guard import Guard, Scope
 from cluster.router.http.replies import Steps
-from cluster.router.http.responses.errors import Answer
+from cluster.router.http.responses.errors import HttpResponse
 from cluster.router.http.watch import asks_to_follow
 from cluster.router.sessions.unary import UnaryCalls
 
 _METHODS: Final = frozenset((*READ_METHODS, *WRITE_METHODS))
 
 
-class DirectAnswers:
+class FastPathHandler:
     """The fast-path handler that serves complete HTTP requests to documents without creating an asyncio task.
 
     guard, edge: the parts of the ASGI application whose checks and request logic it reuses.
@@ -67,7 +67,7 @@ class DirectAnswers:
         def answered(reply: Reply) -> None:
             if reply.failure is not None:
                 retry = partial(self._calls.run, operation, None, reply, began_s, parent=parent)
-                rest = exchange.go_on(self._go_on(scope, steps, retry, parent, exchange))
+                rest = exchange.go_on(self._advance(scope, steps, retry, parent, exchange))
                 rest.add_done_callback(lambda _: self._guard.leave(scope))
                 return
             self._guard.leave(scope)
@@ -79,14 +79,14 @@ class DirectAnswers:
             except Exception as error:
                 self._answer(scope, exchange, answer_to_error(scope, error))
             else:
-                exchange.go_on(self._go_on(scope, steps, partial(self._edge.perform, step, parent), parent, exchange))
+                exchange.go_on(self._advance(scope, steps, partial(self._edge.perform, step, parent), parent, exchange))
 
         if self._calls.start(operation, None, answered, parent):
             return True
         self._guard.leave(scope)
         return False
 
-    async def _go_on(
+    async def _advance(
         self, scope: Scope, steps: Steps, pending: Callable[[], Awaitable[Any]], parent: str, exchange: Exchange
     ) -> None:
         """Finish a request that needs more than one attempt or step. pending: runs the step that `steps` has yielded."""
@@ -100,6 +100,6 @@ class DirectAnswers:
             answer = answer_to_error(scope, error)
         self._answer(scope, exchange, answer)
 
-    def _answer(self, scope: Scope, exchange: Exchange, answer: Answer) -> None:
+    def _answer(self, scope: Scope, exchange: Exchange, answer: HttpResponse) -> None:
         status, headers, body = answer
         exchange.answer(status, [*headers, *self._guard.headers(scope["path"], status, headers), (b"date", date())], body)

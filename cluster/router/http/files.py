@@ -4,7 +4,7 @@
     GET /SPACE/KEY/-blob/HASH       downloads a file, or a range of it, if the caller's view references it
 
 The document's leader approves an upload before its first byte is read. Without a Content-Length, it does so after the first
-chunk, and checks the limits again as the file grows. Buffered chunks count toward the `Unfinished` budget.
+chunk, and checks the limits again as the file grows. Buffered chunks count toward the `RequestBudget` budget.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from cluster.documents.declaration.routes import UPLOAD
 from cluster.documents.state.values.blob import BLOB_BYTES_MAX, UPLOAD_DIGITS
 from cluster.documents.state.values.media_types import normalized
 from cluster.errors import InvalidRequest
-from cluster.foundation.http2.server.request_budget import Client, Unfinished
+from cluster.foundation.http2.server.request_budget import Client, RequestBudget
 from cluster.foundation.http2.server.response_budget import HELD
 from cluster.foundation.session.operations import Consistency, Failure, Kind, Operation, Reply
 from cluster.foundation.session.trace_context import Fields
 from cluster.ids import DocumentId
 from cluster.router.grpc_errors import FailedCall
-from cluster.router.http.guard import Send, crowded
-from cluster.router.http.responses.errors import CONTENT_ENCODING, CONTENT_LENGTH, Answer, Headers
+from cluster.router.http.guard import Send, too_many_incomplete_requests
+from cluster.router.http.responses.errors import CONTENT_ENCODING, CONTENT_LENGTH, Headers, HttpResponse
 from cluster.router.http.upload_body import PART_TIMEOUT_S, UploadBody
 from cluster.shard.model.entries import FILES
 from cluster.shard.storage.files import PART_BYTES
@@ -61,13 +61,13 @@ class HttpFiles:
     unfinished: the budget for incomplete requests, which has a separate quota for unauthenticated and anonymous callers.
     """
 
-    def __init__(self, calls: Calls, unfinished: Unfinished) -> None:
+    def __init__(self, calls: Calls, unfinished: RequestBudget) -> None:
         self._calls = calls
         self._unfinished = unfinished
 
     async def take(
         self, document: DocumentId, principal: str, headers: Mapping[str, str], body: UploadBody, stranger: Client | None
-    ) -> Answer:
+    ) -> HttpResponse:
         """Receive an uploaded file. Raises ClusterError or FailedCall."""
         size = body.declared_size()
         try:
@@ -79,7 +79,7 @@ class HttpFiles:
         if headers.get(CONTENT_ENCODING, "").lower() not in ("", "identity"):  # downloads would not declare the encoding
             raise InvalidRequest("the body must be the file itself, without a Content-Encoding", header=CONTENT_ENCODING)
         if not self._unfinished.enter(stranger):
-            raise crowded()
+            raise too_many_incomplete_requests()
         try:
             return _named(await self._upload(document, principal, size, body, stranger) | {"media_type": media_type})
         finally:
@@ -121,7 +121,7 @@ class HttpFiles:
     async def _read(self, body: UploadBody, reserved: int, stranger: Client | None) -> bytes:
         """Read the next chunk, with `reserved` bytes of the budget."""
         if not self._unfinished.hold(stranger, reserved):
-            raise crowded()
+            raise too_many_incomplete_requests()
         try:
             return await body.read()
         finally:
@@ -135,7 +135,7 @@ class HttpFiles:
         Raises ClusterError or FailedCall, but only before the response has started.
         """
         if not self._unfinished.enter(stranger):
-            raise crowded()
+            raise too_many_incomplete_requests()
         parts = self._parts(document, hash, extent)
         begun = False
         try:
@@ -189,7 +189,7 @@ def _length_required() -> InvalidRequest:
     return InvalidRequest("a large upload needs a Content-Length until all nodes run release 0.4", header=CONTENT_LENGTH)
 
 
-def _named(value: dict[str, Any]) -> Answer:
+def _named(value: dict[str, Any]) -> HttpResponse:
     body = msgspec.json.encode(value)
     headers = [(b"content-type", b"application/json"), (b"cache-control", b"no-store"), (b"content-length", b"%d" % len(body))]
     return 200, headers, body

@@ -18,7 +18,7 @@ from typing import Any, Final
 from cluster.documents.http.response_headers import PUBLIC_FOREVER
 from cluster.errors import ClusterError, InvalidRequest, Overloaded, PermissionDenied, TooLarge, Unavailable
 from cluster.foundation.http2.server.asgi import send_whole
-from cluster.foundation.http2.server.request_budget import NO_ADDRESS, Client, Unfinished
+from cluster.foundation.http2.server.request_budget import NO_ADDRESS, Client, RequestBudget
 from cluster.foundation.session.failures import failure_of
 from cluster.router.auth import audit
 from cluster.router.http import virtual_hosts
@@ -47,7 +47,7 @@ _HOST_ALONE: Final = re.compile(rb"[A-Za-z0-9-]+(?:\.[A-Za-z0-9-]+)+")
 
 
 @dataclass(frozen=True, slots=True)
-class Rules:
+class GuardRules:
     """The limits and response headers that a `Guard` enforces for one HTTP server.
 
     body_bytes_max, body_timeout_ms: the limits on one request body.
@@ -203,7 +203,7 @@ def note_refusal(site: Site, scope: Mapping[str, Any]) -> None:
         audit.refused_site((scope.get("client") or ("",))[0], named.get(b"origin") or named.get(b"host", ""))
 
 
-def crowded() -> Overloaded:
+def too_many_incomplete_requests() -> Overloaded:
     """The error for a request that exceeds the budget for incomplete requests."""
     return Overloaded(
         "too many incomplete requests: complete some of them, or authenticate with a token",
@@ -228,13 +228,13 @@ class Guard:
         self,
         app: App,
         site: Site,
-        rules: Rules,
+        rules: GuardRules,
         policy: Callable[[str], bytes] | None = None,
         *,
         has_account: Callable[[Scope], bool] = lambda scope: True,
         is_streamed: Callable[[Scope], bool] = lambda scope: False,
         body_limit: Callable[[Scope], int] = lambda scope: 0,
-        unfinished: Unfinished | None = None,
+        unfinished: RequestBudget | None = None,
     ) -> None:
         self._app = app
         self._rules = rules
@@ -243,7 +243,7 @@ class Guard:
         self._has_account = has_account
         self._is_streamed = is_streamed
         self._body_limit = body_limit
-        self._unfinished = unfinished or Unfinished()
+        self._unfinished = unfinished or RequestBudget()
         self._in_progress: dict[bool, set[int]] = {True: set(), False: set()}
         """Requests in progress, keyed by whether the caller has an account.
 
@@ -268,7 +268,7 @@ class Guard:
         try:
             has_account = self._has_account(scope)
         except ClusterError as error:
-            await self._app(scope, _Unproven(error), self._with_headers(send, scope["path"]))
+            await self._app(scope, _UnauthenticatedReceive(error), self._with_headers(send, scope["path"]))
             return
         stranger = scope[STRANGER] = None if has_account else client_of(scope)
         try:
@@ -289,7 +289,7 @@ class Guard:
         except ClusterError as error:
             await self._refuse(scope, send, error)
         else:
-            await self._app(scope, _Replayed(body, receive), self._with_headers(send, scope["path"]))
+            await self._app(scope, _ReplayReceive(body, receive), self._with_headers(send, scope["path"]))
         finally:
             self.leave(scope)
 
@@ -368,7 +368,7 @@ class Guard:
                 if not message.get("more_body", False):
                     return bytes(body + part)
                 if not self._unfinished.hold(stranger, len(part), granted=most):
-                    raise crowded()
+                    raise too_many_incomplete_requests()
                 body += part
         finally:
             self._unfinished.release(stranger, len(body))
@@ -432,10 +432,10 @@ def _at_once(receiving: Awaitable[Message]) -> Message:
         message: Message = arrived.value
         return message
     steps.close()
-    raise crowded()
+    raise too_many_incomplete_requests()
 
 
-class _Unproven:
+class _UnauthenticatedReceive:
     """An ASGI `receive` callable that raises the caller's authentication error instead of returning the request body."""
 
     def __init__(self, error: ClusterError) -> None:
@@ -445,7 +445,7 @@ class _Unproven:
         raise self._errors.pop()  # popped to break a reference cycle through the traceback
 
 
-class _Replayed:
+class _ReplayReceive:
     """An ASGI `receive` callable that replays a request body that the guard has already read."""
 
     def __init__(self, body: bytes, receive: Receive) -> None:

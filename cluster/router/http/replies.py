@@ -12,12 +12,12 @@ from cluster.documents.http.response_headers import response_of
 from cluster.foundation.session.operations import Operation, Reply
 from cluster.router.auth.token_identity import TOKEN_METADATA
 from cluster.router.http.responses.compression import Compress
-from cluster.router.http.responses.errors import Answer
+from cluster.router.http.responses.errors import HttpResponse
 
 _SHOWN: Final = frozenset(REQUEST_HEADERS)
 _decode = msgspec.json.decode
 
-Steps = Generator[Operation | Compress, Any, Answer]
+Steps = Generator[Operation | Compress, Any, HttpResponse]
 """A sans-I/O request handler: a generator that yields steps, receives the outcome of each, and returns the response."""
 
 
@@ -26,7 +26,7 @@ def shown_headers(headers: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in headers.items() if name in _SHOWN}
 
 
-def redirect(raw_path: bytes, query: bytes) -> Answer:
+def redirect(raw_path: bytes, query: bytes) -> HttpResponse:
     """Redirect to another URL of the same file."""
     location = b"/" + raw_path.lstrip(b"/") + (b"?" + query if query else b"")
     return 307, [(b"location", location), (b"content-length", b"0"), (b"cache-control", b"no-store")], b""
@@ -40,7 +40,7 @@ def _told_to_page(code: str, *, known: bool) -> tuple[bytes, bytes]:
     return b"server-timing", b'moot;desc="%b"%b' % (code.encode(), b", moot-user" if known else b"")
 
 
-def answer_of(reply: Reply, asked: Mapping[str, str], *, reads: bool) -> Answer:
+def answer_of(reply: Reply, asked: Mapping[str, str], *, reads: bool) -> HttpResponse:
     """Convert a handler's reply to an HTTP response."""
     plain = _decode(reply.payload)
     status, headers, body = response_of(plain, asked.get("if-none-match", ""), reads=reads)

@@ -18,7 +18,7 @@ from cluster.router.http.replies import Steps, answer_of, redirect
 from cluster.router.http.responses.compression import Compress, accepts_gzip, is_compressible
 from cluster.router.http.responses.errors import NOT_FOUND, Headers, error_answer
 from cluster.router.http.responses.ranges import in_part
-from cluster.router.http.virtual_hosts import HOSTED_FILE, Target
+from cluster.router.http.virtual_hosts import HOSTED_FILE, OriginalUrl
 from cluster.shard.model.entries import NOBODY
 
 STATIC_PATH: Final = f"/{STATIC}/"
@@ -38,7 +38,7 @@ def public_read(space: str, key: str, request: Request) -> Operation:
 
 def hosted_file(scope: Scope, space: str, key: str, request: Request, headers: Mapping[str, str], *, has_page: bool) -> Steps:
     """Serve a public file at a space's host name. A request for a missing file never reaches a document."""
-    target: Target = scope[HOSTED_FILE]
+    target: OriginalUrl = scope[HOSTED_FILE]
     file: Outcome = NOT_FOUND
     for path in _candidates(request.path, target.path) if has_page else ():
         file = yield public_read(space, key, replace(request, path=path))

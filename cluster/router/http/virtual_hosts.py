@@ -22,7 +22,7 @@ from cluster.documents.http.static_files import STATIC, WELL_KNOWN, media_type_o
 from cluster.errors import UnknownRoute
 
 HOSTED_FILE: Final = "moot.hosted_file"
-"""A key in the ASGI scope of a request that was mapped to a public file. Its value is the `Target` of the request."""
+"""A key in the ASGI scope of a request that was mapped to a public file. Its value is the `OriginalUrl` of the request."""
 _STATIC: Final = STATIC.encode()
 _PAGE_DESTINATIONS: Final = (b"document", b"empty")
 """The Sec-Fetch-Dest values of requests that may be for the page. A service worker sends `empty`."""
@@ -30,7 +30,7 @@ _SUBRESOURCES: Final = ("application/wasm", "audio/", "font/", "image/", "model/
 """The media types of the files that pages load."""
 
 
-class Target(NamedTuple):
+class OriginalUrl(NamedTuple):
     """The URL of a request before it was rewritten."""
 
     path: str
@@ -46,7 +46,7 @@ def route(scope: MutableMapping[str, Any], host: str, space: str) -> None:
         return
     if not reads:
         raise UnknownRoute(f"{host} accepts {scope['method'][:32]} only under /{space}/KEY/")
-    target = Target(scope["path"], scope["raw_path"], scope["query_string"])
+    target = OriginalUrl(scope["path"], scope["raw_path"], scope["query_string"])
     if not _is_asset(segments, dict(scope["headers"])):
         segments, scope["query_string"] = [b""], b""  # only the page's script interprets the query
     elif segments[0] != _STATIC:

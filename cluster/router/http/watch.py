@@ -33,13 +33,13 @@ import msgspec
 
 from cluster.documents.declaration.routes import AGGREGATE, WATCH
 from cluster.errors import ClusterError, HistoryTrimmed, Overloaded, PositionRewound, Unavailable
-from cluster.foundation.http2.server.request_budget import Client, Unfinished
+from cluster.foundation.http2.server.request_budget import Client, RequestBudget
 from cluster.foundation.http2.server.response_budget import HELD
 from cluster.foundation.session.operations import Delta, Operation
-from cluster.router.auth.stream_token import Lost, StreamToken
+from cluster.router.auth.stream_token import OnInvalidated, StreamToken
 from cluster.router.backend import Backend
 from cluster.router.grpc_errors import FailedCall
-from cluster.router.http.guard import Receive, Scope, Send, crowded
+from cluster.router.http.guard import Receive, Scope, Send, too_many_incomplete_requests
 from cluster.router.http.responses.errors import EVENT_HEADERS, EVENTS
 from cluster.router.limits import NUMBER_MAX, Limits
 from cluster.router.sessions import codec
@@ -69,16 +69,16 @@ def asks_to_follow(scope: Scope) -> bool:
     return path.endswith(PATH) or (AGGREGATE_PATH in path and (b"accept", EVENTS) in scope["headers"])
 
 
-class Watches:
+class SseWatches:
     """The handler for Server-Sent Events, which tracks one server's open event streams.
 
     unfinished: the budget that limits the streams of unauthenticated and anonymous callers.
     """
 
-    def __init__(self, backend: Backend, limits: Limits, unfinished: Unfinished | None = None) -> None:
+    def __init__(self, backend: Backend, limits: Limits, unfinished: RequestBudget | None = None) -> None:
         self._backend = backend
         self._limits = limits
-        self._unfinished = unfinished or Unfinished()
+        self._unfinished = unfinished or RequestBudget()
         self._known = 0
         """The number of streams of callers with an account."""
         self._open: set[asyncio.Future[None]] = set()
@@ -100,7 +100,7 @@ class Watches:
         operation: Operation,
         receive: Receive,
         send: Send,
-        prove: Callable[[Lost], StreamToken] | None,
+        prove: Callable[[OnInvalidated], StreamToken] | None,
         stranger: Client | None = None,
     ) -> None:
         """Stream the events of a watch until the client disconnects or the server stops.
@@ -116,7 +116,7 @@ class Watches:
                 f"this node is at its limit of {STREAMS_MAX} event streams", retry_after_ms=1_000, limit="event_streams_max"
             )
         if not self._unfinished.enter(stranger):
-            raise crowded()
+            raise too_many_incomplete_requests()
         self._known += stranger is None
         try:
             await self._serve(operation, receive, send, prove)
@@ -125,7 +125,7 @@ class Watches:
             self._unfinished.leave(stranger)
 
     async def _serve(
-        self, operation: Operation, receive: Receive, send: Send, prove: Callable[[Lost], StreamToken] | None
+        self, operation: Operation, receive: Receive, send: Send, prove: Callable[[OnInvalidated], StreamToken] | None
     ) -> None:
         loop = asyncio.get_running_loop()
         over: asyncio.Future[None] = loop.create_future()

@@ -59,7 +59,7 @@ def frame(opcode: Opcode, payload: bytes) -> bytes:
     return b"%c\x7f%b%b" % (first, size.to_bytes(8, "big"), payload)
 
 
-class Incoming:
+class FrameParser:
     """A parser for the WebSocket frames that a client sends on one connection after the handshake.
 
     Nearly every frame is a whole text message that arrives in one read. The parser unmasks such a frame itself, and passes all

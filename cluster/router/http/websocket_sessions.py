@@ -34,7 +34,7 @@ from cluster.errors import (
 )
 from cluster.foundation.http2.link import taken_since
 from cluster.foundation.http2.server.protocol import peer_name
-from cluster.foundation.http2.server.request_budget import CONNECTION_BYTES_MAX, NO_ADDRESS, Client, Unfinished
+from cluster.foundation.http2.server.request_budget import CONNECTION_BYTES_MAX, NO_ADDRESS, Client, RequestBudget
 from cluster.foundation.http2.server.response_budget import Backlog
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Delta, Failure, Reply
@@ -48,7 +48,7 @@ from cluster.router.backend import Backend
 from cluster.router.calls import Identity, has_account
 from cluster.router.grpc_errors import internal_failure
 from cluster.router.http import websocket_protocol
-from cluster.router.http.guard import Headers, Site, crowded, dialed_address, note_refusal
+from cluster.router.http.guard import Headers, Site, dialed_address, note_refusal, too_many_incomplete_requests
 from cluster.router.limits import Limits
 from cluster.router.sessions import frames
 from cluster.router.sessions.anonymous_throttle import AnonymousSessionThrottle
@@ -75,7 +75,7 @@ WRITE_BUFFER_BYTES: Final = 64 * 1024
 """The high-water mark of the transport's write buffer. Above it, events stay queued in the session."""
 
 
-class _Repeated:
+class _LastFrameCache:
     """A cache of the last WebSocket frame that held a single event. Thousands of viewers of one document get the same frame."""
 
     events: Sequence[Reply | Delta] | None = None
@@ -84,11 +84,11 @@ class _Repeated:
 
 def frame_of(events: Sequence[Reply | Delta]) -> bytes:
     """Encode events as a WebSocket frame."""
-    if events == _Repeated.events:
-        return _Repeated.frame
+    if events == _LastFrameCache.events:
+        return _LastFrameCache.frame
     frame = websocket_protocol.frame(Opcode.TEXT, frames.encode_events(events))
     if len(events) == 1 and len(frame) <= REPEATED_BYTES_MAX:
-        _Repeated.events, _Repeated.frame = [events[0]], frame
+        _LastFrameCache.events, _LastFrameCache.frame = [events[0]], frame
     return frame
 
 
@@ -140,12 +140,12 @@ class WebSocketSessions:
         clock_ms: Clock,
         dependencies: Callable[[], Dependencies],
         site: Site,
-        unfinished: Unfinished | None = None,
+        unfinished: RequestBudget | None = None,
         *,
         is_further: bool = False,
     ) -> None:
         self._is_further = is_further
-        self.unfinished = unfinished or Unfinished()
+        self.unfinished = unfinished or RequestBudget()
         self.backend = backend
         self.limits = limits_of_browsers(limits)
         self.limits_without_account = _limits_without_account(self.limits)
@@ -254,11 +254,11 @@ class WebSocketConnection:
         self._loop = asyncio.get_running_loop()
         self.since_s = self._loop.time()
         """When the client connected or was last asked to move."""
-        self._incoming = websocket_protocol.Incoming(self._limits.frame_bytes_max)
+        self._incoming = websocket_protocol.FrameParser(self._limits.frame_bytes_max)
         self._stranger: Client | None = client or NO_ADDRESS
-        """The client's key in the `Unfinished` quotas, or None once it has authenticated with an account."""
+        """The client's key in the `RequestBudget` quotas, or None once it has authenticated with an account."""
         self._held_bytes = 0
-        """The bytes of an incomplete message that are charged to `Unfinished`."""
+        """The bytes of an incomplete message that are charged to `RequestBudget`."""
         self._backlog: Backlog | None = None
         self._throttle: AnonymousSessionThrottle | None = None
         """Created when a client without an account opens a session."""
@@ -336,7 +336,7 @@ class WebSocketConnection:
         """Set the buffered input that is charged to this client. Raises Overloaded if that exceeds the budget."""
         unfinished, more = self._sessions.unfinished, size - self._held_bytes
         if more > 0 and not unfinished.hold(self._stranger, more):
-            raise crowded()
+            raise too_many_incomplete_requests()
         if more < 0:
             unfinished.release(self._stranger, -more)
         self._held_bytes = size
@@ -573,7 +573,7 @@ class WebSocketConnection:
         self._end(returning=returning)
         self._hold(0)
         if self._incoming.held_bytes:
-            self._incoming = websocket_protocol.Incoming(CLOSE_BYTES_MAX)  # discard the partial message and buffer no more
+            self._incoming = websocket_protocol.FrameParser(CLOSE_BYTES_MAX)  # discard the partial message and buffer no more
         self._timer.cancel()
         self._timer = self._loop.call_later(CLOSING_S, self._transport.abort)
 

@@ -28,7 +28,7 @@ _ANSWER_BYTES: Final = {
 """The response size to reserve, by kind of operation. All other kinds count as reads."""
 
 
-class _Ration(NamedTuple):
+class _ThrottledOperation(NamedTuple):
     """One operation of an anonymous session that is being throttled, wrapped in a session frame of its own.
 
     answer_bytes: the size to reserve for its response until the response is ready.
@@ -48,8 +48,8 @@ class AnonymousSessionThrottle:
     def __init__(self, session: Session, backlog: Backlog) -> None:
         self._session = session
         self._backlog = backlog
-        self._next: _Ration | None = None
-        self._rest: Iterator[_Ration] = iter(())
+        self._next: _ThrottledOperation | None = None
+        self._rest: Iterator[_ThrottledOperation] = iter(())
         """The remaining operations of the current frame."""
         self._waiting: deque[bytes] = deque()
         """The queued frames, kept encoded to save memory."""
@@ -114,17 +114,17 @@ class AnonymousSessionThrottle:
             self._next = next(self._rest, None)
 
 
-def _one_by_one(frame: wire.SessionRequest) -> Iterator[_Ration]:
+def _one_by_one(frame: wire.SessionRequest) -> Iterator[_ThrottledOperation]:
     """Split a frame into frames of one operation each. Raises InvalidRequest."""
     if frame.HasField("open"):
-        yield _Ration(wire.SessionRequest(open=frame.open), 0, 0)
+        yield _ThrottledOperation(wire.SessionRequest(open=frame.open), 0, 0)
     for operation in frame.operations:
         size = _ANSWER_BYTES.get(operation.WhichOneof("request") or "", READ_BYTES)
-        yield _Ration(wire.SessionRequest(operations=[operation]), operation.id, size)
+        yield _ThrottledOperation(wire.SessionRequest(operations=[operation]), operation.id, size)
     for run in frame.sends:
         if max(run.first_id, run.first_sequence) > NUMBER_MAX:
             raise InvalidRequest(f"first_id and first_sequence must be at most {NUMBER_MAX}")
         for place, payload in enumerate(run.payloads):
             one = wire.SendRun(document=run.document, channel=run.channel, acked_through=run.acked_through, payloads=[payload])
             one.first_id, one.first_sequence = run.first_id + place, run.first_sequence + place
-            yield _Ration(wire.SessionRequest(sends=[one]), one.first_id, WRITE_BYTES)
+            yield _ThrottledOperation(wire.SessionRequest(sends=[one]), one.first_id, WRITE_BYTES)

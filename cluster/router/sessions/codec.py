@@ -72,22 +72,22 @@ _decode_part: Final = msgspec.json.Decoder(FilePart).decode
 _BLOB: Final = re.compile("[0-9a-f]{64}(/[1-9][0-9]{0,5})?", re.ASCII)
 
 
-class ShownBlob(msgspec.Struct):
+class BlobReply(msgspec.Struct):
     """The reply payload for a blob read. `data` is base64 on the wire."""
 
     data: bytes
     media_type: str
 
 
-class ShownFile(msgspec.Struct):
+class LargeBlobReply(msgspec.Struct):
     """The reply payload for a blob that is too large for one reply and must be read in chunks."""
 
     size: int
     media_type: str
 
 
-_decode_blob: Final = msgspec.json.Decoder(ShownBlob).decode
-_decode_file: Final = msgspec.json.Decoder(ShownFile).decode
+_decode_blob: Final = msgspec.json.Decoder(BlobReply).decode
+_decode_file: Final = msgspec.json.Decoder(LargeBlobReply).decode
 
 
 class Page(msgspec.Struct):
@@ -105,7 +105,7 @@ class PageEntry(msgspec.Struct):
     index: int = 0
 
 
-class Counted(msgspec.Struct):
+class AggregateResult(msgspec.Struct):
     """The result of an aggregate query, like `cluster.foundation.session.operations.Counted` but with the measures left as raw
     JSON.
     """
@@ -116,7 +116,7 @@ class Counted(msgspec.Struct):
     value: msgspec.Raw
 
 
-class Found(msgspec.Struct):
+class IndexPage(msgspec.Struct):
     """One page of an index query, like `cluster.foundation.session.operations.Found` but with the rows left as raw JSON."""
 
     complete: bool
@@ -125,7 +125,7 @@ class Found(msgspec.Struct):
     left_out: int = 0
 
 
-class Fed(msgspec.Struct):
+class FeedBatch(msgspec.Struct):
     """A batch of changes from a feed (`cluster.node.core.clients.feeds`), left as raw JSON."""
 
     changes: msgspec.Raw
@@ -134,9 +134,9 @@ class Fed(msgspec.Struct):
 
 
 _decode_page = msgspec.json.Decoder(Page).decode
-_decode_fed: Final = msgspec.json.Decoder(Fed).decode
-_decode_found: Final = msgspec.json.Decoder(Found).decode
-_decode_counted: Final = msgspec.json.Decoder(Counted).decode
+_decode_fed: Final = msgspec.json.Decoder(FeedBatch).decode
+_decode_found: Final = msgspec.json.Decoder(IndexPage).decode
+_decode_counted: Final = msgspec.json.Decoder(AggregateResult).decode
 
 
 def session_operation(request: wire.Operation, kind: str, principal: str, session: bytes, payload_bytes_max: int) -> Operation:
@@ -353,7 +353,7 @@ def upload_operation(space: str, key: str, part: bytes, principal: str) -> Opera
     return operation
 
 
-def shown_blob(payload: bytes) -> ShownBlob | ShownFile:
+def shown_blob(payload: bytes) -> BlobReply | LargeBlobReply:
     """Decode the reply to a blob read."""
     try:
         return _decode_blob(payload)
@@ -364,7 +364,7 @@ def shown_blob(payload: bytes) -> ShownBlob | ShownFile:
 def blob_of(payload: bytes) -> tuple[bytes, str]:
     """Decode the data and media type from the reply to a blob read. Raises TooLarge if the file must be read in chunks."""
     shown = shown_blob(payload)
-    if isinstance(shown, ShownFile):
+    if isinstance(shown, LargeBlobReply):
         raise TooLarge(f"the file has {shown.size} bytes: read it in chunks (HASH/1, HASH/2, ...)", limit="blob_bytes_max")
     return shown.data, shown.media_type
 

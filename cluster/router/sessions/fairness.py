@@ -45,7 +45,7 @@ _OF_WATCHES: Final = frozenset((Kind.WATCH, Kind.UNWATCH, Kind.ARGUMENTS, Kind.P
 _payload = attrgetter("payload")
 
 
-class _Use:
+class _PrincipalUsage:
     """One principal's current usage of a gateway.
 
     streams: the number of open streams.
@@ -81,7 +81,7 @@ class FairBackend:
         self._operations_per_second = limits.principal_operations_per_second
         self._bytes_per_second = limits.principal_bytes_per_second
         self._clock = clock
-        self._uses: dict[str, _Use] = {}
+        self._uses: dict[str, _PrincipalUsage] = {}
         self._tidy_at = KNOWN_MIN
         self._logged_s = -LOGGED_EVERY_S
 
@@ -95,7 +95,7 @@ class FairBackend:
             self._check_streams(pool, self._streams_max)
             return _GuestStream(self, self._backend.open(deliver), deliver, principal, pool)
         self._check_streams(principal, self._streams_max)
-        return _OwnStream(self, self._backend.open(deliver), deliver, principal)
+        return _PrincipalStream(self, self._backend.open(deliver), deliver, principal)
 
     def _check_streams(self, principal: str, most: int) -> None:
         use = self.use_of(principal)
@@ -131,7 +131,7 @@ class FairBackend:
         """How many streams each principal has open."""
         return Counter({principal: use.streams for principal, use in self._uses.items() if use.streams})
 
-    def use_of(self, principal: str) -> _Use:
+    def use_of(self, principal: str) -> _PrincipalUsage:
         """Return a principal's usage record. Idle principals are pruned when the table grows."""
         use = self._uses.get(principal)
         if use is None:
@@ -143,10 +143,10 @@ class FairBackend:
                     if each.streams or each.operations_until > now or each.bytes_until > now
                 }
                 self._tidy_at = max(KNOWN_MIN, 2 * len(self._uses))
-            use = self._uses[principal] = _Use()
+            use = self._uses[principal] = _PrincipalUsage()
         return use
 
-    def charge(self, principal: str, use: _Use, operations: int, size: int, weight: int = 1) -> Overloaded | None:
+    def charge(self, principal: str, use: _PrincipalUsage, operations: int, size: int, weight: int = 1) -> Overloaded | None:
         """Charge a principal for a batch. If the principal is over a limit, charge nothing and return the error."""
         now = self._clock()
         latest = now + AHEAD_S
@@ -211,7 +211,7 @@ class _LimitedStream:
         self._deliver(refused)
 
 
-class _OwnStream(_LimitedStream):
+class _PrincipalStream(_LimitedStream):
     """A rate-limited backend stream that belongs to one principal."""
 
     def __init__(self, fair: FairBackend, stream: Stream, deliver: Deliver, principal: str) -> None:
@@ -240,7 +240,7 @@ class _OwnStream(_LimitedStream):
         self._use.streams -= 1
 
 
-class _GuestStream(_OwnStream):
+class _GuestStream(_PrincipalStream):
     """A guest's stream, which also counts toward the limits of the network from which it was opened."""
 
     def __init__(self, fair: FairBackend, stream: Stream, deliver: Deliver, principal: str, pool: str) -> None:

@@ -42,11 +42,11 @@ _TOLD: Final = {
 }
 """By kind of operation: the reasons that would reveal a document, and the failure that replaces them."""
 
-Asked = tuple[int, str, str, str]
+PendingOperation = tuple[int, str, str, str]
 """An operation's kind, space, key and principal."""
 
 
-def discreet(backend: Backend, identity: Identity) -> Backend:
+def with_redaction(backend: Backend, identity: Identity) -> Backend:
     """Wrap a backend for a client port. A plain cluster hides nothing, because every caller is an operator."""
     return RedactingBackend(backend, identity) if isinstance(identity, TokenIdentity) else backend
 
@@ -80,7 +80,7 @@ class RedactingBackend:
         """Whether the wrapped backend is ready."""
         return self._backend.ready
 
-    def told(self, asked: Asked, failure: Failure) -> Failure:
+    def redact(self, asked: PendingOperation, failure: Failure) -> Failure:
         """Audit a denial, and return the failure that the caller may see."""
         kind, space, key, who = asked
         if failure.reason == PermissionDenied.reason:
@@ -96,9 +96,9 @@ class RedactingBackend:
 class _RedactingStream:
     """A wrapper around a backend stream that redacts the failures in its replies."""
 
-    def __init__(self, discreet: RedactingBackend, backend: Backend, deliver: Deliver) -> None:
-        self._discreet = discreet
-        self._asked: dict[int, Asked] = {}
+    def __init__(self, with_redaction: RedactingBackend, backend: Backend, deliver: Deliver) -> None:
+        self._discreet = with_redaction
+        self._asked: dict[int, PendingOperation] = {}
         """The operations that await a reply."""
         self._deliver = deliver
         self._stream = stream = backend.open(self._answered)
@@ -128,7 +128,7 @@ class _RedactingStream:
             if type(event) is Reply:
                 asked = take(event.id, None)
                 if event.failure is not None and asked is not None:
-                    told = self._discreet.told(asked, event.failure)
+                    told = self._discreet.redact(asked, event.failure)
                     if told is not event.failure:
                         event.failure, event.payload = told, b""
                         event.epoch = event.index = 0

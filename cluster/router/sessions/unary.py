@@ -41,7 +41,7 @@ _ADD: Final = Kind.ADD.value
 _WRITES: Final = COMMAND_KINDS | {Kind.ADD}
 
 
-class _Started(NamedTuple):
+class _FastPathAttempt(NamedTuple):
     """A fast-path attempt of a unary operation, which runs without an asyncio task.
 
     deadline: when it times out, by the event loop's clock.
@@ -60,7 +60,7 @@ class UnaryCalls:
         self._random = randomness
         self._stream = backend.open(self._deliver)
         self._waiting: dict[int, asyncio.Future[Reply]] = {}
-        self._started: dict[int, _Started] = {}
+        self._started: dict[int, _FastPathAttempt] = {}
         self._payload_bytes = 0
         """The payloads of the operations in `_started` and in `run`."""
         self._submitting: list[Operation] = []
@@ -95,7 +95,7 @@ class UnaryCalls:
         self._submit_soon(operation, parent)
         allowed_ms = self._allowed_ms(remaining_ms)
         deadline = loop.time() + (allowed_ms - min(SWEEP_MS, allowed_ms / 10)) / 1000
-        self._started[operation.id] = _Started(operation, answered, deadline)
+        self._started[operation.id] = _FastPathAttempt(operation, answered, deadline)
         return True
 
     async def run(

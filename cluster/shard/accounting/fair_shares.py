@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from cluster.foundation.empty import NO_ITEMS
-from cluster.shard.model.document import LiveDocument, Ran
+from cluster.shard.model.document import ExecutedBatch, LiveDocument
 from cluster.shard.model.entries import SUBSCRIBER, TIME_PRINCIPAL, UPGRADER
 from cluster.shard.model.usage import MESSAGE_STEPS, by_principal
 
@@ -105,7 +105,7 @@ class FairShareAccounting:
     def __init__(self, clock: Callable[[], float] = float) -> None:
         self.clock = clock
         self.began_ms = 0.0
-        self.ran: list[tuple[LiveDocument, Ran]] = NO_ITEMS
+        self.ran: list[tuple[LiveDocument, ExecutedBatch]] = NO_ITEMS
         self._spaces: dict[str, SpaceAccount] = {}
         self._tidy_at = KNOWN_MIN
 

@@ -39,7 +39,7 @@ Handler = tuple[str, str]
 """A space and a channel."""
 
 
-class Slices(Generic[T]):
+class SlidingWindow(Generic[T]):
     """A sliding window of recent measurements, in buckets of `SLICE_S` seconds.
 
     make: creates an empty bucket.
@@ -97,7 +97,7 @@ class RecentWork:
         self._cpu_clock = cpu_clock
         self._turn_cpu_s = 0.0
         """The CPU time at which the current turn began."""
-        self._slices = Slices(_Slice)
+        self._slices = SlidingWindow(_Slice)
 
     def begin_turn(self) -> None:
         """Start measuring the CPU time of a turn."""

@@ -29,7 +29,7 @@ from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.foundation.session.trace_context import CONTEXT_BYTES, TRACE_BYTES, Context, text_of
 from cluster.ids import LogIndex, Name, NodeId, ShardId, Term
 from cluster.raft.effects import Ticket
-from cluster.shard.model.document import LiveDocument, Ran
+from cluster.shard.model.document import ExecutedBatch, LiveDocument
 from cluster.shard.model.entries import CommandKind, Entry, LogCommand, sender_in
 
 CALL: Final = "moot.call"
@@ -68,7 +68,7 @@ class Span(NamedTuple):
     error: str = ""
 
 
-class _Logged(Struct):
+class _TracedEntry(Struct):
     """A traced log entry that is being replicated.
 
     lacking: the nodes that have not stored the entry yet.
@@ -81,7 +81,7 @@ class _Logged(Struct):
     lacking: set[NodeId]
 
 
-class _Named(Struct):
+class _CauseFields(Struct):
     """The payload fields that link a command to the alarm, ask or outgoing message of an earlier command."""
 
     alarm: str = ""
@@ -90,14 +90,14 @@ class _Named(Struct):
 
 
 _FOLLOWS: Final = frozenset((CommandKind.ALARM, CommandKind.ANSWER, CommandKind.SENT))
-_decode = msgspec.json.Decoder(_Named).decode
+_decode = msgspec.json.Decoder(_CauseFields).decode
 
 
-def _named(payload: bytes) -> _Named:
+def _named(payload: bytes) -> _CauseFields:
     try:
         return _decode(payload)
     except UNDECODABLE:
-        return _Named()  # apply rejects the malformed command
+        return _CauseFields()  # apply rejects the malformed command
 
 
 def _keep(table: OrderedDict[K, V], key: K, value: V) -> None:
@@ -143,7 +143,7 @@ class Traces:
         """The operations that were forwarded to another node and have no response yet."""
         self.encoded: list[tuple[list[LogCommand], Traced]] = []
         """The commands of entries that are about to be proposed, or that Raft has rejected."""
-        self.logged: dict[ShardId, list[_Logged]] = {}
+        self.logged: dict[ShardId, list[_TracedEntry]] = {}
         self._applied: dict[ShardId, LogIndex] = {}
         """The last traced entry applied in each shard. A replica that installs a peer's checkpoints reapplies some entries."""
         self.shown: dict[ShardId, list[tuple[Context, Name, float]]] = {}
@@ -249,7 +249,7 @@ class Traces:
             for known, traced in encoded:
                 if known is commands:
                     logged = self.logged.setdefault(shard, [])
-                    logged.append(_Logged(LogIndex(ticket.first + place), ticket.term, self.clock(), traced, set(nodes)))
+                    logged.append(_TracedEntry(LogIndex(ticket.first + place), ticket.term, self.clock(), traced, set(nodes)))
                     del logged[:-LOGGED_MAX]
 
     def stored(self, shard: ShardId, term: Term, through: LogIndex, node: NodeId) -> None:
@@ -276,7 +276,7 @@ class Traces:
         place: tuple[ShardId, LogIndex],
         entry: Entry,
         seeds: Sequence[bytes],
-        rows: Iterable[tuple[LiveDocument, Ran]],
+        rows: Iterable[tuple[LiveDocument, ExecutedBatch]],
         began_ms: float,
         *,
         leads: bool,

@@ -18,7 +18,7 @@ from cluster.raft.lineage import Lineage
 from cluster.shard.model.document import DocumentCheckpoint, LiveDocument
 from cluster.shard.model.entries import CommandKind, Entry, LogCommand, floors_of
 from cluster.shard.model.epochs import epoch_after
-from cluster.shard.model.purge_summary import NO_FLOOR, Floor, PurgeNote, merged
+from cluster.shard.model.purge_summary import NO_FLOOR, PurgeBounds, PurgeRecord, merged
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.history import HistoryStore
@@ -34,11 +34,11 @@ def command(document: DocumentId) -> LogCommand:
     return LogCommand(_PURGE, *document, "", b"", PURGER, b"", 0, 0, b"")
 
 
-def floor_of(record: DocumentCheckpoint, lineage: Lineage, *, deleted: bool) -> Floor:
+def floor_of(record: DocumentCheckpoint, lineage: Lineage, *, deleted: bool) -> PurgeBounds:
     """Return the floor that covers one document. `deleted` is whether its space was deleted."""
     sessions_ms = [created_ms(each.session) for each in record.sessions.sessions if each.last]  # keys carry no time
     newest_ms = max([record.sessions.forgotten_before_ms, *sessions_ms])
-    return Floor(epoch_after(record, lineage), newest_ms, record.applied_through, deleted)
+    return PurgeBounds(epoch_after(record, lineage), newest_ms, record.applied_through, deleted)
 
 
 def is_purge(entry: Entry) -> bool:
@@ -61,11 +61,11 @@ def apply(entry: Entry, index: LogIndex, cache: DocumentCache, history: HistoryS
         if blank.id.space not in deleted:
             delete = history.delete if blank.id in cached else history.delete_written
             delete(batch, blank.id)
-    cache.note_purged(PurgeNote(merged(note.floors, floors), index, tuple(sorted({*note.unswept, *deleted}))), batch)
+    cache.note_purged(PurgeRecord(merged(note.floors, floors), index, tuple(sorted({*note.unswept, *deleted}))), batch)
     return blanks
 
 
-def start_from_floor(live: LiveDocument, floors: Mapping[str, Floor]) -> None:
+def start_from_floor(live: LiveDocument, floors: Mapping[str, PurgeBounds]) -> None:
     """Prepare a document that was never created for an entry with these floors.
 
     The values are assigned, not raised, because only some replicas have kept the document in memory since an earlier entry.

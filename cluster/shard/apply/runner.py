@@ -25,7 +25,7 @@ from cluster.shard.apply.kinds import KINDS, NEED_CODE, Trait, kinds_with
 from cluster.shard.apply.run import Run
 from cluster.shard.apply.task import Task
 from cluster.shard.model.code.program_cache import ProgramCache
-from cluster.shard.model.document import FREEZE_AFTER_POISON, LiveDocument, Ran
+from cluster.shard.model.document import FREEZE_AFTER_POISON, ExecutedBatch, LiveDocument
 from cluster.shard.model.entries import RULES, CommandKind, Isolation, LogCommand, Pin, pins_of
 from cluster.shard.persistence.cache import DocumentCache
 
@@ -107,7 +107,7 @@ class CommandRunner:
         self._limits = limits = None if known is None else known.get(live.id.space)
         settings = _NO_PROGRAM if live.program is None else live.program.settings
         unchecked, answers = _unchecked_code(live, task), answers_of(live)
-        ran: Ran | None = None
+        ran: ExecutedBatch | None = None
         size, existence_touched, cut = 0, False, False
         # A new leader may not know yet that the cluster has been upgraded. A table that already tracks forgotten keys continues
         # to.
@@ -191,7 +191,7 @@ class CommandRunner:
             if existence_touched or live.lifetime is not None or live.ended_ms:
                 endings.settle(live, command, outcome, now_ms)
             if ran is None:
-                ran = Ran(live.epoch, live.index, now_ms, seeds[offset])
+                ran = ExecutedBatch(live.epoch, live.index, now_ms, seeds[offset])
                 task.rows.append((live, ran))
             ran.offsets.append(offset)
             ran.commands.append(command)
@@ -209,7 +209,7 @@ class CommandRunner:
             task.due.append(live)
 
     def _check_and_run(
-        self, live: LiveDocument, command: LogCommand, offset: int, task: Task, digest: bytes, ran: Ran | None
+        self, live: LiveDocument, command: LogCommand, offset: int, task: Task, digest: bytes, ran: ExecutedBatch | None
     ) -> tuple[Outcome, bytes] | None:
         """Run a command if the document accepts it, and return its outcome and the digest of the payload that ran.
 

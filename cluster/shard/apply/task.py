@@ -9,7 +9,7 @@ from msgspec import Struct
 from cluster.foundation.session.operations import Reply
 from cluster.ids import LogIndex, Name, ShardId
 from cluster.shard.apply.answers import Origin
-from cluster.shard.model.document import LiveDocument, Ran
+from cluster.shard.model.document import ExecutedBatch, LiveDocument
 from cluster.shard.model.entries import Abort, Entry, Isolation
 from cluster.shard.model.metadata_cache import MetadataCache
 
@@ -47,7 +47,7 @@ class Task(Struct):
     parks: bool
     undecided: Mapping[int, Abort]
     replies: dict[int, Reply] = {}
-    rows: list[tuple[LiveDocument, Ran]] = []
+    rows: list[tuple[LiveDocument, ExecutedBatch]] = []
     due: list[LiveDocument] = []
     overruled: list[tuple[LiveDocument, tuple[int, int]]] = []
     spent_ms: dict[Name, float] = {}

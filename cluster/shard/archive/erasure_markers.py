@@ -18,7 +18,7 @@ HASH_BYTES = 16
 _NAME = re.compile(r"erased/(\d{5,})-(\d{4,})-(\d{12,})-(\d{3,})")
 
 
-class ErasedName(NamedTuple):
+class ErasureMarkerName(NamedTuple):
     """The name of an erasure marker, the archived object that records that a document was erased.
 
     It identifies the erasing command by shard, timeline (`line`), log entry and offset within that entry.
@@ -33,10 +33,14 @@ class ErasedName(NamedTuple):
         return f"{ERASED}{self.shard:05d}-{self.line:04d}-{self.entry:012d}-{self.offset:03d}"
 
 
-def parse_erased_name(name: str) -> ErasedName | None:
+def parse_erased_name(name: str) -> ErasureMarkerName | None:
     """Parse the name of an erasure marker, or return None if it is not valid."""
     found = _NAME.fullmatch(name)
-    return None if found is None else ErasedName(ShardId(int(found[1])), int(found[2]), LogIndex(int(found[3])), int(found[4]))
+    return (
+        None
+        if found is None
+        else ErasureMarkerName(ShardId(int(found[1])), int(found[2]), LogIndex(int(found[3])), int(found[4]))
+    )
 
 
 def hash_of(cluster: str, document: DocumentId) -> bytes:

@@ -18,7 +18,7 @@ _ABANDONED: Final = re.compile(r"hint/abandoned-(\d{5,})-(\d{4,})-(\d{12,})-(\d{
 _NAMED: Final = re.compile(r"hint/named-([0-9a-f]{64})-(\d{4}-\d\d-\d\d)")
 
 
-class Abandoned(NamedTuple):
+class IsolationHint(NamedTuple):
     """A marker in the archive that records an unsafe isolation for the archive's retention (docs/internals/halts.md).
 
     An isolation is unsafe if some replica may already have run the isolated command.
@@ -40,7 +40,7 @@ class Abandoned(NamedTuple):
         return name.shard == self.shard and end.through >= self.first and (name.line, name.point) < (self.line, self.until)
 
 
-class NamedAgain(NamedTuple):
+class FileReuseHint(NamedTuple):
     """A marker in the archive that records that, on `day`, a command referenced a large file that was already archived.
 
     Retention reads the marker when it decides whether the file is still needed.
@@ -53,15 +53,15 @@ class NamedAgain(NamedTuple):
         return f"{HINTS}named-{self.hash}-{self.day}"
 
 
-Hint = Abandoned | NamedAgain
+Hint = IsolationHint | FileReuseHint
 
 
 def parse_hint(name: str) -> Hint | None:
     """Parse the name of a hint, or return None if it is not valid."""
     if found := _ABANDONED.fullmatch(name):
-        return Abandoned(ShardId(int(found[1])), int(found[2]), LogIndex(int(found[3])), LogIndex(int(found[4])))
+        return IsolationHint(ShardId(int(found[1])), int(found[2]), LogIndex(int(found[3])), LogIndex(int(found[4])))
     if found := _NAMED.fullmatch(name):
-        return NamedAgain(found[1], found[2])
+        return FileReuseHint(found[1], found[2])
     return None
 
 

@@ -21,7 +21,7 @@ from cluster.shard.archive.erasure_markers import HASH_BYTES, hash_of
 from cluster.shard.archive.names import HISTORY
 from cluster.shard.archive.objects import check_place, seal, unseal
 
-Place = tuple[int, int]
+HistoryPosition = tuple[int, int]
 """The epoch and index of a command."""
 Rows = list[tuple[int, int, bytes]]
 """(first index, count, body) of each row, as stored by `cluster.shard.storage.history`."""
@@ -46,8 +46,8 @@ class HistoryName(NamedTuple):
     """
 
     document: bytes
-    start: Place
-    until: Place
+    start: HistoryPosition
+    until: HistoryPosition
     day: str
     node: NodeId
     boot: int

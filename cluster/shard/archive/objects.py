@@ -65,7 +65,7 @@ class ObjectGone(ArchiveDamaged):
     """The object does not exist in the archive. If it was listed earlier, retention has deleted it since."""
 
 
-class Objects(Protocol):
+class ObjectReader(Protocol):
     """Read access to one cluster's objects in an object store."""
 
     def names(self, prefix: str) -> Iterable[str]:
@@ -78,8 +78,8 @@ class Objects(Protocol):
         """Return an object's bytes. Raises ObjectGone if it does not exist, and Unavailable if the store does not respond."""
 
 
-class Store(Objects, Protocol):
-    """A node's read access to its archive, which adds existence checks and directory listings to `Objects`."""
+class Store(ObjectReader, Protocol):
+    """A node's read access to its archive, which adds existence checks and directory listings to `ObjectReader`."""
 
     def has(self, name: str) -> bool:
         """Whether an object exists, without reading all of it. Raises Unavailable."""
@@ -129,7 +129,7 @@ class Download(NamedTuple):
         return cls(name, bytes, reader=reader)
 
     def read(self, objects: Store) -> object:
-        """Execute the request against a store. Propagates the errors of `Objects.read` and `decode`."""
+        """Execute the request against a store. Propagates the errors of `ObjectReader.read` and `decode`."""
         if self.reader is not None:
             return self.reader(objects)
         name = self.name

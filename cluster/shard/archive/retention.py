@@ -28,7 +28,7 @@ from typing import Final, NamedTuple
 from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
 from cluster.raft.lineage import Lineage
 from cluster.shard.archive.bases import BaseEnd
-from cluster.shard.archive.erasure_markers import ErasedName
+from cluster.shard.archive.erasure_markers import ErasureMarkerName
 from cluster.shard.archive.files import FileName
 from cluster.shard.archive.history import HistoryName
 from cluster.shard.archive.logs import LogPart
@@ -42,7 +42,7 @@ the cluster receives no writes at all, or if a shard that changes gets no base.
 """
 
 
-class Needed(NamedTuple):
+class RetainedObjects(NamedTuple):
     """The set of archived objects that retention must keep.
 
     oldest: the oldest needed base of each shard. A shard that is not listed needs all its objects.
@@ -83,7 +83,7 @@ class Needed(NamedTuple):
         """
         return name.hash in named or name.day >= self.files_day
 
-    def with_log_of(self, day: str) -> Needed:
+    def with_log_of(self, day: str) -> RetainedObjects:
         """Also keep the files that entries shipped on `day` may reference, because those files may not be in any base."""
         before = date.fromisoformat(day) - timedelta(days=1)
         return self._replace(files_day=min(self.files_day, before.isoformat()))
@@ -95,7 +95,7 @@ class Needed(NamedTuple):
 
 def needed_for(
     days: int, bases: Mapping[BaseName, BaseEnd], now_ms: int, lines: Mapping[ShardId, int], recovered_ms: int = 0
-) -> Needed | None:
+) -> RetainedObjects | None:
     """Return the objects that are needed to restore the last `days` days, or None if all are.
 
     bases: all complete bases.
@@ -113,15 +113,18 @@ def needed_for(
     complete = all(start <= end for start, end in zip([*starts, HASH_SPACE], [0, *ends], strict=True))
     if not complete or SYSTEM_SHARD not in oldest or recovered_ms > since_ms:
         return None
-    needed = Needed(oldest, day_of(since_ms - DAY_MS), frozenset(), "", day_of(since_ms - 2 * DAY_MS))
+    needed = RetainedObjects(oldest, day_of(since_ms - DAY_MS), frozenset(), "", day_of(since_ms - 2 * DAY_MS))
     packs = frozenset([pack for base, end in bases.items() if needed.has_base(base) for pack in end.packs])
     settled_ms = min([bases[base].now_ms for shard, base in oldest.items() if shard != SYSTEM_SHARD])
     return needed._replace(packs=packs, packs_day=day_of(settled_ms - 2 * DAY_MS))
 
 
 def outlived_markers(
-    markers: Iterable[ErasedName], needed: Needed, bases: Mapping[BaseName, BaseEnd], old_parts: Iterable[LogPart]
-) -> list[ErasedName]:
+    markers: Iterable[ErasureMarkerName],
+    needed: RetainedObjects,
+    bases: Mapping[BaseName, BaseEnd],
+    old_parts: Iterable[LogPart],
+) -> list[ErasureMarkerName]:
     """Return the erasure markers that precede everything from which their documents could still be restored.
 
     That includes the bases and logs of the shards from which a marker's shard was split off, which have lower IDs.

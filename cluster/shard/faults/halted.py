@@ -22,7 +22,7 @@ from cluster.shard.model.entries import (
     entry_time_ms,
     row_index,
 )
-from cluster.shard.model.parked import CommandPlace
+from cluster.shard.model.parked import CommandLocation
 
 if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica
@@ -39,11 +39,11 @@ def halted_document(replica: ShardReplica) -> DocumentId | None:
     offset = replica.health.suspected_offset
     if offset is None:
         return None
-    command = command_at(replica, CommandPlace(replica.next_index, offset))
+    command = command_at(replica, CommandLocation(replica.next_index, offset))
     return DocumentId(command.space, command.key)
 
 
-def command_at(replica: ShardReplica, place: CommandPlace) -> LogCommand:
+def command_at(replica: ShardReplica, place: CommandLocation) -> LogCommand:
     """Read one command from the replica's log. Raises StorageDamaged."""
     return decode_entry(_payload(replica, place.entry)).commands[place.offset]
 

@@ -19,9 +19,9 @@ from cluster.ids import LogIndex, Term
 from cluster.raft.messages import AppendEntries, Run
 from cluster.shard.model.decoders import of_msgpack
 from cluster.shard.model.entries import EXTENDED_MARK, Abort, Isolation, isolations_in, with_isolations
-from cluster.shard.model.parked import CommandPlace
+from cluster.shard.model.parked import CommandLocation
 from cluster.shard.storage import keys
-from cluster.shard.storage.checkpoints import RecordStore
+from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.log import ShardLog
 
@@ -51,14 +51,14 @@ class Promise(Struct, frozen=True, array_like=True):
     abort: Abort | None = None
 
 
-class IsolationNote(Struct, frozen=True, array_like=True):
+class IsolationRecord(Struct, frozen=True, array_like=True):
     """The stored form of a replica's logged isolations and its promises not to run commands."""
 
     logged: tuple[LoggedIsolation, ...] = ()
     promises: tuple[Promise, ...] = ()
 
 
-_decode_note = of_msgpack(IsolationNote, StorageDamaged, "cannot decode the stored isolations")
+_decode_note = of_msgpack(IsolationRecord, StorageDamaged, "cannot decode the stored isolations")
 
 
 def logged_in(run: Run) -> list[LoggedIsolation]:
@@ -72,7 +72,7 @@ def logged_in(run: Run) -> list[LoggedIsolation]:
     ]
 
 
-def store_note(records: RecordStore, note: IsolationNote, batch: Batch) -> None:
+def store_note(records: CheckpointStore, note: IsolationRecord, batch: Batch) -> None:
     """Replace the shard's stored isolations and promises."""
     body = msgspec.msgpack.encode(note) if note.logged or note.promises else None
     records.put_transfer_note(batch, keys.SHARD_ISOLATIONS, body)
@@ -90,11 +90,11 @@ class Isolations:
 
     __slots__ = ("_log", "_records", "logged", "newest", "promises", "unsafe_at")
 
-    def __init__(self, records: RecordStore, log: ShardLog) -> None:
+    def __init__(self, records: CheckpointStore, log: ShardLog) -> None:
         self._records = records
         self._log = log
         body = records.transfer_note(keys.SHARD_ISOLATIONS)
-        note = IsolationNote() if body is None else _decode_note(body)
+        note = IsolationRecord() if body is None else _decode_note(body)
         self.logged = tuple(filter(self._is_in_log, note.logged))
         self.promises = note.promises
         self.newest: Isolation | None = None
@@ -112,7 +112,7 @@ class Isolations:
         if promise not in self.promises:
             self._store(self.logged, (*self.promises, promise), batch)
 
-    def release(self, command: CommandPlace, batch: Batch) -> None:
+    def release(self, command: CommandLocation, batch: Batch) -> None:
         """Withdraw the promise to wait for a command's abort."""
         kept = tuple(each for each in self.promises if each.abort is None or (each.index, each.offset) != command)
         self._store(self.logged, kept, batch)
@@ -177,4 +177,4 @@ class Isolations:
     def _store(self, logged: tuple[LoggedIsolation, ...], promises: tuple[Promise, ...], batch: Batch) -> None:
         if (logged, promises) != (self.logged, self.promises):
             self.logged, self.promises = logged, promises
-            store_note(self._records, IsolationNote(logged, promises), batch)
+            store_note(self._records, IsolationRecord(logged, promises), batch)

@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.errors import ApplyHalted
 from cluster.ids import LogIndex, Term
-from cluster.shard.apply.applier import Applier, Interrupted
+from cluster.shard.apply.applier import Applier, InterruptedDocument
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import SPLIT_MARK
 from cluster.shard.model.epochs import raise_epoch
-from cluster.shard.model.parked import Parked
+from cluster.shard.model.parked import ParkedState
 from cluster.shard.read_ahead import read_sizes
 
 if TYPE_CHECKING:
@@ -43,33 +43,33 @@ def patience_of(replica: ShardReplica) -> float:
     return 1.0 if replica.leads else FOLLOWER_PATIENCE
 
 
-def park(replica: ShardReplica, interrupted: Interrupted, turn: ReadyBuilder) -> None:
+def park(replica: ShardReplica, interrupted: InterruptedDocument, turn: ReadyBuilder) -> None:
     """Park a document and end its watches. Gateways reopen them once it is unparked."""
     before = replica.cache.parked.get(interrupted.document)
-    parked = Parked(interrupted.document, interrupted.command, interrupted.cause, interrupted.command.entry)
+    parked = ParkedState(interrupted.document, interrupted.command, interrupted.cause, interrupted.command.entry)
     parked.retried = before is not None and before.retried and before.command == parked.command
     replica.cache.park(parked)
     replica.fanout.end_document(parked.id, parked.refusal, turn)
 
 
-def retry(replica: ShardReplica, parked: Parked, turn: ReadyBuilder) -> None:
+def retry(replica: ShardReplica, parked: ParkedState, turn: ReadyBuilder) -> None:
     """Retry the command with higher limits. The caller guarantees that no abort will rely on this replica's promise."""
     replica.isolations.release(parked.command, turn.batch)
     parked.waits, parked.retried = False, True
 
 
-def is_decided(replica: ShardReplica, parked: Parked) -> bool:
+def is_decided(replica: ShardReplica, parked: ParkedState) -> bool:
     """Whether a committed entry aborts or isolates the command."""
     return replica.isolations.find(*parked.command, replica.raft.commit_index) is not None
 
 
-def can_catch_up(replica: ShardReplica, parked: Parked) -> bool:
+def can_catch_up(replica: ShardReplica, parked: ParkedState) -> bool:
     """Whether `catch_up` has work for a document."""
     return parked.live is None or parked.repeats or not parked.waits or is_decided(replica, parked)
 
 
 def catch_up(
-    replica: ShardReplica, parked: Parked, applier: Applier, now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool]
+    replica: ShardReplica, parked: ParkedState, applier: Applier, now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool]
 ) -> None:
     """Apply the entries that a document has missed, until it must wait or `expired()`. Raises the errors of `Applier.apply`."""
     cache, raft = replica.cache, replica.raft
@@ -93,7 +93,7 @@ def catch_up(
         replica.retry_apply()
 
 
-def _apply(replica: ShardReplica, parked: Parked, term: Term, payload: bytes, now_ms: float, turn: ReadyBuilder) -> bool:
+def _apply(replica: ShardReplica, parked: ParkedState, term: Term, payload: bytes, now_ms: float, turn: ReadyBuilder) -> bool:
     """Apply the next entry to a parked document. Return False if one of its commands parked it again."""
     index, live, applier = parked.next_index, parked.live, parked.applier
     assert live is not None, "the document is loaded"
@@ -117,7 +117,7 @@ def _apply(replica: ShardReplica, parked: Parked, term: Term, payload: bytes, no
     return not applier.interrupted
 
 
-def giving_up(parked: Parked) -> ApplyHalted:
+def giving_up(parked: ParkedState) -> ApplyHalted:
     """Return the error that halts a replica which cannot finish a command. It is rebuilt from a replica that finished it."""
     message = f"a command of {parked.id} exceeded this node's {parked.cause.limit} limit, but finished on another replica"
     return ApplyHalted(message, suspect=parked.command.offset)

@@ -19,11 +19,11 @@ from cluster.raft.core import Raft
 from cluster.raft.messages import AppendEntries
 from cluster.shard.model.decoders import of_msgpack
 from cluster.shard.storage import keys
-from cluster.shard.storage.checkpoints import RecordStore
+from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.engine import Batch
 
 
-class AmnesiaNote(Struct, frozen=True, array_like=True):
+class AppliedBoundRecord(Struct, frozen=True, array_like=True):
     """The stored upper bound on the index of the entries that a replica applied before a power loss.
 
     generation: the node's first boot generation after the power loss.
@@ -34,10 +34,10 @@ class AmnesiaNote(Struct, frozen=True, array_like=True):
     bound: LogIndex
 
 
-_decode_note = of_msgpack(AmnesiaNote, StorageDamaged, "cannot decode the stored power loss bound")
+_decode_note = of_msgpack(AppliedBoundRecord, StorageDamaged, "cannot decode the stored power loss bound")
 
 
-class Amnesia:
+class AppliedBound:
     """One replica's upper bound on the index of the entries that it applied before the node's last power loss.
 
     It exists only on nodes that have lost power. The constructor raises StorageDamaged if the stored bound is unreadable.
@@ -47,7 +47,7 @@ class Amnesia:
 
     __slots__ = ("_bound", "_generation", "_records", "_stored")
 
-    def __init__(self, records: RecordStore, generation: int) -> None:
+    def __init__(self, records: CheckpointStore, generation: int) -> None:
         self._records = records
         self._generation = generation
         body = records.transfer_note(keys.SHARD_AMNESIA)
@@ -78,5 +78,5 @@ class Amnesia:
         """Add the bound to a batch of log writes, unless it is already stored."""
         if not self._stored and self._bound is not None:
             self._stored = True
-            body = msgspec.msgpack.encode(AmnesiaNote(self._generation, self._bound))
+            body = msgspec.msgpack.encode(AppliedBoundRecord(self._generation, self._bound))
             self._records.put_transfer_note(batch, keys.SHARD_AMNESIA, body)

@@ -20,17 +20,17 @@ from cluster.ids import DocumentId, LogIndex, ReplicaId, ShardId, Term
 from cluster.raft.configuration import decode, is_reserved
 from cluster.raft.effects import Persist
 from cluster.raft.messages import Configuration, HardState, Run, SnapshotMeta
-from cluster.shard.archive_progress import Archived
+from cluster.shard.archive_progress import ArchiveProgress
 from cluster.shard.faults.isolations import Isolations
-from cluster.shard.faults.power_loss import Amnesia
+from cluster.shard.faults.power_loss import AppliedBound
 from cluster.shard.model.document import CheckpointHead, decode_head
 from cluster.shard.model.entries import SPLIT_MARK, SplitEntry, decode_entry, decode_split
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from cluster.shard.persistence.cache import read_purged
-from cluster.shard.persistence.snapshot import Lacking, ShardMetadata
+from cluster.shard.persistence.snapshot import MissingHistory, ShardMetadata
 from cluster.shard.persistence.split_data import SplitChild
 from cluster.shard.storage import keys
-from cluster.shard.storage.checkpoints import RecordStore
+from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.engine import Batch, Engine
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.storage.log import ShardLog, last_stored_entry
@@ -75,9 +75,9 @@ class Salvage:
         self._engine, self._shard = engine, shard
         log, knows_votes = ShardLog.open_damaged(engine, shard)
         self.log = log
-        self.records = records = RecordStore(engine, shard)
+        self.records = records = CheckpointStore(engine, shard)
         Isolations(records, log)  # raises if this metadata is corrupt, because the replica could not be opened
-        Amnesia(records, 0)
+        AppliedBound(records, 0)
         read_purged(records)
         if damage := records.transfer_note(keys.SHARD_DAMAGED):
             raise StorageDamaged(damage.decode(errors="replace"), shard=shard)
@@ -128,12 +128,15 @@ class Salvage:
 
     @property
     def history_gap(self) -> tuple[LogIndex, LogIndex]:
-        """The bounds of the missing command history, as in `Lacking`, or zeros. If unreadable, they cover all entries."""
+        """The bounds of the missing command history, as in `MissingHistory`, or zeros.
+
+        If unreadable, they cover all entries.
+        """
         with suppress(StorageDamaged, msgspec.DecodeError):
             body = self.records.transfer_note(keys.SHARD_LACKING)
             if body is None:
                 return LogIndex(0), LogIndex(0)
-            lacking = msgspec.msgpack.decode(body, type=Lacking)
+            lacking = msgspec.msgpack.decode(body, type=MissingHistory)
             return lacking.first, lacking.last
         return LogIndex(0), self.saved
 
@@ -146,11 +149,11 @@ class Salvage:
         return None
 
     @property
-    def archived(self) -> Archived | None:
+    def archived(self) -> ArchiveProgress | None:
         """The stored archiving progress, or None if it is missing or unreadable."""
         with suppress(StorageDamaged, msgspec.DecodeError):
             body = self.records.transfer_note(keys.SHARD_ARCHIVED)
-            return None if body is None else msgspec.msgpack.decode(body, type=Archived)
+            return None if body is None else msgspec.msgpack.decode(body, type=ArchiveProgress)
         return None
 
     def as_corrupt(self, why: str) -> Unsalvageable:
@@ -211,13 +214,13 @@ class Salvage:
                 if (row := history.last(document)) is not None and row.last > (head.epoch, head.index):
                     history.cut(batch, document, head.epoch, head.index + 1)
 
-    def _lacking(self) -> Lacking:
+    def _lacking(self) -> MissingHistory:
         """Return the stored range that records how far the checkpoints are ahead of the log."""
         first = LogIndex(0)
         with suppress(StorageDamaged):
             body = self.records.transfer_note(keys.SHARD_LACKING)
-            first = self.last_index if body is None else msgspec.msgpack.decode(body, type=Lacking).first
-        return Lacking(min(first, self.last_index), self.saved, b"")
+            first = self.last_index if body is None else msgspec.msgpack.decode(body, type=MissingHistory).first
+        return MissingHistory(min(first, self.last_index), self.saved, b"")
 
 
 ReadSalvage = Callable[[ShardId, Configuration], Salvage | Unsalvageable]
@@ -242,7 +245,7 @@ def _remains(engine: Engine, shard: ShardId, first: Configuration, why: str) -> 
         if all(payload is not None for _, payload in log.checked_entries()):
             intact_through = log.last_index
     with suppress(StorageDamaged):
-        records = RecordStore(engine, shard)
+        records = CheckpointStore(engine, shard)
         saved = max(saved, records.written_through())
         saved_line, newest = _newest_in(records)
         line, saved = max(line, saved_line), max(saved, newest)
@@ -255,7 +258,7 @@ def _line_of(log: ShardLog) -> int:
     return max(each.lineage.line for each in (log.snapshot.configuration, *logged))
 
 
-def _newest_in(records: RecordStore) -> tuple[int, LogIndex]:
+def _newest_in(records: CheckpointStore) -> tuple[int, LogIndex]:
     """Return the latest timeline and the latest entry that any checkpoint reflects."""
     line, index = 0, int(max(records.written_through(), records.newest_saved()))
     for _, head in _heads(records):
@@ -263,7 +266,7 @@ def _newest_in(records: RecordStore) -> tuple[int, LogIndex]:
     return line, LogIndex(index)
 
 
-def _heads(records: RecordStore) -> Iterator[tuple[DocumentId, CheckpointHead]]:
+def _heads(records: CheckpointStore) -> Iterator[tuple[DocumentId, CheckpointHead]]:
     """Yield the header of every checkpoint. Raises StorageDamaged."""
     after = b""
     while pieces := records.scan_all(records.generation, after, SCAN_BYTES):

@@ -20,7 +20,7 @@ from cluster.shard.files.uploads import Uploads
 from cluster.shard.messages.files import Hold
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.settings import KnownSettings
+from cluster.shard.model.settings import SettingsIndex
 from cluster.shard.model.usage import Usage
 from cluster.shard.storage.files import part_count
 
@@ -52,7 +52,7 @@ class UploadedFiles:
 
     __slots__ = ("_files", "_settings", "_uploads", "_usage", "_voters")
 
-    def __init__(self, files: Files, uploads: Uploads, usage: Usage, settings: KnownSettings, voters: Voters) -> None:
+    def __init__(self, files: Files, uploads: Uploads, usage: Usage, settings: SettingsIndex, voters: Voters) -> None:
         self._files = files
         self._uploads = uploads
         self._usage = usage

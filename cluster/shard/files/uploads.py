@@ -31,7 +31,7 @@ UNNAMED_BYTES_MAX: Final = 256 * 1024 * 1024
 """The limit on unreferenced uploaded bytes per `quota_holder` and node. All anonymous clients count as one principal."""
 UPLOADS_MAX: Final = 64
 UPLOADS_OF_ONE_MAX: Final = 8
-FIRST_PLACES: Final = 32
+RESERVED_SLOTS: Final = 32
 """The number of upload slots that are reserved for principals with no other upload in progress."""
 STALLED_MS: Final = 10_000.0
 """An upload that has been idle for this long loses its slot if another upload needs it."""
@@ -43,7 +43,7 @@ RETRY_MS: Final = 500
 class _Upload:
     """The progress of one file that a client is uploading."""
 
-    __slots__ = ("heard_ms", "receipt", "received", "sha", "size", "who")
+    __slots__ = ("last_chunk_ms", "receipt", "received", "sha", "size", "who")
 
     def __init__(self, who: str, size: int, receipt: bytes, now_ms: float) -> None:
         self.who = who
@@ -51,7 +51,7 @@ class _Upload:
         self.receipt = receipt
         self.received = 0
         self.sha = hashlib.sha256()
-        self.heard_ms = now_ms
+        self.last_chunk_ms = now_ms
 
 
 class Uploads:
@@ -68,11 +68,11 @@ class Uploads:
         return len(self._open)
 
     def begin(
-        self, operation: Operation, named: Mapping[str, int], set_by: SpaceSettings | None, batch: Batch, now_ms: float
+        self, operation: Operation, referenced: Mapping[str, int], settings: SpaceSettings | None, batch: Batch, now_ms: float
     ) -> None:
         """Start an upload for a principal that the document's gate admits. Raises TooLarge, Overloaded or StorageFull.
 
-        named: the files that the document already references.
+        referenced: the files that the document already references.
         """
         name, size, who = (operation.space, operation.key), operation.size, operation.principal
         if (name, operation.upload) in self._open or self._files.find(name, operation.upload) is not None:
@@ -85,8 +85,8 @@ class Uploads:
             raise StorageFull(self._files.no_room, retry_after_ms=1000)
         own = self._in_progress(quota_holder(who, operation.space))
         if who != importer_of(operation.space):
-            self._check_quotas(operation, named, set_by)
-        if len(own) >= UPLOADS_OF_ONE_MAX or not self._find_place(batch, now_ms, is_first=not own):
+            self._check_quotas(operation, referenced, settings)
+        if len(own) >= UPLOADS_OF_ONE_MAX or not self._find_slot(batch, now_ms, is_first=not own):
             raise Overloaded("too many files are being uploaded", retry_after_ms=RETRY_MS, bound="uploads_max")
         receipt = self._files.new_receipt()
         self._files.store.begin(batch, receipt)
@@ -97,12 +97,12 @@ class Uploads:
         upload = self._open.get(((operation.space, operation.key), operation.upload))
         return upload is not None and upload.who == operation.principal and operation.size > upload.size
 
-    def grow(self, operation: Operation, named: Mapping[str, int], set_by: SpaceSettings | None, batch: Batch) -> None:
+    def grow(self, operation: Operation, referenced: Mapping[str, int], settings: SpaceSettings | None, batch: Batch) -> None:
         """Admit the new size of an upload that `is_growing`, or drop the upload and raise TooLarge."""
         key = ((operation.space, operation.key), operation.upload)
         upload = self._open.pop(key)  # so that its previous size does not count
         try:
-            self._check_quotas(operation, named, set_by)
+            self._check_quotas(operation, referenced, settings)
         except TooLarge:
             self._files.store.give_up(batch, upload.receipt)
             raise
@@ -113,16 +113,16 @@ class Uploads:
         """Return the document and size of each open upload of a `quota_holder`."""
         return [(name, upload.size) for (name, _), upload in self._open.items() if quota_holder(upload.who, name[0]) == holder]
 
-    def _check_quotas(self, operation: Operation, named: Mapping[str, int], set_by: SpaceSettings | None) -> None:
+    def _check_quotas(self, operation: Operation, referenced: Mapping[str, int], settings: SpaceSettings | None) -> None:
         """Raise TooLarge if an upload would exceed a quota."""
         name, size, who = (operation.space, operation.key), operation.size, operation.principal
-        file_max = FILE_BYTES if set_by is None or set_by.file_bytes_max is None else set_by.file_bytes_max
+        file_max = FILE_BYTES if settings is None or settings.file_bytes_max is None else settings.file_bytes_max
         if size > file_max:
             raise TooLarge(f"the file exceeds the space's limit of {file_max} bytes", limit="file_bytes_max")
-        files_max = FILES_BYTES if set_by is None or set_by.files_bytes_max is None else set_by.files_bytes_max
+        files_max = FILES_BYTES if settings is None or settings.files_bytes_max is None else settings.files_bytes_max
         promised = self._files.promised(name)
         arriving = sum(upload.size for (document, _), upload in self._open.items() if document == name)
-        free = files_max - sum({**named, **promised}.values()) - arriving - size
+        free = files_max - sum({**referenced, **promised}.values()) - arriving - size
         if free < 0:
             raise TooLarge(f"a document's files must not exceed {files_max} bytes in total", limit="files_bytes_max")
         holder = quota_holder(who, operation.space)
@@ -141,14 +141,14 @@ class Uploads:
                 limit="unnamed_bytes_max",
             )
 
-    def _find_place(self, batch: Batch, now_ms: float, *, is_first: bool) -> bool:
+    def _find_slot(self, batch: Batch, now_ms: float, *, is_first: bool) -> bool:
         """Whether another upload may start, if necessary by evicting a stalled one. `is_first` means that its principal has no
         other.
         """
-        if len(self._open) < (UPLOADS_MAX if is_first else UPLOADS_MAX - FIRST_PLACES):
+        if len(self._open) < (UPLOADS_MAX if is_first else UPLOADS_MAX - RESERVED_SLOTS):
             return True
-        key = min(self._open, key=lambda each: self._open[each].heard_ms)
-        if not is_first or now_ms < self._open[key].heard_ms + STALLED_MS:
+        key = min(self._open, key=lambda each: self._open[each].last_chunk_ms)
+        if not is_first or now_ms < self._open[key].last_chunk_ms + STALLED_MS:
             return False
         self._files.store.give_up(batch, self._open.pop(key).receipt)
         return True
@@ -172,7 +172,7 @@ class Uploads:
             raise InvalidRequest(
                 f"chunk {number} of this file must have {part_bytes(upload.size, number)} bytes, not {len(data)}"
             )
-        upload.heard_ms = now_ms
+        upload.last_chunk_ms = now_ms
         upload.sha.update(data)
         upload.received += len(data)
         self._files.store.put_part(batch, upload.receipt, number, data)
@@ -188,11 +188,11 @@ class Uploads:
     @property
     def deadline_ms(self) -> float:
         """The time at which the next idle upload expires."""
-        return min([upload.heard_ms for upload in self._open.values()], default=float("inf")) + PAUSE_MS_MAX
+        return min([upload.last_chunk_ms for upload in self._open.values()], default=float("inf")) + PAUSE_MS_MAX
 
-    def end_silent(self, batch: Batch, now_ms: float) -> None:
+    def expire_idle(self, batch: Batch, now_ms: float) -> None:
         """Drop the uploads that have been idle for too long."""
         for key, upload in list(self._open.items()):
-            if now_ms >= upload.heard_ms + PAUSE_MS_MAX:
+            if now_ms >= upload.last_chunk_ms + PAUSE_MS_MAX:
                 del self._open[key]
                 self._files.store.give_up(batch, upload.receipt)

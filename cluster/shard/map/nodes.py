@@ -30,7 +30,7 @@ MAINTAINED_HOST_CHARACTERS_MAX = 63 - len(HOST_PREFIX)
 """The longest label that fits in the lock."""
 
 
-class Standing(enum.IntEnum):
+class MembershipState(enum.IntEnum):
     """A node's membership state, as set by operators."""
 
     ACTIVE = 1
@@ -51,7 +51,7 @@ class RegisteredNode(Struct, frozen=True, array_like=True):
     """
 
     node: NodeId
-    standing: Standing
+    standing: MembershipState
     directory: bytes
     host: str
     peer_port: int
@@ -64,7 +64,7 @@ class RegisteredNode(Struct, frozen=True, array_like=True):
     @property
     def belongs(self) -> bool:
         """Whether the node is still a member of the cluster."""
-        return self.standing is not Standing.REMOVED
+        return self.standing is not MembershipState.REMOVED
 
     @property
     def gateway_address(self) -> str:
@@ -132,7 +132,9 @@ def covers(maintained: str | None, node: str, host: str) -> bool:
 def not_to_lead(nodes: Nodes, maintained: str | None) -> frozenset[NodeId]:
     """Return the nodes that must not receive leaderships. `maintained` is the holder of the maintenance lock."""
     return frozenset(
-        each.node for each in nodes if each.standing is not Standing.ACTIVE or covers(maintained, each.node, each.host_label)
+        each.node
+        for each in nodes
+        if each.standing is not MembershipState.ACTIVE or covers(maintained, each.node, each.host_label)
     )
 
 
@@ -175,7 +177,7 @@ def registered(nodes: Nodes, newcomer: RegisteredNode) -> Nodes:
     return _with(nodes, msgspec.structs.replace(newcomer, standing=before.standing, since_ms=before.since_ms))
 
 
-def with_standing(nodes: Nodes, node: str, standing: Standing, now_ms: int) -> Nodes:
+def with_standing(nodes: Nodes, node: str, standing: MembershipState, now_ms: int) -> Nodes:
     """Return the registry with a node's membership state set to `standing`, or unchanged if it already is.
 
     The caller must first check what remains on the node. Raises UnknownNode, NodeRemoved, or InvalidRequest for the removal of
@@ -186,7 +188,7 @@ def with_standing(nodes: Nodes, node: str, standing: Standing, now_ms: int) -> N
         return nodes
     if not before.belongs:
         raise NodeRemoved(f"node {node} was removed from the cluster for good", node=node)
-    if standing is Standing.REMOVED and before.standing is not Standing.DECOMMISSIONING:
+    if standing is MembershipState.REMOVED and before.standing is not MembershipState.DECOMMISSIONING:
         raise InvalidRequest(f"node {node} is decommissioned first: moot node decommission {node}")
     return _with(nodes, msgspec.structs.replace(before, standing=standing, since_ms=now_ms))
 
@@ -196,7 +198,7 @@ def without(nodes: Nodes, lost: tuple[NodeId, ...], now_ms: int) -> Nodes:
     for name in lost if nodes else ():
         before = get(nodes, name)
         if before.belongs:
-            nodes = _with(nodes, msgspec.structs.replace(before, standing=Standing.REMOVED, since_ms=now_ms))
+            nodes = _with(nodes, msgspec.structs.replace(before, standing=MembershipState.REMOVED, since_ms=now_ms))
     if nodes and not any(each.belongs for each in nodes):
         raise InvalidRequest("the last node of a cluster stays")
     return nodes

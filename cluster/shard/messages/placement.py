@@ -9,7 +9,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
-from cluster.raft.messages import Places
+from cluster.raft.messages import ReplicaNodes
 
 
 class Weight(Struct, frozen=True, array_like=True, gc=False):
@@ -49,7 +49,7 @@ class ShardState(Struct, frozen=True, array_like=True, gc=False):
     learners: tuple[ReplicaId, ...]
     outgoing: tuple[ReplicaId, ...]
     highest: ReplicaId
-    places: Places
+    places: ReplicaNodes
     lags: tuple[int, ...]
     last_index: LogIndex
     held: str

@@ -12,7 +12,7 @@ from msgspec import Struct, field, structs
 from cluster.foundation.session.operations import Delta, Operation, Reply
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.raft.messages import Message
-from cluster.shard.archive_progress import Archived
+from cluster.shard.archive_progress import ArchiveProgress
 from cluster.shard.map.map import Shard
 from cluster.shard.messages.copies import CopyQuery, CopyReply, RetiredHistoryChunk, RetiredHistoryPull
 from cluster.shard.messages.divergence import AppliedItem, DivergenceItem, HealedItem
@@ -225,7 +225,7 @@ class ArchivedItem(Struct, frozen=True, array_like=True, tag=52):
     archive: the ID of the sender's archive. Empty while it is unknown, and from releases before 0.4.
     """
 
-    shards: list[tuple[ShardId, Archived]]
+    shards: list[tuple[ShardId, ArchiveProgress]]
     archive: bytes = b""
 
 

@@ -23,7 +23,7 @@ from cluster.shard.model.settings import SpaceSettings
 from cluster.shard.model.usage import Balance
 
 
-class Isolated(Struct, frozen=True, array_like=True):
+class IsolatedCommand(Struct, frozen=True, array_like=True):
     """A command that an operator has isolated. It fails with `Poisoned` instead of running, and its document is frozen."""
 
     shard: int
@@ -64,7 +64,7 @@ class ClusterMetadata(Struct, frozen=True, array_like=True):
     version: int = 0
     shard_map: MapState | None = None
     spaces: tuple[Space, ...] = ()
-    isolated: tuple[Isolated, ...] = ()
+    isolated: tuple[IsolatedCommand, ...] = ()
     nodes: Nodes = ()
     members_epoch: int = 0
     placement: PlacementSettings = PlacementSettings()

@@ -34,7 +34,7 @@ from cluster.shard.model.decoders import of_msgpack
 from cluster.shard.model.deduplication import DedupEntry, DedupTable
 from cluster.shard.model.entries import CHAIN_MARK_BYTES, LogCommand
 from cluster.shard.model.lifetime import Lifetime, first_due_ms
-from cluster.shard.storage.checkpoints import NOT_WAITING, Waiting
+from cluster.shard.storage.checkpoints import NOT_WAITING, PendingWork
 
 if TYPE_CHECKING:
     from cluster.shard.apply.events import EventBuffer, Watchers
@@ -135,7 +135,7 @@ _header = attrgetter("kind", "channel", "principal")
 _code, _answer, _writes = attrgetter("code"), attrgetter("answer"), attrgetter("writes")
 
 
-def waiting_of(body: bytes) -> Waiting:
+def waiting_of(body: bytes) -> PendingWork:
     """Return the pending work recorded in an encoded checkpoint. A malformed checkpoint has none."""
     try:
         record = decode_record(body)
@@ -143,14 +143,14 @@ def waiting_of(body: bytes) -> Waiting:
         return NOT_WAITING
     files = _sorted(files_of(record.state))
     if record.frozen:
-        return Waiting(files=files, repair=record.alive and record.frozen == FREEZE_AFTER_POISON)
+        return PendingWork(files=files, repair=record.alive and record.frozen == FREEZE_AFTER_POISON)
     if record.erased_ms:
-        return Waiting(erased_ms=record.erased_ms)
+        return PendingWork(erased_ms=record.erased_ms)
     if record.ended_ms and not record.parting:
-        return Waiting(ended_ms=record.ended_ms)
+        return PendingWork(ended_ms=record.ended_ms)
     waits = waits_of(record.state)
     due_ms = first_due_ms(waits.due_ms, record.lifetime)
-    return Waiting(due_ms, waits.asked, waits.connected, waits.woken, waits.sends or bool(record.parting), files)
+    return PendingWork(due_ms, waits.asked, waits.connected, waits.woken, waits.sends or bool(record.parting), files)
 
 
 def _sorted(files: Mapping[str, int]) -> tuple[tuple[str, int], ...]:
@@ -170,7 +170,7 @@ def packs_of(bodies: list[bytes]) -> set[str]:
     return {decode_record(body).pack for body in bodies if decode_head(body).format == STUB_FORMAT}
 
 
-class Ran(Struct):
+class ExecutedBatch(Struct):
     """The commands that one document executed in one entry and epoch, in order, with their outcomes.
 
     first_index, first_seed: the position and seed of the first command.
@@ -374,22 +374,22 @@ class LiveDocument:
         return None if pending is None else pending.due_ms
 
     @property
-    def waiting(self) -> Waiting:
+    def waiting(self) -> PendingWork:
         """The document's current pending work. A frozen document waits only for an operator, but still references its files."""
         instance = self.instance
         blobs = None if instance is None else instance.blobs
         files = () if blobs is None else _sorted(blobs.files)
         if self.frozen:
-            return Waiting(files=files, repair=self.awaits_repair)
+            return PendingWork(files=files, repair=self.awaits_repair)
         if self.erased_ms:
-            return Waiting(erased_ms=self.erased_ms)
+            return PendingWork(erased_ms=self.erased_ms)
         if self.ended_ms and not self.parting:  # a purge would lose undelivered messages
-            return Waiting(ended_ms=self.ended_ms)
+            return PendingWork(ended_ms=self.ended_ms)
         if instance is None:
-            return Waiting(sends=True) if self.parting else NOT_WAITING
+            return PendingWork(sends=True) if self.parting else NOT_WAITING
         woken = instance.links is not None and instance.links.wakes
         due_ms, asked = (None, ()) if instance.pending is None else (instance.pending.due_ms, instance.pending.asked)
-        return Waiting(first_due_ms(due_ms, self.lifetime), asked, bool(instance.connections), woken, self.sends, files)
+        return PendingWork(first_due_ms(due_ms, self.lifetime), asked, bool(instance.connections), woken, self.sends, files)
 
     def open_asks(self, who: Principal) -> list[OpenAsk]:
         """Return the open asks addressed to a principal, oldest first."""
@@ -530,7 +530,7 @@ class LiveDocument:
         heard = self.heard.size_bytes if self.heard is not None else 0
         return DOCUMENT_MEMORY_BYTES + self.sessions.memory_bytes + state + heard + self.parting_bytes + self.ring_bytes
 
-    def extend_chain(self, ran: Ran) -> None:
+    def extend_chain(self, ran: ExecutedBatch) -> None:
         """Extend the hash chain with one entry's commands and their outcomes. This is idempotent."""
         if ran.after:
             return

@@ -21,7 +21,7 @@ from cluster.ids import LogIndex
 from cluster.raft.messages import Configuration
 from cluster.shard.map.map import Split
 from cluster.shard.model.decoders import of_msgpack
-from cluster.shard.model.purge_summary import Floor
+from cluster.shard.model.purge_summary import PurgeBounds
 
 SEMANTICS = 5
 """The latest log version, which selects the rules that apply follows. See `RULES`."""
@@ -290,7 +290,7 @@ class ExtendedEntry(Entry, array_like=True, frozen=True):
     """
 
     isolations: tuple[Isolation, ...] = ()
-    floors: dict[str, Floor] = {}
+    floors: dict[str, PurgeBounds] = {}
     pins: dict[int, Pin] = {}
 
 
@@ -352,7 +352,7 @@ class FirstRow(HistoryRow, array_like=True, frozen=True):
     later: bytes = b""
 
 
-class _RowPlace(Struct, array_like=True, frozen=True):
+class _RowHead(Struct, array_like=True, frozen=True):
     """The leading fields of a `HistoryRow`, for reading its log index and timestamp without decoding its commands."""
 
     log_index: int
@@ -373,7 +373,7 @@ _decode_entry = of_msgpack(Entry, StorageDamaged, "cannot decode a committed ent
 _decode_extended = of_msgpack(ExtendedEntry, StorageDamaged, "cannot decode a committed entry")
 _decode_time = of_msgpack(_EntryTime, StorageDamaged, "cannot decode a committed entry")
 _decode_split = of_msgpack(SplitEntry, StorageDamaged, "cannot decode a committed split entry")
-_decode_place = of_msgpack(_RowPlace, StorageDamaged, "cannot decode a history row")
+_decode_place = of_msgpack(_RowHead, StorageDamaged, "cannot decode a history row")
 decode_row = of_msgpack(HistoryRow, StorageDamaged, "cannot decode a history row")
 decode_first_row = of_msgpack(FirstRow, StorageDamaged, "cannot decode a history row")
 """Decodes a document's first history row, including the fields that other rows do not have."""
@@ -396,7 +396,7 @@ def isolations_in(payload: bytes) -> tuple[Isolation, ...]:
     return _decode_extended(payload).isolations if payload[0] == EXTENDED_MARK else ()
 
 
-def floors_of(entry: Entry) -> dict[str, Floor]:
+def floors_of(entry: Entry) -> dict[str, PurgeBounds]:
     """Return an entry's floors, by space."""
     return entry.floors if isinstance(entry, ExtendedEntry) else NO_ENTRIES
 

@@ -20,7 +20,7 @@ from typing import Final, NamedTuple, TypeVar
 from cluster.documents.handlers.outbox import decode_conclusion, decode_delivery
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import Name
-from cluster.shard.model.document import LiveDocument, Ran
+from cluster.shard.model.document import ExecutedBatch, LiveDocument
 from cluster.shard.model.entries import CommandKind, LogCommand, sender_in
 
 LOOP_HOPS: Final = 1_000
@@ -81,7 +81,7 @@ class MessageChains:
                 self.active = True
                 _put(self._arrived, ((operation.space, operation.key), operation.principal), operation.hops)
 
-    def applied(self, rows: Iterable[tuple[LiveDocument, Ran]]) -> None:
+    def applied(self, rows: Iterable[tuple[LiveDocument, ExecutedBatch]]) -> None:
         """Count the hops of the commands in an entry that this node has proposed and applied."""
         for live, ran in rows:
             name, sends = live.id, live.sends

@@ -14,11 +14,11 @@ import msgspec
 from cluster.errors import UnknownSpace
 from cluster.foundation.empty import NO_ENTRIES
 from cluster.ids import SYSTEM_SPACE
-from cluster.shard.model.cluster_metadata import ClusterMetadata, Isolated
+from cluster.shard.model.cluster_metadata import ClusterMetadata, IsolatedCommand
 from cluster.shard.model.code.compilations import Compilations
 from cluster.shard.model.code.deployments import Space
 from cluster.shard.model.code.unlisted_code import UnlistedCode
-from cluster.shard.model.settings import KnownSettings
+from cluster.shard.model.settings import SettingsIndex
 from cluster.shard.model.usage import Usage
 
 
@@ -40,9 +40,9 @@ class MetadataCache:
         self._usage = usage
         self._compilations = compilations
         self.current = ClusterMetadata()
-        self.settings = KnownSettings(history_ms)
+        self.settings = SettingsIndex(history_ms)
         self.unlisted = UnlistedCode()
-        self.newly_isolated: list[Isolated] = []
+        self.newly_isolated: list[IsolatedCommand] = []
         """The commands that the last update isolated."""
         self.deleted: frozenset[str] = frozenset()
         """The deleted spaces. The object is replaced only when they change."""
@@ -51,7 +51,7 @@ class MetadataCache:
         self.on_deployed: Callable[[str], None] = lambda space: None
         """Called with each space whose code has changed, or that was deleted."""
         self._spaces: dict[str, Space] = {}
-        self._isolated: dict[tuple[int, int], dict[int, Isolated]] = {}
+        self._isolated: dict[tuple[int, int], dict[int, IsolatedCommand]] = {}
         """Isolated commands by shard and log index, then by offset."""
         self._owners: dict[str, frozenset[str]] = {}
         """The owners of each space that has any."""
@@ -140,5 +140,5 @@ class MetadataCache:
         """Whether any command of this entry is isolated."""
         return (shard, index) in self._isolated
 
-    def isolated(self, shard: int, index: int, offset: int) -> Isolated | None:
+    def isolated(self, shard: int, index: int, offset: int) -> IsolatedCommand | None:
         return self._isolated.get((shard, index), NO_ENTRIES).get(offset)

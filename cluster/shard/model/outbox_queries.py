@@ -1,8 +1,8 @@
 """Queries between shards about the messages that documents send each other. They are read operations that clients cannot issue.
 
-HEARD_CHANNEL: a sender queries the target's deduplication table. The response is a `Memory`.
-WAITS_CHANNEL: asks whether a document's outgoing message is still pending. The payload is a `Question`, and the response is a
-JSON boolean.
+HEARD_CHANNEL: a sender queries the target's deduplication table. The response is a `DedupState`.
+WAITS_CHANNEL: asks whether a document's outgoing message is still pending. The payload is a `PendingQuery`, and the response is
+a JSON boolean.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ Fence = tuple[int, int]
 """A fencing token: the target's epoch, and how many times it has evicted senders from its deduplication table."""
 
 
-class Standing(enum.IntEnum):
+class TargetStatus(enum.IntEnum):
     """Whether the target document of a message exists, was deleted or was never created."""
 
     NEVER = 0
@@ -33,26 +33,26 @@ class Standing(enum.IntEnum):
     DELETED = 2
 
 
-class Memory(Struct, frozen=True, array_like=True):
+class DedupState(Struct, frozen=True, array_like=True):
     """A target document's deduplication state for one sending document.
 
     item: the ID of the last message that the target has recorded from the sender, or None if there is none.
     code, answer: the outcome of that message. If `item` is None, `answer` may explain why the target does not exist.
     """
 
-    standing: Standing
+    standing: TargetStatus
     fence: Fence
     item: ItemId | None = None
     code: int = 0
     answer: bytes = b""
 
 
-class Question(Struct, frozen=True, array_like=True):
+class PendingQuery(Struct, frozen=True, array_like=True):
     """A query whether one of a document's outgoing messages is still pending."""
 
     item: ItemId
 
 
 encode = msgspec.msgpack.Encoder().encode
-decode_memory = msgspec.msgpack.Decoder(Memory).decode
-decode_question = of_msgpack(Question, InvalidRequest, "invalid query about an outgoing message")
+decode_memory = msgspec.msgpack.Decoder(DedupState).decode
+decode_question = of_msgpack(PendingQuery, InvalidRequest, "invalid query about an outgoing message")

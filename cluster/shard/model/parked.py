@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from cluster.shard.model.entries import Abort
 
 
-class CommandPlace(NamedTuple):
+class CommandLocation(NamedTuple):
     """The location of a command in a shard's log: the entry's index and the command's offset in it."""
 
     entry: LogIndex
@@ -30,7 +30,7 @@ class DocumentParked(CodeMissing):
 
 
 @dataclass(slots=True, eq=False)
-class Parked:
+class ParkedState:
     """One replica's state for a parked document, which lags behind its shard because one of its commands was interrupted.
 
     command, cause: the command that was interrupted on this or another replica, and the reason.
@@ -41,7 +41,7 @@ class Parked:
     """
 
     id: DocumentId
-    command: CommandPlace
+    command: CommandLocation
     cause: Abort
     next_index: LogIndex
     waits: bool = True

@@ -14,7 +14,7 @@ from typing import Final
 from msgspec import Struct
 
 
-class Floor(Struct, frozen=True, array_like=True):
+class PurgeBounds(Struct, frozen=True, array_like=True):
     """Upper bounds on the documents that one shard has purged from one space.
 
     epoch: the highest epoch. New documents start above it, so positions, message IDs and fencing tokens never repeat.
@@ -29,21 +29,21 @@ class Floor(Struct, frozen=True, array_like=True):
     changed: int = 0
     deleted: bool = False
 
-    def raised(self, by: Floor) -> Floor:
+    def raised(self, by: PurgeBounds) -> PurgeBounds:
         """Return the floor that covers both this one and a later one."""
         bounds = max(self.epoch, by.epoch), max(self.sessions_ms, by.sessions_ms), max(self.changed, by.changed)
-        return Floor(*bounds, by.deleted)
+        return PurgeBounds(*bounds, by.deleted)
 
 
-NO_FLOOR: Final = Floor()
+NO_FLOOR: Final = PurgeBounds()
 
 
-def merged(floors: Mapping[str, Floor], later: Mapping[str, Floor]) -> dict[str, Floor]:
+def merged(floors: Mapping[str, PurgeBounds], later: Mapping[str, PurgeBounds]) -> dict[str, PurgeBounds]:
     """Return the floors, by space, that cover both arguments."""
     return {**floors, **{space: floors.get(space, NO_FLOOR).raised(floor) for space, floor in later.items()}}
 
 
-class PurgeNote(Struct, frozen=True, array_like=True):
+class PurgeRecord(Struct, frozen=True, array_like=True):
     """A replica's durable record of its shard's purges.
 
     through: the last purge that this replica applied to its current checkpoints. Up to that entry, replay skips the commands of
@@ -51,9 +51,9 @@ class PurgeNote(Struct, frozen=True, array_like=True):
     unswept: the spaces in which this replica may still store the history of purged documents.
     """
 
-    floors: dict[str, Floor] = {}
+    floors: dict[str, PurgeBounds] = {}
     through: int = 0
     unswept: tuple[str, ...] = ()
 
 
-NOTHING_PURGED: Final = PurgeNote()
+NOTHING_PURGED: Final = PurgeRecord()

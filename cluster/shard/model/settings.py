@@ -22,7 +22,7 @@ from cluster.documents.http.content_policy import checked_extension
 from cluster.documents.runtime import Limits, Settings
 from cluster.documents.state.values.blob import FILE_BYTES_MAX
 from cluster.errors import InvalidSetting
-from cluster.foundation.access import Change
+from cluster.foundation.access import AccessChange
 from cluster.foundation.config import Range, is_origin, number_of
 from cluster.shard.archive.names import DAY_MS
 
@@ -54,7 +54,7 @@ class SpaceSettings(Struct, frozen=True, array_like=True):
     state_bytes_max: int | None = None
     history_days: int | None = None
     http_origins: tuple[str, ...] | None = None
-    changes: tuple[Change, ...] = ()
+    changes: tuple[AccessChange, ...] = ()
     asks_bytes_max: int | None = None
     file_bytes_max: int | None = None
     files_bytes_max: int | None = None
@@ -77,7 +77,7 @@ class SpaceSettings(Struct, frozen=True, array_like=True):
 _FIRST_MEMBERS: Final = SpaceSettings.__struct_fields__.index("asks_bytes_max")
 
 
-class KnownSettings:
+class SettingsIndex:
     """A node's index of the settings of all spaces.
 
     by_space: the settings of each space that has any.
@@ -127,7 +127,7 @@ class KnownSettings:
         return self.history_ms < math.inf or self._some_cut
 
 
-class Description(NamedTuple):
+class SettingDefinition(NamedTuple):
     """The definition of one space setting.
 
     legal: the range of valid numbers, or a description of the valid values if the setting is not a number.
@@ -145,33 +145,35 @@ class Description(NamedTuple):
         return str(self.legal)
 
 
-SETTINGS: Final[Mapping[str, Description]] = {
-    "steps_max": Description(
+SETTINGS: Final[Mapping[str, SettingDefinition]] = {
+    "steps_max": SettingDefinition(
         Range(STEPS_MIN, STEPS_MAX),
         str(_USUAL.steps_max),
         "steps of one message, creation or alarm, as in the budget of handlers",
     ),
-    "state_bytes_max": Description(
+    "state_bytes_max": SettingDefinition(
         Range(STATE_BYTES_MIN, _USUAL.state_bytes_max),
         str(_USUAL.state_bytes_max),
         "bytes of one document; a larger one can only become smaller",
     ),
-    "asks_bytes_max": Description(
+    "asks_bytes_max": SettingDefinition(
         Range(ASKS_BYTES_MIN, _USUAL.state_bytes_max),
         str(_USUAL.asks_bytes_max),
         "bytes of a document's open questions; each has 128 more than its request",
     ),
-    "file_bytes_max": Description(
+    "file_bytes_max": SettingDefinition(
         Range(0, FILE_BYTES_MAX), str(FILE_BYTES), "bytes of one uploaded file; 0 takes none of more than 256 KiB"
     ),
-    "files_bytes_max": Description(Range(0, FILES_BYTES_MAX), str(FILES_BYTES), "bytes of all uploaded files of one document"),
-    "history_days": Description(
+    "files_bytes_max": SettingDefinition(
+        Range(0, FILES_BYTES_MAX), str(FILES_BYTES), "bytes of all uploaded files of one document"
+    ),
+    "history_days": SettingDefinition(
         Range(0, 36_500), _AS_CONFIGURED, "how long old commands are kept at least; 0 keeps everything"
     ),
-    "http_origins": Description(
+    "http_origins": SettingDefinition(
         f"at most {ORIGINS_MAX} of http[s]://host[:port]", _AS_CONFIGURED, "further web sites whose pages may use the documents"
     ),
-    PAGE_POLICY: Description("DIRECTIVE SOURCE ...; ...", "none", "additions to the Content Security Policy of pages"),
+    PAGE_POLICY: SettingDefinition("DIRECTIVE SOURCE ...; ...", "none", "additions to the Content Security Policy of pages"),
 }
 
 
@@ -223,6 +225,6 @@ def _is_origin(value: Any) -> bool:
     return isinstance(value, str) and is_origin(value)
 
 
-def _refused(name: str, described: Description, value: object) -> InvalidSetting:
+def _refused(name: str, described: SettingDefinition, value: object) -> InvalidSetting:
     text, legal = str(value)[:200], described.shape
     return InvalidSetting(f"{name} = {text} is not legal: {legal}", setting=name, value=text, legal=legal)

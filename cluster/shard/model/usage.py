@@ -103,7 +103,7 @@ class Lease:
         return self.limited and not self.asked and self.empty_at < self.paid and 2 * (self.granted - self.used) <= self.last
 
 
-class Uses:
+class StepCounts:
     """A bounded table of step counts by name. When it is full, the smallest counts are merged into `others`."""
 
     __slots__ = ("by_name", "others")
@@ -130,7 +130,7 @@ class Uses:
         return sorted(self.by_name.items(), key=lambda one: (-one[1], one[0]))[:count]
 
 
-class SpaceUse:
+class SpaceSteps:
     """The steps that one space has used on this node since the process started.
 
     read: the portion of `steps` that reads have used.
@@ -141,8 +141,8 @@ class SpaceUse:
     def __init__(self) -> None:
         self.steps = 0
         self.read = 0
-        self.documents = Uses()
-        self.principals = Uses()
+        self.documents = StepCounts()
+        self.principals = StepCounts()
 
 
 class Usage:
@@ -154,7 +154,7 @@ class Usage:
 
     def __init__(self, *, leasing: bool = True) -> None:
         self._leasing = leasing
-        self.spaces: dict[str, SpaceUse] = {}
+        self.spaces: dict[str, SpaceSteps] = {}
         self.leases: dict[str, Lease] = {}
         self.wanting: dict[str, None] = {}
         self.lease_steps = LEASE_STEPS
@@ -206,10 +206,10 @@ class Usage:
             if (lease := self.leases.get(space)) is not None:
                 lease.limited, lease.daily = False, 0
 
-    def _of(self, space: str) -> SpaceUse:
+    def _of(self, space: str) -> SpaceSteps:
         use = self.spaces.get(space)
         if use is None:
-            use = self.spaces[space] = SpaceUse()
+            use = self.spaces[space] = SpaceSteps()
         return use
 
     def _pay(self, space: str, steps: int) -> None:

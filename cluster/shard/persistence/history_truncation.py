@@ -29,12 +29,12 @@ from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.history import HistoryStore, StoredCommands
 
-MayGo = Callable[[StoredCommands], bool]
+MayDelete = Callable[[StoredCommands], bool]
 """A predicate for whether all history before a given row may be deleted now."""
-ANYTHING: Final[MayGo] = lambda place: True  # noqa: E731 - it has a type
+ANYTHING: Final[MayDelete] = lambda place: True  # noqa: E731 - it has a type
 
 
-class OldHistory:
+class HistoryTruncator:
     """Truncates expired history for one shard's documents, keeping the checkpoints needed to replay the remainder."""
 
     __slots__ = ("_cache", "_history")
@@ -44,7 +44,7 @@ class OldHistory:
         self._history = history
         cache.on_wake = self._wake
 
-    def cut(self, document: DocumentId, before_ms: int, batch: Batch, may_go: MayGo = ANYTHING) -> None:
+    def cut(self, document: DocumentId, before_ms: int, batch: Batch, may_go: MayDelete = ANYTHING) -> None:
         """Delete the rows older than `before_ms`, as far as the remainder stays replayable. Raises StorageDamaged.
 
         A diverged document keeps its whole history, so that operators can investigate.

@@ -20,7 +20,7 @@ from msgspec import Struct
 from cluster.errors import InvalidName, StorageDamaged
 from cluster.ids import DocumentId, LogIndex, ShardId
 from cluster.raft.messages import HardState, SnapshotMeta
-from cluster.shard.archive_progress import Archived
+from cluster.shard.archive_progress import ArchiveProgress
 from cluster.shard.files.state import Files
 from cluster.shard.map.hashing import Interval, key_hash
 from cluster.shard.map.map import Split
@@ -28,14 +28,14 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.document import decode_head, waiting_of
 from cluster.shard.model.entries import Isolation, decode_first_row, is_cut, row_index
-from cluster.shard.model.purge_summary import Floor, PurgeNote, merged
+from cluster.shard.model.purge_summary import PurgeBounds, PurgeRecord, merged
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.erased_history import erase_ahead, erased_through, erases, is_erasure
-from cluster.shard.persistence.history_truncation import OldHistory
+from cluster.shard.persistence.history_truncation import HistoryTruncator
 from cluster.shard.persistence.last_rows import as_first
-from cluster.shard.persistence.split_data import NO_HEIR, MayDelete, SplitChild, SplitLeftovers, SplitStaging
+from cluster.shard.persistence.split_data import NO_HEIR, MayDelete, SplitChild, SplitCleanup, SplitStaging
 from cluster.shard.storage import keys
-from cluster.shard.storage.checkpoints import NOT_WAITING, RecordStore, Waiting, erase_records, found_records
+from cluster.shard.storage.checkpoints import NOT_WAITING, CheckpointStore, PendingWork, erase_records, found_records
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.history import HistoryStore, erase_history
 from cluster.shard.storage.log import ShardLog, erase_log, found_log
@@ -53,7 +53,7 @@ class ShardMetadata(Struct, frozen=True, array_like=True):
     now_ms: int = 0
 
 
-class Partial(Struct, frozen=True, array_like=True):
+class PartialSnapshot(Struct, frozen=True, array_like=True):
     """The stored progress of an incoming snapshot, which is written alongside the replica's current checkpoints.
 
     point: every checkpoint includes all entries up to this index, and replay starts after it.
@@ -72,7 +72,7 @@ class Partial(Struct, frozen=True, array_like=True):
     doubted: bool = False
 
 
-class Lacking(Struct, frozen=True, array_like=True):
+class MissingHistory(Struct, frozen=True, array_like=True):
     """The document history that a replica is missing.
 
     It consists of the rows from the log entries in (first, last] whose stored names follow `after`.
@@ -121,7 +121,7 @@ class StoredShard:
 
     def __init__(
         self,
-        records: RecordStore,
+        records: CheckpointStore,
         history: HistoryStore,
         log: ShardLog,
         cache: DocumentCache,
@@ -144,7 +144,7 @@ class StoredShard:
         self.leaving = self._load_leaving()
         self._stale_after: DocumentId | None = None
         self._cut = self._load_cut()
-        self.old_history = OldHistory(cache, history) if self._cut else None
+        self.old_history = HistoryTruncator(cache, history) if self._cut else None
 
     @property
     def history(self) -> HistoryStore:
@@ -181,15 +181,15 @@ class StoredShard:
     def save_metadata(self, metadata: ShardMetadata, turn: ReadyBuilder) -> None:
         self._records.put_metadata(turn.batch, msgspec.msgpack.encode(metadata))
 
-    def archived(self) -> Archived:
+    def archived(self) -> ArchiveProgress:
         """Return the archiving progress that this replica last stored. If it is unreadable, nothing counts as archived."""
         try:
             body = self._records.transfer_note(keys.SHARD_ARCHIVED)
-            return Archived() if body is None else msgspec.msgpack.decode(body, type=Archived)
+            return ArchiveProgress() if body is None else msgspec.msgpack.decode(body, type=ArchiveProgress)
         except (StorageDamaged, msgspec.DecodeError):
-            return Archived()
+            return ArchiveProgress()
 
-    def note_archived(self, archived: Archived, batch: Batch) -> None:
+    def note_archived(self, archived: ArchiveProgress, batch: Batch) -> None:
         self._records.put_transfer_note(batch, keys.SHARD_ARCHIVED, msgspec.msgpack.encode(archived))
 
     def note_cut(self, batch: Batch) -> None:
@@ -197,7 +197,7 @@ class StoredShard:
         if not self._cut:
             self._cut = True
             self._records.put_transfer_note(batch, keys.SHARD_CUT, _YES)
-            self.old_history = OldHistory(self._cache, self._history)
+            self.old_history = HistoryTruncator(self._cache, self._history)
 
     def _load_cut(self) -> bool:
         try:
@@ -213,7 +213,7 @@ class StoredShard:
         return any(self._records.names_file(generation, hash) for generation in (self._cache.generation, *arriving))
 
     def named_files(self, after: bytes, limit: int) -> tuple[dict[str, int], bytes]:
-        """See `RecordStore.files`."""
+        """See `CheckpointStore.files`."""
         return self._records.files(self._cache.generation, after, limit)
 
     # -- splits ------------------------------------------------------------------------------------------------------
@@ -233,7 +233,7 @@ class StoredShard:
         self._cache.on_change = None
         for live in self._cache.unsaved.values():  # the index may list files that their stored checkpoints do not
             if live.stored_waiting.files and not interval[0] <= key_hash(*live.id) < interval[1]:
-                named = Waiting(files=live.stored_waiting.files)
+                named = PendingWork(files=live.stored_waiting.files)
                 self._records.index(batch, self._cache.generation, live.id, named, NOT_WAITING)
                 self._files.doubt(named.files, ())
         self._cache.narrow(interval)
@@ -242,8 +242,8 @@ class StoredShard:
         if self._cut and heir != NO_HEIR:
             self._records.beside(heir).put_transfer_note(batch, keys.SHARD_CUT, _YES)
         if (floors := self._cache.purged.floors) and heir != NO_HEIR:
-            self._records.beside(heir).put_transfer_note(batch, keys.SHARD_PURGED, msgspec.msgpack.encode(PurgeNote(floors)))
-        self.leaving = SplitLeftovers(left, self._records, self._history)
+            self._records.beside(heir).put_transfer_note(batch, keys.SHARD_PURGED, msgspec.msgpack.encode(PurgeRecord(floors)))
+        self.leaving = SplitCleanup(left, self._records, self._history)
         if self.lacking is not None:
             self.leaving.gaps_through = self.lacking.last
 
@@ -295,7 +295,7 @@ class StoredShard:
             self._records.put_transfer_note(batch, keys.SHARD_LEAVING, None)
         erase_history(shard, batch)
 
-    def _load_leaving(self) -> SplitLeftovers | None:
+    def _load_leaving(self) -> SplitCleanup | None:
         """Load the cleanup state of the last split. If it is unreadable, assume that data remains for an unknown child."""
         heir = SplitChild(NO_HEIR, 0)
         try:
@@ -306,7 +306,7 @@ class StoredShard:
         except (StorageDamaged, msgspec.DecodeError):
             pass
         self._records.interval = self._cache.interval
-        return SplitLeftovers(heir, self._records, self._history)
+        return SplitCleanup(heir, self._records, self._history)
 
     # -- sending -----------------------------------------------------------------------------------------------------
 
@@ -314,11 +314,11 @@ class StoredShard:
         """Return the next checkpoints in name order, or an empty list at the end. Raises StorageDamaged."""
         return self._records.scan_all(generation, after, bytes_max)
 
-    def read_history(self, lacking: Lacking, bytes_max: int) -> tuple[list[Piece], bytes, int]:
+    def read_history(self, lacking: MissingHistory, bytes_max: int) -> tuple[list[Piece], bytes, int]:
         """See `read_history`."""
         return read_history(self._history, lacking, bytes_max)
 
-    def read_intact_history(self, lacking: Lacking, bytes_max: int) -> tuple[list[Piece], bytes, int]:
+    def read_intact_history(self, lacking: MissingHistory, bytes_max: int) -> tuple[list[Piece], bytes, int]:
         """Like `read_history`, but skip corrupt rows. Raises StorageDamaged if the storage engine cannot read a block."""
         limit = bytes_max
         while limit:
@@ -333,7 +333,7 @@ class StoredShard:
         """Start an empty generation for a snapshot at `point`, erasing the remains of any earlier transfer."""
         generation = self._cache.generation + 1
         self._records.drop_generation(turn.batch, generation)
-        self._note(Partial(generation, point, point, b""), turn.batch)
+        self._note(PartialSnapshot(generation, point, point, b""), turn.batch)
 
     def lower(self, point: LogIndex, turn: ReadyBuilder) -> None:
         """Lower the replay point to `point`, because the sender of the remaining checkpoints guarantees only that index."""
@@ -380,7 +380,7 @@ class StoredShard:
         after = pieces[-1][0] if pieces else partial.after
         interval_end = min(filter(None, (partial.interval_end, interval_end)), default=0)
         through, doubted = max(partial.through, through), partial.doubted or doubted
-        self._note(Partial(partial.generation, partial.point, through, after, interval_end, doubted), turn.batch)
+        self._note(PartialSnapshot(partial.generation, partial.point, through, after, interval_end, doubted), turn.batch)
 
     def note_damage(self, what: str, batch: Batch) -> None:
         """Store why the live generation is damaged, so that this survives a restart. An empty reason clears the mark."""
@@ -415,10 +415,10 @@ class StoredShard:
         self._note(None, turn.batch)
         self._lack(applied, max(meta.index, partial.through), metadata.now_ms, turn.batch)
 
-    def adopt_floors(self, floors: dict[str, Floor], batch: Batch) -> None:
+    def adopt_floors(self, floors: dict[str, PurgeBounds], batch: Batch) -> None:
         """Adopt the floors of an installed snapshot, through which this replica may have skipped purges."""
         floors = merged(self._cache.purged.floors, floors)
-        self._cache.note_purged(PurgeNote(floors, unswept=tuple(sorted(floors))), batch)
+        self._cache.note_purged(PurgeRecord(floors, unswept=tuple(sorted(floors))), batch)
 
     def write_history(self, pieces: list[Piece], after: bytes, turn: ReadyBuilder) -> None:
         """Store received history rows, and record progress up to the name `after`. Raises InvalidName without changing
@@ -499,14 +499,14 @@ class StoredShard:
         if before is not None:
             first, last = min(first, before.first), max(last, before.last)
         if first < last:
-            self._note_lacking(Lacking(first, last, b"", until_ms), batch)
+            self._note_lacking(MissingHistory(first, last, b"", until_ms), batch)
 
-    def _note(self, partial: Partial | None, batch: Batch) -> None:
+    def _note(self, partial: PartialSnapshot | None, batch: Batch) -> None:
         self.partial = partial
         body = None if partial is None else msgspec.msgpack.encode(partial)
         self._records.put_transfer_note(batch, keys.SHARD_PARTIAL, body)
 
-    def _note_lacking(self, lacking: Lacking | None, batch: Batch) -> None:
+    def _note_lacking(self, lacking: MissingHistory | None, batch: Batch) -> None:
         self.lacking = lacking
         self.history_arrivals += 1
         self._cache.awaits_history = lacking is not None
@@ -515,13 +515,13 @@ class StoredShard:
         body = None if lacking is None else msgspec.msgpack.encode(lacking)
         self._records.put_transfer_note(batch, keys.SHARD_LACKING, body)
 
-    def _load_partial(self) -> Partial | None:
+    def _load_partial(self) -> PartialSnapshot | None:
         """Load a snapshot's progress. Return None, which restarts the transfer, if it is unreadable or not for the next
         generation.
         """
         try:
             body = self._records.transfer_note(keys.SHARD_PARTIAL)
-            partial = None if body is None else msgspec.msgpack.decode(body, type=Partial)
+            partial = None if body is None else msgspec.msgpack.decode(body, type=PartialSnapshot)
         except (StorageDamaged, msgspec.DecodeError):
             return None
         return partial if partial is not None and partial.generation == self._cache.generation + 1 else None
@@ -533,16 +533,16 @@ class StoredShard:
             return error.message
         return "" if body is None else body.decode(errors="replace")
 
-    def _load_lacking(self) -> Lacking | None:
+    def _load_lacking(self) -> MissingHistory | None:
         """Load the range of missing history. If it is unreadable, all history from before the start of the log is fetched."""
         try:
             body = self._records.transfer_note(keys.SHARD_LACKING)
-            return None if body is None else msgspec.msgpack.decode(body, type=Lacking)
+            return None if body is None else msgspec.msgpack.decode(body, type=MissingHistory)
         except (StorageDamaged, msgspec.DecodeError):
-            return Lacking(LogIndex(0), self._log.snapshot.index, b"")
+            return MissingHistory(LogIndex(0), self._log.snapshot.index, b"")
 
 
-def read_history(history: HistoryStore, lacking: Lacking, bytes_max: int) -> tuple[list[Piece], bytes, int]:
+def read_history(history: HistoryStore, lacking: MissingHistory, bytes_max: int) -> tuple[list[Piece], bytes, int]:
     """Return the next rows that a peer is missing, the last name that was read, and the number of bytes read.
 
     An empty name means that no rows follow. Raises StorageDamaged. Three kinds of rows outside the requested range are
@@ -587,7 +587,7 @@ def found_stored(
     Its checkpoints are already stored, and its history up to `history_last` arrives later.
     """
     found_log(shard, hard_state, meta, batch)
-    metadata, lacking = ShardMetadata(now_ms), Lacking(LogIndex(0), history_last, b"", now_ms)
+    metadata, lacking = ShardMetadata(now_ms), MissingHistory(LogIndex(0), history_last, b"", now_ms)
     found_records(shard, generation, msgspec.msgpack.encode(metadata), msgspec.msgpack.encode(lacking), batch)
 
 

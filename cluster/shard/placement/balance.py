@@ -15,7 +15,7 @@ from collections.abc import Generator, Iterator
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.shard.placement.draft import Draft, replaced
 from cluster.shard.placement.plan import Cause
-from cluster.shard.placement.view import Place, ShardReport
+from cluster.shard.placement.view import ShardNodes, ShardReport
 
 
 def balance_replicas(draft: Draft, shards: list[ShardId]) -> Iterator[None]:
@@ -23,7 +23,7 @@ def balance_replicas(draft: Draft, shards: list[ShardId]) -> Iterator[None]:
 
     shards: the movable shards in addition to `Draft.at_rest`.
     """
-    movable = _Movable(draft, shards)
+    movable = _MoveSearch(draft, shards)
     while (found := (yield from movable.next())) is not None:
         shard, leaving, joining = found
         why = f"{leaving} holds {draft.replicas[leaving]} replicas and {joining} holds {draft.replicas[joining]}"
@@ -32,20 +32,20 @@ def balance_replicas(draft: Draft, shards: list[ShardId]) -> Iterator[None]:
 
 def is_uneven(draft: Draft, shards: list[ShardId]) -> Generator[None, None, bool]:
     """Return whether `balance_replicas` would order a move."""
-    return (yield from _Movable(draft, shards).next()) is not None
+    return (yield from _MoveSearch(draft, shards).next()) is not None
 
 
-class _Movable:
+class _MoveSearch:
     """A search for replicas whose move would even out the replica counts of the nodes.
 
-    Shards whose leader and members are on the same nodes (`Place`) are interchangeable, so the search compares groups of such
-    shards instead of single shards.
+    Shards whose leader and members are on the same nodes (`ShardNodes`) are interchangeable, so the search compares groups of
+    such shards instead of single shards.
     """
 
     def __init__(self, draft: Draft, shards: list[ShardId]) -> None:
         self._draft = draft
-        self._held: dict[NodeId, dict[Place, list[ShardId]]] = {node: {} for node in draft.targets}
-        """For each node and `Place`, the shards that may move off the node. The last one moves first."""
+        self._held: dict[NodeId, dict[ShardNodes, list[ShardId]]] = {node: {} for node in draft.targets}
+        """For each node and `ShardNodes`, the shards that may move off the node. The last one moves first."""
         self._hopeless: set[tuple[NodeId, NodeId]] = set()
         """Pairs of nodes between which no replica can move, regardless of other orders."""
         counts = [draft.replicas[node] for node in draft.targets]

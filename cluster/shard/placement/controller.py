@@ -22,11 +22,11 @@ import math
 from collections.abc import Generator, Iterator
 
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId, Term
-from cluster.shard.map.nodes import Standing
+from cluster.shard.map.nodes import MembershipState
 from cluster.shard.placement import leaders, splits
-from cluster.shard.placement.copyset_rebalancer import Regrouping
+from cluster.shard.placement.copyset_rebalancer import CopysetRebalancer
 from cluster.shard.placement.draft import Draft
-from cluster.shard.placement.plan import Cause, NodeNote, Plan, State, Transfer
+from cluster.shard.placement.plan import Cause, NodeSummary, Plan, State, Transfer
 from cluster.shard.placement.repair import Repair, find_repair, order_repair
 from cluster.shard.placement.rules import PlacementRules
 from cluster.shard.placement.view import ClusterView
@@ -53,7 +53,7 @@ class Controller:
         self._rules = rules
         self._term = Term(0)
         self._warm = False
-        self._regrouping = Regrouping()
+        self._regrouping = CopysetRebalancer()
         self._nodes: NodeStates = ()
         self._unchanged_since_ms = 0.0
         self._load_moved_ms = 0.0
@@ -124,7 +124,7 @@ class Controller:
         if view.settings.frozen:
             return "placement is frozen: run `moot shards thaw` to let replicas move again"
         # Dead nodes that are being decommissioned do not count, so that an operator can confirm that they will not return.
-        leaving = {node for node, known in view.nodes.items() if known.standing is Standing.DECOMMISSIONING}
+        leaving = {node for node, known in view.nodes.items() if known.standing is MembershipState.DECOMMISSIONING}
         others = [node for node in view.nodes if node not in leaving or not draft.away(node)]
         away = sorted(node for node in others if draft.away(node))
         if len(away) > rules.away_share_max * len(others):
@@ -205,7 +205,7 @@ class Controller:
         yield from self._regrouping.rebalance(draft, shards)
 
 
-def _finish_learner(draft: Draft, shard: ShardId, regrouping: Regrouping) -> None:
+def _finish_learner(draft: Draft, shard: ShardId, regrouping: CopysetRebalancer) -> None:
     """Handle a learner in a shard that needs no repair: complete its rebalancing move, or remove it."""
     report = draft.known[shard]
     learner = next(iter(report.learners), None)
@@ -221,16 +221,16 @@ def _finish_learner(draft: Draft, shard: ShardId, regrouping: Regrouping) -> Non
         draft.move(shard, learner, None, Cause.LEFT_OVER, "no move needs this learner")
 
 
-def _notes(draft: Draft) -> dict[NodeId, NodeNote]:
+def _notes(draft: Draft) -> dict[NodeId, NodeSummary]:
     """Return each node's known replica and leader counts, with a remark for operators."""
     replicas, leads = draft.holds, draft.led
     unknown = len(draft.view.shards) - len(draft.known)
     notes = {}
     for node, view in draft.view.nodes.items():
         why = ""
-        if view.standing is Standing.DECOMMISSIONING:
+        if view.standing is MembershipState.DECOMMISSIONING:
             why = _remaining(replicas[node], "replicas", unknown)
-        elif view.standing is Standing.DRAINING:
+        elif view.standing is MembershipState.DRAINING:
             why = _remaining(leads[node], "leaderships", unknown)
         elif view.liveness.away:
             why = "it appears dead"
@@ -240,7 +240,7 @@ def _notes(draft: Draft) -> dict[NodeId, NodeNote]:
             why = "its disk is full"
         elif node in draft.wrong_clocks:
             why = "its clock is wrong, so it is not chosen as a leader"
-        notes[node] = NodeNote(replicas[node], leads[node], why)
+        notes[node] = NodeSummary(replicas[node], leads[node], why)
     return notes
 
 

@@ -28,7 +28,7 @@ COST_FACTOR_MAX: Final = 4
 """The maximum ratio of a round's moves to those that even counts require, plus the replicas of one node."""
 
 
-class Regrouping:
+class CopysetRebalancer:
     """The replica rebalancer of one controller. It leaves small clusters, and those too scattered for a round, to `balance`."""
 
     def __init__(self) -> None:

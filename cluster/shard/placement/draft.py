@@ -1,7 +1,7 @@
 """A placement plan under construction: the orders so far, and the limits that further orders must respect.
 
-Nearly all shards need no action. `take_in` groups those by leader and members (`Place`), so that each group is evaluated once.
-The remaining shards are evaluated individually.
+Nearly all shards need no action. `take_in` groups those by leader and members (`ShardNodes`), so that each group is evaluated
+once. The remaining shards are evaluated individually.
 
 `Draft` counts replicas and leaders as they will be after all orders so far, so two moves in one plan never correct the same
 imbalance.
@@ -17,11 +17,11 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
-from cluster.shard.map.nodes import Standing, covers
+from cluster.shard.map.nodes import MembershipState, covers
 from cluster.shard.placement.clocks import worse_clocks
 from cluster.shard.placement.plan import NEVER, Cause, Explanation, Move, Order, PlannedSplit, State, Transfer
 from cluster.shard.placement.rules import PlacementRules
-from cluster.shard.placement.view import ClusterView, Liveness, NodeView, Place, ShardReport
+from cluster.shard.placement.view import ClusterView, Liveness, NodeView, ShardNodes, ShardReport
 
 Crowding = tuple[int, int]
 """A co-location score: the number of voter pairs in the same zone, and the number on the same host. Lower is better.
@@ -80,7 +80,7 @@ class Draft:
     awaits_hosts: whether a disaster has left the cluster with one host. A copy there would protect nothing and compete with
     clients for the disk and the CPU, so shards neither gain voters nor are rebalanced until another host joins.
     fair_share: the number of voters that each of them would hold with even counts, rounded up.
-    at_rest: the shards that need no action, grouped by `Place` and sorted by ID.
+    at_rest: the shards that need no action, grouped by `ShardNodes` and sorted by ID.
     looked_at: all other known shards, sorted by ID.
     holds, led: for each node, its current number of replicas of any kind, and the number of shards that it leads.
     replicas: the number of voters on each node once all planned orders are executed. Voters of the system shard are not
@@ -106,7 +106,7 @@ class Draft:
         self.avoid = avoid
         self.uneven = False
         self.known: dict[ShardId, ShardReport] = {}
-        self.at_rest: dict[Place, list[ShardId]] = {}
+        self.at_rest: dict[ShardNodes, list[ShardId]] = {}
         self.looked_at: list[ShardId] = []
         self.holds: Counter[NodeId] = Counter()
         self.led: Counter[NodeId] = Counter()
@@ -135,7 +135,7 @@ class Draft:
         here = {node for node, view in self.view.nodes.items() if not view.liveness.away}
         special = self._special()
         lag_max = self.rules.catch_up_entries
-        at_rest: dict[Place, list[ShardId]] = {}
+        at_rest: dict[ShardNodes, list[ShardId]] = {}
         for shard, report in self.view.shards.items():
             if report is None or report.place.leader not in here:
                 self.explained[shard] = Explanation(State.UNKNOWN, "it has no leader, or its leader has not reported")
@@ -164,8 +164,8 @@ class Draft:
         planned = [split.shard for split in self.view.splits]
         return {SYSTEM_SHARD, *self.view.settings.frozen_shards, *planned, *[shard for shard, _ in self.avoid]}
 
-    def _count(self, place: Place, shards: list[ShardId]) -> None:
-        """Add shards with the same `Place` to the per-node counts."""
+    def _count(self, place: ShardNodes, shards: list[ShardId]) -> None:
+        """Add shards with the same `ShardNodes` to the per-node counts."""
         assert place.leader is not None, "only leaders report"
         count = len(shards)
         self.led[place.leader] += count
@@ -199,7 +199,7 @@ class Draft:
         view = self.view.nodes.get(node)
         return (
             view is not None
-            and view.standing is Standing.ACTIVE
+            and view.standing is MembershipState.ACTIVE
             and view.liveness is Liveness.ALIVE
             and not view.full
             and node not in self._maintained
@@ -230,7 +230,7 @@ class Draft:
         unheard_ms = self.view.unheard.get(observer, {}).get(node)
         if unheard_ms is None:
             return False, f"{node} appears dead, but the shard's leader {observer} can still reach it"
-        expected_back = view.standing is not Standing.DECOMMISSIONING
+        expected_back = view.standing is not MembershipState.DECOMMISSIONING
         due_ms = max(view.since_ms, unheard_ms) + (self.rules.dead_after_ms if expected_back else 0.0)
         if self.now_ms < due_ms:
             self.look_again(due_ms)
@@ -250,14 +250,14 @@ class Draft:
             return f"{node} is no longer a member of the cluster"
         if self.maintained(node):
             return f"{node} is under maintenance"
-        if view.standing is not Standing.ACTIVE:
+        if view.standing is not MembershipState.ACTIVE:
             return f"{node} is {view.standing.name.lower()}"
         if view.liveness is Liveness.SUSPECT:
             return f"{node} is suspected to be dead"
         return f"{node} rejects commands because its disk is full" if view.full else ""
 
-    def worse_clocks(self, place: Place) -> frozenset[NodeId]:
-        """Return the voters of a `Place` that would immediately give up leadership because their clocks are wrong."""
+    def worse_clocks(self, place: ShardNodes) -> frozenset[NodeId]:
+        """Return the voters of a `ShardNodes` that would immediately give up leadership because their clocks are wrong."""
         if not self._clocks_ms or place.leader is None:
             return frozenset()
         known_ms = {voter: self._clocks_ms[voter] for voter in place.voters if voter in self._clocks_ms}
@@ -295,7 +295,7 @@ class Draft:
         found = self._sound.get(voters)
         if found is None:
             views = [self.view.nodes.get(voter) for voter in voters]
-            stay = all(view and not view.liveness.away and view.standing <= Standing.DRAINING for view in views)
+            stay = all(view and not view.liveness.away and view.standing <= MembershipState.DRAINING for view in views)
             whole = len(voters) == self.view.settings.replication_factor
             found = self._sound[voters] = stay and whole and not self.improvable(voters)
         return found

@@ -17,7 +17,7 @@ from cluster.ids import NodeId, ShardId
 from cluster.shard.map.map import Shard
 
 
-class Lack(enum.Enum):
+class Impairment(enum.Enum):
     """The way in which a shard would be impaired if it lost its replica on one node. The values are shown to operators."""
 
     QUORUM = "below quorum"
@@ -33,12 +33,12 @@ class Blocker:
     """
 
     shard: ShardId
-    lack: Lack
+    lack: Impairment
     why: str
 
 
 @dataclass(frozen=True, slots=True)
-class Others:
+class RemainingNodes:
     """The state of the nodes that remain when some are drained or decommissioned.
 
     alive: the responsive nodes.
@@ -51,21 +51,23 @@ class Others:
     replication_factor: int
 
 
-def blocks_drain(nodes: Set[NodeId], shards: Iterable[Shard], others: Others) -> list[Blocker]:
+def blocks_drain(nodes: Set[NodeId], shards: Iterable[Shard], others: RemainingNodes) -> list[Blocker]:
     """Return the shards that no other node could lead."""
     found = []
     for shard, stay in _held(nodes, shards):
         if not stay & others.able:
             found.append(
                 Blocker(
-                    shard.shard, Lack.LEADER, f"its other voters ({_names(stay)}) are dead or also drained, and cannot lead it"
+                    shard.shard,
+                    Impairment.LEADER,
+                    f"its other voters ({_names(stay)}) are dead or also drained, and cannot lead it",
                 )
             )
     return found
 
 
 def blocks_decommission(
-    nodes: Set[NodeId], shards: Iterable[Shard], others: Others, *, answering: Set[NodeId]
+    nodes: Set[NodeId], shards: Iterable[Shard], others: RemainingNodes, *, answering: Set[NodeId]
 ) -> list[Blocker]:
     """Return the shards that would lose their quorum or have too few voters. `answering` has the live ones of `nodes`."""
     found = []
@@ -76,13 +78,13 @@ def blocks_decommission(
         spare = others.able - stay
         if living < voters // 2 + 1:
             why = f"{living} of its {voters} voters are alive, but a membership change needs {voters // 2 + 1}"
-            found.append(Blocker(shard.shard, Lack.QUORUM, why))
+            found.append(Blocker(shard.shard, Impairment.QUORUM, why))
         elif len(stay & others.alive) + min(len(spare), max(0, wanted - len(stay))) < wanted // 2 + 1:
             why = f"too few of its remaining voters are alive ({_names(stay & others.alive)})"
-            found.append(Blocker(shard.shard, Lack.QUORUM, why))
+            found.append(Blocker(shard.shard, Impairment.QUORUM, why))
         elif len(stay) + len(spare) < wanted:
             why = f"it should have {wanted} voters, but too few nodes can take a replica (remaining voters: {_names(stay)})"
-            found.append(Blocker(shard.shard, Lack.REPLICAS, why))
+            found.append(Blocker(shard.shard, Impairment.REPLICAS, why))
     return found
 
 

@@ -23,7 +23,7 @@ from dataclasses import dataclass
 
 from cluster.errors import InvalidMove, InvalidRequest
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId
-from cluster.raft.messages import Places
+from cluster.raft.messages import ReplicaNodes
 
 CATCH_UP_ENTRIES = 1_000
 """A learner that lags by more entries is not proposed for promotion. Raft enforces a stricter limit (LearnerBehind)."""
@@ -106,7 +106,7 @@ class Step:
     why: str
     voters: tuple[ReplicaId, ...] = ()
     learners: tuple[ReplicaId, ...] = ()
-    places: Places = ()
+    places: ReplicaNodes = ()
     to: NodeId | None = None
 
 
@@ -201,7 +201,7 @@ def _unsettled(status: ConfigurationStatus) -> Step | None:
     return None
 
 
-def _change(why: str, voters: set[ReplicaId], learners: set[ReplicaId], places: Places = ()) -> Step:
+def _change(why: str, voters: set[ReplicaId], learners: set[ReplicaId], places: ReplicaNodes = ()) -> Step:
     return Step(Action.CHANGE, why, tuple(sorted(voters)), tuple(sorted(learners)), places)
 
 

@@ -106,7 +106,7 @@ class Explanation:
 
 
 @dataclass(frozen=True, slots=True)
-class NodeNote:
+class NodeSummary:
     """A summary of one node's placement for operators, based on the reports of shard leaders.
 
     replicas: the number of voters and learners on the node.
@@ -136,7 +136,7 @@ class Plan:
     uneven: bool = False
     splits: tuple[PlannedSplit, ...] = ()
     shards: Mapping[ShardId, Explanation] = field(default_factory=dict)
-    nodes: Mapping[NodeId, NodeNote] = field(default_factory=dict)
+    nodes: Mapping[NodeId, NodeSummary] = field(default_factory=dict)
     again_ms: float = NEVER
 
     @property

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from itertools import combinations
 
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
-from cluster.shard.map.nodes import Standing
+from cluster.shard.map.nodes import MembershipState
 from cluster.shard.placement.draft import NOT_CROWDED, Draft, exposure, replaced
 from cluster.shard.placement.leaders import leave_replica
 from cluster.shard.placement.plan import Cause, State
@@ -73,7 +73,7 @@ def _voters_wanted(draft: Draft, shard: ShardId) -> tuple[int, int]:
 
 def _voters_possible(draft: Draft, shard: ShardId) -> int:
     """Return the minimum number of voters for a shard, capped by the number of nodes that keep replicas."""
-    keep = (Standing.ACTIVE, Standing.DRAINING)
+    keep = (MembershipState.ACTIVE, MembershipState.DRAINING)
     nodes = sum(node.standing in keep for node in draft.view.nodes.values())
     return max(1, min(_voters_wanted(draft, shard)[0], nodes))
 
@@ -191,7 +191,7 @@ def _too_many(draft: Draft, shard: ShardId, report: ShardReport, voters: tuple[N
 def _removal_order(draft: Draft, report: ShardReport, voter: NodeId) -> tuple[bool, bool, tuple[int, int], bool, int, NodeId]:
     """Return the sort key for choosing among excess voters. The lowest is removed."""
     view = draft.view.nodes.get(voter)
-    active = view is not None and view.standing is not Standing.DECOMMISSIONING
+    active = view is not None and view.standing is not MembershipState.DECOMMISSIONING
     rest = draft.crowding(replaced(report.voters, voter, None))
     return not draft.away(voter), active, rest, report.status.leader == voter, -draft.replicas[voter], voter
 
@@ -227,7 +227,7 @@ def _crowded(draft: Draft, shard: ShardId, report: ShardReport, voters: tuple[No
 def _decommissioned(draft: Draft, shard: ShardId, report: ShardReport, voters: tuple[NodeId, ...]) -> Repair | None:
     for voter in voters:
         view = draft.view.nodes.get(voter)
-        if view is not None and view.standing is Standing.DECOMMISSIONING:
+        if view is not None and view.standing is MembershipState.DECOMMISSIONING:
             return Repair(shard, Cause.LEAVING, voter, True, _usable_learner(draft, report), f"{voter} is decommissioned")
     return None
 
@@ -262,7 +262,9 @@ def _usable_learner(draft: Draft, report: ShardReport) -> NodeId | None:
     for learner in report.learners:
         view = draft.view.nodes.get(learner)
         if draft.takes_replicas(learner) or (
-            view is not None and view.standing is Standing.ACTIVE and view.liveness in (Liveness.SUSPECT, Liveness.UNKNOWN)
+            view is not None
+            and view.standing is MembershipState.ACTIVE
+            and view.liveness in (Liveness.SUSPECT, Liveness.UNKNOWN)
         ):
             return learner
     return None

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from cluster.ids import NodeId, ShardId, Term
 from cluster.shard.map.map import Shard, Split
-from cluster.shard.map.nodes import PlacementSettings, Standing
+from cluster.shard.map.nodes import MembershipState, PlacementSettings
 from cluster.shard.messages.placement import Weight
 from cluster.shard.placement.clocks import CLOCK_OFF_MS_MAX
 from cluster.shard.placement.move import ConfigurationStatus
@@ -50,7 +50,7 @@ class NodeView:
     """
 
     node: NodeId
-    standing: Standing
+    standing: MembershipState
     liveness: Liveness
     since_ms: float
     zone: str = ""
@@ -65,10 +65,10 @@ class NodeView:
         return None if self.clock_ahead_ms is None else abs(self.clock_ahead_ms) > CLOCK_OFF_MS_MAX
 
 
-class Place(NamedTuple):
+class ShardNodes(NamedTuple):
     """The nodes of a shard's leader, voters and members.
 
-    Thousands of shards share a few distinct `Place` values, so the placement controller evaluates all shards with the same
+    Thousands of shards share a few distinct `ShardNodes` values, so the placement controller evaluates all shards with the same
     value together.
 
     members: the nodes of all replicas, including learners.
@@ -96,7 +96,7 @@ class ShardReport:
     status: ConfigurationStatus
     held: str = ""
     weight: Weight | None = None
-    place: Place = field(init=False)
+    place: ShardNodes = field(init=False)
     lag: int = field(init=False)
     stable: bool = field(init=False)
 
@@ -107,7 +107,7 @@ class ShardReport:
         if status.learners or status.outgoing:
             voters = tuple([member.node for member in status.members if member.replica in status.voters])
         changing = status.learners or status.outgoing or not status.committed or status.transferring_to is not None
-        object.__setattr__(self, "place", Place(status.leader, voters, members))
+        object.__setattr__(self, "place", ShardNodes(status.leader, voters, members))
         object.__setattr__(self, "lag", max([member.lag for member in status.members], default=0))
         object.__setattr__(self, "stable", not changing)
 

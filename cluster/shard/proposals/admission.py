@@ -83,7 +83,7 @@ commands produce such entries.
 PACE_MAX: Final = 10.0
 """Caps each sample of the pace, because a single disk stall does not predict the next entries."""
 
-Arrived = list[tuple[StreamKey, list[Operation]]]
+IncomingOperations = list[tuple[StreamKey, list[Operation]]]
 
 _payer = attrgetter("space", "principal")
 _payload = attrgetter("payload")
@@ -95,7 +95,7 @@ def _is_external(principal: str) -> bool:
     return not principal.endswith(_CLUSTER) or bool(webhook_of(principal))
 
 
-class Refused(NamedTuple):
+class ShedCommand(NamedTuple):
     """A command that was rejected because it would wait too long.
 
     retry_after_ms: the estimated time until it would have been served, at most `RETRY_MS_MAX`.
@@ -106,11 +106,11 @@ class Refused(NamedTuple):
     retry_after_ms: int
 
 
-class Taken(NamedTuple):
+class AdmittedBatch(NamedTuple):
     """The commands for the next entry. The background commands go first."""
 
     jobs: list[Job]
-    arrived: Arrived
+    arrived: IncomingOperations
 
 
 class _Commands(Flow):
@@ -241,7 +241,7 @@ class Admission:
         """Return whether a few more commands may bypass the queue."""
         return not self._queue and now_ms >= self._alert_until_ms
 
-    def lets_through(self, arrived: Arrived, applied: LogIndex) -> bool:
+    def lets_through(self, arrived: IncomingOperations, applied: LogIndex) -> bool:
         """Return whether these commands may bypass the queue, because the next `take` would return all of them anyway.
 
         That holds if no command is queued, all are expected to be cheap, and together they fit into a slice.
@@ -258,7 +258,7 @@ class Admission:
         self._taken_ms = work_ms
         return True
 
-    def add(self, arrived: Arrived, now_ms: float, jobs: Iterable[Job] = ()) -> None:
+    def add(self, arrived: IncomingOperations, now_ms: float, jobs: Iterable[Job] = ()) -> None:
         """Enqueue new commands."""
         for job in jobs:
             self._jobs_of(job, now_ms).jobs.append(job)
@@ -270,7 +270,7 @@ class Admission:
                 flow.batches.append((self._last_number, stream, batch))
                 self._count(flow, batch, 1)
 
-    def put_back(self, left: Arrived, now_ms: float, jobs: list[Job] = NO_ITEMS) -> None:
+    def put_back(self, left: IncomingOperations, now_ms: float, jobs: list[Job] = NO_ITEMS) -> None:
         """Requeue commands that did not fit into the last step, ahead of the other commands of their payers."""
         if self._overtook and left:
             self._due = None  # otherwise commands that each fill an entry could starve these
@@ -310,7 +310,7 @@ class Admission:
     def _unthrottle(self, cost: HandlerCost) -> None:
         del self._throttled[cost], cost.waiting[self._shard]
 
-    def take_all(self) -> Taken:
+    def take_all(self) -> AdmittedBatch:
         """Remove and return all queued commands, those of clients in arrival order."""
         flows = [flow for flows in self._queue.by_space() for flow in flows]
         for flow in flows:
@@ -320,7 +320,7 @@ class Admission:
         self._due, self.commands, self._payloads_bytes = None, 0, 0
         batches = sorted([batch for flow in flows if isinstance(flow, _Commands) for batch in flow.batches], key=lambda b: b[0])
         jobs = [job for flow in flows if isinstance(flow, _Jobs) for job in flow.jobs]
-        return Taken(jobs, [(stream, operations) for _, stream, operations in batches])
+        return AdmittedBatch(jobs, [(stream, operations) for _, stream, operations in batches])
 
     def _flow_name(self, operation: Operation) -> tuple[str, str, str | None]:
         """Return the space, principal and key of the flow to which an operation belongs."""
@@ -404,9 +404,9 @@ class Admission:
             del self._ahead[0]
         return sum(work_ms for _, work_ms in self._ahead) <= SLICE_MS
 
-    def take(self, now_ms: float) -> Taken:
+    def take(self, now_ms: float) -> AdmittedBatch:
         """Dequeue the commands for the next entry."""
-        taken = Taken([], [])
+        taken = AdmittedBatch([], [])
         rooms: dict[HandlerCost, int] = {}
         due, self._due = self._due, None
         self._overtook = due is not None
@@ -443,7 +443,7 @@ class Admission:
         else:
             self._remove(flow)
 
-    def _take_turn(self, flow: _Commands, each_ms: float, taken: Arrived, now_ms: float) -> None:
+    def _take_turn(self, flow: _Commands, each_ms: float, taken: IncomingOperations, now_ms: float) -> None:
         """Move one quantum of a flow's commands to `taken`."""
         number, stream, operations = flow.batches.popleft()
         count = max(1, int(TURN_MS / each_ms))
@@ -509,7 +509,7 @@ class Admission:
     def _overflows(self) -> bool:
         return self.commands > COMMANDS_MAX or (self._payloads_bytes > PAYLOADS_BYTES_MAX and self.commands > 1)
 
-    def refuse(self, now_ms: float) -> list[Refused]:
+    def refuse(self, now_ms: float) -> list[ShedCommand]:
         """Remove and return the commands that would wait too long.
 
         Each step drops the newest command of the principal with the longest queue, in the space with the longest queue.
@@ -553,5 +553,5 @@ class Admission:
         ahead_ms, refused = WAIT_MS_MAX - room_ms * pace, []
         for stream, operation, each_ms in reversed(cut):  # stagger the retries
             ahead_ms += each_ms * pace
-            refused.append(Refused(stream, operation, min(max(RETRY_MS_MIN, int(ahead_ms)), RETRY_MS_MAX)))
+            refused.append(ShedCommand(stream, operation, min(max(RETRY_MS_MIN, int(ahead_ms)), RETRY_MS_MAX)))
         return refused

@@ -43,7 +43,7 @@ class Lease:
 
 
 @dataclass(slots=True)
-class _Place:
+class _ScanCursor:
     """A cursor for scanning the asks that one document has addressed to one principal.
 
     after: the number of the last scanned ask.
@@ -65,7 +65,7 @@ class _Document:
 
     pending: int
     leases: dict[str, Lease] = field(default_factory=dict)
-    places: dict[str, _Place] = field(default_factory=dict)
+    places: dict[str, _ScanCursor] = field(default_factory=dict)
 
 
 class AskLeases:
@@ -91,7 +91,7 @@ class AskLeases:
             known.pending, known.places = pending.serial, {}
         place = known.places.get(principal)
         if place is None:
-            place = known.places[principal] = _Place()
+            place = known.places[principal] = _ScanCursor()
         while place.free:
             ask, lease = pending.find_ask(place.free[0]), known.leases.get(place.free[0])
             if ask is not None and (lease is None or not lease.until_ms):

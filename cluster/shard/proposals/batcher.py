@@ -81,7 +81,7 @@ from cluster.shard.model.entries import (
 from cluster.shard.model.failures import HandlerFailure, record_failure, settle_reads
 from cluster.shard.model.link_freshness import Unconfirmed
 from cluster.shard.model.metadata_cache import MetadataCache, space_deleted
-from cluster.shard.model.purge_summary import Floor
+from cluster.shard.model.purge_summary import PurgeBounds
 from cluster.shard.model.usage import Usage
 from cluster.shard.persistence.cache import DocumentCache, Shelved
 from cluster.shard.reads.create_on_use import creation
@@ -119,7 +119,7 @@ _OF_STATE = (PermissionDenied, AskClosed)
 """Rejections that depend on the document's state, which the client's own earlier commands may change."""
 
 
-class Made(Struct):
+class BatchResult(Struct):
     """The result of one call to the batcher: the new log entries, and the operations that were left out of them.
 
     entries: (payload, origins, commands) for each entry, in arrival order.
@@ -162,7 +162,7 @@ class _OpenEntry:
         self.size += len(command.payload) + 128
 
 
-class _Checked:
+class _CachedValidation:
     """The cached validation result of one message, which speeds up a series of messages from one client to one document.
 
     Subsequent messages that differ only in payload and sequence number need only their payload validated.
@@ -388,7 +388,7 @@ class Batcher:
         turn: ReadyBuilder,
         jobs: list[Job] = NO_ITEMS,
         permits: Permits | None = None,
-    ) -> Made:
+    ) -> BatchResult:
         """Batch background commands and then operations into entries, placing each upgrade before the command that needs it.
 
         Retryable rejections are added to `turn`. Some commands are deferred if there are very many, or if their documents must
@@ -397,7 +397,7 @@ class Batcher:
         permits: None for the system shard, which runs no author code.
         """
         self._now_ms, self._decoded, self._permits = now_ms, 0, permits
-        made, entry = Made(), _OpenEntry()
+        made, entry = BatchResult(), _OpenEntry()
         entries = made.entries
         enough = self.cache.loads_enough()
         full = False
@@ -411,7 +411,7 @@ class Batcher:
                 made.waiting.append((NOBODY, job, error.wait))
             entry = self._close_if_full(entry, made)
             full = len(entries) == ENTRIES_AT_ONCE or enough()
-        like: _Checked | None = None
+        like: _CachedValidation | None = None
         cost: HandlerCost | None = None
         runs: set[StreamKey] = set()  # streams with commands in these entries
         waits: set[StreamKey] = set()
@@ -519,14 +519,14 @@ class Batcher:
             if self._permits is not None:
                 self._permits.start(command)
 
-    def _close_if_full(self, entry: _OpenEntry, made: Made) -> _OpenEntry:
+    def _close_if_full(self, entry: _OpenEntry, made: BatchResult) -> _OpenEntry:
         """Return the entry to continue with."""
         if len(entry.commands) < self._commands_max and entry.size < ENTRY_BYTES_MAX:
             return entry
         self._close(entry, made)
         return _OpenEntry()
 
-    def _close(self, entry: _OpenEntry, made: Made) -> None:
+    def _close(self, entry: _OpenEntry, made: BatchResult) -> None:
         payload = self._encode(entry.commands, entry.origins, self._now_ms, entry.causes, entry.pins)
         made.entries.append((payload, entry.origins, entry.commands))
 
@@ -544,7 +544,7 @@ class Batcher:
         return Reply(operation.id, failure=failure)
 
     def refusal_of(self, operation: Operation) -> Reply | None:
-        """Return the reply to an operation in `Made.refused`, or None if the operation has become valid.
+        """Return the reply to an operation in `BatchResult.refused`, or None if the operation has become valid.
 
         The caller must have confirmed that no newer leader existed when the operation arrived. An operation that was logged
         earlier may be invalid now, for example under newer code. It receives its original response again.
@@ -606,7 +606,7 @@ class Batcher:
         return live, verdict, stored, expected
 
     def entry_of(self, commands: list[LogCommand], now_ms: int) -> tuple[bytes, list[Origin], list[LogCommand]]:
-        """Build an entry from the leader's own commands, in the format of `Made.entries`."""
+        """Build an entry from the leader's own commands, in the format of `BatchResult.entries`."""
         origins: list[Origin] = [(NOBODY, 0)] * len(commands)
         return self._encode(commands, origins, now_ms), origins, commands
 
@@ -626,7 +626,7 @@ class Batcher:
         foreign = [cause for cause in newest(causes) if cause.start != self.cache.interval[0]] if causes else None
         seed = self._shared.entropy(SEED_BYTES)
         fields = (self._shared.metadata.semantics, now_ms, seed, commands, limits or None, traced, foreign)
-        floors: dict[str, Floor] = {}
+        floors: dict[str, PurgeBounds] = {}
         if self.cache.purged.floors or self.cache.proposed_floors:
             floors = self.cache.floors_to_log({command.space for command in commands if command.kind in _NEED_FLOOR})
         if floors or (pins and RULES[self._shared.metadata.semantics].pins):
@@ -813,8 +813,8 @@ class Batcher:
         """
         return command.kind == _SEND and command.channel != ADOPT_CHANNEL and not self._shared.usage.closed(command.space)
 
-    def _checked(self, operation: Operation, command: LogCommand) -> _Checked:
-        return _Checked(operation, command.code_hash, self._shared.programs.get(command.code_hash).check_sent)
+    def _checked(self, operation: Operation, command: LogCommand) -> _CachedValidation:
+        return _CachedValidation(operation, command.code_hash, self._shared.programs.get(command.code_hash).check_sent)
 
     def _check(self, operation: Operation) -> None:
         """Validate the preconditions of apply.

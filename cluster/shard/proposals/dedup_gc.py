@@ -24,7 +24,7 @@ from cluster.shard.model.causes import UNKNOWN
 from cluster.shard.model.deduplication import DedupEntry
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import SUBSCRIBER, CommandKind, LogCommand
-from cluster.shard.model.outbox_queries import WAITS_CHANNEL, Question, encode
+from cluster.shard.model.outbox_queries import WAITS_CHANNEL, PendingQuery, encode
 from cluster.shard.persistence.cache import DocumentCache
 
 FORGETS_FROM, KEEPS = 3 / 4, 1 / 2
@@ -42,12 +42,12 @@ LATER_MS: Final = 1_000.0
 _FORGET: Final = int(CommandKind.FORGET)
 
 
-Ask = Callable[[Kind, str, str, str, bytes, Callable[[Reply, float], None]], int]
+SendQuery = Callable[[Kind, str, str, str, bytes, Callable[[Reply, float], None]], int]
 """The signature of `OutboxRelay._ask`."""
 
 
 @dataclass(slots=True)
-class _Crowded:
+class _GcState:
     """The garbage collection state of one document whose deduplication table is nearly full.
 
     The table has an entry for each sending document. The leader asks each sender's shard whether the delivery of that sender's
@@ -74,12 +74,12 @@ class DedupGC:
 
     __slots__ = ("_ask", "_asked", "_cache", "_crowded")
 
-    def __init__(self, cache: DocumentCache, ask: Ask) -> None:
+    def __init__(self, cache: DocumentCache, ask: SendQuery) -> None:
         self._cache = cache
         self._ask = ask
         self._asked = 0
         """The number of outstanding responses."""
-        self._crowded: OrderedDict[Name, _Crowded] = OrderedDict()
+        self._crowded: OrderedDict[Name, _GcState] = OrderedDict()
 
     def changed(self, live: LiveDocument) -> None:
         """Start or stop collecting a document's table, after a command changed the document or the table overflowed."""
@@ -88,7 +88,7 @@ class DedupGC:
             if not _remembers(live, KEEPS):
                 del self._crowded[name]
         elif _remembers(live, FORGETS_FROM) and len(self._crowded) < ASKED_AT_ONCE:
-            self._crowded[name] = _Crowded()
+            self._crowded[name] = _GcState()
 
     @property
     def urgent(self) -> bool:
@@ -124,14 +124,14 @@ class DedupGC:
                 self._asked += len(senders)
                 for heard in senders:
                     told = partial(self._told, crowded, heard)
-                    self._ask(Kind.READ, heard.sender, str(live.id), WAITS_CHANNEL, encode(Question(heard.item)), told)
+                    self._ask(Kind.READ, heard.sender, str(live.id), WAITS_CHANNEL, encode(PendingQuery(heard.item)), told)
             elif _remembers(live, FORGETS_FROM):  # all senders have been queried
                 crowded.stay, crowded.due_ms = 0, now_ms + LATER_MS
             else:
                 del self._crowded[name]
         return commands, causes
 
-    def _told(self, crowded: _Crowded, heard: DedupEntry, reply: Reply, now_ms: float) -> None:
+    def _told(self, crowded: _GcState, heard: DedupEntry, reply: Reply, now_ms: float) -> None:
         """Handle the response from a sender's shard."""
         crowded.missing -= 1
         self._asked -= 1

@@ -24,10 +24,10 @@ import enum
 from typing import NamedTuple
 
 from cluster.documents.runtime import ABSENT, LOST, ItemId
-from cluster.shard.model.outbox_queries import Fence, Memory, Standing
+from cluster.shard.model.outbox_queries import DedupState, Fence, TargetStatus
 
 
-class Ending(NamedTuple):
+class DeliveryOutcome(NamedTuple):
     """The result of delivering a message from a document's outbox.
 
     code: the result code of the target's handler. It is `runtime.ABSENT` or `runtime.LOST` if the target does not report having
@@ -38,7 +38,7 @@ class Ending(NamedTuple):
     answer: bytes = b""
 
 
-class Act(enum.Enum):
+class DeliveryAction(enum.Enum):
     """The next action that a shard's leader takes to deliver a message from one document to another.
 
     The module docstring describes each action.
@@ -63,13 +63,13 @@ class DeliveryStateMachine:
 
     def __init__(self) -> None:
         self.fence: Fence | None = None
-        self.ending = Ending(ABSENT)
+        self.ending = DeliveryOutcome(ABSENT)
         self._item: ItemId = (0, 0, 0)
         self._cut = False
         self._creates = False
-        self._told: Memory | None = None
+        self._told: DedupState | None = None
 
-    def begin(self, item: ItemId, *, cut: bool, creates: bool) -> Act:
+    def begin(self, item: ItemId, *, cut: bool, creates: bool) -> DeliveryAction:
         """Start delivering the first pending item.
 
         cut: whether the item predates a truncation of the sender's history.
@@ -77,46 +77,50 @@ class DeliveryStateMachine:
         """
         self._item, self._cut, self._creates = item, cut, creates
         if cut:
-            return Act.ASK
-        return Act.GLANCE if self.fence is None else Act.DELIVER
+            return DeliveryAction.ASK
+        return DeliveryAction.GLANCE if self.fence is None else DeliveryAction.DELIVER
 
-    def glanced(self, memory: Memory | None) -> Act:
+    def glanced(self, memory: DedupState | None) -> DeliveryAction:
         """Handle the response to GLANCE, which may be arbitrarily stale, or None if there was no response.
 
         It suffices if the target existed and had not received the item, because a stale fence makes the target reject the
         delivery. An item is never concluded from this response.
         """
-        if memory is None or memory.standing is not Standing.ALIVE or (memory.item is not None and memory.item >= self._item):
-            return Act.ASK
+        if (
+            memory is None
+            or memory.standing is not TargetStatus.ALIVE
+            or (memory.item is not None and memory.item >= self._item)
+        ):
+            return DeliveryAction.ASK
         return self.told(memory)
 
-    def told(self, memory: Memory) -> Act:
+    def told(self, memory: DedupState) -> DeliveryAction:
         """Handle the response to ASK, which must be at least as recent as the query."""
         if memory.item == self._item:
-            return self._conclude(Ending(memory.code, memory.answer))
+            return self._conclude(DeliveryOutcome(memory.code, memory.answer))
         if self._cut or (memory.item is not None and memory.item > self._item):
-            return self._conclude(Ending(LOST))
-        if memory.standing is Standing.DELETED or (memory.standing is Standing.NEVER and not self._creates):
-            return self._conclude(Ending(ABSENT, b"" if memory.item else memory.answer))
+            return self._conclude(DeliveryOutcome(LOST))
+        if memory.standing is TargetStatus.DELETED or (memory.standing is TargetStatus.NEVER and not self._creates):
+            return self._conclude(DeliveryOutcome(ABSENT, b"" if memory.item else memory.answer))
         self._told = memory
-        return Act.CONFIRM
+        return DeliveryAction.CONFIRM
 
-    def confirmed(self) -> Act:
+    def confirmed(self) -> DeliveryAction:
         """Handle the confirmation that this replica is still the leader and that the item is still pending."""
         memory, self._told = self._told, None
         assert memory is not None, "the target has reported a fence"
-        if memory.standing is not Standing.ALIVE:
-            return Act.CREATE
+        if memory.standing is not TargetStatus.ALIVE:
+            return DeliveryAction.CREATE
         self.fence = memory.fence
-        return Act.DELIVER
+        return DeliveryAction.DELIVER
 
-    def answered(self, ending: Ending | None) -> Act:
+    def answered(self, ending: DeliveryOutcome | None) -> DeliveryAction:
         """Handle the response to CREATE or DELIVER. `ending` is None unless the response concludes the item."""
         if ending is not None:
             return self._conclude(ending)
         self.fence = None
-        return Act.ASK
+        return DeliveryAction.ASK
 
-    def _conclude(self, ending: Ending) -> Act:
+    def _conclude(self, ending: DeliveryOutcome) -> DeliveryAction:
         self.ending = ending
-        return Act.CONCLUDE
+        return DeliveryAction.CONCLUDE

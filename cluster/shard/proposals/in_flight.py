@@ -27,7 +27,7 @@ BYTES_WAITING_MAX = 64 * 1024 * 1024
 """The same bound on the size of their entries."""
 
 
-class Proposed(Struct):
+class InflightEntry(Struct):
     """An in-flight entry, with its commands and the clients that wait for it.
 
     grant: the permits that are returned when it is applied. The last entry of a step has those of the whole step.
@@ -51,7 +51,7 @@ class InflightProposals:
     __slots__ = ("_bytes", "_commands", "_waiting", "admission", "has_split", "permits")
 
     def __init__(self) -> None:
-        self._waiting: list[Proposed] = NO_ITEMS
+        self._waiting: list[InflightEntry] = NO_ITEMS
         self._commands = self._bytes = 0
         self.admission: Admission | None = None
         """The queue of commands that are not yet proposed.
@@ -66,7 +66,7 @@ class InflightProposals:
     def full(self) -> bool:
         return self._commands >= COMMANDS_WAITING_MAX or self._bytes >= BYTES_WAITING_MAX
 
-    def add(self, proposed: Proposed) -> None:
+    def add(self, proposed: InflightEntry) -> None:
         if not self._waiting:
             self._waiting = []
         assert not self.has_split, "nothing is proposed after a split before it is applied"
@@ -75,7 +75,7 @@ class InflightProposals:
         self._commands += len(proposed.commands)
         self._bytes += proposed.size_bytes
 
-    def at(self, index: LogIndex) -> Proposed | None:
+    def at(self, index: LogIndex) -> InflightEntry | None:
         """Return the oldest proposal if its log index is `index`."""
         return self._waiting[0] if self._waiting and self._waiting[0].index == index else None
 
@@ -83,11 +83,11 @@ class InflightProposals:
         """Return whether a document has commands in flight."""
         return any((command.space, command.key) == name for proposed in self._waiting for command in proposed.commands)
 
-    def _return_permits(self, proposed: Proposed, *, applied: bool) -> None:
+    def _return_permits(self, proposed: InflightEntry, *, applied: bool) -> None:
         if proposed.grant is not None and self.permits is not None:
             self.permits.finish(proposed.grant, applied=applied)
 
-    def applied(self, proposed: Proposed) -> None:
+    def applied(self, proposed: InflightEntry) -> None:
         """Remove the oldest proposal, which has been applied and replied to."""
         assert self._waiting[0] is proposed, "entries are applied in order"
         del self._waiting[0]

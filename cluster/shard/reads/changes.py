@@ -12,7 +12,7 @@ A document contributes either the value that its own code declares, which only a
 masked without a log entry. A cursor therefore records the masking under which it was issued, and rewinds if that has changed.
 
 A consumer that may not list the space gets the *public feed*, which has only the documents that a public index shows. A
-checkpoint does not say whether a document was ever shown, so the leader remembers that (`Published`).
+checkpoint does not say whether a document was ever shown, so the leader remembers that (`PublishedDocuments`).
 
 Invariant: the public feed names a document only if this leader has seen it in a public index. If the consumer may hold any
 other document, because an earlier leader delivered it, the cursor is rejected. A removal is therefore never skipped silently.
@@ -28,7 +28,7 @@ from typing import Final
 from msgspec import Raw, Struct
 from sortedcontainers import SortedList  # type: ignore[import-untyped]
 
-from cluster.documents.runtime import Aggregated
+from cluster.documents.runtime import DeclaredAggregate
 from cluster.errors import HistoryTrimmed, InvalidRequest
 from cluster.raft.lineage import LINE_MAX
 from cluster.shard.model.decoders import of_json
@@ -36,7 +36,7 @@ from cluster.shard.model.decoders import of_json
 PUBLIC: Final = "*"
 """The suffix of an aggregate's name that selects its public feed. Leaders before 0.5 find no such aggregate, and fail."""
 
-Place = tuple[int, str, bool]
+ChangeKey = tuple[int, str, bool]
 """The log index of a document's last change, its key, and whether it contributes to the aggregate or is masked."""
 _LINES: Final = 1 << LINE_MAX.bit_length()
 _MASKINGS: Final = (1 << 63) // _LINES
@@ -84,7 +84,7 @@ cursor_of = of_json(Cursor, InvalidRequest, "invalid cursor")
 """Decodes a cursor received from another node."""
 
 
-class NextChanges(Struct, frozen=True, array_like=True):
+class ChangePage(Struct, frozen=True, array_like=True):
     """One page of a shard's feed.
 
     end: the end of the shard's hash range.
@@ -98,7 +98,7 @@ class NextChanges(Struct, frozen=True, array_like=True):
     changes: list[Raw]
 
 
-class Changes:
+class ChangeIndex:
     """An index that orders a shard's documents by their last change to one aggregate.
 
     unasked: the number of housekeeping rounds since the last query.
@@ -108,12 +108,12 @@ class Changes:
 
     __slots__ = ("_others", "_places", "_taking", "aggregate", "masked", "passed", "unasked")
 
-    def __init__(self, aggregate: Aggregated) -> None:
+    def __init__(self, aggregate: DeclaredAggregate) -> None:
         self.aggregate = aggregate
         self.unasked = 0
         self.passed = 0
         self.masked = False
-        self._places: dict[str, Place] = {}
+        self._places: dict[str, ChangeKey] = {}
         self._taking = SortedList()
         self._others = SortedList()
 
@@ -124,7 +124,7 @@ class Changes:
         digest = blake2b(b"".join([code_hash, *sorted(unloaded)]), digest_size=8).digest()
         return line + _LINES * (int.from_bytes(digest) % _MASKINGS or 1)
 
-    def given(self, shown: bytes | None, aggregate: Aggregated | None = None) -> bytes | None:
+    def given(self, shown: bytes | None, aggregate: DeclaredAggregate | None = None) -> bytes | None:
         """Return the value that this feed delivers for a document's exports, by default under the latest code."""
         return (aggregate or self.aggregate).given(shown)
 
@@ -152,7 +152,7 @@ class Changes:
         if before is not None:
             self._listing(before).remove(before)
 
-    def _listing(self, place: Place) -> SortedList:
+    def _listing(self, place: ChangeKey) -> SortedList:
         return self._taking if place[2] else self._others
 
     @property
@@ -161,14 +161,14 @@ class Changes:
         indexes: list[int] = [listing[-1][0] for listing in (self._taking, self._others) if listing]
         return max([self.passed, *indexes])
 
-    def between(self, cursor: Cursor, last: int) -> Iterator[Place]:
+    def between(self, cursor: Cursor, last: int) -> Iterator[ChangeKey]:
         """Return the changes after a cursor and up to entry `last`, in order."""
         after, end = (cursor.index, cursor.key, True), (last + 1,)
         told = max(after, (cursor.since + 1,))
         return merge(self._taking.irange(after, end, (False, False)), self._others.irange(told, end, (False, False)))
 
 
-class Published:
+class PublishedDocuments:
     """A leader's memory of the documents that the public indexes of one aggregate have shown. It outlives rescans.
 
     code_hash, is_open: the latest code that has used it, and whether that code's gate is `anyone`.
@@ -187,12 +187,12 @@ class Published:
         self.unknown = 0
 
 
-class PublicChanges(Changes):
+class PublicChangeIndex(ChangeIndex):
     """The index behind a public feed. Documents that were never published only move its cursors."""
 
     __slots__ = ("published",)
 
-    def __init__(self, aggregate: Aggregated, published: Published) -> None:
+    def __init__(self, aggregate: DeclaredAggregate, published: PublishedDocuments) -> None:
         super().__init__(aggregate)
         self.published = published
 
@@ -200,7 +200,7 @@ class PublicChanges(Changes):
         """See Changes. A cursor of the full feed stays valid only if both feeds have the same documents."""
         return super().basis(line, code_hash, unloaded) ^ (0 if self.aggregate.lists_all else _LINES)
 
-    def given(self, shown: bytes | None, aggregate: Aggregated | None = None) -> bytes | None:
+    def given(self, shown: bytes | None, aggregate: DeclaredAggregate | None = None) -> bytes | None:
         """See Changes."""
         return (aggregate or self.aggregate).listed(shown)
 

@@ -23,7 +23,7 @@ PAGE_PACKS: Final = 8
 """The number of archive packs that a page may refer to, which bounds the size of its cold documents."""
 
 
-class Exported(Struct, omit_defaults=True):
+class ExportedDocument(Struct, omit_defaults=True):
     """One document in a page of an export.
 
     pack: the archive object that holds the state of a cold document.
@@ -43,13 +43,13 @@ class Exported(Struct, omit_defaults=True):
 class ExportPage(Struct):
     """A leader's reply to EXPORT. It has the shape of a listing's page, so the same page tokens traverse the shards."""
 
-    documents: list[Exported]
+    documents: list[ExportedDocument]
     next_page_token: str = ""
 
 
 def page_of(cache: DocumentCache, space: str, rows: list[tuple[str, bytes]], *, last: bool) -> ExportPage:
     """Build a page from the first of these keys and stored checkpoints. `last` means that the shard has no further rows."""
-    documents: list[Exported] = []
+    documents: list[ExportedDocument] = []
     packs: set[str] = set()
     size = 0
     for count, (key, body) in enumerate(rows, 1):
@@ -63,19 +63,19 @@ def page_of(cache: DocumentCache, space: str, rows: list[tuple[str, bytes]], *, 
     return ExportPage(documents)
 
 
-def exported(cache: DocumentCache, space: str, key: str, body: bytes) -> Exported | None:
+def exported(cache: DocumentCache, space: str, key: str, body: bytes) -> ExportedDocument | None:
     """Return a document's current state, or None if it does not exist. `body` is its stored checkpoint, which may be stale."""
     if (space, key) in cache.held:
-        return Exported(key, problem="it is parked, or its replicas are being compared; see `moot status`")
+        return ExportedDocument(key, problem="it is parked, or its replicas are being compared; see `moot status`")
     current = cache.peek_with_stubs(space, key) or (decode_record(body) if body else None)
     if current is None or not current.alive:
         return None
     if current.frozen == FREEZE_AFTER_DIVERGENCE:
-        return Exported(key, problem="its replicas have diverged; choose one with `moot doc thaw`")
+        return ExportedDocument(key, problem="its replicas have diverged; choose one with `moot doc thaw`")
     if isinstance(current, DocumentCheckpoint):
         state = current.state
     else:
         assert current.instance is not None, "the document exists"
         state = current.instance.dump()
     epoch = epoch_after(current, cache.lineage)
-    return Exported(key, epoch, current.index, current.code_hash, state, bool(current.frozen), current.pack)
+    return ExportedDocument(key, epoch, current.index, current.code_hash, state, bool(current.frozen), current.pack)

@@ -7,7 +7,7 @@ from cluster.foundation.payloads import Stateless, Unredacted
 from cluster.foundation.session.operations import Operation, Reply
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import sender_in
-from cluster.shard.model.outbox_queries import HEARD_CHANNEL, Memory, Standing, decode_question, encode
+from cluster.shard.model.outbox_queries import HEARD_CHANNEL, DedupState, TargetStatus, decode_question, encode
 
 
 def answer(live: LiveDocument | None, operation: Operation) -> Reply:
@@ -24,13 +24,13 @@ def answer(live: LiveDocument | None, operation: Operation) -> Reply:
     return Reply(operation.id, payload=Stateless(b"true" if is_sent else b"false"))
 
 
-def _memory(live: LiveDocument | None, operation: Operation) -> Memory:
+def _memory(live: LiveDocument | None, operation: Operation) -> DedupState:
     if live is None or not live.epoch:
         if operation.payload:  # the error triggers creation on first use, if the class requests it
             raise UnknownDocument(f"{operation.space}/{operation.key} was never created")
-        return Memory(Standing.NEVER, (0, 0))
-    standing = Standing.ALIVE if live.alive else Standing.DELETED
+        return DedupState(TargetStatus.NEVER, (0, 0))
+    standing = TargetStatus.ALIVE if live.alive else TargetStatus.DELETED
     if live.heard is None:
-        return Memory(standing, (live.epoch, 0))
+        return DedupState(standing, (live.epoch, 0))
     fence, last = (live.epoch, live.heard.forgets), live.heard.last(sender_in(operation.principal))
-    return Memory(standing, fence) if last is None else Memory(standing, fence, last.item, last.code, last.answer)
+    return DedupState(standing, fence) if last is None else DedupState(standing, fence, last.item, last.code, last.answer)

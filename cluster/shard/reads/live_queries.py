@@ -10,12 +10,12 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from cluster.documents.views.indexes import Reach, Row
+from cluster.documents.views.indexes import AffectedRange, Row
 from cluster.foundation.session.operations import Operation
 from cluster.shard.messages.ready import StreamKey
 from cluster.shard.reads.waiting_watches import Waiting
 
-_Place = tuple[str, Row]
+_IndexRow = tuple[str, Row]
 """The full name of an aggregate or index, and a row prefix."""
 
 
@@ -23,8 +23,8 @@ class _LiveQuery(NamedTuple):
     """A query that waits for its result to change, with the range of rows that can affect the result."""
 
     operation: Operation
-    place: _Place
-    reach: Reach
+    place: _IndexRow
+    reach: AffectedRange
 
 
 class LiveQueryRegistry:
@@ -34,7 +34,7 @@ class LiveQueryRegistry:
 
     def __init__(self) -> None:
         self._by_stream: dict[StreamKey, _LiveQuery] = {}
-        self._by_place: dict[_Place, dict[StreamKey, _LiveQuery]] = {}
+        self._by_place: dict[_IndexRow, dict[StreamKey, _LiveQuery]] = {}
         self._lengths: dict[str, dict[int, int]] = {}
         """For each aggregate or index, the number of registered prefixes of each length."""
 
@@ -46,7 +46,7 @@ class LiveQueryRegistry:
         """The streams that have a live query."""
         return list(self._by_stream)
 
-    def add(self, stream: StreamKey, operation: Operation, reach: Reach) -> None:
+    def add(self, stream: StreamKey, operation: Operation, reach: AffectedRange) -> None:
         """Register a query, replacing the stream's previous one.
 
         Query IDs increase, so a query that was overtaken while it waited for leadership confirmation is ignored.

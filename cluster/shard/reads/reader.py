@@ -61,7 +61,7 @@ from cluster.shard.reads.subscribers import Subscribers
 from cluster.shard.reads.totals import Totals
 from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches
 from cluster.shard.refusals import compared, failure_for_clients
-from cluster.shard.storage.checkpoints import RecordStore
+from cluster.shard.storage.checkpoints import CheckpointStore
 
 LIST_PAGE_MAX = 1000
 LIST_ROWS_MAX = 4096
@@ -87,7 +87,7 @@ class _Deferred(Exception):
     """Raised for a read whose author code may not run now, or has more to do."""
 
 
-class Unanswered(Struct):
+class DeferredReads(Struct):
     """The reads, watches and queries of a batch that cannot be served yet, grouped by what they wait for.
 
     outdated: waiting for a document upgrade, or for the scan that computes an aggregate.
@@ -155,7 +155,7 @@ class Reader:
     def __init__(
         self,
         cache: DocumentCache,
-        records: RecordStore,
+        records: CheckpointStore,
         fanout: Fanout,
         shared: ReaderDependencies,
         observer: ReadObserver = NO_OBSERVER,
@@ -179,7 +179,9 @@ class Reader:
         self.term = 0
         """The term in which this replica is the serving leader, or 0."""
 
-    def run(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, now_ms: float, unanswered: Unanswered) -> None:
+    def run(
+        self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, now_ms: float, unanswered: DeferredReads
+    ) -> None:
         """Serve one read, listing, watch or watch update from the applied state, or add it to `unanswered` if it must wait."""
         work = self._shared.work
         began_s = work.clock()
@@ -194,7 +196,7 @@ class Reader:
         if operation.kind != Kind.ARGUMENTS:  # `Fanout` accounts for these
             work.read(began_s, name, operation.principal)
 
-    def _start_code(self, live: LiveDocument, operation: Operation, unanswered: Unanswered) -> None:
+    def _start_code(self, live: LiveDocument, operation: Operation, unanswered: DeferredReads) -> None:
         """Get the scheduler's permission if reading a document runs author code. Raises _Deferred or Overloaded."""
         if live.instance is None or not live.instance.reads_run_code:
             return
@@ -206,7 +208,9 @@ class Reader:
             raise _Deferred
         self._running = True
 
-    def _run(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, now_ms: float, unanswered: Unanswered) -> None:
+    def _run(
+        self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, now_ms: float, unanswered: DeferredReads
+    ) -> None:
         try:
             # Other documents need truthful answers about their messages and links until the purge.
             if operation.space in self._shared.metadata.deleted and not operation.principal.endswith(DOCUMENTS):
@@ -271,7 +275,7 @@ class Reader:
                 return
         turn.reply(stream, reply)
 
-    def _living(self, operation: Operation, now_ms: float, unanswered: Unanswered) -> LiveDocument:
+    def _living(self, operation: Operation, now_ms: float, unanswered: DeferredReads) -> LiveDocument:
         if self._cache.held and (operation.space, operation.key) in self._cache.held:
             raise compared()
         live = self._cache.find(operation.space, operation.key)
@@ -305,7 +309,7 @@ class Reader:
         self._start_code(live, operation, unanswered)
         return live
 
-    def _awaits_upgrade(self, live: LiveDocument, stream: StreamKey, operation: Operation, unanswered: Unanswered) -> bool:
+    def _awaits_upgrade(self, live: LiveDocument, stream: StreamKey, operation: Operation, unanswered: DeferredReads) -> bool:
         """Return whether an operation must wait for its document to be upgraded, and if so add it to `unanswered`."""
         if self.upgrades is None or not self.upgrades.due(live):
             return False
@@ -320,7 +324,7 @@ class Reader:
             self._observer.report_read_failures(live, who)
             raise _Deferred
 
-    def _read(self, stream: StreamKey, operation: Operation, now_ms: float, unanswered: Unanswered) -> Reply | None:
+    def _read(self, stream: StreamKey, operation: Operation, now_ms: float, unanswered: DeferredReads) -> Reply | None:
         """Serve a read. Returns None if it must wait for its document to be upgraded."""
         live = self._living(operation, now_ms, unanswered)
         assert live.instance is not None
@@ -374,7 +378,7 @@ class Reader:
         hash, _, part = operation.channel.partition("/")
         return Reply(operation.id, payload=Unredacted(self._files.part(hash, int(part))))
 
-    def _upload(self, operation: Operation, turn: ReadyBuilder, now_ms: float, unanswered: Unanswered) -> Reply:
+    def _upload(self, operation: Operation, turn: ReadyBuilder, now_ms: float, unanswered: DeferredReads) -> Reply:
         """Handle one step of a file upload to a document."""
         if operation.principal == importer_of(operation.space):
             self._cache.check_owned(operation.space, operation.key)
@@ -394,7 +398,7 @@ class Reader:
         return self._shared.uploaded_files(self._voters)
 
     def _watch(
-        self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, now_ms: float, unanswered: Unanswered
+        self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, now_ms: float, unanswered: DeferredReads
     ) -> Reply | None:
         """Open a watch.
 
@@ -435,7 +439,7 @@ class Reader:
             message = "watched documents fill this node's cache: raise cache_bytes_max"
             raise Overloaded(message, retry_after_ms=1_000, bound="cache_bytes_max")
 
-    def _follow(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, unanswered: Unanswered) -> Reply | None:
+    def _follow(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, unanswered: DeferredReads) -> Reply | None:
         """Subscribe a document to an export, whose source need not exist yet. Returns None if the source must be upgraded
         first.
         """
@@ -461,7 +465,7 @@ class Reader:
         reply.cause = cause_of(self._cache, live)
         return reply
 
-    def _count(self, stream: StreamKey, operation: Operation, unanswered: Unanswered) -> Reply | None:
+    def _count(self, stream: StreamKey, operation: Operation, unanswered: DeferredReads) -> Reply | None:
         """Serve this shard's part of an aggregate.
 
         Returns None if the query must wait until documents are counted, or until the result differs from the sender's copy.

@@ -9,14 +9,14 @@ import msgspec
 from cluster.foundation.payloads import Payload
 from cluster.foundation.session.operations import Failure, Reply
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
-from cluster.shard.reads.viewers import Sight, Viewer
+from cluster.shard.reads.viewers import Viewer, ViewKey
 from cluster.shard.reads.watched import WatchedDocument
 
 Encoded = tuple[bool, Payload] | Failure
 """(reset, body) of a delta, or the failure that ends the watch because its view is too large."""
 
 
-class Step(msgspec.Struct, frozen=True):
+class DeltaKey(msgspec.Struct, frozen=True):
     """The cache key for the body of a viewer's next delta. Viewers with equal keys share that body.
 
     The encoder receives this key instead of the viewer, so the body cannot depend on anything that the key omits.
@@ -27,8 +27,8 @@ class Step(msgspec.Struct, frozen=True):
     position.
     """
 
-    held: Sight
-    sight: Sight
+    held: ViewKey
+    sight: ViewKey
     epoch: int
     index: int
     afresh: bool = False
@@ -52,7 +52,7 @@ class Round:
         self.position = (live.epoch, live.index)
         self.unclassified = watched.unclassified()
         self.viewers = [] if self.unclassified else watched.in_order()[::-1]
-        self.shared: dict[Step, Encoded] = {}
+        self.shared: dict[DeltaKey, Encoded] = {}
 
     @property
     def next(self) -> Viewer | None:

@@ -36,7 +36,7 @@ from typing import Final
 import msgspec
 from msgspec import Raw, Struct
 
-from cluster.documents.runtime import Aggregated, Total
+from cluster.documents.runtime import DeclaredAggregate, Total
 from cluster.documents.views.indexes import EVERYWHERE
 from cluster.errors import CodeMissing, InvalidRequest, Overloaded, Unavailable
 from cluster.foundation.session.operations import Operation
@@ -49,12 +49,20 @@ from cluster.shard.model.document import DocumentCheckpoint, LiveDocument, decod
 from cluster.shard.model.link_freshness import Freshness
 from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.persistence.cache import DocumentCache
-from cluster.shard.reads.changes import PUBLIC, Changes, Cursor, NextChanges, PublicChanges, Published, cursor_of
+from cluster.shard.reads.changes import (
+    PUBLIC,
+    ChangeIndex,
+    ChangePage,
+    Cursor,
+    PublicChangeIndex,
+    PublishedDocuments,
+    cursor_of,
+)
 from cluster.shard.reads.live_queries import LiveQueryRegistry
 from cluster.shard.reads.waiting_watches import Waiting
 from cluster.shard.scheduling.read_scheduler import EXPORTS
 from cluster.shard.storage import keys
-from cluster.shard.storage.checkpoints import RecordStore
+from cluster.shard.storage.checkpoints import CheckpointStore
 
 SLICE_BYTES = 32 * 1024
 """The amount of checkpoint data scanned in one turn, which takes a few milliseconds."""
@@ -87,11 +95,11 @@ arrive: a recovery can lose both, and timelines forget old deployments.
 """
 
 
-class Part(Struct, frozen=True, omit_defaults=True):
+class PartialResult(Struct, frozen=True, omit_defaults=True):
     """One shard's partial result for an aggregate query.
 
     upgraded: whether all of the shard's documents run the latest code that applies to them, and none has a stale link.
-    merged: the input for `cluster.documents.runtime.Merged`.
+    merged: the input for `cluster.documents.runtime.MergedResult`.
     left_out: see `cluster.foundation.session.operations.Found`. It is 0 unless this is a page of an index.
     """
 
@@ -114,7 +122,7 @@ def _withheld_from(name: str) -> bytes:
     return b""
 
 
-class _Count:
+class _SpaceTotals:
     """The aggregation state of one space in one shard.
 
     deployments: the space's deployment count when the scan began.
@@ -169,7 +177,7 @@ class _Count:
         "withheld",
     )
 
-    def __init__(self, deployments: int, totals: Mapping[str, Total], followed: dict[str, Changes]) -> None:
+    def __init__(self, deployments: int, totals: Mapping[str, Total], followed: dict[str, ChangeIndex]) -> None:
         self.deployments = deployments
         self.totals = totals
         self.followed = followed
@@ -184,7 +192,7 @@ class _Count:
         self.exported = ""
         self.rests_until_ms = 0.0
         self.withheld: dict[str, tuple[str, ...]] = {}
-        self.declared: dict[bytes, Mapping[str, Aggregated]] = {}
+        self.declared: dict[bytes, Mapping[str, DeclaredAggregate]] = {}
         self.unloaded: list[bytes] = []
         self.doubted_until_ms: float | None = None
         self.links: frozenset[str] = frozenset()
@@ -269,7 +277,7 @@ class Totals:
     def __init__(
         self,
         cache: DocumentCache,
-        records: RecordStore,
+        records: CheckpointStore,
         metadata: MetadataCache,
         programs: ProgramCache,
         clock: Callable[[], float],
@@ -281,8 +289,8 @@ class Totals:
         self._programs = programs
         self._clock = clock
         self._watched = watched
-        self._counts: dict[str, _Count] = {}
-        self._published: dict[tuple[str, str], Published] = {}
+        self._counts: dict[str, _SpaceTotals] = {}
+        self._published: dict[tuple[str, str], PublishedDocuments] = {}
         """What the public feeds have shown, by space and aggregate."""
         self._doubted: dict[bytes, float] = {}
         """When the wait for each code version ends. A rescan does not restart it."""
@@ -337,10 +345,10 @@ class Totals:
         else:
             part = total.page(index, operation.page, operation.principal) if index else total.partial()
         return msgspec.json.encode(
-            Part(count.complete and (follows or not count.stale), Raw(part), total.left_out if index else 0)
+            PartialResult(count.complete and (follows or not count.stale), Raw(part), total.left_out if index else 0)
         )
 
-    def _check_code_known(self, space: Space, count: _Count) -> None:
+    def _check_code_known(self, space: Space, count: _SpaceTotals) -> None:
         """Raise Unavailable or CodeMissing if the totals may omit documents only because this node is behind."""
         if count.doubted_until_ms is None:
             return
@@ -400,7 +408,7 @@ class Totals:
         self._watched.discard(self)
         return due
 
-    def _drop(self, name: str) -> _Count | None:
+    def _drop(self, name: str) -> _SpaceTotals | None:
         """Discard and return a space's aggregation state, and mark its live queries for reevaluation."""
         count = self._counts.pop(name, None)
         if count is not None:
@@ -408,7 +416,7 @@ class Totals:
             self._awaited |= bool(count.unconfirmed)
         return count
 
-    def _begin(self, space: Space, follow: str = "") -> _Count:
+    def _begin(self, space: Space, follow: str = "") -> _SpaceTotals:
         """Start a full scan of a space. Raises CodeMissing, in which case no scan starts.
 
         follow: a feed that has just gained a consumer.
@@ -417,27 +425,27 @@ class Totals:
         followed = {follow, *(before.followed if before is not None else ())}
         program = self._programs.get(space.code_hash)
         aggregates = program.aggregates
-        feeds = {name: Changes(each) for name, each in aggregates.items() if name in followed}
+        feeds = {name: ChangeIndex(each) for name, each in aggregates.items() if name in followed}
         for name, each in aggregates.items():
             if name + PUBLIC in followed:
-                feeds[name + PUBLIC] = PublicChanges(each, self._published_by(space, name, each))
-        count = _Count(space.deployments, {name: each.total() for name, each in aggregates.items()}, feeds)
+                feeds[name + PUBLIC] = PublicChangeIndex(each, self._published_by(space, name, each))
+        count = _SpaceTotals(space.deployments, {name: each.total() for name, each in aggregates.items()}, feeds)
         count.declared[space.code_hash], count.links = aggregates, program.link_uses.counted
         self._counts[space.name] = count
         return count
 
     # -- feeds -------------------------------------------------------------------------------------------------------
 
-    def _published_by(self, space: Space, name: str, aggregate: Aggregated) -> Published:
+    def _published_by(self, space: Space, name: str, aggregate: DeclaredAggregate) -> PublishedDocuments:
         """Return what an aggregate has published. New code may admit others, so it inherits only from an open gate."""
         published = self._published.get((space.name, name))
         if published is None or (published.code_hash != space.code_hash and not published.is_open):
-            published = self._published[space.name, name] = Published()
+            published = self._published[space.name, name] = PublishedDocuments()
         published.code_hash, published.is_open = space.code_hash, aggregate.is_open
         return published
 
-    def _next_changes(self, space: Space, count: _Count, feed: str, cursor: Cursor) -> bytes:
-        """Return a page of the changes after a cursor, as `NextChanges` in JSON. Raises HistoryTrimmed or StorageDamaged."""
+    def _next_changes(self, space: Space, count: _SpaceTotals, feed: str, cursor: Cursor) -> bytes:
+        """Return a page of the changes after a cursor, as `ChangePage` in JSON. Raises HistoryTrimmed or StorageDamaged."""
         changes = count.followed[feed]
         changes.unasked = 0
         basis = changes.basis(self._cache.lineage.line, space.code_hash, count.unloaded)
@@ -462,7 +470,7 @@ class Totals:
             cursor = Cursor(basis, index, key, cursor.since)
         if not more and cursor.index <= last:
             cursor = Cursor(basis, last + 1, "", cursor.since)  # omitting the key keeps tokens small
-        return msgspec.json.encode(NextChanges(self._cache.interval[1], cursor, more, found))
+        return msgspec.json.encode(ChangePage(self._cache.interval[1], cursor, more, found))
 
     # -- documents that change ---------------------------------------------------------------------------------------
 
@@ -489,7 +497,7 @@ class Totals:
         for changes in count.followed.values():
             changes.remove(document.key)
 
-    def _look_at_changed(self, space: Space, count: _Count) -> None:
+    def _look_at_changed(self, space: Space, count: _SpaceTotals) -> None:
         """Process a batch of changed documents, and start a full rescan if a total has too few values left."""
         clock = self._clock
         began_ms, lacked = clock(), count.lacking
@@ -516,7 +524,7 @@ class Totals:
             for changes in count.followed.values():
                 if stands is not None and stands.erased_ms:  # cursors must pass the erasure, or its purge would invalidate them
                     changes.place(key, stands.applied_through, takes_part=False)
-                elif stands is not None and (stands.ended_ms or isinstance(changes, PublicChanges)):
+                elif stands is not None and (stands.ended_ms or isinstance(changes, PublicChangeIndex)):
                     # Likewise, but without revealing a key. A public cursor must pass every change to suit the next leader.
                     changes.passed = max(changes.passed, stands.applied_through)
         if count.lacking != lacked:  # this is part of every response
@@ -527,7 +535,7 @@ class Totals:
         if any(total.spent for total in count.totals.values()):
             self._begin(space)
 
-    def _export(self, count: _Count, name: Name) -> bool:
+    def _export(self, count: _SpaceTotals, name: Name) -> bool:
         """Compute a changed document's exports if the scheduler allows it. Return False if the space must wait for that."""
         live, reads = self._cache.peek(*name), self._cache.reads
         exported, count.exported = count.exported == name[1], ""
@@ -554,7 +562,12 @@ class Totals:
         return decode_record(found) if isinstance(found, bytes) else found
 
     def _look_at(
-        self, space: Space, count: _Count, key: str, before: bytes | None, stands: LiveDocument | DocumentCheckpoint | None
+        self,
+        space: Space,
+        count: _SpaceTotals,
+        key: str,
+        before: bytes | None,
+        stands: LiveDocument | DocumentCheckpoint | None,
     ) -> bytes | None:
         """Replace a document's previous contribution with its current one, and return the latter."""
         if stands is None or not stands.alive:
@@ -588,7 +601,7 @@ class Totals:
                 count.more = True
         return shown
 
-    def _withheld(self, space: Space, count: _Count, code_hash: bytes, shown: bytes) -> tuple[str, ...]:
+    def _withheld(self, space: Space, count: _SpaceTotals, code_hash: bytes, shown: bytes) -> tuple[str, ...]:
         """Return the aggregates that would reveal more about a document than the code that produced `shown` declares."""
         if code_hash == space.code_hash:
             return ()
@@ -605,7 +618,7 @@ class Totals:
             self._doubt(count, code_hash)  # learning of the deployment triggers a rescan
         return withheld
 
-    def _doubt(self, count: _Count, code_hash: bytes) -> None:
+    def _doubt(self, count: _SpaceTotals, code_hash: bytes) -> None:
         """Suspend the queries on a space while this node waits for a bundle or its deployment."""
         until_ms = self._doubted.setdefault(code_hash, self._clock() + CODE_WAIT_MS)
         count.doubted_until_ms = max(until_ms, count.doubted_until_ms or until_ms)
@@ -623,7 +636,7 @@ class Totals:
         if count.after is None or name[1] <= count.after:
             count.relinked[name[1]] = freshness
 
-    def _look_at_links(self, space: Space, count: _Count) -> None:
+    def _look_at_links(self, space: Space, count: _SpaceTotals) -> None:
         """Process the changes of link freshness."""
         lacked = count.lacking
         for key, freshness in list(count.relinked.items()):
@@ -640,7 +653,7 @@ class Totals:
         if count.lacking != lacked:
             self.due += count.standing.take_all()
 
-    def _toggle_stale(self, space: Space, count: _Count, key: str) -> None:
+    def _toggle_stale(self, space: Space, count: _SpaceTotals, key: str) -> None:
         """Withhold a document from all totals, or restore its contribution."""
         stands = self._stands(space, key)
         shown = count.changed[key][1] if key in count.changed else stands.shown if stands and stands.alive else None
@@ -692,7 +705,7 @@ class Totals:
                         changes.record(key, index, included=given is not None, masked=masked)
                 count.after = found[-1][0] if found else None
                 for changes in count.followed.values():
-                    if count.after is None and isinstance(changes, PublicChanges):
+                    if count.after is None and isinstance(changes, PublicChangeIndex):
                         changes.published.complete = True
             if self._counts[space.name].busy:
                 self._counts[space.name] = self._counts.pop(space.name)  # round-robin between spaces
@@ -732,7 +745,7 @@ class Totals:
             if count.more and not count.outdated:
                 self._begin(space)
 
-    def _current(self) -> list[tuple[Space, _Count]]:
+    def _current(self) -> list[tuple[Space, _SpaceTotals]]:
         """Return the counted spaces, dropping those whose code has changed since their scan."""
         found = []
         for name, count in list(self._counts.items()):

@@ -20,7 +20,7 @@ from cluster.ids import Principal, ShardId
 from cluster.shard.messages.ready import StreamKey, crowds_of
 from cluster.shard.reads.presence import connection_name
 
-Sight = tuple[Hashable, bytes]
+ViewKey = tuple[Hashable, bytes]
 """What a view depends on: the viewer's class, and its arguments in canonical form."""
 
 
@@ -62,8 +62,8 @@ class Viewer:
     stream: StreamKey
     watch: int
     who: Principal
-    sight: Sight
-    held: Sight
+    sight: ViewKey
+    held: ViewKey
     epoch: int
     index: int
     credit_bytes: int

@@ -20,7 +20,7 @@ from cluster.ids import NodeId, Principal
 from cluster.shard.messages.ready import StreamKey
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.reads.presence import PresenceValues
-from cluster.shard.reads.viewers import Sight, Viewer, WatchGroup, WatchGroups
+from cluster.shard.reads.viewers import Viewer, ViewKey, WatchGroup, WatchGroups
 
 UNKNOWN: Hashable = "unknown"
 """The class of a view that predates a resumed watch. (UNKNOWN, class) marks a view that a different instance produced."""
@@ -79,11 +79,11 @@ class WatchedDocument:
         self._rights = self._served_rights
         """The instance's `rights_revision` when the viewers' classes were computed."""
         self.members: dict[tuple[StreamKey, int], Viewer] = {}
-        self.crowds: dict[tuple[NodeId, Sight], WatchGroup] = {}
+        self.crowds: dict[tuple[NodeId, ViewKey], WatchGroup] = {}
         self.instance = live.instance
         self._classified = (live.epoch, live.index)
         """The position at which the viewers' classes were computed. They depend on the state alone."""
-        self._holders: Counter[Sight] = Counter()
+        self._holders: Counter[ViewKey] = Counter()
         """How many viewers hold each view."""
         self.served = self._classified
         self.slow = False
@@ -92,7 +92,7 @@ class WatchedDocument:
         self.viewers: dict[tuple[StreamKey, int], Viewer] = {}
         self._resumable: dict[tuple[bytes, int], list[Viewer]] = NO_ENTRIES
         """The viewers that have a session, by session and watch ID, oldest first."""
-        self.projections: dict[Sight, tuple[int, int, Projection]] = {}
+        self.projections: dict[ViewKey, tuple[int, int, Projection]] = {}
         self.shown = _shown_in(live.instance)
         self.told = live.instance is not None and live.instance.connections is not None
         self.unheard: dict[tuple[StreamKey, int], None] = NO_ENTRIES
@@ -293,7 +293,7 @@ class WatchedDocument:
         self._release(viewer.held)
         viewer.held = viewer.sight
 
-    def _release(self, held: Sight) -> None:
+    def _release(self, held: ViewKey) -> None:
         """Decrement the number of viewers that hold a view, and drop its projection when none is left."""
         self._holders[held] -= 1
         if self._holders[held] <= 0:

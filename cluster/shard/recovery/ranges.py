@@ -50,7 +50,7 @@ def plan_ranges(sources: Sources, unused: ShardId, only: frozenset[ShardId], *, 
         return _without_ranges(sources, only)
     kept: set[ShardId] = set()
     while True:
-        walk = _Walk(sources, unused, only, kept, adopts=adopts and sources.ceilings is not None)
+        walk = _RangeSweep(sources, unused, only, kept, adopts=adopts and sources.ceilings is not None)
         planned = walk.plan()
         endangered = list(_endangered_copies(sources, walk.owners, planned))
         # The only way to save such a copy is to prefer a usable survivor over the archive.
@@ -170,7 +170,7 @@ def _without_ranges(sources: Sources, only: frozenset[ShardId]) -> list[ShardRec
     return [replace(each, end=0) for each in found]
 
 
-class _Walk:
+class _RangeSweep:
     """One left-to-right pass over the hash space that assigns each range its recovery source.
 
     kept: the shards whose surviving replica must not be replaced by the archive.

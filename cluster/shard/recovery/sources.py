@@ -18,7 +18,7 @@ from cluster.shard.recovery.surveys import (
     ArchivedHistory,
     Ceilings,
     DocumentEntry,
-    Newness,
+    LogRank,
     StoredCopy,
     Survey,
     SurvivingReplica,
@@ -57,7 +57,7 @@ def skips_terms(earlier: Term, later: Term) -> bool:
     return later - earlier > TERMS_SKIPPED // 2
 
 
-class _ByHash(Generic[Item]):
+class _IntervalIndex(Generic[Item]):
     """An interval index that finds the items whose hash ranges contain a given hash. It is built from (start, end, item)."""
 
     def __init__(self, items: Sequence[tuple[int, int, Item]]) -> None:
@@ -124,7 +124,7 @@ class Sources:
             for survey in survivors
             for each in (*survey.replicas, *survey.other_copies)
         ]
-        self.copies_at = _ByHash([(each.start, each.replica.end, each) for each in self.copies])
+        self.copies_at = _IntervalIndex([(each.start, each.replica.end, each) for each in self.copies])
         corrupt: dict[ShardId, dict[NodeId, SurvivingReplica]] = {}  # these still vote, although a retired copy is better
         for each in self.copies:
             if each.replica.is_corrupt and not each.replica.detached:
@@ -138,8 +138,8 @@ class Sources:
             for shard, replicas in self._replicas.items()
             for node, replica in replicas.items()
         ]
-        self.replicas_at = _ByHash(ranges)
-        self.archived_at = _ByHash([(each.start, each.end, each) for each in archived if each.complete])
+        self.replicas_at = _IntervalIndex(ranges)
+        self.archived_at = _IntervalIndex([(each.start, each.end, each) for each in archived if each.complete])
         self.ceilings = _highest([survey.ceilings for survey in survivors])
         self.archived: dict[ShardId, list[ArchivedHistory]] = {}
         for history in archived:
@@ -564,7 +564,7 @@ def _outvoted(replica: SurvivingReplica) -> set[str]:
     return {each.document for each in replica.outvoted}
 
 
-def _reserve_merit(at: int, copy: StoredCopy) -> tuple[int, int, Newness, LogIndex, int, LogIndex, NodeId]:
+def _reserve_merit(at: int, copy: StoredCopy) -> tuple[int, int, LogRank, LogIndex, int, LogIndex, NodeId]:
     replica = copy.replica
     line = line_at(at, replica.line, replica.splits)
     return line, copy.start, replica.newness, replica.extent.index, -len(_outvoted(replica)), replica.saved, copy.node
@@ -618,7 +618,7 @@ def _best_survivor(replicas: Mapping[NodeId, SurvivingReplica]) -> NodeId | None
     newest = _newest_configured(replicas)
     voters = () if newest is None else newest.voters
 
-    def merit(node: NodeId) -> tuple[Newness, LogIndex, bool, int, bool, bool, NodeId]:
+    def merit(node: NodeId) -> tuple[LogRank, LogIndex, bool, int, bool, bool, NodeId]:
         replica = replicas[node]
         # An only voter that has lost its log still wins a tie with its learners.
         is_member = not replica.detached or (voters == (node,) and not replica.reserve)

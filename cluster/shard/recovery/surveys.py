@@ -13,7 +13,7 @@ NOWHERE = LogIndex(0)
 """The placeholder for a nonexistent entry, such as the last recovery of a shard that was never recovered."""
 UNKNOWN_TERM = Term(1 << 62)
 """The placeholder for an archived history's last term if no object records it. It sorts as the newest in its timeline."""
-Newness = tuple[int, Term, LogIndex]
+LogRank = tuple[int, Term, LogIndex]
 """A sort key for logs: by timeline (`cluster.raft.lineage`), and then as in elections (Raft paper, section 5.4.1)."""
 HistoryGap = tuple[LogIndex, LogIndex]
 """The entries whose command history a replica is missing: those after the first index, up to and including the second."""
@@ -166,7 +166,7 @@ class SurvivingReplica:
         return self.history_gap != NO_GAP
 
     @property
-    def newness(self) -> Newness:
+    def newness(self) -> LogRank:
         return self.line, self.last_term, self.last_index
 
     @property
@@ -431,7 +431,7 @@ class ArchivedHistory:
     terms: tuple[tuple[Term, LogIndex, LogIndex], ...] = ()
 
     @property
-    def newness(self) -> Newness:
+    def newness(self) -> LogRank:
         return self.line, self.last_term, self.last_index
 
     @property

@@ -12,7 +12,7 @@ from cluster.errors import Overloaded
 from cluster.foundation.empty import NO_ENTRIES
 from cluster.ids import Name, ShardId
 from cluster.shard.accounting.fair_shares import FairShareAccounting, payer_of
-from cluster.shard.model.document import LiveDocument, Ran
+from cluster.shard.model.document import ExecutedBatch, LiveDocument
 from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind, LogCommand
 from cluster.shard.model.usage import MESSAGE_STEPS
 from cluster.shard.scheduling.backoff import Backoffs
@@ -101,7 +101,7 @@ class Scheduler:
     def record_entry(
         self,
         commands: Sequence[LogCommand],
-        rows: Sequence[tuple[LiveDocument, Ran]],
+        rows: Sequence[tuple[LiveDocument, ExecutedBatch]],
         spent_ms: Mapping[Name, float],
         *,
         leads: bool,

@@ -49,7 +49,7 @@ _KINDS = (
 )
 
 
-class Waiting(NamedTuple):
+class PendingWork(NamedTuple):
     """A document's pending work and file references, which are indexed so that they can be found without loading the document.
 
     due_ms: the earliest due time of an alarm, an ask or its expiry, in Unix milliseconds.
@@ -74,10 +74,10 @@ class Waiting(NamedTuple):
     ended_ms: int = 0
 
 
-NOT_WAITING = Waiting()
+NOT_WAITING = PendingWork()
 
 
-class RecordStore:
+class CheckpointStore:
     """The store of one shard's document checkpoints, their index, and the shard's metadata values.
 
     generation: the number of the current set of checkpoints, which is 0 for a new shard. Installing a snapshot switches to the
@@ -99,9 +99,9 @@ class RecordStore:
             raise StorageDamaged(f"the checkpoint generation of shard {shard} is corrupt", shard=shard)
         self._generation: int = 0 if body is None else _GENERATION.unpack(body)[0]
 
-    def beside(self, shard: ShardId) -> RecordStore:
+    def beside(self, shard: ShardId) -> CheckpointStore:
         """Return the checkpoint store of another shard on this node."""
-        return RecordStore(self._engine, shard)
+        return CheckpointStore(self._engine, shard)
 
     @property
     def generation(self) -> int:
@@ -180,7 +180,7 @@ class RecordStore:
         value = self._engine.get(_RECORDS, key)
         return None if value is None else keys.unseal(_RECORDS, key, value)
 
-    def index(self, batch: Batch, generation: int, document: DocumentId, old: Waiting, new: Waiting) -> None:
+    def index(self, batch: Batch, generation: int, document: DocumentId, old: PendingWork, new: PendingWork) -> None:
         """Update the index after a document's pending work changed from `old` to `new`."""
         shard = self._shard
         if old.due_ms != new.due_ms:

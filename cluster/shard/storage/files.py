@@ -1,7 +1,7 @@
 """Storage for large files outside the checkpoints that reference them. Each is stored once per node, by its SHA-256.
 
 A file arrives in chunks (parts), which are stored under the ID of that transfer (its receipt). A small metadata value marks the
-file as complete. `RecordStore.index` tracks which checkpoints reference a file.
+file as complete. `CheckpointStore.index` tracks which checkpoints reference a file.
 
 Files share a column family with bundles, so that a data directory has only the families that every release knows.
 

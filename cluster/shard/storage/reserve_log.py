@@ -20,7 +20,7 @@ from typing import Final
 from cluster.errors import StorageFull
 from cluster.foundation.durable_files import sync_directory
 from cluster.shard.storage.engine import Batch, Family
-from cluster.shard.storage.wal_recovery import Cut, apply_cuts, by_age, encode_batch, payloads, walk_log
+from cluster.shard.storage.wal_recovery import Truncation, apply_cuts, by_age, encode_batch, payloads, walk_log
 
 NUMBERS_AHEAD: Final = 1_000
 """The gap in file numbers that is left for RocksDB, which is still running and may create files of its own."""
@@ -49,7 +49,9 @@ class ReserveLog:
     last change before this log began.
     """
 
-    def __init__(self, path: Path, file: int, size: int, last_sequence: int, numbers: dict[Family, bytes], cut: Cut) -> None:
+    def __init__(
+        self, path: Path, file: int, size: int, last_sequence: int, numbers: dict[Family, bytes], cut: Truncation
+    ) -> None:
         """Internal: use `begin`."""
         self._path = path
         self._file = file
@@ -69,10 +71,10 @@ class ReserveLog:
         *older, newest = sorted(reserve.parent.glob("*.log"), key=by_age)
         for log in older:
             with contextlib.suppress(FileNotFoundError):  # RocksDB has just flushed it to table files
-                apply_cuts([Cut(log, log.stat().st_size)])
+                apply_cuts([Truncation(log, log.stat().st_size)])
         data = newest.read_bytes()
         walk = walk_log(data)
-        cut = Cut(newest, len(data) if walk.broken is None else walk.end)
+        cut = Truncation(newest, len(data) if walk.broken is None else walk.end)
         apply_cuts([cut])
         try:
             path = reserve.rename(_name_ahead(newest))

@@ -13,7 +13,7 @@ from functools import partial
 from cluster.errors import StorageDamaged
 from cluster.ids import ShardId
 from cluster.shard.storage import keys
-from cluster.shard.storage.checkpoints import RecordStore
+from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.engine import Batch, Engine, Family, scan_bytes
 from cluster.shard.storage.log import ShardLog
 
@@ -60,7 +60,7 @@ def _moved(family: Family, pairs: Pairs, prefix: bytes) -> Batch:
 def _copy_current(engine: Engine, family: Family, source: ShardId, target: ShardId) -> Generator[Batch, None, bool]:
     """Copy only the current generation, which may lie between unreadable blocks. Returns whether all of it is readable."""
     with suppress(StorageDamaged):
-        generation = RecordStore(engine, source).generation
+        generation = CheckpointStore(engine, source).generation
         old, new = keys.records_prefix(source, generation), keys.records_prefix(target, generation)  # WAITS has the same
         for pairs in _slices(engine, source, family, old, keys.after_prefix(old)):
             yield _moved(family, pairs, new)

@@ -49,7 +49,7 @@ _MASK_DELTA = 0xA282EAD8
 
 
 @dataclass(slots=True, frozen=True)
-class Cut:
+class Truncation:
     """A pending truncation of a write-ahead log to `size` bytes, because the data after that was never fully synced."""
 
     path: Path
@@ -57,7 +57,7 @@ class Cut:
 
 
 @dataclass(slots=True)
-class Walk:
+class WalScan:
     """The result of scanning the records of one write-ahead log.
 
     broken: the offset of the first incomplete or invalid record, or None if there is none.
@@ -81,12 +81,12 @@ def was_synced(missing: int, synced: int) -> bool:
     return missing <= synced
 
 
-def find_cuts(directory: Path, noted: int) -> list[Cut]:
+def find_cuts(directory: Path, noted: int) -> list[Truncation]:
     """Return the truncations that a RocksDB directory's write-ahead logs need, newest first, without modifying them.
 
     `noted` is a change that is known to have been durable, or -1. Raises StorageDamaged with the file and the offset.
     """
-    cuts: list[Cut] = []
+    cuts: list[Truncation] = []
     process, expected = b"", None
     for path in sorted(directory.glob("*.log"), key=by_age):
         data = path.read_bytes()
@@ -105,7 +105,7 @@ def find_cuts(directory: Path, noted: int) -> list[Cut]:
                     "it",
                     file=path.name,
                 )
-            cuts.append(Cut(path, 0))
+            cuts.append(Truncation(path, 0))
             continue
         walk = walk_log(data, synced if process else None)
         if walk.next_sequence is not None:
@@ -120,7 +120,7 @@ def find_cuts(directory: Path, noted: int) -> list[Cut]:
                 file=path.name,
                 offset=walk.broken,
             )
-        cuts.append(Cut(path, walk.end))
+        cuts.append(Truncation(path, walk.end))
         if expected is None:
             expected = 0
     return cuts[::-1]
@@ -131,7 +131,7 @@ def by_age(log: Path) -> tuple[int, str]:
     return len(log.name), log.name
 
 
-def apply_cuts(cuts: list[Cut]) -> None:
+def apply_cuts(cuts: list[Truncation]) -> None:
     """Truncate the logs durably, so that a second power loss cannot restore the removed data after newer writes."""
     for cut in cuts:
         log = os.open(cut.path, os.O_WRONLY | os.O_CLOEXEC)
@@ -142,13 +142,13 @@ def apply_cuts(cuts: list[Cut]) -> None:
             os.close(log)
 
 
-def walk_log(data: bytes, synced: int | None = None) -> Walk:
+def walk_log(data: bytes, synced: int | None = None) -> WalScan:
     """Scan a log's records from the beginning.
 
     synced: if set, the checksums of later changes are verified too. RocksDB verifies all checksums, but cannot recognize an
         unsynced tail.
     """
-    walk = Walk()
+    walk = WalScan()
     position, size, inside, head, checked = 0, len(data), False, b"", False
     while position < size:
         left = BLOCK_BYTES - position % BLOCK_BYTES

@@ -26,8 +26,9 @@ from cluster.foundation.access import (
     RESERVED_AUTHORITIES,
     REVOKED_AHEAD_S,
     Access,
+    AccessChange,
     Authority,
-    Change,
+    CurrentSecrets,
     Grant,
     Invitation,
     Issuer,
@@ -35,7 +36,6 @@ from cluster.foundation.access import (
     NodeAccess,
     Revocation,
     Role,
-    SecretsInForce,
     SigningKey,
     origin_of,
     represented,
@@ -43,7 +43,7 @@ from cluster.foundation.access import (
 from cluster.foundation.guests import GUEST_AUTHORITY
 from cluster.ids import Principal, check_space
 from cluster.shard.map import nodes as registry
-from cluster.shard.map.nodes import Standing
+from cluster.shard.map.nodes import MembershipState
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.entries import RULES, Rules
 from cluster.shard.system.chunked_deploy import DeployParts, Part
@@ -319,7 +319,7 @@ def _use_up(access: Access, secret: bytes, directory: bytes, now_ms: int) -> Acc
 
 def check_standing(request: SetStanding, access: Access) -> None:
     """Raise NodeRemoved if the request would keep a distrusted node in the cluster. Such a node can only leave."""
-    if request.standing < Standing.DECOMMISSIONING:
+    if request.standing < MembershipState.DECOMMISSIONING:
         access.check_trusted(request.node)
 
 
@@ -334,7 +334,7 @@ def distrust(request: ReplaceSecrets, now: ClusterMetadata, now_ms: int) -> Clus
     nodes = sorted([*others, replace(known, distrusted=True)], key=lambda each: each.node)
     after = now.nodes
     if node.belongs:
-        after = registry.with_standing(after, node.node, Standing.DECOMMISSIONING, now_ms)
+        after = registry.with_standing(after, node.node, MembershipState.DECOMMISSIONING, now_ms)
     epoch = now.members_epoch + (after is not now.nodes)
     return replace(now, nodes=after, members_epoch=epoch, access=replace(now.access, nodes=tuple(nodes)))
 
@@ -371,7 +371,7 @@ def _with_login(request: AddIssuer, now: ClusterMetadata, by: str, now_ms: int) 
     what = f"authority {request.name}: pages log in as {client}, and reach {reach}"
     return replace(
         now,
-        access=noted(now.access, Change(now_ms, by, what, request.reason)),
+        access=noted(now.access, AccessChange(now_ms, by, what, request.reason)),
         logins=(*(each for each in now.logins if each is not known), *((wanted,) if wanted is not None else ())),
         protocol=max(now.protocol, LIMITS_PROTOCOL_VERSION),
     )
@@ -396,7 +396,7 @@ def _remove_authority(request: RemoveAuthority, now: ClusterMetadata, by: str, n
         if Principal.parse(each.principal).authority != name and (each.role is not Role.DELEGATE or each.scope != name)
     )
     others = tuple(each for each in access.authorities if each is not known)
-    noticed = Change(now_ms, by, f"removed the authority {name}", request.reason)
+    noticed = AccessChange(now_ms, by, f"removed the authority {name}", request.reason)
     return replace(
         now,
         access=noted(replace(access, authorities=others, grants=grants), noticed),
@@ -414,7 +414,7 @@ def _restrict_code(request: RestrictCode, now: ClusterMetadata, by: str, now_ms:
     what = f"code of {request.space}: {'WebAssembly only' if request.wasm_only else 'any'}"
     return replace(
         now,
-        access=noted(now.access, Change(now_ms, by, what, request.reason)),
+        access=noted(now.access, AccessChange(now_ms, by, what, request.reason)),
         wasm_only=tuple(sorted(others | {request.space} if request.wasm_only else others)),
         protocol=max(now.protocol, LIMITS_PROTOCOL_VERSION),
     )
@@ -468,17 +468,17 @@ def decide(request: AccessRequest, before: Access, by: str, now_ms: int, rules: 
             open_ones = tuple(each for each in before.invitations if each.expires_ms > max(now_ms, request.cluster_ms))
             _check_room(open_ones, INVITATIONS_MAX, "invitations")
             invitation = Invitation(bytes.fromhex(request.secret), request.expires_ms, by)
-            return noted(replace(before, invitations=(*open_ones, invitation)), Change(now_ms, by, "invited a node"))
+            return noted(replace(before, invitations=(*open_ones, invitation)), AccessChange(now_ms, by, "invited a node"))
         case ReplaceSecrets(number=number):
             if number != before.secrets.number + 1:
                 raise InvalidRequest("the secrets were replaced by somebody else at the same moment; look: moot access changes")
             safe_from = number if request.stolen else before.secrets.safe_from
-            secrets = SecretsInForce(number, request.fingerprint, request.made_by, safe_from)
+            secrets = CurrentSecrets(number, request.fingerprint, request.made_by, safe_from)
             after = replace(before, secrets=secrets)
             what = (
                 f"distrusted {request.distrusted}, and replaced the secrets" if request.distrusted else "replaced the secrets"
             )
-    return noted(after, Change(now_ms, by, what, request.reason))
+    return noted(after, AccessChange(now_ms, by, what, request.reason))
 
 
 def _without_tokens(request: RevokeTokens, before: Access, now_s: int, rules: Rules) -> Access:
@@ -563,7 +563,7 @@ def _other_issuer(known: Authority) -> InvalidRequest:
     )
 
 
-def noted(access: Access, change: Change) -> Access:
+def noted(access: Access, change: AccessChange) -> Access:
     """Return the access state with a change appended to its audit log."""
     return replace(access, changes=(*access.changes, change)[-CHANGES_KEPT_MAX:])
 

@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cluster.errors import InvalidRequest
-from cluster.foundation.access import Change
+from cluster.foundation.access import AccessChange
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.system.access import Reason, noted
 
@@ -62,7 +62,7 @@ def decide(request: AssignHosts, now: ClusterMetadata, by: str, now_ms: int) -> 
                 f"the host name {name} belongs to space {others[name]}; to release the names of that space, run: "
                 f"moot space settings {others[name]} --reset hosts"
             )
-    change = Change(now_ms, by, f"host names of {space}: {', '.join(names) or 'none'}", request.reason)
+    change = AccessChange(now_ms, by, f"host names of {space}: {', '.join(names) or 'none'}", request.reason)
     return replace(
         now,
         version=now.version + 1,

@@ -15,7 +15,7 @@ from cluster.errors import InvalidPayload, InvalidRequest, NodeHolds, StaleRegis
 from cluster.ids import NodeId, ShardId, check_node
 from cluster.shard.map import nodes as registry
 from cluster.shard.map.map import MapState
-from cluster.shard.map.nodes import DIRECTORY_BYTES, Nodes, PlacementSettings, RegisteredNode, Standing
+from cluster.shard.map.nodes import DIRECTORY_BYTES, MembershipState, Nodes, PlacementSettings, RegisteredNode
 
 ANY_EPOCH = -1
 """An expected membership epoch that matches any epoch."""
@@ -49,7 +49,7 @@ class Registration(Struct, forbid_unknown_fields=True, frozen=True):
         """Return the node in its stored form."""
         return RegisteredNode(
             NodeId(self.node),
-            Standing.ACTIVE,
+            MembershipState.ACTIVE,
             bytes.fromhex(self.directory),
             self.host,
             self.peer_port,
@@ -66,13 +66,13 @@ class Register(Registration, forbid_unknown_fields=True, frozen=True, tag_field=
 
 
 class SetStanding(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do", tag="standing"):
-    """A request to change the membership state (`Standing`) of a node.
+    """A request to change the membership state (`MembershipState`) of a node.
 
     expected: the membership epoch at which the sender validated the change.
     """
 
     node: str
-    standing: Standing
+    standing: MembershipState
     expected: Epoch = ANY_EPOCH
 
 
@@ -120,7 +120,7 @@ def decide(request: NodeRequest, nodes: Nodes, epoch: int, shard_map: MapState |
     if request.expected not in (ANY_EPOCH, epoch):
         raise StaleRegistry("the nodes of the cluster changed meanwhile; look again", members_epoch=epoch)
     after = registry.with_standing(nodes, request.node, request.standing, now_ms)
-    if request.standing is Standing.REMOVED and after is not nodes and shard_map is not None:
+    if request.standing is MembershipState.REMOVED and after is not nodes and shard_map is not None:
         left = [shard.shard for shard in shard_map.shards if shard.replica_on(NodeId(request.node)) is not None]
         if left:
             raise NodeHolds(f"node {request.node} still holds replicas of {len(left)} shards", shards=len(left))

@@ -24,9 +24,9 @@ from cluster.documents.execution.answers import AnswerRedactor
 from cluster.documents.runtime import (
     CONSTRUCT_CHANNEL,
     NO_LINK_USES,
-    Aggregated,
     Code,
     CodeFailure,
+    DeclaredAggregate,
     Instance,
     Invocation,
     Limits,
@@ -59,7 +59,7 @@ from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.map.map import BOOTSTRAP_NODES_MAX, MapState, Placement, ShardMap, Split, with_replicas
 from cluster.shard.map.nodes import PlacementSettings
 from cluster.shard.map.split import apply_split, plan_split
-from cluster.shard.model.cluster_metadata import ClusterMetadata, Isolated
+from cluster.shard.model.cluster_metadata import ClusterMetadata, IsolatedCommand
 from cluster.shard.model.code.deployments import Space
 from cluster.shard.model.code.program_cache import Bundles
 from cluster.shard.model.entries import RULES
@@ -99,7 +99,7 @@ class Require(Struct, forbid_unknown_fields=True):
     protocol: Annotated[int, Meta(ge=4, le=5)]
 
 
-class Place(Struct, forbid_unknown_fields=True):
+class PlacementReport(Struct, forbid_unknown_fields=True):
     """A leader's report of its shard's voters, in effect since log entry `configured`."""
 
     shard: Annotated[int, Meta(ge=0, le=SHARD_ID_MAX)]
@@ -114,7 +114,7 @@ class SplitRequest(Struct, forbid_unknown_fields=True):
     at: Annotated[int, Meta(ge=0, lt=HASH_SPACE)]
 
 
-class Divided(Struct, forbid_unknown_fields=True):
+class SplitReport(Struct, forbid_unknown_fields=True):
     """A report of a completed shard split, sent by the parent's or child's leader.
 
     See `cluster.shard.map.split.apply_split`.
@@ -151,9 +151,9 @@ _CHANNELS: dict[str, Any] = {
     "rollback": Rollback,
     "retry": Retry,
     "isolate": Isolate,
-    PLACE_CHANNEL: Place,
+    PLACE_CHANNEL: PlacementReport,
     SPLIT_CHANNEL: SplitRequest,
-    DIVIDED_CHANNEL: Divided,
+    DIVIDED_CHANNEL: SplitReport,
     NODE_CHANNEL: nodes.NodeRequest,
     PLACEMENT_CHANNEL: nodes.Settings,
     RECOVER_CHANNEL: recoveries.Recover,
@@ -199,7 +199,7 @@ class SystemProgram:
         return Settings(payload_bytes_max=2 * BUNDLE_BYTES_MAX)
 
     @property
-    def aggregates(self) -> Mapping[str, Aggregated]:
+    def aggregates(self) -> Mapping[str, DeclaredAggregate]:
         return NO_ENTRIES
 
     engine = ""
@@ -262,7 +262,7 @@ class SystemProgram:
         elif isinstance(request, SplitRequest) and self._is_recovering():
             # Shard IDs that the lost nodes may have allocated are skipped only once the recovery is recorded.
             raise InvalidSplit("no shard is split during a recovery: let moot shards recover finish, or run it again")
-        elif isinstance(request, Place | Divided):
+        elif isinstance(request, PlacementReport | SplitReport):
             _check_places(request.replicas)
         elif isinstance(request, recoveries.Recover):
             recoveries.check(request)
@@ -382,9 +382,9 @@ class SystemInstance(Instance):
             after = spaces.roll_back(request, before, by, now_ms) if isinstance(request, Rollback) else before.retried()
             self._put(after, version)
             return {"version": version, "changed": True}
-        if isinstance(request, Place):
+        if isinstance(request, PlacementReport):
             return self._place(request, version)
-        if isinstance(request, SplitRequest | Divided):
+        if isinstance(request, SplitRequest | SplitReport):
             return self._split(request, version)
         if isinstance(request, nodes.Register | nodes.SetStanding):
             return self._change_nodes(request, version, invocation.now_ms)
@@ -423,7 +423,7 @@ class SystemInstance(Instance):
         assert isinstance(request, Isolate)
         if len(now.isolated) >= ISOLATED_MAX:
             raise ValueError(f"a cluster isolates at most {ISOLATED_MAX} commands")
-        item = Isolated(request.shard, request.index, request.offset, request.reason, str(invocation.sender))
+        item = IsolatedCommand(request.shard, request.index, request.offset, request.reason, str(invocation.sender))
         self.metadata = replace(now, version=version, isolated=(*now.isolated, item))
         return {"version": version}
 
@@ -474,7 +474,7 @@ class SystemInstance(Instance):
         sorted_spaces = tuple(known[name] for name in sorted(known))
         self.metadata = replace(now, version=version, spaces=sorted_spaces)
 
-    def _place(self, request: Place, version: int) -> dict[str, Any]:
+    def _place(self, request: PlacementReport, version: int) -> dict[str, Any]:
         now = self.metadata
         if now.shard_map is None:
             raise ValueError(f"the map has no shard {request.shard}")
@@ -487,7 +487,7 @@ class SystemInstance(Instance):
             self.metadata = replace(now, version=version, shard_map=shard_map)
         return {"version": self.metadata.version, "shard_map_version": shard_map.version, "changed": changed}
 
-    def _split(self, request: SplitRequest | Divided, version: int) -> dict[str, Any]:
+    def _split(self, request: SplitRequest | SplitReport, version: int) -> dict[str, Any]:
         now = self.metadata
         if now.shard_map is None:
             raise ValueError("there is no map yet")
@@ -577,7 +577,7 @@ class SystemInstance(Instance):
         return Unredacted(msgspec.json.encode({"version": self.metadata.version, "spaces": shown}))
 
     def projection(self, who: Principal, arguments: bytes = b"") -> Projection:
-        return _Whole(self, who)
+        return _WholeViewProjection(self, who)
 
     def read_failures(self) -> list[CodeFailure]:
         return []
@@ -589,7 +589,7 @@ class SystemInstance(Instance):
         return None
 
 
-class _Whole:
+class _WholeViewProjection:
     """A projection that always replaces the whole view, because the cluster metadata is small and rarely changes."""
 
     def __init__(self, instance: SystemInstance, who: Principal) -> None:

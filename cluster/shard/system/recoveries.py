@@ -18,7 +18,7 @@ from cluster.raft.lineage import LINES_PROTOCOL_VERSION
 from cluster.shard.map import nodes as registry
 from cluster.shard.map.map import MapState, Placement
 from cluster.shard.map.recoveries import RECOVERIES_KEPT_MAX, RecoveredShard, Recovery, recorded_system_fork
-from cluster.shard.model.cluster_metadata import ClusterMetadata, Isolated
+from cluster.shard.model.cluster_metadata import ClusterMetadata, IsolatedCommand
 
 REASON_CHARACTERS_MAX = 1_000
 VERSIONS_SKIPPED = 1_000_000
@@ -131,7 +131,7 @@ def _moved(before: MapState, rows: tuple[RecoveredShard, ...], skipped: int) -> 
     return replace(before, version=before.version + skipped, next_replica=next_replica, shards=tuple(shards))
 
 
-def _still_there(isolated: tuple[Isolated, ...], rows: tuple[RecoveredShard, ...]) -> tuple[Isolated, ...]:
+def _still_there(isolated: tuple[IsolatedCommand, ...], rows: tuple[RecoveredShard, ...]) -> tuple[IsolatedCommand, ...]:
     """Drop the isolated commands that lie beyond the end of a survivor's log, because new entries will reuse those indexes."""
     ends = {row.shard: row.last_index for row in rows}
     return tuple([item for item in isolated if item.index <= ends.get(ShardId(item.shard), item.index)])

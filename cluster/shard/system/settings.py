@@ -7,7 +7,7 @@ from typing import Annotated
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from cluster.foundation.access import Change
+from cluster.foundation.access import AccessChange
 from cluster.shard.model.settings import NEWER, SETTINGS, SpaceSettings
 
 CHANGES_KEPT_MAX = 20
@@ -48,7 +48,7 @@ def decide(request: Configure, known: tuple[SpaceSettings, ...], by: str, now_ms
     changed = {name: value for name, value in given.items() if value is not UNSET and value != getattr(before, name)}
     if not changed:
         return known
-    change = Change(now_ms, by, ", ".join(f"{name} {_shown(value)}" for name, value in changed.items()), request.reason)
+    change = AccessChange(now_ms, by, ", ".join(f"{name} {_shown(value)}" for name, value in changed.items()), request.reason)
     changes = (*before.changes, change)[-CHANGES_KEPT_MAX:]
     by_space[request.space] = msgspec.structs.replace(before, **changed, changes=changes)
     return tuple(by_space[name] for name in sorted(by_space))

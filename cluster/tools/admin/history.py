@@ -21,7 +21,7 @@ from cluster.replay.audit import BY_HAND, reason_of
 from cluster.replay.file import CODE_BRINGING, command_row, export_of, position_of
 from cluster.replay.gaps import Gap, begins, gaps_in, replayable
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
-from cluster.tools.rpc.calls import Place, ask_one
+from cluster.tools.rpc.calls import NodeRoute, ask_one
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.rpc.next_steps import Unreached
 from cluster.v1 import admin_pb2
@@ -34,13 +34,13 @@ SMALL_PAGE_BYTES: Final = 1 << 20
 CALL_TIMEOUT_S: Final = 5.0
 
 
-async def holders_of(addresses: Sequence[Place], target: DocumentId) -> tuple[dict[str, Place], list[str]]:
+async def holders_of(addresses: Sequence[NodeRoute], target: DocumentId) -> tuple[dict[str, NodeRoute], list[str]]:
     """Return the route to each node, and the nodes that have a replica of the document, leader first."""
     places = await gateways(addresses)
     return places, await _holders_among(places, target)
 
 
-async def _holders_among(places: Mapping[str, Place], target: DocumentId) -> list[str]:
+async def _holders_among(places: Mapping[str, NodeRoute], target: DocumentId) -> list[str]:
     where = await ask_one(next(iter(places.values())), "Where", document={"space": target.space, "key": target.key})
     names = dict.fromkeys([where.shard.leader, *(replica.node_id for replica in where.shard.replicas)])
     return [name for name in names if name in places]
@@ -50,21 +50,21 @@ Ask = Callable[..., Awaitable[Any]]
 """Calls an AdminService method on one node, given the method's name and the request's fields."""
 
 
-async def holder_of(addresses: Sequence[Place], target: DocumentId) -> Ask:
+async def holder_of(addresses: Sequence[NodeRoute], target: DocumentId) -> Ask:
     """Return a caller for a node that has a replica of the document, preferably the leader. Only replicas have its history."""
     return await holder_among(await gateways(addresses), target)
 
 
-async def holder_among(places: Mapping[str, Place], target: DocumentId) -> Ask:
+async def holder_among(places: Mapping[str, NodeRoute], target: DocumentId) -> Ask:
     """Like `holder_of`, for a caller that already has the routes to all nodes."""
     return _caller(places[await _first_running(places, await _holders_among(places, target), target)])
 
 
-def _caller(place: Place) -> Ask:
+def _caller(place: NodeRoute) -> Ask:
     return functools.partial(ask_one, place, timeout_s=CALL_TIMEOUT_S)
 
 
-async def _first_running(places: Mapping[str, Place], holders: Sequence[str], target: DocumentId) -> str:
+async def _first_running(places: Mapping[str, NodeRoute], holders: Sequence[str], target: DocumentId) -> str:
     for node in holders:
         with contextlib.suppress(Unavailable, OutcomeUnknown):
             await ask_one(places[node], "GetStatus")
@@ -144,7 +144,7 @@ async def read_end(ask: Ask, target: DocumentId, epoch: int, count: int) -> tupl
 # -- choosing a replica ----------------------------------------------------------------------------------------------
 
 
-class _Reading(Protocol):
+class _ReplicaHistory(Protocol):
     """What one replica has of a document's history."""
 
     @property
@@ -156,10 +156,10 @@ class _Reading(Protocol):
         """A sort key that puts the most complete reading first. It is all zeros if no replica can have more."""
 
 
-_R = TypeVar("_R", bound=_Reading)
+_R = TypeVar("_R", bound=_ReplicaHistory)
 
 
-async def _most_complete(places: Mapping[str, Place], target: DocumentId, read: Callable[[Ask], Awaitable[_R]]) -> _R:
+async def _most_complete(places: Mapping[str, NodeRoute], target: DocumentId, read: Callable[[Ask], Awaitable[_R]]) -> _R:
     """Read from the leader, and from the other replicas too if something is missing. Replicas that lag are ignored."""
     holders = await _holders_among(places, target)
     asked = await _first_running(places, holders, target)
@@ -213,12 +213,12 @@ class Listing:
 
     @property
     def shortfall(self) -> tuple[int, ...]:
-        """See `_Reading`."""
+        """See `_ReplicaHistory`."""
         return len(self.gaps), self.answer.earliest_index if self.is_truncated else 0
 
 
 async def list_commands(
-    addresses: Sequence[Place], target: DocumentId, epoch: int, first: int, limit: int, last: int | None = None
+    addresses: Sequence[NodeRoute], target: DocumentId, epoch: int, first: int, limit: int, last: int | None = None
 ) -> Listing:
     """List the commands of one epoch: the `last` ones, or else as in `read_history`. Raises ClusterError."""
 
@@ -244,7 +244,7 @@ async def list_commands(
     return await _most_complete(await gateways(addresses), target, read)
 
 
-async def position_at_time(addresses: Sequence[Place], target: DocumentId, time_ms: float) -> Position | None:
+async def position_at_time(addresses: Sequence[NodeRoute], target: DocumentId, time_ms: float) -> Position | None:
     """Return a document's position at a time, or None if it was created later. Raises HistoryTrimmed or HistoryGap."""
     epoch, count = 0, 1
     while True:
@@ -289,7 +289,7 @@ class Export:
 
     @property
     def shortfall(self) -> tuple[int, ...]:
-        """See `_Reading`. A replica that was offline may be missing the checkpoint at which its history starts."""
+        """See `_ReplicaHistory`. A replica that was offline may be missing the checkpoint at which its history starts."""
         if isinstance(self.content, HistoryGap):
             return 1, 0, 0
         return 0, not (self.content["whole"] or "record" in self.content), len(self.warnings)
@@ -304,7 +304,7 @@ class Export:
 
 
 async def exported_history(
-    addresses: Sequence[Place], target: DocumentId, back_to: tuple[int, int] | None = None, warn: Warn = _keep_quiet
+    addresses: Sequence[NodeRoute], target: DocumentId, back_to: tuple[int, int] | None = None, warn: Warn = _keep_quiet
 ) -> dict[str, Any]:
     """Return a document's history up to its current position, and its code. Raises HistoryGap or another ClusterError.
 
@@ -313,7 +313,7 @@ async def exported_history(
     return (await best_export(await gateways(addresses), target, back_to)).unwrap(warn)
 
 
-async def exported_state(addresses: Sequence[Place], target: DocumentId, at: tuple[int, int], warn: Warn) -> dict[str, Any]:
+async def exported_state(addresses: Sequence[NodeRoute], target: DocumentId, at: tuple[int, int], warn: Warn) -> dict[str, Any]:
     """Like `exported_history`, for a caller that needs only the state at one position. `at` is as `until` in `best_export`.
 
     The current state needs no history. If the history cannot be replayed, the export starts from the current checkpoint.
@@ -339,7 +339,7 @@ def can_start(exported: Mapping[str, Any]) -> bool:
 
 
 async def best_export(
-    places: Mapping[str, Place], target: DocumentId, back_to: tuple[int, int] | None = None, until: tuple[int, int] = (0, 0)
+    places: Mapping[str, NodeRoute], target: DocumentId, back_to: tuple[int, int] | None = None, until: tuple[int, int] = (0, 0)
 ) -> Export:
     """Export a document's history from the replica that has the most of it. Raises UnknownDocument or ClusterError.
 

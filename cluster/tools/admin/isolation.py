@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from cluster.errors import ClusterError, CommandApplied, IsolationUnsafe, NotHalted, OutcomeUnknown
-from cluster.tools.rpc.calls import Place, ask_all, ask_one
+from cluster.tools.rpc.calls import NodeRoute, ask_all, ask_one
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.rpc.rows import value_of
 
@@ -19,7 +19,7 @@ _ASKED_FIRST: Final = ("parked", "isolating", "command")
 
 
 @dataclass(frozen=True, slots=True)
-class Isolated:
+class IsolationResult:
     """The result of isolating a poison command.
 
     node: the node that performed the isolation.
@@ -32,8 +32,8 @@ class Isolated:
 
 
 async def isolate(
-    addresses: Sequence[Place], shard: int, index: int, offset: int, reason: str, *, unsafe: bool = False
-) -> Isolated:
+    addresses: Sequence[NodeRoute], shard: int, index: int, offset: int, reason: str, *, unsafe: bool = False
+) -> IsolationResult:
     """Isolate a command through a node that has halted at it, and wait until the isolation is committed.
 
     unsafe: proceed even if a replica may have applied the command.
@@ -65,12 +65,12 @@ async def isolate(
     for _ in range(POLLS_MAX):
         answer = await ask_one(places[node], "PoisonCommand", timeout_s=CALL_TIMEOUT_S, **fields)
         if not answer.pending:
-            return Isolated(node, value_of(answer, "document"), answer.epoch)
+            return IsolationResult(node, value_of(answer, "document"), answer.epoch)
         await asyncio.sleep(POLL_S)
     raise OutcomeUnknown(f"the isolation has started on {node}, but shard {shard} has not committed it yet")
 
 
-async def _check_all_halted(place: Place, shard: int, index: int, rows: Mapping[str, Any], silent: Sequence[str]) -> None:
+async def _check_all_halted(place: NodeRoute, shard: int, index: int, rows: Mapping[str, Any], silent: Sequence[str]) -> None:
     """Raise unless every replica has halted at or before this entry. Nodes before release 0.4 do not check this themselves."""
     configuration = await ask_one(place, "GetShardConfiguration", shard_id=shard)
     for node in [member.node_id for member in configuration.members]:

@@ -18,7 +18,7 @@ from cluster.errors import ClusterError, UnknownDocument
 from cluster.ids import DocumentId, Position, Principal
 from cluster.shard.model.document import LiveDocument, decode_record
 from cluster.tools.admin.history import holder_among
-from cluster.tools.rpc.calls import Place
+from cluster.tools.rpc.calls import NodeRoute
 from cluster.tools.rpc.gateways import gateways
 
 SOURCES_AT_ONCE: Final = 16
@@ -42,7 +42,7 @@ class LinkStatus:
     why: str
 
 
-async def links_of(addresses: Sequence[Place], target: DocumentId) -> tuple[list[LinkStatus], list[str]]:
+async def links_of(addresses: Sequence[NodeRoute], target: DocumentId) -> tuple[list[LinkStatus], list[str]]:
     """Return the status of each of a document's links, and the errors of any link functions that failed to return their keys.
 
     Raises UnknownDocument, or any error from `holder_of`.
@@ -80,7 +80,7 @@ class _Copies:
     places: the route to each node.
     """
 
-    def __init__(self, places: Mapping[str, Place]) -> None:
+    def __init__(self, places: Mapping[str, NodeRoute]) -> None:
         self._places = places
         self._programs: dict[bytes, Program] = {}
         """A cache of code by hash. Most sources of a document share their code, which can take seconds to compile."""

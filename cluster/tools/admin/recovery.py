@@ -17,12 +17,12 @@ from cluster.errors import Applied, ClusterError, InvalidRequest, LossIncomplete
 from cluster.foundation.humanize import numbers
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.node.restore.catalog.catalog import Archive, sound
-from cluster.node.restore.catalog.dependencies import Lacks, Load, find_lacks, listed_files
+from cluster.node.restore.catalog.dependencies import Load, MissingObjects, find_lacks, listed_files
 from cluster.node.restore.catalog.provenance import Provenance, check_objections
 from cluster.node.restore.catalog.source import RestoreSource
 from cluster.node.restore.recovery_checks import cautioned, check_code, endangered_documents, loads_of, refuse_unreadable
 from cluster.node.restore.survivors import ArchiveSource
-from cluster.shard.archive.erasure_markers import ErasedName
+from cluster.shard.archive.erasure_markers import ErasureMarkerName
 from cluster.shard.archive.names import code_name
 from cluster.shard.recovery.copies import displacing_survivors
 from cluster.shard.recovery.plan import Origin, RecoveryPlan, ShardRecovery
@@ -40,7 +40,7 @@ from cluster.tools.admin.recovery_messages import (
     survey_of,
 )
 from cluster.tools.admin.recovery_safety import SafetyCopyFailed, SafetyStep
-from cluster.tools.rpc.calls import Place, ask_all, ask_one
+from cluster.tools.rpc.calls import NodeRoute, ask_all, ask_one
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.status.lost_code import find_lost
 
@@ -81,12 +81,12 @@ class Recovery:
     lost_code: the code that no survivor has, if the archive is not used (see `find_lost`).
     lost_erasures: the erasures that the archive records but the plan does not preserve.
     problems: the problem with each unusable archive object, by name.
-    files_unarchived: the number of files that commands uploaded and that are not archived (see `Lacks`).
+    files_unarchived: the number of files that commands uploaded and that are not archived (see `MissingObjects`).
     """
 
     def __init__(
         self,
-        addresses: Sequence[Place],
+        addresses: Sequence[NodeRoute],
         lost: frozenset[NodeId],
         only: frozenset[ShardId] = frozenset(),
         open_archive: Callable[[str], Archive] | None = None,
@@ -98,7 +98,7 @@ class Recovery:
         self._open_archive = open_archive
         self._safety = safety or SafetyStep()
         self._surveys: Sequence[Survey] = ()
-        self._survivors: dict[str, Place] = {}
+        self._survivors: dict[str, NodeRoute] = {}
         """The nodes that responded and are not lost, by ID."""
         self._barring: set[str] = set()
         """The survivors on which this run has fenced the lost nodes."""
@@ -122,7 +122,7 @@ class Recovery:
         self._on_step: Callable[[str], None] = lambda step: None
         self.archives = False
         self.lost_code: list[dict[str, Any]] = []
-        self.lost_erasures: list[ErasedName] = []
+        self.lost_erasures: list[ErasureMarkerName] = []
         self.problems: Mapping[str, str] = {}
         self.files_unarchived = 0
 
@@ -225,7 +225,7 @@ class Recovery:
             self._checked |= identities
         return True
 
-    async def _check_code(self, lacks: Lacks) -> None:
+    async def _check_code(self, lacks: MissingObjects) -> None:
         self._bundles = lacks.bundles
         if lacks.code:
             answers = await ask_all(self._survivors, "SurveyReplicas", lost=sorted(self._lost), codes=sorted(lacks.code))
@@ -245,7 +245,7 @@ class Recovery:
         self._surveys = surveys
         return surveys
 
-    async def _surveys_of(self, places: dict[str, Place]) -> list[Survey]:
+    async def _surveys_of(self, places: dict[str, NodeRoute]) -> list[Survey]:
         """Survey these nodes, using a short timeout for the lost ones."""
         ask = partial(ask_all, method="SurveyReplicas", lost=sorted(self._lost))
         lost = {node: place for node, place in places.items() if node in self._lost}
@@ -400,7 +400,7 @@ class Recovery:
         await self._recover(shards)
         return shards
 
-    def _recorder(self) -> Place:
+    def _recorder(self) -> NodeRoute:
         """Return a survivor with the system shard's newest timeline. Other survivors may have no route to its leader."""
         lines: dict[str, int] = {
             survey.node: each.line
@@ -452,7 +452,7 @@ class Recovery:
 
         await asyncio.gather(*[one(each) for each in shards if each.origin is Origin.SURVIVOR])
 
-    async def _step(self, address: Place, method: str, what: str, **fields: Any) -> None:
+    async def _step(self, address: NodeRoute, method: str, what: str, **fields: Any) -> None:
         await ask_one(address, method, timeout_s=STEP_TIMEOUT_S, **fields)
         self._on_step(what)
 
@@ -463,7 +463,7 @@ def _identities(plan: RecoveryPlan, loads: Sequence[Load]) -> dict[ShardId, obje
     return {each.shard: (orders[each.shard], each.source) for each in loads}
 
 
-async def _check_is_old(node: str, place: Place) -> None:
+async def _check_is_old(node: str, place: NodeRoute) -> None:
     """Raise InvalidRequest unless a node's own release explains why its survey has none of the fields added in release 0.4.
 
     A gateway on an older release drops those fields, which makes a corrupt replica look intact.

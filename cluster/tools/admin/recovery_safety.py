@@ -13,7 +13,7 @@ from typing import Final
 from cluster.errors import ClusterError
 from cluster.shard.recovery.plan import RecoveryPlan
 from cluster.shard.recovery.surveys import Survey
-from cluster.tools.rpc.calls import Place, ask_one
+from cluster.tools.rpc.calls import NodeRoute, ask_one
 
 SAVE_TIMEOUT_S: Final = 60.0
 
@@ -44,7 +44,7 @@ class SafetyStep:
         self._enabled = enabled
         self.saved: dict[str, SavedCopy] = {}
 
-    async def run(self, survivors: Mapping[str, Place], surveys: Sequence[Survey], plan: RecoveryPlan) -> None:
+    async def run(self, survivors: Mapping[str, NodeRoute], surveys: Sequence[Survey], plan: RecoveryPlan) -> None:
         """Have each survivor save a copy, unless it has done so in this run. Raises SafetyCopyFailed."""
         if not self._enabled:
             return
@@ -54,7 +54,7 @@ class SafetyStep:
                 self._on_saved(self.saved[survey.node])
 
 
-async def _save(place: Place, survey: Survey, plan: RecoveryPlan) -> SavedCopy:
+async def _save(place: NodeRoute, survey: Survey, plan: RecoveryPlan) -> SavedCopy:
     if survey.ceilings is None:  # a release before 0.4
         return SavedCopy(survey.node)
     try:

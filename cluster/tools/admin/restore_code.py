@@ -11,11 +11,11 @@ from cluster.errors import ClusterError, InvalidRequest
 from cluster.shard.storage.bundles import bundle_hash
 from cluster.tools.admin.recovery import STEP_TIMEOUT_S
 from cluster.tools.admin.recovery_messages import code_fields
-from cluster.tools.rpc.calls import Place, ask_all, ask_one
+from cluster.tools.rpc.calls import NodeRoute, ask_all, ask_one
 from cluster.tools.rpc.gateways import gateways
 
 
-async def restore_bundles(addresses: Sequence[Place], candidates: Iterable[bytes]) -> list[bytes]:
+async def restore_bundles(addresses: Sequence[NodeRoute], candidates: Iterable[bytes]) -> list[bytes]:
     """Install each candidate that is lost on one node, from which the others fetch it. Return the hashes of those installed.
 
     Raises InvalidRequest if code is lost, but no candidate matches it.

@@ -14,7 +14,7 @@ from google.protobuf.json_format import MessageToDict
 
 import cluster
 from cluster.errors import ClusterError
-from cluster.tools.rpc.calls import Place, ask_one
+from cluster.tools.rpc.calls import NodeRoute, ask_one
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.status.status import Processes, overview_data
 
@@ -33,7 +33,7 @@ This bundle contains the names of documents, spaces, users and machines, but no 
 """
 
 
-async def support_files(addresses: Sequence[Place], local: Processes | None) -> dict[str, str]:
+async def support_files(addresses: Sequence[NodeRoute], local: Processes | None) -> dict[str, str]:
     """Return the contents of all files, by path. Raises Unreached, or the error with which the cluster rejected the caller."""
     places = await gateways(addresses)
     status, *nodes = await asyncio.gather(
@@ -45,7 +45,7 @@ async def support_files(addresses: Sequence[Place], local: Processes | None) -> 
     return files
 
 
-async def _files_of(node: str, place: Place) -> dict[str, str]:
+async def _files_of(node: str, place: NodeRoute) -> dict[str, str]:
     """Return the files of one node. If its release does not support one of the calls, the other files are still returned."""
     told = await asyncio.gather(
         *[ask_one(place, method, timeout_s=TIMEOUT_S) for method in ("GetDiagnostics", "GetCounters")], return_exceptions=True

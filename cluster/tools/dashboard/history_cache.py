@@ -19,7 +19,7 @@ from cluster.replay.file import CODE_BRINGING, command_row, position_of
 from cluster.replay.gaps import gaps_in
 from cluster.replay.timeline import ABSENT, causes, shown
 from cluster.tools.admin.history import Ask, best_export, can_start, holder_among, read_end, read_history, what_of
-from cluster.tools.rpc.calls import Place, ask_documents
+from cluster.tools.rpc.calls import NodeRoute, ask_documents
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.rpc.rows import Row
 
@@ -33,7 +33,7 @@ ANSWER_BYTES_MAX: Final = 2 << 20
 CAUSES_SHOWN_MAX: Final = 50
 
 
-class Past:
+class CachedHistory:
     """A cached copy of one document's history, which can be replayed up to any command.
 
     ask: calls a node that has a replica of the document.
@@ -103,16 +103,16 @@ class Past:
         ]
 
 
-class Pasts:
+class HistoryCache:
     """A cache of the histories of the most recently viewed documents.
 
-    places, speaker: see `Readings`.
+    places, speaker: see `MetricsPoller`.
     """
 
-    def __init__(self, places: Callable[[], Sequence[Place]], speaker: Callable[[], Awaitable[Place]]) -> None:
+    def __init__(self, places: Callable[[], Sequence[NodeRoute]], speaker: Callable[[], Awaitable[NodeRoute]]) -> None:
         self._places = places
         self._speaker = speaker
-        self._known: dict[DocumentId, Past] = {}
+        self._known: dict[DocumentId, CachedHistory] = {}
         self.running = asyncio.Lock()
         """Held while document code runs, so that only one history is replayed at a time."""
 
@@ -137,7 +137,7 @@ class Pasts:
         }
 
     async def at(self, target: DocumentId, step: int, who: Principal | None) -> bytes:
-        """Return the result of `Past.at` as encoded JSON. Raises ClusterError."""
+        """Return the result of `CachedHistory.at` as encoded JSON. Raises ClusterError."""
         async with self.running:
             past = self._known.get(target) or (await self._newest(target))[0]
             if past.why_not:
@@ -150,14 +150,14 @@ class Pasts:
         return found
 
     async def why(self, target: DocumentId, path: str) -> list[Row]:
-        """See `Past.why`. Raises ClusterError."""
+        """See `CachedHistory.why`. Raises ClusterError."""
         async with self.running:
             past = self._known.get(target) or (await self._newest(target))[0]
             if past.why_not:
                 raise InvalidRequest(past.why_not)
             return await asyncio.to_thread(past.why, path)
 
-    async def _newest(self, target: DocumentId) -> tuple[Past, Any]:
+    async def _newest(self, target: DocumentId) -> tuple[CachedHistory, Any]:
         """Return the document's up-to-date history and the node's InspectDocument response."""
         past = self._known.pop(target, None)
         if past is not None:
@@ -178,7 +178,7 @@ class Pasts:
         return past, inspected
 
 
-async def _opened(target: DocumentId, places: Mapping[str, Place], ask: Ask, inspected: Any) -> Past:
+async def _opened(target: DocumentId, places: Mapping[str, NodeRoute], ask: Ask, inspected: Any) -> CachedHistory:
     if inspected.position.index > COMMANDS_MAX:
         why_not = (
             f"its history has more than {COMMANDS_MAX:,} commands; for earlier states, use moot doc show {target} --at INDEX"
@@ -190,10 +190,12 @@ async def _opened(target: DocumentId, places: Mapping[str, Place], ask: Ask, ins
         past.has_gap = True
         return past
     can_run = can_start(found.content) and (found.content["commands"] or "record" in found.content)
-    return Past(target, found.ask, found.content, "" if can_run else "the beginning of its history is no longer retained")
+    return CachedHistory(
+        target, found.ask, found.content, "" if can_run else "the beginning of its history is no longer retained"
+    )
 
 
-async def _recent(target: DocumentId, ask: Ask, why_not: str) -> Past:
+async def _recent(target: DocumentId, ask: Ask, why_not: str) -> CachedHistory:
     """Fetch the latest commands of a history that is not replayed, back to its last gap."""
     rows: list[Row] = []
     with suppress(HistoryTrimmed):  # the replica has none
@@ -201,10 +203,10 @@ async def _recent(target: DocumentId, ask: Ask, why_not: str) -> Past:
         rows = [command_row(each) for each in found]
         if gaps := gaps_in(rows, end=Position(answer.position.epoch, answer.position.index)):
             rows = [row for row in rows if position_of(row) > gaps[-1].last]
-    return Past(target, ask, {"document": str(target), "commands": rows}, why_not)
+    return CachedHistory(target, ask, {"document": str(target), "commands": rows}, why_not)
 
 
-async def _extend(past: Past, inspected: Any) -> bool:
+async def _extend(past: CachedHistory, inspected: Any) -> bool:
     """Append new commands to a cached history. Returns False if the history must be fetched from scratch."""
     last = past.commands[-1]["position"] if past.commands else {"epoch": 0, "index": 0}
     epoch, index = inspected.position.epoch, inspected.position.index

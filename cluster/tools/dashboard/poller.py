@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from cluster.errors import ClusterError, OutcomeUnknown, Unavailable
-from cluster.tools.rpc.calls import REFUSALS, Place, ask_one
+from cluster.tools.rpc.calls import REFUSALS, NodeRoute, ask_one
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.rpc.rows import Row
 from cluster.tools.status.status import Processes, overview_data
@@ -35,7 +35,7 @@ _COMMAND: Final = re.compile(r"moot(?: (?!lists\b|shows\b)-{0,2}[\w./:,=-]*\w)+"
 
 
 @dataclass(frozen=True, slots=True)
-class _Counted:
+class _CounterSnapshot:
     """A snapshot of one node's cumulative counters.
 
     at_s: when the snapshot was taken, by time.monotonic().
@@ -48,7 +48,7 @@ class _Counted:
     metrics: Mapping[str, float]
 
 
-class Readings:
+class MetricsPoller:
     """A poller that collects a cluster's status and metrics for the dashboard.
 
     places: returns the seed gateways. It is called every round, because the gateways of a local cluster can change.
@@ -62,7 +62,7 @@ class Readings:
 
     def __init__(
         self,
-        places: Callable[[], Sequence[Place]],
+        places: Callable[[], Sequence[NodeRoute]],
         local: Processes | None,
         changed: Callable[[], None],
         looking: Callable[[], bool],
@@ -74,9 +74,9 @@ class Readings:
         self.status: Row = {}
         self.samples: deque[Row] = deque(maxlen=SAMPLES_KEPT)
         self.sampled = 0
-        self._ways: dict[str, Place] = {}
+        self._ways: dict[str, NodeRoute] = {}
         self._ways_until_s = 0.0
-        self._counted: dict[str, _Counted] = {}
+        self._counted: dict[str, _CounterSnapshot] = {}
         self._mute: dict[str, tuple[float, str]] = {}
         """The nodes whose counters are temporarily not polled, each with the end of the pause and its reason."""
 
@@ -101,7 +101,7 @@ class Readings:
         round_s = max(ROUND_S, self.status.get("shards_total", 0) / SHARDS_PER_SECOND)
         await asyncio.sleep(max(0.1, began_s + round_s - time.monotonic()))
 
-    async def speaker(self) -> Place:
+    async def speaker(self) -> NodeRoute:
         """Return a responsive node. Raises ClusterError if there is none."""
         heard = [self._ways[node] for node in self._counted if node in self._ways]
         return heard[0] if heard else next(iter((await gateways(self.places())).values()))
@@ -132,7 +132,7 @@ class Readings:
         self.sampled += 1
         self.samples.append({"at_ms": at_ms, **total, **_percentiles(calls), "nodes": rows, "silent": silent})
 
-    async def _find_ways(self) -> Mapping[str, Place]:
+    async def _find_ways(self) -> Mapping[str, NodeRoute]:
         """Return the gateway address of each node, refreshing the list if necessary."""
         nodes = {row["node_id"] for row in self.status.get("nodes", ())} | self._ways.keys()
         if not self._ways or (nodes - self._counted.keys() - self._mute.keys() and time.monotonic() >= self._ways_until_s):
@@ -143,7 +143,7 @@ class Readings:
                 self._ways = {}
         return self._ways
 
-    async def _count(self, node: str, place: Place) -> _Counted | None:
+    async def _count(self, node: str, place: NodeRoute) -> _CounterSnapshot | None:
         until_s, _ = self._mute.get(node, (0.0, ""))
         if time.monotonic() < until_s:
             return None
@@ -157,7 +157,7 @@ class Readings:
             self._mute[node] = time.monotonic() + ASK_AGAIN_S, why
             return None
         calls = {each.at_most_us: each.count for each in answer.calls}
-        return _Counted(time.monotonic(), answer.boot_generation, calls, dict(answer.metrics))
+        return _CounterSnapshot(time.monotonic(), answer.boot_generation, calls, dict(answer.metrics))
 
 
 def _percentiles(calls: Mapping[int, int]) -> Row:

@@ -17,7 +17,7 @@ from cluster.errors import Unavailable
 from cluster.ids import DocumentId
 from cluster.shard.model.document import decode_record
 from cluster.tools.admin.history import CALL_TIMEOUT_S
-from cluster.tools.rpc.calls import Place, ask_one
+from cluster.tools.rpc.calls import NodeRoute, ask_one
 from cluster.tools.rpc.rows import Row
 
 BYTES_MAX: Final = 32 << 20
@@ -26,7 +26,7 @@ AROUND: Final = 30
 """The number of context characters shown before and after a match."""
 
 
-async def search(places: Mapping[str, Place], names: Sequence[DocumentId], text: str, running: asyncio.Lock) -> Row:
+async def search(places: Mapping[str, NodeRoute], names: Sequence[DocumentId], text: str, running: asyncio.Lock) -> Row:
     """Search documents for a string. The result has `found`, the first match in each document, and `read`, the number scanned.
 
     `running` is held while document code runs. Raises ClusterError.

@@ -42,11 +42,11 @@ from cluster.router.http.guard import Guard, Site
 from cluster.router.http.responses.errors import STATUSES
 from cluster.router.http_server import HOST, settings_of
 from cluster.tools.dashboard.actions import Actions
-from cluster.tools.dashboard.history_cache import Pasts
-from cluster.tools.dashboard.poller import Readings, parts_of
+from cluster.tools.dashboard.history_cache import HistoryCache
+from cluster.tools.dashboard.poller import MetricsPoller, parts_of
 from cluster.tools.dashboard.search import search
 from cluster.tools.dashboard.shards import SHOWN_MAX, shards_page
-from cluster.tools.rpc.calls import REFUSALS, Place, ask_all, ask_documents, ask_one
+from cluster.tools.rpc.calls import REFUSALS, NodeRoute, ask_all, ask_documents, ask_one
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.rpc.next_steps import next_step
 from cluster.tools.rpc.rows import Row, row_of
@@ -91,7 +91,7 @@ class DashboardServer:
 
     def __init__(
         self,
-        places: Callable[[], Sequence[Place]],
+        places: Callable[[], Sequence[NodeRoute]],
         local: Processes | None = None,
         key: str = "",
         actions: Actions | None = None,
@@ -101,8 +101,8 @@ class DashboardServer:
         self._key = key
         self._changed = asyncio.Event()
         self._streams = 0
-        self._readings = Readings(places, local, self._notify, lambda: self._streams > 0)
-        self._pasts = Pasts(places, self._readings.speaker)
+        self._readings = MetricsPoller(places, local, self._notify, lambda: self._streams > 0)
+        self._pasts = HistoryCache(places, self._readings.speaker)
         calls: dict[str, Call] = {
             "live": self._live,
             "shards": self._shards,
@@ -278,23 +278,23 @@ class DashboardServer:
             return JSONResponse({"error": body}, status_code=409)
         return JSONResponse({"told": told})
 
-    async def _ordered(self, request: Request) -> tuple[Actions, _Order]:
+    async def _ordered(self, request: Request) -> tuple[Actions, _ActionRequest]:
         if self._actions is None:
             raise PermissionDenied("this dashboard was started with --read-only")
         try:
-            return self._actions, msgspec.json.decode(await request.body(), type=_Order)
+            return self._actions, msgspec.json.decode(await request.body(), type=_ActionRequest)
         except UNDECODABLE as error:
             raise InvalidRequest(f"cannot parse the action: {error}") from None
 
 
-class _Order(msgspec.Struct, forbid_unknown_fields=True):
+class _ActionRequest(msgspec.Struct, forbid_unknown_fields=True):
     """The request body of /api/line and /api/do: an action and its input fields (see actions.py)."""
 
     action: str
     fields: dict[str, str]
 
 
-async def _errors(ways: dict[str, Place], space: str) -> list[Row] | None:
+async def _errors(ways: dict[str, NodeRoute], space: str) -> list[Row] | None:
     """Return a space's recent errors from all nodes, newest first; None if the caller is not authorized to see them."""
     answers = await ask_all(ways, "ListSpaceErrors", space=space, limit=ERRORS_SHOWN_MAX)
     if any(isinstance(answer, REFUSALS) for answer in answers.values()):

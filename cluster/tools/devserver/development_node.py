@@ -33,7 +33,7 @@ from cluster.ids import DocumentId, Position, Principal, check_key
 from cluster.node.core.clients.reserved_paths import ReservedPaths
 from cluster.replay.timeline import shown, steps
 from cluster.router.auth.identity import whole_name
-from cluster.router.sessions.codec import ShownBlob, ShownFile, shown_blob
+from cluster.router.sessions.codec import BlobReply, LargeBlobReply, shown_blob
 from cluster.shard.storage.files import part_count
 from cluster.simulate.connection import Arguments, Connection
 from cluster.simulate.document import space_of
@@ -303,17 +303,17 @@ class DevelopmentNode:
         who = principal_of(who)
         arguments = arguments or self._arguments_of(who, document)
 
-        def shown(name: str) -> ShownBlob | ShownFile:
+        def shown(name: str) -> BlobReply | LargeBlobReply:
             reply = self.ask(Operation(0, Kind.READ.value, document.space, document.key, who, name, arguments))
             if reply.failure is not None:
                 raise error_of(reply.failure)
             return shown_blob(reply.payload)
 
         whole = shown(hash)
-        if isinstance(whole, ShownBlob):
+        if isinstance(whole, BlobReply):
             return whole.data, whole.media_type
         parts = [shown(f"{hash}/{number + 1}") for number in range(part_count(whole.size))]
-        return b"".join([part.data for part in parts if isinstance(part, ShownBlob)]), whole.media_type
+        return b"".join([part.data for part in parts if isinstance(part, BlobReply)]), whole.media_type
 
     def ask(self, operation: Operation) -> Reply:
         """Run one operation without a viewer. It fails with Unavailable if it does not complete immediately."""

@@ -68,7 +68,7 @@ from cluster.router.http.guard import Guard, Receive, Scope, Send, Site
 from cluster.router.http.login_path import LoginPath
 from cluster.router.http.responses.error_pages import CREATE
 from cluster.router.http.responses.errors import NOT_FOUND
-from cluster.router.http.watch import Watches
+from cluster.router.http.watch import SseWatches
 from cluster.router.http.websocket_sessions import WebSocketSessions
 from cluster.router.http_server import HOST, settings_of
 from cluster.router.limits import Limits
@@ -96,7 +96,7 @@ STATUSES: Final = {InvalidRequest.reason: 400, PermissionDenied.reason: 403, Too
 KINDS: Final = {"create": Kind.CREATE, "send": Kind.SEND, "delete": Kind.DELETE}
 
 
-class Sending(msgspec.Struct, forbid_unknown_fields=True, rename={"who": "as"}):
+class SendBody(msgspec.Struct, forbid_unknown_fields=True, rename={"who": "as"}):
     """The request body of /api/send."""
 
     who: str
@@ -107,7 +107,7 @@ class Sending(msgspec.Struct, forbid_unknown_fields=True, rename={"who": "as"}):
     space: str = ""
 
 
-class Answer(msgspec.Struct, forbid_unknown_fields=True, rename={"who": "as"}):
+class AnswerBody(msgspec.Struct, forbid_unknown_fields=True, rename={"who": "as"}):
     """The request body of /api/answer."""
 
     who: str
@@ -117,7 +117,7 @@ class Answer(msgspec.Struct, forbid_unknown_fields=True, rename={"who": "as"}):
     space: str = ""
 
 
-class Arguments(msgspec.Struct, forbid_unknown_fields=True, rename={"who": "as"}):
+class ArgumentsBody(msgspec.Struct, forbid_unknown_fields=True, rename={"who": "as"}):
     """The request body of /api/arguments."""
 
     who: str
@@ -126,7 +126,7 @@ class Arguments(msgspec.Struct, forbid_unknown_fields=True, rename={"who": "as"}
     space: str = ""
 
 
-class Nothing(msgspec.Struct, forbid_unknown_fields=True):
+class EmptyBody(msgspec.Struct, forbid_unknown_fields=True):
     """The request body of an endpoint that has no parameters."""
 
 
@@ -234,7 +234,7 @@ class DevelopmentServer:
         site = Site(port)
         page = Guard(self._app, site, PAGE_RULES)
         backend = DevelopmentBackend(self._node, self._notify)
-        watches = Watches(backend, Limits())
+        watches = SseWatches(backend, Limits())
         identity = AnyPrincipal(self._node)
         edge = HttpEdge(
             DocumentRequests(self._node, self._notify),
@@ -310,7 +310,7 @@ class DevelopmentServer:
         return JSONResponse(self._node.code())
 
     async def _send(self, request: Request) -> Response:
-        call = await _decoded(request, Sending)
+        call = await _decoded(request, SendBody)
         kind = KINDS.get(call.kind)
         if kind is None:
             raise InvalidRequest(f"kind must be one of {', '.join(KINDS)}, not {call.kind!r}")
@@ -323,12 +323,12 @@ class DevelopmentServer:
             self._notify()
 
     async def _answer(self, request: Request) -> Response:
-        call = await _decoded(request, Answer)
+        call = await _decoded(request, AnswerBody)
         payload = msgspec.json.encode({"ask": call.ask, "value": call.value})
         return await self._submitted(call, Kind.ANSWER, "", payload)
 
     async def _arguments(self, request: Request) -> Response:
-        call = await _decoded(request, Arguments)
+        call = await _decoded(request, ArgumentsBody)
         try:
             self._node.look(call.who, self._node.document(call.space, call.key), call.arguments)
         finally:
@@ -346,7 +346,7 @@ class DevelopmentServer:
         headers = {"content-disposition": f'attachment; filename="{hash[:12]}"'}
         return Response(data, media_type="application/octet-stream", headers=headers)
 
-    async def _submitted(self, call: Sending | Answer, kind: Kind, channel: str, payload: bytes) -> Response:
+    async def _submitted(self, call: SendBody | AnswerBody, kind: Kind, channel: str, payload: bytes) -> Response:
         """Submit an operation and wait for its result."""
         document = self._node.document(call.space, call.key)
         connection, ticket = self._node.submit(call.who, document, kind, channel, payload)
@@ -383,7 +383,7 @@ class DevelopmentServer:
         return JSONResponse({"asks": self._node.asks(self._document(request), _principals(request))})
 
     async def _restart(self, request: Request) -> Response:
-        await _decoded(request, Nothing)
+        await _decoded(request, EmptyBody)
         try:
             self._node.start_over()
         finally:

@@ -25,7 +25,7 @@ from cluster.foundation.session.failures import error_of
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId
 from cluster.tools.devserver.development_node import DevelopmentNode
-from cluster.workers.attempts import Question, attempt
+from cluster.workers.attempts import DispatchedAsk, attempt
 from cluster.workers.calls import traceback_of
 from cluster.workers.functions import Ask, Function
 from cluster.workers.in_memory import NodeTaskBackend
@@ -37,7 +37,7 @@ CONCURRENCY: Final = 50
 
 
 @dataclass(slots=True)
-class _Work:
+class _AskState:
     """The delivery state of one ask on the development node.
 
     first: when the ask was first seen.
@@ -66,7 +66,7 @@ class DevelopmentWorkers(NodeTaskBackend):
         self._below = path.is_dir()
         self._seen: dict[Path, int] = {}
         self._functions: dict[str, list[Function[..., Any]]] = {}
-        self._work: dict[str, _Work] = {}
+        self._work: dict[str, _AskState] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._waiting: set[asyncio.Task[None]] = set()
         """Deferred tasks that are not due yet. They do not count against CONCURRENCY."""
@@ -99,16 +99,16 @@ class DevelopmentWorkers(NodeTaskBackend):
         for who, functions in self._functions.items():
             for document, asked in self._node.open_asks(who):
                 open_ids.add(asked.id)
-                work = self._work.setdefault(asked.id, _Work(now, now))
+                work = self._work.setdefault(asked.id, _AskState(now, now))
                 if work.again is None or work.again > now or len(self._tasks) >= CONCURRENCY:
                     continue
                 work.again = None
                 work.count += 1
                 ask = Ask(asked.id, document, EPOCH + timedelta(milliseconds=asked.due_ms), work.count)
-                self._begin(self._try(functions, Question(ask, msgspec.json.decode(asked.request), now - work.first)))
+                self._begin(self._try(functions, DispatchedAsk(ask, msgspec.json.decode(asked.request), now - work.first)))
         self._work = {id: work for id, work in self._work.items() if id in open_ids or work.again is None}
 
-    async def _try(self, functions: Sequence[Function[..., Any]], question: Question) -> None:
+    async def _try(self, functions: Sequence[Function[..., Any]], question: DispatchedAsk) -> None:
         try:
             await attempt(functions, question, self)
         finally:

@@ -18,7 +18,7 @@ from cluster.tools.local.local_cluster import LocalCluster
 TOKEN_TTL_S: Final = 60
 
 
-class FolderSecrets:
+class LocalClusterSecrets:
     """The secrets of a secure cluster created by `moot up`, used to sign tokens for CLI commands."""
 
     def __init__(self, local: LocalCluster) -> None:

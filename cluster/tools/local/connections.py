@@ -13,14 +13,14 @@ from cluster.errors import InvalidName
 from cluster.foundation.command_errors import START_NODES, WrongUsage
 from cluster.ids import Principal
 from cluster.tools.local.local_cluster import LocalCluster
-from cluster.tools.rpc.calls import Way
+from cluster.tools.rpc.calls import ClusterAccess
 
 LOCAL_NAME: Final = "localhost"
 """Every node has a certificate from the cluster's CA for this name, even if it serves a public certificate for others."""
 
 
 @dataclass(frozen=True, slots=True)
-class NamedCluster(Way):
+class NamedCluster(ClusterAccess):
     """The addresses and credentials of the cluster that a command targets.
 
     local: the local cluster, if it was created by `moot up`.
@@ -66,9 +66,9 @@ def way_of_local(local: LocalCluster) -> NamedCluster:
     """Return the connection details for a cluster created by `moot up`. In a secure one, commands act as one of its nodes."""
     if not local.secure:
         return NamedCluster(local.addresses, by_name, local)
-    from cluster.tools.local.cluster_secrets import FolderSecrets
+    from cluster.tools.local.cluster_secrets import LocalClusterSecrets
 
-    secrets = FolderSecrets(local)
+    secrets = LocalClusterSecrets(local)
     return NamedCluster(local.addresses, lambda who: {"token": secrets.token(who), "ca": secrets.authority}, local)
 
 

@@ -68,7 +68,7 @@ class Launcher:
                     request = {"arguments": list(arguments), "folder": str(folder), "environment": dict(environment)}
                     pid = self._ask(request, (stdin, stdout, stderr))
                     if pid:
-                        return _Copy(self, self._socket, pid)
+                        return _ForkedChild(self, self._socket, pid)
             except OSError:
                 pass  # fall back to Popen, which either works or reports the error
         return subprocess.Popen(
@@ -81,7 +81,7 @@ class Launcher:
             start_new_session=True,
         )
 
-    def poll(self, copy: _Copy) -> int | None:
+    def poll(self, copy: _ForkedChild) -> int | None:
         """Return the exit code of a fork. Raises ConnectionError if its launcher process has exited, which loses the code."""
         with self._lock:
             if copy.code is None:
@@ -123,7 +123,7 @@ class Launcher:
             raise
 
 
-class _Copy:
+class _ForkedChild:
     """A handle on a process that the launcher process forked.
 
     source: the launcher connection over which it was started.

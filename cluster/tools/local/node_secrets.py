@@ -15,7 +15,7 @@ from cluster.errors import ConfigurationInvalid
 from cluster.foundation.access import NODE_AUTHORITY
 from cluster.foundation.command_errors import WrongUsage
 from cluster.foundation.config import InitialNode, address_text
-from cluster.foundation.security.secrets import SecretsFolder
+from cluster.foundation.security.secrets import SecretsDirectory
 from cluster.node.membership.cluster_file import ClusterFile, load_cluster_file
 from cluster.node.membership.data_directory import load_directory_identity, process_directories
 from cluster.tools.local.cluster_secrets import signing
@@ -35,7 +35,7 @@ class NodeSecrets:
         try:
             data_dir = min(process_directories(data_dir).values(), key=_is_down, default=data_dir)
             identity, cluster = load_directory_identity(data_dir), load_cluster_file(data_dir)
-            secrets = SecretsFolder(data_dir).load()
+            secrets = SecretsDirectory(data_dir).load()
         except PermissionError as error:
             raise WrongUsage(
                 f"cannot read {error.filename}: {error.strerror}", next_step="run this as the user that the node runs as"

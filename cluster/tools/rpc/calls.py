@@ -29,7 +29,7 @@ REFUSALS: Final = (HandshakeFailed, MemberRequired, PermissionDenied, Unauthenti
 
 
 @dataclass(frozen=True, slots=True)
-class Way:
+class ClusterAccess:
     """The connection settings for one cluster: its gateway addresses and the caller's credentials.
 
     addresses: the gateways, in the order in which they are tried.
@@ -41,9 +41,9 @@ class Way:
     proof: Callable[[str], Mapping[str, Any]]
     channels: dict[str, Http2Channel] | None = field(default=None, kw_only=True, repr=False)
 
-    def at(self, address: str) -> Place:
+    def at(self, address: str) -> NodeRoute:
         """Return the node of this cluster at an address."""
-        return Place(address, self)
+        return NodeRoute(address, self)
 
     @property
     def cluster_id(self) -> str:
@@ -59,7 +59,7 @@ class Way:
         """A hook that runs before each call to an address. It raises ClusterError to prevent the call."""
 
     @property
-    def places(self) -> list[Place]:
+    def places(self) -> list[NodeRoute]:
         """The nodes at `addresses`."""
         return [self.at(address) for address in self.addresses]
 
@@ -67,7 +67,7 @@ class Way:
         """The caller's clock, in Unix milliseconds."""
         return int(time.time() * 1000)
 
-    async def call(self, place: Place, method: MethodDescriptor, request: Message, timeout_s: float) -> Any:
+    async def call(self, place: NodeRoute, method: MethodDescriptor, request: Message, timeout_s: float) -> Any:
         """Make one call over gRPC. The simulator overrides this and `wall_ms` to run the operator's commands."""
         self.check(place.address)
         credentials = _credentials(self)
@@ -95,7 +95,7 @@ class Way:
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class NodeRoute:
     """The route to one node of a cluster, either direct or through another node's gateway.
 
     address: the gateway to connect to.
@@ -103,10 +103,10 @@ class Place:
     """
 
     address: str
-    way: Way = field(compare=False, repr=False)
+    way: ClusterAccess = field(compare=False, repr=False)
     node: str = ""
 
-    def passed_on(self, node: str) -> Place:
+    def passed_on(self, node: str) -> NodeRoute:
         """Return the route to another node through this gateway."""
         return replace(self, node=node)
 
@@ -114,30 +114,30 @@ class Place:
         return f"{self.address}/{self.node}" if self.node else self.address
 
 
-def start_advice(places: Sequence[Place]) -> str:
+def start_advice(places: Sequence[NodeRoute]) -> str:
     """Return the next step if none of these nodes responds."""
     return places[0].way.start_advice if places else START_NODES
 
 
-async def ask_one(place: Place, method: str, *, timeout_s: float = 2.0, **fields: Any) -> Any:
+async def ask_one(place: NodeRoute, method: str, *, timeout_s: float = 2.0, **fields: Any) -> Any:
     """Call an AdminService method on exactly this node. Raises ClusterError, or Unavailable if the node does not respond."""
     return await _call(place, admin_pb2, "AdminService", method, fields, timeout_s)
 
 
-async def ask_documents(place: Place, method: str, *, timeout_s: float = 2.0, **fields: Any) -> Any:
+async def ask_documents(place: NodeRoute, method: str, *, timeout_s: float = 2.0, **fields: Any) -> Any:
     """Like `ask_one`, for DocumentService."""
     return await _call(place, documents_pb2, "DocumentService", method, fields, timeout_s)
 
 
-async def _call(place: Place, module: Any, service: str, method: str, fields: Mapping[str, Any], timeout_s: float) -> Any:
+async def _call(place: NodeRoute, module: Any, service: str, method: str, fields: Mapping[str, Any], timeout_s: float) -> Any:
     descriptor = module.DESCRIPTOR.services_by_name[service].methods_by_name[method]
     return await place.way.call(place, descriptor, GetMessageClass(descriptor.input_type)(**fields), timeout_s)
 
 
-async def ask_all(places: Mapping[str, Place], method: str, **fields: Any) -> dict[str, Any]:
+async def ask_all(places: Mapping[str, NodeRoute], method: str, **fields: Any) -> dict[str, Any]:
     """Call a method on all nodes concurrently, and return each node's response or ClusterError."""
 
-    async def one(place: Place) -> Any:
+    async def one(place: NodeRoute) -> Any:
         try:
             return await ask_one(place, method, **fields)
         except ClusterError as error:
@@ -146,7 +146,7 @@ async def ask_all(places: Mapping[str, Place], method: str, **fields: Any) -> di
     return dict(zip(places, await asyncio.gather(*map(one, places.values())), strict=True))
 
 
-def _credentials(way: Way) -> Credentials:
+def _credentials(way: ClusterAccess) -> Credentials:
     """Return the default principal's credentials. They are cached so that a token command runs only once."""
     loop = asyncio.get_running_loop()
     known = _known.get(id(way))
@@ -155,5 +155,7 @@ def _credentials(way: Way) -> Credentials:
     return known[2]
 
 
-_known: Final[dict[int, tuple[asyncio.AbstractEventLoop, Way, Credentials]]] = {}
-"""The cached event loop and credentials for each `Way`. The entry references the `Way` so that its `id` is not reused."""
+_known: Final[dict[int, tuple[asyncio.AbstractEventLoop, ClusterAccess, Credentials]]] = {}
+"""The cached event loop and credentials for each `ClusterAccess`. The entry references the `ClusterAccess` so that its `id` is
+not reused.
+"""

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from cluster.errors import ClusterError
-from cluster.tools.rpc.calls import REFUSALS, Place, ask_one, start_advice
+from cluster.tools.rpc.calls import REFUSALS, NodeRoute, ask_one, start_advice
 from cluster.tools.rpc.next_steps import Unreached
 
 WAY_TIMEOUT_S: Final = 1.0
@@ -19,7 +19,7 @@ SLOWER_S: Final = 0.3
 """How long to wait for the other nodes after the first one has responded."""
 
 
-async def gateways(addresses: Sequence[Place]) -> dict[str, Place]:
+async def gateways(addresses: Sequence[NodeRoute]) -> dict[str, NodeRoute]:
     """Return a route to every known node by ID, with the nodes that responded first.
 
     Raises Unreached, or the error with which the cluster rejected the caller.
@@ -43,14 +43,14 @@ async def gateways(addresses: Sequence[Place]) -> dict[str, Place]:
     raise Unreached(f"no node answered ({'; '.join(tried)})", start_advice(addresses))
 
 
-async def _place_of(node: str, announced: str, through: Place, cluster: str) -> Place:
+async def _place_of(node: str, announced: str, through: NodeRoute, cluster: str) -> NodeRoute:
     """Return a direct route to a node if it responds at its advertised address, or else a route via `through`.
 
     A different node may respond at that address: one of this cluster behind a load balancer, or one of another cluster on this
     machine.
     """
 
-    async def leads(address: Place) -> bool:
+    async def leads(address: NodeRoute) -> bool:
         try:
             status = await ask_one(address, "GetStatus", timeout_s=WAY_TIMEOUT_S)
         except ClusterError:
@@ -62,17 +62,17 @@ async def _place_of(node: str, announced: str, through: Place, cluster: str) -> 
     return around if indirect and not direct else straight
 
 
-async def first_answers(addresses: Sequence[Place]) -> dict[Place, Any]:
+async def first_answers(addresses: Sequence[NodeRoute]) -> dict[NodeRoute, Any]:
     """Call GetStatus on all addresses, and return the results that arrive no later than shortly after the first response."""
 
-    async def one(address: Place) -> None:
+    async def one(address: NodeRoute) -> None:
         try:
             answers[address] = await ask_one(address, "GetStatus")
             answered.set()
         except ClusterError as error:
             answers[address] = error
 
-    answers: dict[Place, Any] = {}
+    answers: dict[NodeRoute, Any] = {}
     answered = asyncio.Event()
     asking = [asyncio.ensure_future(one(address)) for address in addresses]
     first = asyncio.ensure_future(answered.wait())

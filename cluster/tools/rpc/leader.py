@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from cluster.errors import Applied, ClusterError, NotLeader, OutcomeUnknown, RetryableError, Unavailable
 from cluster.foundation.command_errors import CommandFailed, Exit
-from cluster.tools.rpc.calls import Place, ask_one
+from cluster.tools.rpc.calls import NodeRoute, ask_one
 from cluster.tools.rpc.gateways import first_answers, gateways
 from cluster.v1 import admin_pb2
 
@@ -31,7 +31,7 @@ Lost = dict[str, Any]
 """A shard's ID under the key `shard`, and the nodes of its dead voters under `missing`."""
 
 
-async def lost_quorums(addresses: Sequence[Place]) -> list[Lost]:
+async def lost_quorums(addresses: Sequence[NodeRoute]) -> list[Lost]:
     """Return the shards that have lost their quorum, according to the first node that responds."""
     try:
         address = next(iter((await gateways(addresses)).values()))
@@ -57,7 +57,7 @@ def way_out(missing: Sequence[str]) -> str:
     )
 
 
-async def check_quorum(shard: int, addresses: Sequence[Place]) -> None:
+async def check_quorum(shard: int, addresses: Sequence[NodeRoute]) -> None:
     """Raise CommandFailed if the shard has lost its quorum, in which case waiting for a leader is pointless.
 
     A partitioned node reports quorum loss for many shards, so all responding nodes must agree.
@@ -84,7 +84,7 @@ class ShardLeader:
     deadline: when to give up, in terms of `time.monotonic()`.
     """
 
-    def __init__(self, shard: int, places: dict[str, Place], deadline: float) -> None:
+    def __init__(self, shard: int, places: dict[str, NodeRoute], deadline: float) -> None:
         self.shard = shard
         self._places = places
         self._deadline = deadline
@@ -123,7 +123,7 @@ class ShardLeader:
             nobody = f"{self._address} does not lead shard {self.shard}, and no leader is known"
             self.trouble = self._unreached.get(self._hinted, f"{self._hinted} reportedly leads" if self._hinted else nobody)
             said = error.details.get("leader_gateway_address", "")
-            self._go_on(self._places.get(self._hinted) or (self._address.way.at(said) if said else None))
+            self._advance(self._places.get(self._hinted) or (self._address.way.at(said) if said else None))
             return None
         except (Unavailable, OutcomeUnknown) as error:
             self._in_doubt |= error.applied is Applied.UNKNOWN and not fields.get("dry_run")
@@ -132,7 +132,7 @@ class ShardLeader:
                 self.trouble = f"{self._hinted} reportedly leads shard {self.shard} but cannot be reached at {self.trouble}"
                 self._unreached[self._hinted] = self.trouble
                 self._hinted = ""
-            self._go_on(None)
+            self._advance(None)
             return None
         except RetryableError as error:
             self.trouble = error.message
@@ -175,7 +175,7 @@ class ShardLeader:
                 )
             await asyncio.sleep(PAUSE_S)
 
-    def _go_on(self, hint: Place | None) -> None:
+    def _advance(self, hint: NodeRoute | None) -> None:
         """Select the next node to call: the hinted leader, or else the next node in the list."""
         if hint and hint != self._address:
             self._address = hint

@@ -24,10 +24,10 @@ HELD_SHARE_MAX: Final = 0.5
 SHOWN_MAX: Final = 5
 
 Rows = Sequence[Mapping[str, Any]]
-Told = Iterator[tuple[str, str]]
+Bottlenecks = Iterator[tuple[str, str]]
 
 
-def slow_disks(rows: Rows) -> Told:
+def slow_disks(rows: Rows) -> Bottlenecks:
     """Report nodes with high fsync latency."""
     for row in rows:
         if row["syncs"] >= SYNCS_MIN and row["sync_ms"] >= SYNC_MS_MAX:
@@ -36,7 +36,7 @@ def slow_disks(rows: Rows) -> Told:
             yield text, f"check what else writes to that disk; if the disk is failing: moot node drain {name}"
 
 
-def lost_packets(rows: Rows) -> Told:
+def lost_packets(rows: Rows) -> Bottlenecks:
     """Report packet loss between nodes. Only responding nodes count, because every packet to a dead node is lost."""
     telling = {row["node_id"] for row in rows}
     lossy = [
@@ -61,7 +61,7 @@ def lost_packets(rows: Rows) -> Told:
         yield text, "check the network between them"
 
 
-def failing_code(rows: Rows) -> Told:
+def failing_code(rows: Rows) -> Bottlenecks:
     """Report spaces whose code fails. All replicas see the same failures, so the nodes' counts are not summed."""
     most: dict[str, dict[str, Any]] = {}
     for each in sorted([each for row in rows for each in row["failures"]], key=lambda each: -each["count"]):
@@ -94,7 +94,7 @@ def workers_added_up(rows: Rows) -> list[dict[str, Any]]:
     return sorted(added, key=lambda each: (-each["behind_ms"], -each["oldest_ms"], each["space"], each["principal"]))
 
 
-def slow_workers(rows: Rows) -> Told:
+def slow_workers(rows: Rows) -> Bottlenecks:
     """Report workers with a backlog of asks. A principal without leases is skipped, because it may be a human user."""
     behind = [each for each in workers_added_up(rows) if each["in_work"] and each["behind_ms"] >= BEHIND_MS_MAX]
     for each in behind[:SHOWN_MAX]:
@@ -106,7 +106,7 @@ def slow_workers(rows: Rows) -> Told:
         yield text, "check their output for what is blocking them, or start more workers"
 
 
-def hoarding_clients(rows: Rows) -> Told:
+def hoarding_clients(rows: Rows) -> Bottlenecks:
     """Report principals that use a large share of their stream or watch limit on a node, which usually indicates a leak."""
     for row in rows:
         for each in row["clients"]:

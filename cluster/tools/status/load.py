@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from cluster.errors import ClusterError
-from cluster.tools.rpc.calls import Place, ask_all
+from cluster.tools.rpc.calls import NodeRoute, ask_all
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.status.bottlenecks import workers_added_up
 from cluster.tools.status.latency_attribution import slowness_row
@@ -18,7 +18,7 @@ TIMEOUT_S: Final = 10.0
 """Generous, because a busy node responds slowly and is the one that matters most."""
 
 
-async def busy_data(addresses: Sequence[Place]) -> dict[str, Any]:
+async def busy_data(addresses: Sequence[NodeRoute]) -> dict[str, Any]:
     """Return the output of `moot top --json`. Raises Unreached, or the error with which the cluster rejected the caller."""
     answers = await ask_all(await gateways(addresses), "GetStatus", timeout_s=TIMEOUT_S)
     silent = sorted(node for node, answer in answers.items() if isinstance(answer, ClusterError))

@@ -7,18 +7,18 @@ from contextlib import suppress
 from typing import Any, Final
 
 from cluster.errors import ClusterError
-from cluster.tools.rpc.calls import Place, ask_one
+from cluster.tools.rpc.calls import NodeRoute, ask_one
 from cluster.tools.rpc.rows import Row, row_of
 
 REMEDY: Final = "start any node that may have it, or rebuild it from the same source: moot space restore-code PATH"
 
 
-async def find_lost(statuses: Mapping[Place, Any]) -> list[Row]:
+async def find_lost(statuses: Mapping[NodeRoute, Any]) -> list[Row]:
     """Return the code that none of these nodes has, given their GetStatus responses.
 
     One node's report is not enough, because that node may be partitioned, or a peer may have received the code since.
     """
-    reports: dict[bytes, dict[Place, Any]] = {}
+    reports: dict[bytes, dict[NodeRoute, Any]] = {}
     for place, status in statuses.items():
         for each in status.code_lost:
             reports.setdefault(each.code_hash, {})[place] = each
@@ -29,7 +29,7 @@ async def find_lost(statuses: Mapping[Place, Any]) -> list[Row]:
     ]
 
 
-async def _is_stored(code_hash: bytes, places: Iterable[Place]) -> bool:
+async def _is_stored(code_hash: bytes, places: Iterable[NodeRoute]) -> bool:
     for place in places:
         with suppress(ClusterError):
             await ask_one(place, "GetBundle", code_hash=code_hash)

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import Any
 
-from cluster.tools.rpc.calls import Place, ask_one
+from cluster.tools.rpc.calls import NodeRoute, ask_one
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.rpc.rows import rows_of
 
 
-async def lost_hosts(addresses: Sequence[Place], names: Collection[str]) -> dict[str, list[str]]:
+async def lost_hosts(addresses: Sequence[NodeRoute], names: Collection[str]) -> dict[str, list[str]]:
     """Return the nodes of each name that stands for a host. Raises ClusterError."""
     places = await gateways(addresses)
     listed = await ask_one(next(iter(places.values())), "ListNodes")

@@ -9,18 +9,18 @@ from collections.abc import Callable, Sequence
 from cluster.errors import ClusterError
 from cluster.foundation.command_errors import CommandFailed, Exit
 from cluster.foundation.humanize import counted
-from cluster.tools.rpc.calls import Place, ask_one
+from cluster.tools.rpc.calls import NodeRoute, ask_one
 from cluster.tools.rpc.rows import row_of
 from cluster.tools.status.outages import replay_progress
 
 
-async def is_healthy(addresses: Sequence[Place]) -> str:
+async def is_healthy(addresses: Sequence[NodeRoute]) -> str:
     """Return the first problem found, or an empty string if every node reports a healthy cluster with all nodes alive.
 
     It stops at the first problem because it is polled while nodes start, and each request slows them down.
     """
 
-    async def one(address: Place) -> str:
+    async def one(address: NodeRoute) -> str:
         try:
             status = await ask_one(address, "GetStatus")
         except ClusterError as error:
@@ -51,7 +51,7 @@ async def is_healthy(addresses: Sequence[Place]) -> str:
     return ""
 
 
-async def wait_healthy(addresses: Sequence[Place], timeout_s: float, *, dead: Callable[[], str]) -> None:
+async def wait_healthy(addresses: Sequence[NodeRoute], timeout_s: float, *, dead: Callable[[], str]) -> None:
     """Wait until the cluster is healthy. Raises CommandFailed on timeout.
 
     dead: returns a reason to stop waiting, such as a node that has exited, or an empty string. A reason also raises

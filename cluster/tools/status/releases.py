@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from cluster.errors import ClusterError, PermissionDenied, RejectedError
-from cluster.tools.rpc.calls import Place, ask_one
+from cluster.tools.rpc.calls import NodeRoute, ask_one
 
 AMBIGUOUS: Final = "0.1.0"
 """Nodes of release 0.2.0 also report this version."""
@@ -15,7 +15,7 @@ MISREPORTED: Final = {"0.3.0.dev0": "0.3.0", "0.4.0.dev0": "0.4.0"}
 """Releases that shipped with a development version number, by the number that their nodes report."""
 
 
-async def release_of(place: Place, told: str) -> str:
+async def release_of(place: NodeRoute, told: str) -> str:
     """Return the actual release of a node that reports the version `told`.
 
     Only peers on a later release could identify 0.2.0 by its protocol version, and there may be none. The node is therefore

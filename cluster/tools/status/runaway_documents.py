@@ -9,12 +9,12 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from cluster.foundation.humanize import counted, duration
-from cluster.tools.status.bottlenecks import SHOWN_MAX, Rows, Told
+from cluster.tools.status.bottlenecks import SHOWN_MAX, Bottlenecks, Rows
 
 NAMED_MAX: Final = 3
 
 
-def message_loops(rows: Rows) -> Told:
+def message_loops(rows: Rows) -> Bottlenecks:
     """Report, for each space, the documents that keep messaging each other or themselves."""
     for space, found in _by_space(rows, "looping").items():
         text = (
@@ -25,7 +25,7 @@ def message_loops(rows: Rows) -> Told:
         yield text, f"find the handler that sends them: moot doc log {document}; unless the chain is intended, deploy a fix"
 
 
-def backoffs(rows: Rows) -> Told:
+def backoffs(rows: Rows) -> Bottlenecks:
     """Report, for each space, the documents that are delayed because they keep exhausting their step budget."""
     for space, found in _by_space(rows, "backing_off").items():
         worst = max(found, key=lambda each: each["failures"])

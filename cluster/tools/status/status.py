@@ -9,7 +9,7 @@ from typing import Any, Final, Protocol
 from cluster.client import HandshakeFailed
 from cluster.errors import ClusterError, OutcomeUnknown
 from cluster.foundation.humanize import natural_order
-from cluster.tools.rpc.calls import REFUSALS, Place, ask_one, start_advice
+from cluster.tools.rpc.calls import REFUSALS, NodeRoute, ask_one, start_advice
 from cluster.tools.rpc.next_steps import next_step
 from cluster.tools.rpc.rows import row_of, rows_of, value_of
 from cluster.tools.status.archive_findings import is_archive_complete
@@ -37,20 +37,20 @@ class Processes(Protocol):
 
 
 async def overview_data(
-    addresses: Sequence[Place], local: Processes | None = None, copies_wanted: int | None = None
+    addresses: Sequence[NodeRoute], local: Processes | None = None, copies_wanted: int | None = None
 ) -> dict[str, Any]:
     """Return the output of `moot status --json`. It queries every node, and lists the given addresses that do not respond.
 
     copies_wanted: the number of replicas that is sufficient, or None for the cluster's replication factor.
     """
     reports: list[Any] = []
-    statuses: dict[Place, Any] = {}
+    statuses: dict[NodeRoute, Any] = {}
 
-    async def collect_reports(address: Place, timeout_s: float) -> None:
+    async def collect_reports(address: NodeRoute, timeout_s: float) -> None:
         """Collect a node's divergence reports. Failures are ignored, because all replicas of a shard have the same reports."""
         reports.extend((await ask_one(address, "ListDivergences", timeout_s=timeout_s)).divergences)
 
-    async def one(address: Place, timeout_s: float = QUICK_S) -> Any:
+    async def one(address: NodeRoute, timeout_s: float = QUICK_S) -> Any:
         try:
             calls = [ask_one(address, method, timeout_s=timeout_s) for method in ("GetStatus", "ListHalted")]
             answers: list[Any]
@@ -231,7 +231,7 @@ def _halted_rows(told: Sequence[tuple[str, Any]]) -> list[dict[str, Any]]:
     return [row_of(each) for teller, each in told if teller == each.node_id or (each.shard_id, each.node_id) not in own]
 
 
-async def _voter_sets(speaker: Place) -> list[dict[str, Any]]:
+async def _voter_sets(speaker: NodeRoute) -> list[dict[str, Any]]:
     """Return the voters of the shards for a node before release 0.5, or nothing if the caller may not list the shards."""
     try:
         listed = await ask_one(speaker, "ListShards", timeout_s=PATIENT_S)
@@ -244,7 +244,7 @@ async def _voter_sets(speaker: Place) -> list[dict[str, Any]]:
     return [{"voters": sorted(voters), "outgoing": [], "shards": shards} for voters, shards in alike.items()]
 
 
-async def _exposures(speaker: Place) -> list[dict[str, Any]]:
+async def _exposures(speaker: NodeRoute) -> list[dict[str, Any]]:
     """Return the data that code deployed by older releases may expose. Nodes on those releases report nothing."""
     try:
         listed = await ask_one(speaker, "ListSpaces", with_exposures=True, timeout_s=PATIENT_S)
@@ -253,7 +253,7 @@ async def _exposures(speaker: Place) -> list[dict[str, Any]]:
     return [row_of(each) for each in listed.exposures]
 
 
-async def _placement(speaker: Place) -> dict[str, Any] | None:
+async def _placement(speaker: NodeRoute) -> dict[str, Any] | None:
     """Return the current replica moves and their reasons, or None if the leader of shard 0 does not respond."""
     try:
         return row_of(await ask_one(speaker, "ExplainPlacement", timeout_s=PATIENT_S))

@@ -24,7 +24,7 @@ from typing import Final
 from cluster.foundation.command_errors import Exit
 from cluster.foundation.config import NodeConfig
 from cluster.foundation.logs import log_event
-from cluster.foundation.security.secrets import SHARED_FILE, SecretsFolder
+from cluster.foundation.security.secrets import SHARED_FILE, SecretsDirectory
 from cluster.node.membership.bootstrap import check_free
 from cluster.node.membership.data_directory import process_directories
 from cluster.tools.local.local_cluster import environment_of_children
@@ -199,5 +199,5 @@ def _release(process: subprocess.Popen[bytes]) -> int:
 
 def _newest_secrets_file(processes: Collection[NodeConfig]) -> str:
     """Return the file in which one of these nodes last stored the cluster's secrets, or an empty string in a plain cluster."""
-    files = [SecretsFolder(Path(each.data_dir)).path / SHARED_FILE for each in processes]
+    files = [SecretsDirectory(Path(each.data_dir)).path / SHARED_FILE for each in processes]
     return str(max(filter(Path.exists, files), key=os.path.getmtime, default=""))

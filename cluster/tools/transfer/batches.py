@@ -19,7 +19,7 @@ Imported = dict[str, Any]
 """The fields of an `ImportedDocument`."""
 
 
-class Batches:
+class ImportBatcher:
     """The buffer of an import. Leaving its context waits for all results. A dry run sends nothing."""
 
     def __init__(self, admin: Admin, space: str, report: Report, *, dry_run: bool) -> None:
@@ -31,7 +31,7 @@ class Batches:
         self._bytes = 0
         self._sending: deque[asyncio.Task[None]] = deque()
 
-    async def __aenter__(self) -> Batches:
+    async def __aenter__(self) -> ImportBatcher:
         return self
 
     async def __aexit__(self, error: type[BaseException] | None, *details: object) -> None:

@@ -15,7 +15,7 @@ from cluster.errors import RejectedError, UploadLost
 from cluster.ids import check_key
 from cluster.shard.apply.imports import check_size
 from cluster.tools.transfer import state_json
-from cluster.tools.transfer.batches import Batches, Imported
+from cluster.tools.transfer.batches import ImportBatcher, Imported
 from cluster.tools.transfer.calls import Admin, Report, insist
 from cluster.tools.transfer.deployments import prepare_space
 from cluster.tools.transfer.export_file import SPOOL_BYTES, Chunk, Document, Omitted, Summary, line_of, records_of
@@ -36,7 +36,7 @@ async def import_export(
 ) -> None:
     """Import an export for which `verify` returned `summary`. Raises CommandFailed or ClusterError."""
     await prepare_space(admin, space, text, summary, report, dry_run=dry_run)
-    batches = Batches(admin, space, report, dry_run=dry_run)
+    batches = ImportBatcher(admin, space, report, dry_run=dry_run)
 
     async def import_with_files(line: int, document: Imported, chunks: IO[bytes]) -> None:
         (result,) = await batches.send([document])  # a document that is already present needs no upload

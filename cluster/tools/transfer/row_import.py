@@ -29,7 +29,7 @@ from cluster.ids import DocumentId, Principal, check_key
 from cluster.shard.apply.answers import failure_of_outcome
 from cluster.shard.apply.imports import check_size
 from cluster.shard.model.entries import CommandKind
-from cluster.tools.transfer.batches import Batches, Imported
+from cluster.tools.transfer.batches import ImportBatcher, Imported
 from cluster.tools.transfer.calls import Admin, Report, insist
 from cluster.tools.transfer.conventions import Conventions
 from cluster.tools.transfer.csv_rows import CsvHeader, check_not_escaped, csv_header, csv_rows, has_row_numbers
@@ -38,7 +38,7 @@ from cluster.tools.transfer.json_rows import json_layout
 from cluster.tools.transfer.literals import unwrapped
 from cluster.tools.transfer.rows import KEY, NESTED, Cell, Columns, Row
 from cluster.tools.transfer.text_input import bad_input
-from cluster.tools.transfer.values import INVALID, Omitted, Values
+from cluster.tools.transfer.values import INVALID, Omitted, ValueConverter
 
 _ROUNDED: Final = re.compile(r"\d[.,]\d+E\+\d+")
 _TOTALS: Final = ("total", "totals", "subtotal", "grand total", "sum")
@@ -81,7 +81,7 @@ async def import_rows(admin: Admin, space: str, text: TextIO, options: RowOption
 
     source = _Source(text, options, [each for _, each in versions], report.on_note)
     source.settle_conventions(class_of)
-    batches = Batches(admin, space, report, dry_run=options.dry_run)
+    batches = ImportBatcher(admin, space, report, dry_run=options.dry_run)
     with closing(_SeenKeys()) as seen:
         async with batches:
             for row in source.rows():
@@ -139,7 +139,7 @@ class _Source:
             unix_time=options.unix_time,
             null=options.null,
         )
-        self._values = Values(self._conventions, self.header.delimiter if self.header else "")
+        self._values = ValueConverter(self._conventions, self.header.delimiter if self.header else "")
 
     def _check_header(self, header: CsvHeader) -> None:
         if self._key and header.columns.count(self._key) > 1:

@@ -21,7 +21,7 @@ _MONTH_NAME: Final = re.compile("JAN|FEB|MAR|APR|MAY|JUN|JUL|AUG|SEP|OCT|NOV|DEC
 _UTC_BEFORE_OFFSET: Final = re.compile(r"(UTC|GMT)(?=[+-])")
 _DURATION: Final = re.compile(r"(?:([+-]?\d+) days?,? ?)?(?:([+-]?)(\d+):([0-5]\d):([0-5]\d(?:\.\d+)?))?", re.ASCII)
 
-Written = str | int | Decimal | datetime
+RawTime = str | int | Decimal | datetime
 """A date or time in a file. Numbers are Unix time."""
 
 
@@ -33,7 +33,7 @@ def unix_time(amount: int | Decimal, unit: str) -> datetime:
     raise ValueError(f"the Unix time {amount} is outside the years 1 to 9999")
 
 
-def instant(value: Written, conventions: Conventions, sample: str) -> datetime:
+def instant(value: RawTime, conventions: Conventions, sample: str) -> datetime:
     """Read a point in time, and return it in UTC. Raises ValueError or OverflowError."""
     moment = _as_written(value, conventions, sample)
     if moment.tzinfo is None:
@@ -47,7 +47,7 @@ def instant(value: Written, conventions: Conventions, sample: str) -> datetime:
     return moment.astimezone(UTC)
 
 
-def day(value: Written, conventions: Conventions, sample: str) -> date:
+def day(value: RawTime, conventions: Conventions, sample: str) -> date:
     """Read a date, which may be written as midnight. Raises ValueError or OverflowError."""
     moment = _as_written(value, conventions, sample)
     if moment.time() != time() and moment.tzinfo and conventions.zone:
@@ -66,7 +66,7 @@ def duration(text: str) -> timedelta | None:
     return timedelta(days=int(days)) + (-clock if sign == "-" else clock)
 
 
-def _as_written(value: Written, conventions: Conventions, sample: str) -> datetime:
+def _as_written(value: RawTime, conventions: Conventions, sample: str) -> datetime:
     """Return the date and time that a value states, with a time zone only if it has one."""
     if isinstance(value, datetime):
         return value

@@ -54,7 +54,7 @@ class Omitted(enum.Enum):
     DEFAULT = enum.auto()
 
 
-class Values:
+class ValueConverter:
     """Converts the values of one file, and thereby collects the evidence for its conventions.
 
     delimiter: the delimiter of a CSV file, or empty.

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from chaos.bench import etcd, h2load
 from chaos.bench.etcd import EtcdCluster, EtcdFailed
-from chaos.bench.h2load import Shape, ToolMissing
+from chaos.bench.h2load import Concurrency, ToolMissing
 from chaos.bench.measuring import percentile
 
 REPORT = """\
@@ -98,7 +98,7 @@ def test_percentile_is_the_nearest_rank(percent: float, expected: float) -> None
 
 @given(st.integers(1, 4000))
 def test_shape_has_exactly_the_requests_in_flight(in_flight: int) -> None:
-    shape = Shape.of(in_flight)
+    shape = Concurrency.of(in_flight)
     assert shape.in_flight == in_flight
     assert shape.clients in (1, 4)
 
@@ -143,7 +143,7 @@ def test_refused_put_looks_like_success_to_the_generator(cluster: EtcdCluster) -
     """An empty key is refused with HTTP 200, because grpc-status is in the trailers. Only the server's count shows it."""
     leader = cluster.leader()
     before = leader.revision()
-    load = h2load.run(leader.client_port, etcd.PUT, etcd.encode_put(b"", b"x"), Shape(1, 1), 5)
+    load = h2load.run(leader.client_port, etcd.PUT, etcd.encode_put(b"", b"x"), Concurrency(1, 1), 5)
     assert load.succeeded == 5
     assert leader.revision() == before
 

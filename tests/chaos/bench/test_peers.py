@@ -22,7 +22,7 @@ from chaos.bench.peers.load import CLICKS, Level, Load, WrongValues, check_value
 from chaos.bench.peers.programs import HERE, Programs
 from chaos.bench.peers.rounds import WAYS
 from chaos.bench.peers.server import ServerFailed, server
-from chaos.bench.peers.summary import Measured, cells, markdown, ratios, rows, sentences
+from chaos.bench.peers.summary import Measurement, cells, markdown, ratios, rows, sentences
 from cluster.foundation.command_errors import Exit
 from cluster.tools.local.ports import choose_ports
 from tests.cli.terminal import called
@@ -210,8 +210,8 @@ def test_locks_name_versions_and_no_place_to_get_them_from(name: str) -> None:
 # The summary, with made-up figures
 
 
-def measured(way: str, turn: int, p50_ms: float) -> Measured:
-    return Measured("add", "1", way, turn, Load(1000 / p50_ms, p50_ms, 3 * p50_ms, 100 * p50_ms))
+def measured(way: str, turn: int, p50_ms: float) -> Measurement:
+    return Measurement("add", "1", way, turn, Load(1000 / p50_ms, p50_ms, 3 * p50_ms, 100 * p50_ms))
 
 
 RUNS = [
@@ -241,8 +241,8 @@ def test_a_ratio_compares_within_each_round() -> None:
 
 
 def test_markdown_has_a_row_for_each_way_also_for_those_that_were_not_measured() -> None:
-    many = Measured("add", "64", "etcd", 0, Load(7000.0, 9.0, 20.0, 200.0))
-    order = Measured("order", CLICKS, "moot3-grpc", 0, Load(20.0, 12.0, 20.0, 900.0))
+    many = Measurement("add", "64", "etcd", 0, Load(7000.0, 9.0, 20.0, 200.0))
+    order = Measurement("order", CLICKS, "moot3-grpc", 0, Load(20.0, 12.0, 20.0, 900.0))
     lines = markdown({**FOUND, "rows": rows([*RUNS, many, order])}).splitlines()
     assert lines[0] == f"|  | kept | add, 1: p50 ms | add, 64: calls/s | order, {CLICKS}: p50 ms | CPU us |"
     assert lines[2:6] == [

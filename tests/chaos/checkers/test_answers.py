@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from chaos.checkers.answers import Answers
+from chaos.checkers.answers import ResponseChecker
 from chaos.checkers.history import NOWHERE, Call, History
 from chaos.checkers.violation import Violation
 from cluster.errors import BalanceExhausted, OutcomeUnknown
@@ -21,7 +21,7 @@ def tell(after_ms: float, retry_after_ms: int, reason: str = "OVERLOADED") -> No
     """A session reports a refusal so long after it was asked."""
     failure = Failure(reason, "", True, "no", retry_after_ms)
     call = Call(1, "c0", *ASKED, False, 100.0, NOWHERE, NOWHERE, ended_ms=100.0 + after_ms, reply=Reply(1, failure=failure))
-    Answers(SimpleNamespace()).answered(call)  # type: ignore[arg-type]
+    ResponseChecker(SimpleNamespace()).answered(call)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(
@@ -50,7 +50,7 @@ def tell_unknown_after_a_refusal(*, in_doubt: bool) -> None:
     ]
     calls[0].in_doubt = in_doubt
     world = SimpleNamespace(history=History(calls), commands=SimpleNamespace(crowded=lambda name: False))
-    Answers(world).answered(calls[1])  # type: ignore[arg-type]
+    ResponseChecker(world).answered(calls[1])  # type: ignore[arg-type]
 
 
 def test_a_refusal_for_a_balance_explains_an_unknown_outcome_only_if_an_attempt_was_lost() -> None:

@@ -8,9 +8,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from chaos.checkers.kept import Kept
+from chaos.checkers.kept import HistoryDurabilityChecker
 from chaos.checkers.violation import Violation
-from cluster.node.core.replicas.split_cleanup import Narrowing
+from cluster.node.core.replicas.split_cleanup import SplitCleanupGuard
 from tests.node.core.replicas.test_splits import AT, CHILD, KEYS, PARENT
 from tests.node.core.replicas.test_splits_with_one_history import back_after_splits
 from tests.node.core.world import SimulatedNode
@@ -27,7 +27,7 @@ def disk_of(node: SimulatedNode) -> SimpleNamespace:
 @pytest.mark.parametrize("deletes", [False, True])
 def test_history_that_a_split_deletes_is_missed(deletes: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     if deletes:
-        monkeypatch.setattr(Narrowing, "may_drop", lambda *_: True)
+        monkeypatch.setattr(SplitCleanupGuard, "may_drop", lambda *_: True)
     world, only = back_after_splits(AT)
     nodes = {name: SimpleNamespace(name=name, core=node.core, disk=disk_of(node)) for name, node in world.nodes.items()}
     shard_map = world.others(only)[0].core.router.map
@@ -35,7 +35,7 @@ def test_history_that_a_split_deletes_is_missed(deletes: bool, monkeypatch: pyte
     seen.scenario = SimpleNamespace(faults=(), aimed=None, archive=None, history_ms=math.inf, splits_ms=(0.0,))
     seen.splits = SimpleNamespace(shard_map=shard_map)
     seen.documents_of = lambda shard: [("tally", key) for key in KEYS if shard_map.shard_of("tally", key) == shard]
-    checker = Kept(seen)  # type: ignore[arg-type]
+    checker = HistoryDurabilityChecker(seen)  # type: ignore[arg-type]
 
     def apply(now_ms: float, apply=only.core.apply):  # type: ignore[no-untyped-def]
         output = apply(now_ms)
@@ -77,7 +77,7 @@ def test_a_row_that_passes_two_splits_is_excused_by_a_move_of_where_it_was_last(
     seen = SimpleNamespace(running=lambda: [SimpleNamespace(name="n1", core=SimpleNamespace(replicas=replicas))])
     seen.scenario = SimpleNamespace(faults=(), aimed=None, archive=None, history_ms=math.inf)
     seen.splits = SimpleNamespace(shard_map=SimpleNamespace(shard_of=lambda space, key: 3))
-    checker = Kept(seen)  # type: ignore[arg-type]
+    checker = HistoryDurabilityChecker(seen)  # type: ignore[arg-type]
     checker._passed = {("n1", shard, 1, 0): {b"mark"} for shard in passed}  # type: ignore[misc]
     assert checker._left_by_split(("tally", "k"), b"mark") is missed
 
@@ -92,7 +92,7 @@ def test_a_member_that_was_away_excuses_lost_history_only_if_it_was_replaced(rep
     seen = SimpleNamespace(nodes={}, running=lambda: [waiting, away], story=SimpleNamespace(leaving=()))
     seen.scenario = SimpleNamespace(faults=(), aimed=None, archive=None, history_ms=math.inf, splits_ms=())
     seen.splits = SimpleNamespace(shard_map=SimpleNamespace(shard_of=lambda space, key: 1))
-    checker = Kept(seen)
+    checker = HistoryDurabilityChecker(seen)
     monkeypatch.setattr(checker, "_documents", lambda: [(("tally", "k"), b"a chain that no row leads to", b"")])
     checker.turned(waiting)
     with nullcontext() if replaced else pytest.raises(Violation, match="no node has the last command"):

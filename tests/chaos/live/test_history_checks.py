@@ -13,7 +13,7 @@ from chaos.live.history.check import check
 from chaos.live.history.exports import elle_lines, porcupine_lines
 from chaos.live.history.nemesis import KINDS, Injection
 from chaos.live.history.operations import Operation, Outcome
-from chaos.live.history.porcupine_check import Opinion, ask_porcupine
+from chaos.live.history.porcupine_check import ExternalVerdict, ask_porcupine
 from chaos.live.history.report import page
 from chaos.live.history.result import Recording, Result
 from tests.cli.terminal import called
@@ -111,9 +111,9 @@ def result_of(porcupine=None, missed="", **changes):
     [
         ({}, "passed", "is linearizable"),
         ({"history": ANOMALIES["stale read"], "missed": "kill"}, "failed", "7 is not linearizable"),
-        ({"porcupine": Opinion(Verdict.NOT_LINEARIZABLE)}, "failed", "Porcupine rejects"),
+        ({"porcupine": ExternalVerdict(Verdict.NOT_LINEARIZABLE)}, "failed", "Porcupine rejects"),
         ({"breakdown": "n1 exited", "history": [], "injections": [], "clients": []}, "failed", "n1 exited"),
-        ({"porcupine": Opinion(Verdict.UNDECIDED)}, "inconclusive", "Porcupine is undecided"),
+        ({"porcupine": ExternalVerdict(Verdict.UNDECIDED)}, "inconclusive", "Porcupine is undecided"),
         ({"history": [append(0, 1), read(20, 1)]}, "inconclusive", "read succeeded"),
         ({"planted": True}, "inconclusive", "not detected"),
         *(({"missed": kind}, "inconclusive", f"{kind} fault took effect") for kind in KINDS),

@@ -9,7 +9,7 @@ import pytest
 
 from chaos.live.processes import NotReached
 from chaos.live.soak.library import Layout, check_book, shelves
-from chaos.live.soak.records import Ending, Injected, Plan, Record, Sample, Stored, Usage, append
+from chaos.live.soak.records import FinalRecord, InjectedFault, Plan, Record, Sample, StoredBytes, Usage, append
 from chaos.live.soak.verdict import judge
 from chaos.live.soak.workload import check_tally
 from cluster.node.sizing import disk_bytes_max, memory_bytes_max
@@ -29,8 +29,8 @@ def run(minutes: int = 60, **shapes: Shape) -> list[Record]:
         disks = {"n2": int(now["disk"] * 2**20)}
         records.append(Sample(at_s, {"n1": usage}, disks, {"read": reads}, ["timeout"] * int(now["errors"]), now["load"]))
         if at_s % 60 == 0:
-            records.append(Injected(at_s, "n2 killed"))
-    return [*records, Ending(verified=1)]
+            records.append(InjectedFault(at_s, "n2 killed"))
+    return [*records, FinalRecord(verified=1)]
 
 
 @pytest.mark.parametrize("teeth", [0, 1])
@@ -70,7 +70,7 @@ def test_a_run_without_evidence_is_inconclusive() -> None:
         ("not finished", run()[:-1]),
         ("n1 did not live", run(pid=lambda minute: minute > 40)),
         ("too few read operations", run(reads=lambda minute: -5 * (minute > 40))),
-        ("no fault", [each for each in run() if not isinstance(each, Injected)]),
+        ("no fault", [each for each in run() if not isinstance(each, InjectedFault)]),
         ("too few samples", [each for each in run() if not (isinstance(each, Sample) and 1000 < each.at_s < 2500)]),
     ]:
         verdict = judge(records)
@@ -100,7 +100,7 @@ def test_at_real_size_usage_may_grow_but_no_sample_may_exceed_a_formula(memory: 
     plan.cache_bytes_max = 1 << 28
     samples = [each for each in records if isinstance(each, Sample)]
     for each in samples:
-        each.stored = Stored(1 << 30, int(each.at_s) << 20, 5)
+        each.stored = StoredBytes(1 << 30, int(each.at_s) << 20, 5)
     samples[0].processes["n1"].peak_bytes = memory_bytes_max(1 << 28) + memory
     samples[0].disk_bytes["n2"] = disk_bytes_max(state_bytes=1 << 30, history_bytes=10 << 20, file_bytes=5) + disk
     verdict = judge([plan, *records])
@@ -123,7 +123,7 @@ def test_a_lost_or_changed_page_is_detected() -> None:
 
 
 def test_the_command_judges_saved_samples(tmp_path: Path) -> None:
-    cases = [("passed", 0, run(30)), ("inconclusive", 5, run(1)), ("failed", 1, [*run(1)[:-1], Ending(failure="lost")])]
+    cases = [("passed", 0, run(30)), ("inconclusive", 5, run(1)), ("failed", 1, [*run(1)[:-1], FinalRecord(failure="lost")])]
     for outcome, code, records in cases:
         path = tmp_path / outcome
         for record in records:

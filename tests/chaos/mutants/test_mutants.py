@@ -14,7 +14,7 @@ from chaos.mutants import runner as hunting
 from chaos.mutants.expected_checkers import MEANT
 from chaos.mutants.mutant import Mutant, Patch, collector
 from chaos.mutants.results import markdown
-from chaos.mutants.runner import MUTANTS, SEEDS_MAX, Caught, fails_by_itself, hunt, hunt_all
+from chaos.mutants.runner import MUTANTS, SEEDS_MAX, MutantResult, fails_by_itself, hunt, hunt_all
 from chaos.mutants.seed_filters import WIPES
 from chaos.sim.faults import Wipe
 from chaos.sim.run import Outcome
@@ -176,7 +176,7 @@ def test_the_checkers_that_are_meant_exist() -> None:
 
 def test_results_come_in_the_order_of_the_names(monkeypatch: pytest.MonkeyPatch) -> None:
     """Several processes hunt, and whoever is done first is reported first."""
-    reported: list[Caught] = []
+    reported: list[MutantResult] = []
     names = ["watch_resumes_one_too_early", "time_read_at_apply"]
     monkeypatch.setattr(hunting, "_hunts", lambda names, *_: (hunt(name, 1, 0) for name in reversed(names)))
     found = hunt_all(names, 2, 1, 1, reported.append)
@@ -251,7 +251,8 @@ def test_a_file_with_results_of_other_seeds_is_not_resumed(tmp_path: Path) -> No
 def test_the_table_has_a_row_for_each_planted_bug() -> None:
     """A row has the name, what the bug breaks, how many seeds were run, what they have, and the checker."""
     rows = [
-        Caught(name, bug.layer, bug.story, bug.reach.name, True, 1, 1.0, 1, "durability", "") for name, bug in MUTANTS.items()
+        MutantResult(name, bug.layer, bug.story, bug.reach.name, True, 1, 1.0, 1, "durability", "")
+        for name, bug in MUTANTS.items()
     ]
     head, rule, *printed = markdown(rows).splitlines()
     assert head.count("|") == rule.count("|") == 6

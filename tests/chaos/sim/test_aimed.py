@@ -12,7 +12,7 @@ from chaos.sim.aimed.actions import Firing
 from chaos.sim.aimed.draw import draw_aimed
 from chaos.sim.aimed.plan import Action, AimedPlan, Trigger
 from chaos.sim.days import steady_work
-from chaos.sim.operator import Errand
+from chaos.sim.operator import OperatorTask
 from chaos.sim.run import run
 from chaos.sim.scenario import Scenario, resized
 from chaos.sim.shrink import Shrinker
@@ -29,7 +29,7 @@ def moving(*triggers: Trigger) -> Scenario:
     """A short run in which one replica moves, and needs a snapshot."""
     limits = resized(draw_aimed(2).limits, 4)
     limits = replace(limits, shards=1, every_entries=4, kept_entries=2, lagging_entries=2, checkpoints=True, restarted=False)
-    plan, move = AimedPlan(("move",), triggers, 2_500.0), Errand(1_500.0, 1, 0, 0, False)
+    plan, move = AimedPlan(("move",), triggers, 2_500.0), OperatorTask(1_500.0, 1, 0, 0, False)
     return Scenario(2, limits, 1, (), steady_work(1, 400.0), (move,), sites=False, aimed=plan)
 
 

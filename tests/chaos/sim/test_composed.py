@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from chaos.checkers.disasters.restores import _check_arrivals
-from chaos.checkers.disasters.targets import Trial
+from chaos.checkers.disasters.targets import RestoreTrial
 from chaos.checkers.violation import Violation
 from chaos.sim.batch import COMPOSED, CUSTODY
 from chaos.sim.disasters.draw import STOPS, draw_without_stops
@@ -21,7 +21,7 @@ from chaos.sim.report import failure_lines
 from chaos.sim.run import run
 from cluster.node.restore import restore
 from cluster.node.restore.catalog import catalog, unreadable
-from cluster.shard.archive.retention import Needed
+from cluster.shard.archive.retention import RetainedObjects
 from cluster.shard.storage.engine import Family
 from tests.seeds import first_seed, fuzz_seed
 
@@ -58,7 +58,7 @@ def test_an_upload_may_make_a_restore_lose_only_the_commands_of_a_torn_base(is_t
     contents.plan.side_effect = before, after
     contents.restored = {before: [("a", Mock())], after: []}.get
     with nullcontext() if is_torn else pytest.raises(Violation, match="uploads have made a restore lose"):
-        _check_arrivals(world, contents, Trial("", math.inf, 0, latest=True, missing=("log",)), random.Random(0))
+        _check_arrivals(world, contents, RestoreTrial("", math.inf, 0, latest=True, missing=("log",)), random.Random(0))
 
 
 @pytest.mark.slow
@@ -116,7 +116,7 @@ def test_a_regression_seed_passes(seed):
         (restore, "audited", [], 200, "silently omits"),
         (restore, "hidden_from_restore", {}, 7875002, "corruption makes"),
         (unreadable, "_begun_later", {}, 7875002, "corruption makes"),
-        (Needed, "has_base", False, 200, "retention has made"),
+        (RetainedObjects, "has_base", False, 200, "retention has made"),
     ],
 )
 def test_a_planted_bug_is_found(monkeypatch, owner, name, result, first, violation):

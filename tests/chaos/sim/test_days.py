@@ -6,7 +6,7 @@ import pytest
 
 from chaos.checkers.availability import Availability, availability
 from chaos.sim import days, days_batch
-from chaos.sim.days import MARK_AT_END, Story
+from chaos.sim.days import MARK_AT_END, MembershipScenario
 from chaos.sim.days_batch import replay_command, run_stories, scenario_of
 from chaos.sim.report import failure_lines
 from chaos.sim.run import Outcome, run
@@ -15,9 +15,9 @@ from tests.seeds import first_seed, share
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("story", share(Story, 1), ids=lambda story: story.value)
+@pytest.mark.parametrize("story", share(MembershipScenario, 1), ids=lambda story: story.value)
 @pytest.mark.extended
-def test_every_story_ends_well_whatever_fails_beside_it(story: Story) -> None:
+def test_every_story_ends_well_whatever_fails_beside_it(story: MembershipScenario) -> None:
     """`make fuzz` varies the seed and the story. Some of the ordinary seeds have a story too."""
     seed = first_seed()
     outcome = run(scenario_of(story, seed, with_faults=True))
@@ -32,7 +32,7 @@ SMALL = 31
 @pytest.fixture(scope="module")
 def rolled() -> Outcome:
     """A rolling restart in which nothing else fails."""
-    return run(scenario_of(Story.ROLL, SMALL, with_faults=False))
+    return run(scenario_of(MembershipScenario.ROLL, SMALL, with_faults=False))
 
 
 @pytest.mark.extended
@@ -47,21 +47,21 @@ def test_the_story_unwell_fails_if_a_node_is_frozen_for_so_long_that_it_is_repla
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(days, "FROZEN_S", 14.0)
-    outcome = run(scenario_of(Story.UNWELL, SMALL, with_faults=False))
+    outcome = run(scenario_of(MembershipScenario.UNWELL, SMALL, with_faults=False))
     assert outcome.checker == "days"
     assert "everybody is well, and" in outcome.violation
 
 
 @pytest.mark.extended
 def test_a_seed_with_a_story_is_the_same_run_every_time(rolled: Outcome) -> None:
-    assert run(scenario_of(Story.ROLL, SMALL, with_faults=False)).trace == rolled.trace
+    assert run(scenario_of(MembershipScenario.ROLL, SMALL, with_faults=False)).trace == rolled.trace
 
 
 @pytest.mark.extended
 def test_the_results_of_stories_have_stable_keys(rolled: Outcome, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(days_batch, "run", lambda scenario: rolled)
     runs: list[None] = []
-    (told,) = run_stories([Story.ROLL], range(3, 4), 1, lambda: runs.append(None))
+    (told,) = run_stories([MembershipScenario.ROLL], range(3, 4), 1, lambda: runs.append(None))
     row = told.row()
     assert len(runs) == row["runs"] == 2
     assert row["failures"] == []

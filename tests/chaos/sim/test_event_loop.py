@@ -8,7 +8,7 @@ import inspect
 import pytest
 
 from chaos.sim import run as running
-from chaos.sim.days import Story
+from chaos.sim.days import MembershipScenario
 from chaos.sim.days_batch import scenario_of
 
 
@@ -25,5 +25,5 @@ def test_no_task_outlives_its_run(lasts_ms, monkeypatch):
         return 0.0
 
     monkeypatch.setattr(running, "_run_phases", boot)
-    assert not running.run(scenario_of(Story.ROLL, 31, with_faults=False)).failed
+    assert not running.run(scenario_of(MembershipScenario.ROLL, 31, with_faults=False)).failed
     assert {inspect.getcoroutinestate(each) for each in coroutines} == {inspect.CORO_CLOSED}

@@ -15,9 +15,9 @@ from chaos.checkers.history import Name
 from chaos.checkers.old_history import OldHistory
 from chaos.checkers.violation import Violation
 from chaos.sim.bounds import bounded
-from chaos.sim.counted_work import _Club, count_work
+from chaos.sim.counted_work import _WorkBoundPhase, count_work
 from chaos.sim.faults import ClockJump, ReadsFail
-from chaos.sim.feed_consumer import Following
+from chaos.sim.feed_consumer import FeedConsumer
 from chaos.sim.guard import sealed
 from chaos.sim.lone_node import LoneNode
 from chaos.sim.node import SimulatedNode
@@ -25,7 +25,7 @@ from chaos.sim.restoring import restore_archive
 from chaos.sim.run import _converge, _warm_up
 from chaos.sim.scenario import Scenario, draw
 from chaos.sim.store import ArchivePlan
-from chaos.sim.workload import Work
+from chaos.sim.workload import ScheduledOperation
 from chaos.sim.world import World
 from cluster.documents.deploy.bundle import code_hash
 from cluster.foundation.access import Access
@@ -44,7 +44,7 @@ SHARD = ShardId(1)
 
 
 @contextmanager
-def cluster(*work: Work, shards: int = 1, **more: Any) -> Iterator[World]:
+def cluster(*work: ScheduledOperation, shards: int = 1, **more: Any) -> Iterator[World]:
     """A cluster without faults that keeps no document in memory. Its clients are about to do this work."""
     limits = replace(draw(SEED).limits, shards=shards, cache_bytes_max=1, checkpoints=True, entry_cost_ms=0.0)
     scenario = Scenario(SEED, limits, 2, (), work, sites=False, **more)
@@ -75,7 +75,7 @@ def rot_at_leader(world: World, name: Name) -> None:
 
 
 def test_a_tally_is_counted_although_its_record_has_rotted_at_the_leader() -> None:
-    with cluster(Work(0.0, 0, Kind.SEND, "article", "a", "views", b'{"by":3}')) as world:
+    with cluster(ScheduledOperation(0.0, 0, Kind.SEND, "article", "a", "views", b'{"by":3}')) as world:
         rot_at_leader(world, ("article", "a"))
         world.tallies.finished()
         world.history.calls[0].payload = b'{"by":4}'
@@ -84,7 +84,7 @@ def test_a_tally_is_counted_although_its_record_has_rotted_at_the_leader() -> No
 
 
 def test_coins_are_counted_although_their_purse_has_rotted_at_the_leader() -> None:
-    with cluster(Work(0.0, 0, Kind.CREATE, "purse", "p", "", b"{}")) as world:
+    with cluster(ScheduledOperation(0.0, 0, Kind.CREATE, "purse", "p", "", b"{}")) as world:
         rot_at_leader(world, ("purse", "p"))
         world.sends.finished()
         world.sends._made[SHARD, 0, 0] = 1
@@ -94,7 +94,7 @@ def test_coins_are_counted_although_their_purse_has_rotted_at_the_leader() -> No
 
 def test_the_copy_of_an_album_waits_for_a_leader_whose_reads_fail() -> None:
     name = ("album", "wall")
-    with cluster(Work(0.0, 0, Kind.SEND, *name, "take_down", b'{"name":"none"}'), uploads=True) as world:
+    with cluster(ScheduledOperation(0.0, 0, Kind.SEND, *name, "take_down", b'{"name":"none"}'), uploads=True) as world:
         leader = leader_without(world, name)
         assert world.uploading._record("wall") is not None
         world.injector.begin(ReadsFail(0.0, 1.0, leader.name, Family.RECORDS))
@@ -103,7 +103,7 @@ def test_the_copy_of_an_album_waits_for_a_leader_whose_reads_fail() -> None:
 
 def test_a_thaw_does_without_a_node_whose_reads_fail() -> None:
     name = ("counter", "c")
-    with cluster(Work(0.0, 0, Kind.CREATE, *name, "", b"{}")) as world:
+    with cluster(ScheduledOperation(0.0, 0, Kind.CREATE, *name, "", b"{}")) as world:
         leader = leader_without(world, name)
         world.injector.begin(ReadsFail(0.0, 1.0, leader.name, Family.RECORDS))
         assert world.thaws._ask(*name).keys() == set(world.names) - {leader.name}
@@ -112,7 +112,10 @@ def test_a_thaw_does_without_a_node_whose_reads_fail() -> None:
 def test_a_run_waits_for_a_flow_whose_message_is_on_its_way() -> None:
     """No alarm is set meanwhile, and after failures a leader pauses for seconds before it sends again."""
     order = b'{"number":1,"pause_ms":20,"failing":0,"mended_ms":1}'
-    work = Work(0.0, 0, Kind.CREATE, "errand", "f", "", b"{}"), Work(60.0, 0, Kind.SEND, "errand", "f", "go", order)
+    work = (
+        ScheduledOperation(0.0, 0, Kind.CREATE, "errand", "f", "", b"{}"),
+        ScheduledOperation(60.0, 0, Kind.SEND, "errand", "f", "go", order),
+    )
     with cluster(*work) as world:
         assert world.run_until(world.now_ms + 1_000.0, lambda: bool(world.flows.behind()), 0.1)
         assert world.run_until(world.now_ms + 5_000.0, lambda: not world.flows.behind(), 0.1)
@@ -121,8 +124,8 @@ def test_a_run_waits_for_a_flow_whose_message_is_on_its_way() -> None:
 
 
 def test_history_was_not_deleted_too_early_because_clocks_are_set_back_later() -> None:
-    work = [Work(20.0 * n, 0, Kind.SEND, "ledger", "a", "append", b'{"number":%d}' % n) for n in range(1, 30)]
-    with cluster(Work(0.0, 0, Kind.CREATE, "ledger", "a", "", b'{"first":0}'), *work, history_ms=100.0) as world:
+    work = [ScheduledOperation(20.0 * n, 0, Kind.SEND, "ledger", "a", "append", b'{"number":%d}' % n) for n in range(1, 30)]
+    with cluster(ScheduledOperation(0.0, 0, Kind.CREATE, "ledger", "a", "", b'{"first":0}'), *work, history_ms=100.0) as world:
         world.run_until(world.now_ms + 3_000.0)
         for name in world.names:
             world.injector.begin(ClockJump(0.0, 0.0, name, -60_000.0))
@@ -133,12 +136,14 @@ def test_history_was_not_deleted_too_early_because_clocks_are_set_back_later() -
 
 
 def test_a_link_to_a_ring_that_swings_may_still_wait_in_the_end() -> None:
-    work = [Work(0.0, 0, Kind.CREATE, "echo", "e", "", b"{}")]
+    work = [ScheduledOperation(0.0, 0, Kind.CREATE, "echo", "e", "", b"{}")]
     for key, other in (("spin0", "spin1"), ("spin1", "spin0")):
-        work.append(Work(0.0, 0, Kind.CREATE, "mirror", key, "", b"{}"))
-        work.append(Work(0.0, 0, Kind.SEND, "mirror", key, "look", b'{"keys":["%s"],"spins":true}' % other.encode()))
-        work.append(Work(50.0, 0, Kind.WATCH, "mirror", key))
-    with cluster(*work, Work(9_000.0, 0, Kind.SEND, "echo", "e", "listen", b'{"near":"spin0"}')) as world:
+        work.append(ScheduledOperation(0.0, 0, Kind.CREATE, "mirror", key, "", b"{}"))
+        work.append(
+            ScheduledOperation(0.0, 0, Kind.SEND, "mirror", key, "look", b'{"keys":["%s"],"spins":true}' % other.encode())
+        )
+        work.append(ScheduledOperation(50.0, 0, Kind.WATCH, "mirror", key))
+    with cluster(*work, ScheduledOperation(9_000.0, 0, Kind.SEND, "echo", "e", "listen", b'{"near":"spin0"}')) as world:
         world.run_until(world.now_ms + 9_100.0)
         _converge(world)
         world.links.finished()
@@ -150,7 +155,7 @@ def test_a_link_to_a_ring_that_swings_may_still_wait_in_the_end() -> None:
 def test_a_fork_waits_for_a_leader_that_has_not_heard_of_its_code() -> None:
     """The source has new code in one shard. The leader of the other one does not reach that of the system shard."""
     name, second = ("errand", "f0"), code_hash(flows.second_version(flows.BUNDLE))
-    with cluster(Work(0.0, 0, Kind.CREATE, *name, "", b"{}"), shards=2) as world:
+    with cluster(ScheduledOperation(0.0, 0, Kind.CREATE, *name, "", b"{}"), shards=2) as world:
         shard_of = world.splits.shard_map.shard_of
         world.run_until(world.now_ms + 500.0)
         leaders = {shard: node for node in world.running() for shard, each in node.core.replicas.items() if each.serves}
@@ -160,7 +165,7 @@ def test_a_fork_waits_for_a_leader_that_has_not_heard_of_its_code() -> None:
         for link in (deciding, forking), (forking, deciding):
             world.network.cut(link, 60_000.0)
         world.flows._deploy()
-        world.after(0.0, "work", Work(0.0, world.names.index(deciding), Kind.WATCH, *name))
+        world.after(0.0, "work", ScheduledOperation(0.0, world.names.index(deciding), Kind.WATCH, *name))
         fork = partial(world.operator_edits._fork_if, *name, lambda live: live.code_hash == second, flows.FORK[1])
         assert world.run_until(world.now_ms + 10_000.0, fork)
         assert world.run_until(world.now_ms + 10_000.0, lambda: flows.FORK in world.replicas.newest)
@@ -168,9 +173,9 @@ def test_a_fork_waits_for_a_leader_that_has_not_heard_of_its_code() -> None:
 
 def test_pages_of_history_are_not_counted_at_a_new_leader_that_still_lacks_it(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(HistoryPuller, "look_after", lambda *given: None)
-    read_history = _Club._read_history
+    read_history = _WorkBoundPhase._read_history
 
-    def after_a_snapshot_and_a_handover(club: _Club) -> None:
+    def after_a_snapshot_and_a_handover(club: _WorkBoundPhase) -> None:
         away.restart()
         replica = away.core.replicas[SHARD]
         assert world.run_until(world.now_ms + 5_000.0, lambda: replica.stored.lacking is not None)
@@ -178,7 +183,7 @@ def test_pages_of_history_are_not_counted_at_a_new_leader_that_still_lacks_it(mo
         assert world.run_until(world.now_ms + 1_000.0, lambda: replica.serves)
         read_history(club)
 
-    monkeypatch.setattr(_Club, "_read_history", after_a_snapshot_and_a_handover)
+    monkeypatch.setattr(_WorkBoundPhase, "_read_history", after_a_snapshot_and_a_handover)
     with cluster(work_counted=True) as world:
         leader = next(node for node in world.running() if node.core.replicas[SHARD].serves)
         away = next(node for node in world.running() if node is not leader)
@@ -213,8 +218,8 @@ def test_a_survivor_that_gave_up_log_is_lost_only_when_it_has_a_base_behind_the_
 
 
 def test_the_feed_consumer_is_admitted_by_a_secure_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
-    create = Work(0.0, 0, Kind.CREATE, "score", "s0", "", b'{"name":"s0"}')
-    with cluster(create, Work(100.0, 0, Kind.SEND, "score", "s0", "put", b'{"number":1}')) as world:
+    create = ScheduledOperation(0.0, 0, Kind.CREATE, "score", "s0", "", b'{"name":"s0"}')
+    with cluster(create, ScheduledOperation(100.0, 0, Kind.SEND, "score", "s0", "put", b'{"number":1}')) as world:
         monkeypatch.setattr(Access, "secure", True)
-        Following(world).begin()
+        FeedConsumer(world).begin()
         assert world.run_until(world.now_ms + 3_000.0, lambda: world.marks["feeds_told"] > 0)

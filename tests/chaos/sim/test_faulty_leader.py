@@ -12,7 +12,7 @@ from chaos.sim.guard import sealed
 from chaos.sim.node import SimulatedNode
 from chaos.sim.run import _warm_up
 from chaos.sim.scenario import draw
-from chaos.sim.workload import Work
+from chaos.sim.workload import ScheduledOperation
 from chaos.sim.world import World
 from cluster.foundation.session.operations import Kind
 from cluster.ids import ShardId
@@ -32,7 +32,7 @@ def world() -> Iterator[World]:
     with sealed():
         world = World(draw(SEED))
         _warm_up(world)
-        world.after(0.0, "work", Work(0.0, 0, Kind.CREATE, "ledger", "a"))
+        world.after(0.0, "work", ScheduledOperation(0.0, 0, Kind.CREATE, "ledger", "a"))
         world.run_until(world.now_ms + 500.0)
         write(world)
         yield world
@@ -42,7 +42,7 @@ def write(world: World) -> None:
     """Write twenty entries. Then wait two seconds, so that periodic work is done."""
     for number in range(20):
         payload = b'{"number":%d}' % (number + world.now_ms * 1_000)
-        world.after(number * 20.0, "work", Work(0.0, 0, Kind.SEND, "ledger", "a", "append", payload))
+        world.after(number * 20.0, "work", ScheduledOperation(0.0, 0, Kind.SEND, "ledger", "a", "append", payload))
     world.run_until(world.now_ms + 2_000.0)
 
 

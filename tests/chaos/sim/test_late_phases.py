@@ -10,16 +10,16 @@ from typing import Any
 import pytest
 
 from chaos.sim.bounds import bounded
-from chaos.sim.days import Story, draw_story
+from chaos.sim.days import MembershipScenario, draw_story
 from chaos.sim.faults import SAFETY_MS, ClockJump
 from chaos.sim.guard import sealed
-from chaos.sim.operator import Errand
+from chaos.sim.operator import OperatorTask
 from chaos.sim.randomness import Streams
 from chaos.sim.run import _converge, _warm_up, run
 from chaos.sim.scenario import Scenario, draw
 from chaos.sim.steering import steer_pages
 from chaos.sim.store import ArchivePlan
-from chaos.sim.workload import Work
+from chaos.sim.workload import ScheduledOperation
 from chaos.sim.world import World
 from cluster.foundation.session.operations import Kind
 from cluster.node.core.archiving.config import ArchiveConfig
@@ -28,10 +28,10 @@ from cluster.node.core.peers.lanes import Lane
 pytestmark = pytest.mark.slow
 
 SEED = 12228
-LEDGER = Work(0.0, 0, Kind.CREATE, "ledger", "a", "", b'{"first":0}')
+LEDGER = ScheduledOperation(0.0, 0, Kind.CREATE, "ledger", "a", "", b'{"first":0}')
 
 
-def scenario(*work: Work, nodes: int = 3, shards: int = 1, **more: Any) -> Scenario:
+def scenario(*work: ScheduledOperation, nodes: int = 3, shards: int = 1, **more: Any) -> Scenario:
     """One without faults, whose clocks are right."""
     limits = replace(draw(SEED).limits, nodes=nodes, shards=shards, drift=(1.0,) * nodes, skew_ms=(0.0,) * nodes)
     return replace(Scenario(SEED, replace(limits, leader_fault=None, restarted=False), 2, (), work, sites=False), **more)
@@ -61,16 +61,18 @@ def test_settings_are_not_expected_to_pass_a_frame_that_a_slow_link_still_holds(
 
 def test_a_survivor_need_not_ship_a_shard_to_which_it_was_only_invited() -> None:
     archive = ArchivePlan(ArchiveConfig(every_ms=30.0), 1.0, 0.0, (), restored=True, outlived=True, late=True)
-    move = Errand(SAFETY_MS - 5.0, 2, 0, 0, handover=False)
+    move = OperatorTask(SAFETY_MS - 5.0, 2, 0, 0, handover=False)
     outcome = run(scenario(LEDGER, nodes=4, shards=2, errands=(move,), archive=archive))
     assert not outcome.violation
     assert outcome.marks["archive_lines_begun"] == 1
 
 
 def test_history_was_not_deleted_too_early_because_clocks_are_set_for_a_node_that_joins() -> None:
-    story = draw_story(Streams(SEED), Story.REPLACE)
+    story = draw_story(Streams(SEED), MembershipScenario.REPLACE)
     assert story is not None
-    work = [Work(500.0 + 20.0 * n, 0, Kind.SEND, "ledger", "a", "append", b'{"number":%d}' % n) for n in range(1, 30)]
+    work = [
+        ScheduledOperation(500.0 + 20.0 * n, 0, Kind.SEND, "ledger", "a", "append", b'{"number":%d}' % n) for n in range(1, 30)
+    ]
     faults = tuple(ClockJump(0.0, 0.0, name, 60_000.0) for name in ("n1", "n2", "n3"))
     outcome = run(scenario(LEDGER, *work, faults=faults, story=replace(story, begins_ms=3_000.0), history_ms=100.0))
     assert not outcome.violation
@@ -78,7 +80,7 @@ def test_history_was_not_deleted_too_early_because_clocks_are_set_for_a_node_tha
 
 
 def test_the_write_after_a_long_rest_is_waited_for() -> None:
-    work = Work(0.0, 0, Kind.CREATE, "score", "s0", "", b'{"name":"s0"}')
+    work = ScheduledOperation(0.0, 0, Kind.CREATE, "score", "s0", "", b'{"name":"s0"}')
     with cluster(scenario(work)) as world:
         world.watchers.begin()
         world.following.begin()

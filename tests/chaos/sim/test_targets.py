@@ -27,9 +27,9 @@ CASES = [
 @pytest.mark.slow
 @pytest.mark.parametrize(("episode", "name", "is_reported"), share(CASES, 1))
 def test_only_a_silent_omission_is_a_violation(episode, name, is_reported, monkeypatch):
-    check, finished = targets.Targets.check, []
+    check, finished = targets.PointInTimeChecker.check, []
     monkeypatch.setattr(targets, "TRIALS", 24)
-    monkeypatch.setattr(targets.Targets, "check", lambda checker: finished.append(checker))
+    monkeypatch.setattr(targets.PointInTimeChecker, "check", lambda checker: finished.append(checker))
     outcome = run(SCRIPTED[episode].draw(1))
     assert not outcome.failed, verdict(outcome)
     with next(each for each in restores.MUTANTS if each.name == name).planted():

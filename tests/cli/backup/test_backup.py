@@ -15,7 +15,7 @@ import pytest
 from typer.testing import CliRunner, Result
 
 from cluster.cli.app import app
-from cluster.cli.archive_options import ArchivePlace
+from cluster.cli.archive_options import ArchiveLocation
 from cluster.cli.backup.plan import cut_fields, say_cut
 from cluster.cli.backup.restore_target import claimed
 from cluster.errors import ConfigurationInvalid, InvalidRequest, StorageFull, Unavailable
@@ -317,11 +317,11 @@ def test_a_restore_keeps_a_directory_that_another_has_filled_meanwhile(
     assert moot("restore", archive, tmp_path / "other").exit_code == 0
     cluster = load_cluster_file(tmp_path / "other")
 
-    def overtaken(self: ArchivePlace, cluster: str) -> int:
+    def overtaken(self: ArchiveLocation, cluster: str) -> int:
         (tmp_path / "other").rename(target)
         return 2
 
-    monkeypatch.setattr(ArchivePlace, "numbered", overtaken)
+    monkeypatch.setattr(ArchiveLocation, "numbered", overtaken)
     refused = moot("restore", archive, target)
     assert load_cluster_file(target) == cluster
     assert (refused.exit_code, "is not empty" in refused.output) == (4, True)

@@ -10,7 +10,7 @@ import pytest
 from cluster.cli.node import drain
 from cluster.errors import InvalidRequest, OutcomeUnknown, StaleRegistry, UnknownNode
 from cluster.foundation.command_errors import Exit
-from cluster.tools.rpc.calls import Place, ask_one
+from cluster.tools.rpc.calls import NodeRoute, ask_one
 from tests.cli.scripted import Said, ScriptedNode, scripted, typed
 
 
@@ -111,7 +111,7 @@ async def test_a_change_waits_for_an_election(
 ) -> None:
     election_s = 5.0
 
-    async def after_an_election(place: Place, method: str, *, timeout_s: float = 2.0, **fields: Any) -> Any:
+    async def after_an_election(place: NodeRoute, method: str, *, timeout_s: float = 2.0, **fields: Any) -> Any:
         if timeout_s < election_s and not node.asked(method):
             raise OutcomeUnknown("no answer came in time")
         return await ask_one(place, method, **fields)

@@ -8,7 +8,7 @@ import pytest
 
 from cluster.errors import ClusterError, OutcomeUnknown, Unauthenticated
 from cluster.foundation.command_errors import Exit
-from cluster.foundation.security.secrets import Secrets, SecretsFolder
+from cluster.foundation.security.secrets import Secrets, SecretsDirectory
 from cluster.node.membership.cluster_file import CLUSTER_FILE
 from tests.cli.scripted import ScriptedNode, scripted, typed
 from tests.cli.terminal import called
@@ -17,7 +17,7 @@ from tests.cli.terminal import called
 def test_secrets_are_printed_once_and_recognised_later(tmp_path: Path) -> None:
     printed = called("secrets", "create", cwd=tmp_path)
     assert printed.code == Exit.DONE
-    folder = SecretsFolder(tmp_path / "n1")
+    folder = SecretsDirectory(tmp_path / "n1")
     folder.store(Secrets.decode(printed.out, "what was printed"))
     first = called("secrets", "status", "--data-dir", "n1", "--json", cwd=tmp_path).json
     assert first["node_key"] is None, "the command makes no key"
@@ -74,7 +74,7 @@ async def test_a_stolen_node_is_shut_out_although_another_one_does_not_say_who_i
 )
 def test_a_node_is_named_by_its_data_as_in_other_commands(tmp_path: Path, command: tuple[str, ...]) -> None:
     secrets = Secrets.create()
-    SecretsFolder(tmp_path / "n1").store(secrets)
+    SecretsDirectory(tmp_path / "n1").store(secrets)
     told = called(*command, cwd=tmp_path)
     assert (told.code, secrets.fingerprint in told.out) == (Exit.DONE, True), told.err
 

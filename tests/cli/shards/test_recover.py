@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.cli.archive_options import ArchivePlace
+from cluster.cli.archive_options import ArchiveLocation
 from cluster.cli.shards import recover
 from cluster.cli.shards.recover import _archive_of
 from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
@@ -145,7 +145,7 @@ async def test_with_json_an_interrupted_recovery_has_shown_its_warnings(
 def test_an_archive_of_other_clusters_is_no_help(tmp_path: Path) -> None:
     (tmp_path / ("0" * 32)).mkdir()
     with pytest.raises(WrongUsage, match="no archive of this cluster"):
-        _archive_of(ArchivePlace(str(tmp_path), False, ""), lambda: None, "1" * 32)
+        _archive_of(ArchiveLocation(str(tmp_path), False, ""), lambda: None, "1" * 32)
 
 
 @pytest.fixture

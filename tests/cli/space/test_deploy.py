@@ -16,7 +16,7 @@ from cluster.documents.deploy.bundle import code_hash, from_path, from_source
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import InvalidBundle, OutcomeUnknown, PermissionDenied, UnknownSpace
 from cluster.foundation.command_errors import CommandFailed, Exit
-from cluster.replay.shadow import Shadowed
+from cluster.replay.shadow import ShadowResult
 from tests.cli.scripted import ScriptedNode, typed
 from tests.cli.terminal import called
 
@@ -47,7 +47,7 @@ def test_a_wrong_plan_is_refused_before_anything_is_sent(typed: str) -> None:
 
 def test_a_check_prints_the_whole_reason_once(capsys: pytest.CaptureFixture[str]) -> None:
     reason = f"  note.py, line 9, in split\n    {'self.words = ' * 12}before.title.split()\nAttributeError: no field 'title'"
-    found = [Shadowed("note/a"), Shadowed("note/b")]
+    found = [ShadowResult("note/a"), ShadowResult("note/b")]
     for one in found:
         one.note("1.4", "upgrade", "", "", reason, reason)
     print_differences(found, {}, [])
@@ -60,7 +60,7 @@ def test_a_check_counts_all_differences_and_shows_some_of_each_kind(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("COLUMNS", "200")
-    found = Shadowed("tally/one")
+    found = ShadowResult("tally/one")
     for index in range(1, 101):
         found.note(f"1.{index}", "answer", "add", str(index), str(-index))
     found.note("1.101", "outcome", "add", "OK", "FAILED", "ValueError: broken")
@@ -76,7 +76,7 @@ def test_a_check_counts_all_differences_and_shows_some_of_each_kind(
 
 
 def test_a_check_tells_apart_what_a_deployment_changes_and_what_it_does_not(capsys: pytest.CaptureFixture[str]) -> None:
-    found = Shadowed("till/one")
+    found = ShadowResult("till/one")
     found.note("1.3", "effect", "total", "4", "8")
     found.note("1.3", "state", "name", '"till"', '"TILL"')
     print_differences([found], {}, [])

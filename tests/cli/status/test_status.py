@@ -13,7 +13,7 @@ from cluster.client import HandshakeFailed
 from cluster.errors import NotLeader, PermissionDenied, Unavailable
 from cluster.foundation.command_errors import Exit
 from cluster.foundation.humanize import size
-from cluster.tools.rpc.calls import Place, ask_one
+from cluster.tools.rpc.calls import NodeRoute, ask_one
 from cluster.tools.status.findings import MEMORY_FREE_LOW
 from tests.cli.scripted import ScriptedNode, scripted
 from tests.cli.terminal import Finished, called
@@ -77,7 +77,7 @@ async def test_a_node_whose_certificate_is_refused_tells_through_another_that_it
         nodes[0].peers = {"n2": nodes[1]}
         said(nodes[1], "GetStatus")["expiries"] = [{"what": "client_certificate", "at_ms": 1}]
 
-        async def refusing(place: Place, method: str, **fields: Any) -> Any:
+        async def refusing(place: NodeRoute, method: str, **fields: Any) -> Any:
             if place.address == nodes[1].address:
                 raise HandshakeFailed("its certificate is not valid now", cause="time")
             return await ask_one(place, method, **fields)

@@ -8,7 +8,7 @@ import pytest
 
 from cluster.client import connect
 from cluster.client.connection import connect_limiter
-from cluster.client.connection.connect_limiter import OPENING_MAX, Openings
+from cluster.client.connection.connect_limiter import OPENING_MAX, ConnectLimiter
 from tests.client.cluster_of_gateways import gateways
 from tests.router.serving import eventually
 
@@ -19,7 +19,7 @@ FOREVER_S = 1e6
 async def test_a_few_streams_open_at_a_time_and_each_lets_the_next_one_begin(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each of thousands took longer than its time limit, and all of them began again."""
     monkeypatch.setattr(connect_limiter, "HELD_S", FOREVER_S)
-    turns = [asyncio.ensure_future(Openings.of_this_loop().turn()) for _ in range(OPENING_MAX + 2)]
+    turns = [asyncio.ensure_future(ConnectLimiter.of_this_loop().turn()) for _ in range(OPENING_MAX + 2)]
     begun = [await turn for turn in turns[:OPENING_MAX]]
     assert [turn.done() for turn in turns[OPENING_MAX:]] == [False, False]
     begun[0].over()
@@ -32,7 +32,7 @@ async def test_a_few_streams_open_at_a_time_and_each_lets_the_next_one_begin(mon
 
 async def test_gateways_that_hang_keep_nobody_waiting_for_long(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connect_limiter, "HELD_S", 0.001)
-    own = Openings.of_this_loop()
+    own = ConnectLimiter.of_this_loop()
     for _ in range(5 * OPENING_MAX):
         await own.turn()
     async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE) as client:
@@ -42,7 +42,7 @@ async def test_gateways_that_hang_keep_nobody_waiting_for_long(monkeypatch: pyte
 async def test_the_time_limit_of_a_client_begins_with_its_turn(monkeypatch: pytest.MonkeyPatch) -> None:
     """Of thousands that connected at once, the last ones failed although nothing was wrong."""
     monkeypatch.setattr(connect_limiter, "HELD_S", FOREVER_S)
-    loop, own, passed_s = asyncio.get_running_loop(), Openings.of_this_loop(), 0.0
+    loop, own, passed_s = asyncio.get_running_loop(), ConnectLimiter.of_this_loop(), 0.0
     clock = loop.time
     monkeypatch.setattr(loop, "time", lambda: clock() + passed_s)
     async with gateways() as cluster:
@@ -63,8 +63,8 @@ async def test_event_loops_that_have_ended_are_forgotten() -> None:
         return len(connect_limiter._of_loops)
 
     async def use() -> None:
-        own = Openings.of_this_loop()
-        assert own is Openings.of_this_loop()
+        own = ConnectLimiter.of_this_loop()
+        assert own is ConnectLimiter.of_this_loop()
         assert others() == before + 1
 
     before = others()

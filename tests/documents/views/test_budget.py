@@ -9,7 +9,7 @@ from cluster.documents.meter import METER
 from cluster.documents.state.patches.patch import apply_patch
 from cluster.documents.views import budget, visible_rows
 from cluster.ids import Principal
-from cluster.node.watchdogs.runaway_guard import Guard
+from cluster.node.watchdogs.runaway_guard import RunawayGuard
 from tests.documents.conftest import Stage
 from tests.documents.interrupts import hosting
 
@@ -137,7 +137,7 @@ def test_a_slow_pass_stays_in_slices_however_often_it_restarts(stage):
 
 def test_the_guard_makes_a_long_pass_slow_but_does_not_abort_it(monkeypatch):
     """Each run takes 0.1 s that its steps do not account for, as unmetered operations of format 3 can."""
-    guard = Guard(1_000, 1 << 40, 10_000, cpu_s=itertools.count(0, 0.1).__next__)
+    guard = RunawayGuard(1_000, 1 << 40, 10_000, cpu_s=itertools.count(0, 0.1).__next__)
     monkeypatch.setattr(METER, "on_print", lambda line: guard.look(None))
     stage = Stage(BOARD.replace("    return True", "    print()\n    return True"), format=3)
     stage.create()

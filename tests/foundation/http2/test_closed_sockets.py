@@ -33,7 +33,7 @@ def test_a_closed_socket_has_no_counters(new_loop: Callable[[], asyncio.Abstract
 def test_the_checks_continue_after_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     loop = Mock()
     monkeypatch.setattr(response_budget, "asyncio", Mock(get_running_loop=lambda: loop))
-    response_budget.Untaken().count(Mock(look=Mock(side_effect=RuntimeError)), 1)
+    response_budget.ResponseBudget().count(Mock(look=Mock(side_effect=RuntimeError)), 1)
     _, check = loop.call_later.call_args.args
     with pytest.raises(RuntimeError):
         check()

@@ -23,7 +23,7 @@ from grpc import aio
 from cluster.foundation.http2 import frames
 from cluster.foundation.http2.limits import Http2Limits
 from cluster.foundation.http2.messages import MessageReader
-from cluster.foundation.http2.server.call import Call, Conversation, Method, Single
+from cluster.foundation.http2.server.call import BidiStreamingMethod, Call, Method, UnaryRequestMethod
 from cluster.foundation.http2.server.protocol import Http2Protocol
 from cluster.foundation.http2.server.server import Http2Server
 from cluster.foundation.http2.status import StatusCode
@@ -71,11 +71,11 @@ class Service:
 
     def methods(self) -> dict[str, Method]:
         return {
-            "/test.Service/Echo": Single(self.echo),
-            "/test.Service/Fail": Single(self.fail),
-            "/test.Service/Hang": Single(self.hang),
-            "/test.Service/Count": Single(self.count),
-            "/test.Service/Talk": Conversation(self.talk),
+            "/test.Service/Echo": UnaryRequestMethod(self.echo),
+            "/test.Service/Fail": UnaryRequestMethod(self.fail),
+            "/test.Service/Hang": UnaryRequestMethod(self.hang),
+            "/test.Service/Count": UnaryRequestMethod(self.count),
+            "/test.Service/Talk": BidiStreamingMethod(self.talk),
         }
 
 

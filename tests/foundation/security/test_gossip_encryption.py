@@ -10,7 +10,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.foundation.security.gossip_encryption import SILENT_PROCESSES_MIN, SKEW_US_MAX, TIMES_KEPT, Drop, Seal
+from cluster.foundation.security.gossip_encryption import (
+    SILENT_PROCESSES_MIN,
+    SKEW_US_MAX,
+    TIMES_KEPT,
+    DropReason,
+    GossipCipher,
+)
 
 KEY = bytes(range(32))
 SECOND = 1_000_000
@@ -23,8 +29,8 @@ class World:
         self.now_us = 1_800_000_000 * SECOND
         self.source = random.Random(1)
 
-    def process(self, *, key: bytes = KEY, cluster: str = "c1", ahead_us: int = 0) -> Seal:
-        return Seal(key, cluster, clock_us=lambda: self.now_us + ahead_us, entropy=self.source.randbytes)
+    def process(self, *, key: bytes = KEY, cluster: str = "c1", ahead_us: int = 0) -> GossipCipher:
+        return GossipCipher(key, cluster, clock_us=lambda: self.now_us + ahead_us, entropy=self.source.randbytes)
 
 
 @pytest.fixture
@@ -36,7 +42,7 @@ def test_what_a_node_seals_the_others_open(world: World) -> None:
     n1, n2 = world.process(), world.process()
     for data in (b"", b"ping", bytes(1360)):
         sealed = n1.seal(data)
-        assert len(sealed) == len(data) + Seal.overhead
+        assert len(sealed) == len(data) + GossipCipher.overhead
         assert n2.open(sealed) == data
     assert not n2.dropped
 
@@ -63,7 +69,7 @@ def test_other_clusters_and_other_keys_are_told_apart(world: World) -> None:
     assert n1.open(world.process(cluster="c2").seal(b"x")) is None
     assert n1.open(world.process(key=os.urandom(32)).seal(b"x")) is None
     assert n1.open(b"\x93 a plain packet of gossip, which has no seal") is None
-    assert n1.dropped == {Drop.FORGED: 1, Drop.OTHER_KEY: 2}
+    assert n1.dropped == {DropReason.FORGED: 1, DropReason.OTHER_KEY: 2}
 
 
 def test_a_replaced_key_opens_nothing_any_more(world: World) -> None:
@@ -72,8 +78,8 @@ def test_a_replaced_key_opens_nothing_any_more(world: World) -> None:
     n1.replace_key(after)
     n2.replace_key(after)
     assert n2.open(before) is None
-    assert n2.dropped == {Drop.FORMER_KEY: 1}
-    assert not Drop.FORMER_KEY.needs_attention
+    assert n2.dropped == {DropReason.FORMER_KEY: 1}
+    assert not DropReason.FORMER_KEY.needs_attention
     assert n2.open(n1.seal(b"y")) == b"y"
 
 
@@ -82,7 +88,7 @@ def test_a_replay_is_dropped_whatever_came_between(world: World) -> None:
     recorded = [n1.seal(bytes([number % 256])) for number in range(2 * TIMES_KEPT)]
     assert None not in map(n2.open, recorded)
     assert set(map(n2.open, recorded)) == {None}
-    assert n2.dropped == {Drop.REPLAYED: len(recorded)}
+    assert n2.dropped == {DropReason.REPLAYED: len(recorded)}
 
 
 def test_datagrams_may_overtake_each_other(world: World) -> None:
@@ -110,7 +116,7 @@ def test_a_restarted_node_does_not_hear_what_was_recorded_before(world: World, l
     world.now_us += later_us
     again = world.process()
     assert again.open(recorded) is None
-    assert again.dropped == {Drop.REPLAYED if later_us < SKEW_US_MAX else Drop.WRONG_TIME: 1}
+    assert again.dropped == {DropReason.REPLAYED if later_us < SKEW_US_MAX else DropReason.WRONG_TIME: 1}
     assert again.open(n1.seal(b"new")) == b"new"
 
 
@@ -129,9 +135,9 @@ def test_a_process_that_was_forgotten_is_not_replayed(world: World) -> None:
 def test_a_clock_that_is_far_off_is_counted_until_an_answer_shows_that_the_process_lives(world: World, ahead_us: int) -> None:
     n1, wrong = world.process(), world.process(ahead_us=ahead_us)
     assert n1.open(wrong.seal(b"x")) is None
-    assert n1.dropped == {Drop.WRONG_TIME: 1}
+    assert n1.dropped == {DropReason.WRONG_TIME: 1}
     question = n1.seal(b"who are you?")
-    nonce = Seal.nonce_of(question)
+    nonce = GossipCipher.nonce_of(question)
     assert n1.open(wrong.seal(b"I", nonce), nonce) == b"I"
     assert n1.open(wrong.seal(b"y")) == b"y"
 
@@ -143,8 +149,8 @@ def test_a_node_that_began_hears_answers_of_one_whose_clock_is_behind(world: Wor
     began = world.process()
     early = behind.seal(b"x")
     assert began.open(early) is None
-    assert began.dropped == {Drop.REPLAYED: 1}, "it could have been recorded before"
-    nonce = Seal.nonce_of(began.seal(b"who are you?"))
+    assert began.dropped == {DropReason.REPLAYED: 1}, "it could have been recorded before"
+    nonce = GossipCipher.nonce_of(began.seal(b"who are you?"))
     assert began.open(behind.seal(b"I", nonce), nonce) == b"I"
     assert began.open(behind.seal(b"y")) == b"y"
     assert began.open(early) is None
@@ -152,12 +158,12 @@ def test_a_node_that_began_hears_answers_of_one_whose_clock_is_behind(world: Wor
 
 def test_an_answer_is_heard_for_its_own_question_only(world: World) -> None:
     n1, n2 = world.process(), world.process()
-    first, second = (Seal.nonce_of(n1.seal(b"?")) for _ in range(2))
+    first, second = (GossipCipher.nonce_of(n1.seal(b"?")) for _ in range(2))
     answer = n2.seal(b"!", first)
     assert n1.open(answer, second) is None
     assert n1.open(answer) is None, "nor as a datagram"
     assert n1.open(n2.seal(b"a datagram"), first) is None
-    assert n1.dropped == {Drop.FORGED: 3}
+    assert n1.dropped == {DropReason.FORGED: 3}
     assert n1.open(answer, first) == b"!"
 
 
@@ -165,15 +171,15 @@ def test_no_nonce_comes_twice_while_the_clock_stands_or_jumps() -> None:
     times = iter([5 * SKEW_US_MAX] * 100 + [4 * SKEW_US_MAX + 1] * 100 + [SECOND] * 100 + [7 * SKEW_US_MAX] * 100)
     source = random.Random(2)
     first = next(times)
-    seal = Seal(KEY, "c1", clock_us=clock([first, *times]), entropy=source.randbytes)
-    nonces = [Seal.nonce_of(seal.seal(b"")) for _ in range(399)]
+    seal = GossipCipher(KEY, "c1", clock_us=clock([first, *times]), entropy=source.randbytes)
+    nonces = [GossipCipher.nonce_of(seal.seal(b"")) for _ in range(399)]
     assert len(set(nonces)) == len(nonces)
 
 
 def test_a_clock_that_was_wrong_when_a_node_began_does_not_make_it_deaf(world: World) -> None:
     """Machines without a battery set their clock after the start."""
     ahead = [3600 * SECOND]
-    n1 = Seal(KEY, "c1", clock_us=lambda: world.now_us + ahead[0], entropy=world.source.randbytes)
+    n1 = GossipCipher(KEY, "c1", clock_us=lambda: world.now_us + ahead[0], entropy=world.source.randbytes)
     n1.seal(b"at the wrong time")
     ahead[0] = 0
     n2 = world.process()

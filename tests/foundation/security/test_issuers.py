@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cluster.errors import InvalidRequest, Unauthenticated, Unavailable
 from cluster.foundation.access import Authority, Issuer
 from cluster.foundation.security import issuers
-from cluster.foundation.security.issuers import IssuedTokens
+from cluster.foundation.security.issuers import IssuerTokenVerifier
 from cluster.foundation.security.key_sets import read_key_set
 from cluster.foundation.security.tokens import LEEWAY_S, TokenSigner, TokenVerifier
 from cluster.ids import Principal
@@ -49,7 +49,7 @@ def registered(provider: Provider, name: str = "acme", **changed: Any) -> Author
 
 
 def verifier(*authorities: Authority, keys: Keys | None = None) -> TokenVerifier:
-    made = TokenVerifier([CLUSTER_KEY.public_key()], "c1", IssuedTokens(keys or Keys()))
+    made = TokenVerifier([CLUSTER_KEY.public_key()], "c1", IssuerTokenVerifier(keys or Keys()))
     made.know(authorities or (registered(KEYCLOAK),))
     return made
 
@@ -190,7 +190,7 @@ def test_no_token_counts_for_more_than_a_year() -> None:
 
 def test_so_many_tokens_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(issuers, "REMEMBERED_MAX", 2)
-    issued = IssuedTokens(Keys())
+    issued = IssuerTokenVerifier(Keys())
     checking = TokenVerifier([], "c1", issued)
     checking.know((registered(KEYCLOAK),))
     tokens = [KEYCLOAK.token(NOW_S, sub=f"user{number}") for number in range(3)]

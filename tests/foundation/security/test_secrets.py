@@ -12,7 +12,7 @@ import pytest
 
 from cluster.errors import ConfigurationInvalid, StorageDamaged
 from cluster.foundation.security.certificates import key_fingerprint
-from cluster.foundation.security.secrets import CLIENTS_GO_ON_S, FORMER_MAX, Secrets, SecretsFolder
+from cluster.foundation.security.secrets import CLIENTS_GO_ON_S, FORMER_MAX, Secrets, SecretsDirectory
 
 SECRETS = Secrets.create()
 TEXT = SECRETS.encode()
@@ -84,19 +84,19 @@ def test_nothing_shows_a_secret() -> None:
 
 
 def test_a_folder_keeps_the_secrets_and_the_nodes_own_key(tmp_path: Path) -> None:
-    folder = SecretsFolder(tmp_path)
+    folder = SecretsDirectory(tmp_path)
     assert folder.load() is None
     folder.store(SECRETS)
     kept = folder.load()
     assert kept is not None
     assert kept.encode() == TEXT
-    assert key_fingerprint(folder.node_key()) == key_fingerprint(SecretsFolder(tmp_path).node_key())
+    assert key_fingerprint(folder.node_key()) == key_fingerprint(SecretsDirectory(tmp_path).node_key())
     assert stat.S_IMODE(folder.path.stat().st_mode) == 0o700
     assert {stat.S_IMODE(each.stat().st_mode) for each in folder.path.iterdir()} == {0o600}
 
 
 def test_a_folder_keeps_all_that_may_replace_the_secrets_until_something_did(tmp_path: Path) -> None:
-    folder, made = SecretsFolder(tmp_path), [SECRETS.successor(number, 0) for number in (1, 1, 2)]
+    folder, made = SecretsDirectory(tmp_path), [SECRETS.successor(number, 0) for number in (1, 1, 2)]
 
     def kept() -> list[str]:
         found = [folder.load_next(each.number, each.fingerprint) for each in made]
@@ -112,9 +112,11 @@ def test_a_folder_keeps_all_that_may_replace_the_secrets_until_something_did(tmp
     assert kept() == []
 
 
-@pytest.mark.parametrize(("name", "read"), [("cluster.json", SecretsFolder.load), ("node.pem", SecretsFolder.node_key)])
-def test_a_damaged_file_is_named_and_left_as_it_is(tmp_path: Path, name: str, read: Callable[[SecretsFolder], object]) -> None:
-    folder = SecretsFolder(tmp_path)
+@pytest.mark.parametrize(("name", "read"), [("cluster.json", SecretsDirectory.load), ("node.pem", SecretsDirectory.node_key)])
+def test_a_damaged_file_is_named_and_left_as_it_is(
+    tmp_path: Path, name: str, read: Callable[[SecretsDirectory], object]
+) -> None:
+    folder = SecretsDirectory(tmp_path)
     folder.store(SECRETS)
     folder.node_key()
     (folder.path / name).write_text("garbage")

@@ -15,7 +15,7 @@ from cluster.foundation.session.client_events import (
     Settings,
     StreamLimits,
     Submitted,
-    TimeReached,
+    TimerFired,
 )
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.identity import new_identity
@@ -55,7 +55,7 @@ class Bench:
 
     def after(self, ms: float) -> Effects:
         self.now_ms += ms
-        return self.step(TimeReached())
+        return self.step(TimerFired())
 
     def send(self, *payloads: bytes, key: str = "a", kind: Kind = Kind.SEND) -> Effects:
         intents = []

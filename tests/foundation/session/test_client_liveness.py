@@ -20,7 +20,7 @@ from cluster.foundation.session.client_events import (
     Settings,
     StreamLimits,
     Submitted,
-    TimeReached,
+    TimerFired,
 )
 from cluster.foundation.session.client_liveness import HELD_UP_MS
 from cluster.foundation.session.identity import new_identity
@@ -55,14 +55,14 @@ def test_a_gateway_that_says_nothing_is_asked_then_doubted_and_then_left() -> No
 
 
 def test_any_word_ends_the_doubt_also_one_for_others_on_the_connection() -> None:
-    for word in (Received([Reply(99)]), TimeReached(heard_ms=1_170.0)):
+    for word in (Received([Reply(99)]), TimerFired(heard_ms=1_170.0)):
         bench = connected(PATIENT)
         bench.send(b"1")
         doubt(bench)
         bench.now_ms = 1_171.0
         bench.step(word)
         assert not bench.client.liveness.is_doubted
-    before = TimeReached(heard_ms=1_000.0)
+    before = TimerFired(heard_ms=1_000.0)
     bench = connected(PATIENT)
     bench.send(b"1")
     doubt(bench)
@@ -85,7 +85,7 @@ def test_who_waits_for_long_asks_less_often() -> None:
     while bench.now_ms < 29_000:
         assert bench.client.wake_at_ms is not None
         bench.now_ms = bench.client.wake_at_ms
-        for question in questions(bench.step(TimeReached())):
+        for question in questions(bench.step(TimerFired())):
             asked += 1
             bench.step(Received([Reply(question.id)]))
     assert asked < 80
@@ -204,7 +204,7 @@ def test_whoever_hears_its_gateway_in_time_stays_and_whoever_hears_nothing_leave
 
     take(bench.send(b"last"))
     silent_ms = bench.now_ms
-    while not bench.step(TimeReached()).disconnect:
+    while not bench.step(TimerFired()).disconnect:
         wake_at_ms = bench.client.wake_at_ms
         assert wake_at_ms is not None
         bench.now_ms = max(bench.now_ms, wake_at_ms)
@@ -239,7 +239,7 @@ class Crowd:
         """Go on until nothing is left to do."""
         while self._arrived or self._messages or self._timers:
             while self._timers and self._timers[0][0] <= self.now_ms:
-                self.step(heapq.heappop(self._timers)[1], TimeReached())
+                self.step(heapq.heappop(self._timers)[1], TimerFired())
             if self._arrived:
                 self._take(*self._arrived.popleft())
             elif self._messages:

@@ -28,7 +28,7 @@ from cluster.foundation.session.client_events import (
     Settings,
     StreamLimits,
     Submitted,
-    TimeReached,
+    TimerFired,
 )
 from cluster.foundation.session.identity import new_identity
 from cluster.foundation.session.operations import Failure, Kind, Operation, Reply
@@ -202,7 +202,7 @@ class Run:
         self.shard.parts.now_ms, self.shard.compiled = 1_000 + int(self.now_ms), True
         wake_at_ms = self.client.wake_at_ms
         if wake_at_ms is not None and wake_at_ms <= self.now_ms:
-            self.step(TimeReached())
+            self.step(TimerFired())
 
     # The network and the gateways
 

@@ -5,18 +5,18 @@ from __future__ import annotations
 import pytest
 
 from cluster.foundation.session.client_events import (
+    ArgumentsChanged,
     ArgumentsRefused,
-    Asked,
     Changed,
     Consumed,
     Disconnected,
     Effects,
-    Ended,
-    Presented,
+    PresenceChanged,
     Received,
     StreamLimits,
-    Unwatched,
-    Watched,
+    WatchClosed,
+    WatchEnded,
+    WatchOpened,
 )
 from cluster.foundation.session.operations import DELTA_OVERHEAD_BYTES, Delta, Failure, Kind, Operation, Reply
 from tests.foundation.session.client_bench import Bench, connected, sent
@@ -37,7 +37,7 @@ def shown(effects: Effects) -> list[int]:
 def watching(limits: StreamLimits | None = None) -> tuple[Bench, Operation]:
     """A bench, and its watch at the first view, at position 1.5."""
     bench = connected(limits=limits)
-    (operation,) = sent(bench.step(Watched(1, "text", "a")))
+    (operation,) = sent(bench.step(WatchOpened(1, "text", "a")))
     assert (operation.kind, operation.index, operation.credit) == (Kind.WATCH, -1, 1000)
     assert shown(bench.step(Received([view(operation, 5)]))) == [5]
     return bench, operation
@@ -129,7 +129,7 @@ def test_a_watch_that_is_refused_ends(in_reply: bool) -> None:
     bench, operation = watching()
     failure = Failure("PERMISSION_DENIED", "", False, "no")
     event = Reply(operation.id, failure=failure) if in_reply else Delta(operation.id, 0, 0, 0, 0, failure=failure)
-    assert bench.step(Received([event])).happened == [Ended(1, failure)]
+    assert bench.step(Received([event])).happened == [WatchEnded(1, failure)]
     assert bench.reconnect() == []
 
 
@@ -137,8 +137,8 @@ def test_arguments_are_refused_only_if_a_subscription_that_began_with_them_is() 
     """The newest may not have reached the gateway when it ends the watch for the ones before."""
     bench, operation = watching()
     failure = Failure("INVALID_ARGUMENTS", "", False, "no")
-    bench.step(Asked(1, b"wrong", 1))
-    bench.step(Asked(1, b"right", 2))
+    bench.step(ArgumentsChanged(1, b"wrong", 1))
+    bench.step(ArgumentsChanged(1, b"right", 2))
     assert bench.step(Received([Delta(operation.id, 0, 0, 0, 0, failure=failure)])).happened == []
     (again,) = sent(bench.after(10))
     assert again.arguments == b"right"
@@ -150,12 +150,13 @@ def test_arguments_and_presence_beyond_the_servers_bound_are_refused_here() -> N
     bench, _ = watching(limits=StreamLimits(payload_bytes_max=10))
     large = b"x" * 11
     effects = [
-        bench.step(event) for event in (Watched(2, "text", "a", arguments=large), Asked(1, large, 1), Presented(1, large))
+        bench.step(event)
+        for event in (WatchOpened(2, "text", "a", arguments=large), ArgumentsChanged(1, large, 1), PresenceChanged(1, large))
     ]
     assert [[operation.kind for operation in sent(each)] for each in effects] == [[], [], [Kind.PRESENT]]
     assert sent(effects[2])[0].payload == b"", "others do not go on to see the last presence"
     (ended,), (asked,), (presented,) = [each.happened for each in effects]
-    assert isinstance(ended, Ended)
+    assert isinstance(ended, WatchEnded)
     assert isinstance(asked, ArgumentsRefused)
     assert isinstance(presented, ArgumentsRefused)
     assert {each.failure.reason for each in (ended, asked, presented)} == {"TOO_LARGE"}
@@ -166,7 +167,7 @@ def test_arguments_and_presence_beyond_the_servers_bound_are_refused_here() -> N
 
 def test_a_watch_that_is_not_wanted_any_more_is_ended_and_shows_nothing() -> None:
     bench, operation = watching()
-    effects = bench.step(Unwatched(1))
+    effects = bench.step(WatchClosed(1))
     assert [(each.kind, each.id) for each in sent(effects)] == [(Kind.UNWATCH, operation.id)]
     assert shown(bench.step(Received([delta(operation, 5, 6), Reply(operation.id)]))) == []
 
@@ -174,7 +175,7 @@ def test_a_watch_that_is_not_wanted_any_more_is_ended_and_shows_nothing() -> Non
 def test_what_a_connection_shows_outlives_the_refusal_of_a_watch_that_ended_before() -> None:
     """The gateway ended the watch, and then knew no such watch: the client forgot its cursor and showed nothing any more."""
     bench, operation = watching()
-    (present,) = sent(bench.step(Presented(1, b'{"at":3}')))
+    (present,) = sent(bench.step(PresenceChanged(1, b'{"at":3}')))
     assert (present.kind, present.credit) == (Kind.PRESENT, operation.id)
     away = Failure("UNAVAILABLE", "", True, "no")
     unknown = Failure("INVALID_REQUEST", "no such watch is open", False, "no")

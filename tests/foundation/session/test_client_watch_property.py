@@ -25,9 +25,9 @@ from cluster.foundation.session.client_events import (
     Received,
     Settings,
     StreamLimits,
-    TimeReached,
-    Unwatched,
-    Watched,
+    TimerFired,
+    WatchClosed,
+    WatchOpened,
 )
 from cluster.foundation.session.identity import new_identity
 from cluster.foundation.session.operations import DELTA_OVERHEAD_BYTES, Delta, Failure, Kind, Operation, Reply
@@ -69,7 +69,7 @@ class ViewerAgainstReplicas(RuleBasedStateMachine):
         self.state: list[int] = []
         self.at = (0, -1)
         self.unconsumed = 0
-        self.step(Watched(1, "text", "a"))
+        self.step(WatchOpened(1, "text", "a"))
 
     @property
     def head(self) -> tuple[int, int]:
@@ -201,7 +201,7 @@ class ViewerAgainstReplicas(RuleBasedStateMachine):
     @rule(by_ms=st.sampled_from([5, 20, 100]))
     def time_passes(self, by_ms: int) -> None:
         self.now_ms += by_ms
-        self.step(TimeReached())
+        self.step(TimerFired())
 
     def teardown(self) -> None:
         if not hasattr(self, "client"):
@@ -222,7 +222,7 @@ class ViewerAgainstReplicas(RuleBasedStateMachine):
             self.time_passes(50)
         assert self.at == self.head, "the viewer did not reach the present after the network healed"
         assert self.state == self.histories[self.epoch]
-        self.step(Unwatched(1))
+        self.step(WatchClosed(1))
 
 
 TestViewerAgainstReplicas = ViewerAgainstReplicas.TestCase

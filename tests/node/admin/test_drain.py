@@ -15,13 +15,13 @@ from cluster.gossip.messages import State
 from cluster.ids import NodeId, ShardId
 from cluster.node.admin import drain
 from cluster.node.admin.drain import _empty_nodes, change_standing
-from cluster.shard.map.nodes import RegisteredNode, Standing
+from cluster.shard.map.nodes import MembershipState, RegisteredNode
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from tests.node.core.world import tallies
 
 
 async def test_a_drain_does_not_cancel_a_decommission() -> None:
-    leaving = RegisteredNode(NodeId("n2"), Standing.DECOMMISSIONING, b"", "10.0.0.2", 7401, 7402, 7400)
+    leaving = RegisteredNode(NodeId("n2"), MembershipState.DECOMMISSIONING, b"", "10.0.0.2", 7401, 7402, 7400)
     core = SimpleNamespace(
         metadata=SimpleNamespace(current=ClusterMetadata(nodes=(leaving,))),
         router=SimpleNamespace(map=SimpleNamespace(shards=())),
@@ -36,7 +36,7 @@ def test_no_node_is_removed_while_a_shard_has_no_leader() -> None:
     """That shard may have moved to the node without telling the system shard. An old hint is no proof of a leader."""
     world, client = tallies("a", nodes=3, shards=1, registry=True)
     core = world.join("n4", client).core
-    assert client.decide("node", do="standing", node="n4", standing=Standing.DECOMMISSIONING).failure is None
+    assert client.decide("node", do="standing", node="n4", standing=MembershipState.DECOMMISSIONING).failure is None
     world.run_until(lambda: _empty_nodes(core) == ["n4"])
     leader = world.leader_of(ShardId(1))
     for node in world.nodes.values():

@@ -14,7 +14,7 @@ from cluster.ids import NodeId, ShardId
 from cluster.node.admin.context import AdminContext, Row
 from cluster.node.admin.faults import list_divergences, list_halted
 from cluster.shard.health import HealthEvent
-from cluster.shard.messages.divergence import Divergence, Remedy
+from cluster.shard.messages.divergence import Divergence, Resolution
 from tests.node.core.world import SimulatedNode, World
 
 SHARD = ShardId(1)
@@ -63,7 +63,7 @@ SECURE = Access(
 async def test_observers_are_told_which_field_differs_and_not_what_is_in_it(who: str, access: Access, field: str) -> None:
     n1 = NodeId("n1")
     what = ("chat", "lobby", 1, 2, 3, 0, "join", ("state",), "members/ann@acme")
-    report = Divergence(SHARD, *what, (), (n1,), n1, False, Remedy.HEALED, 1)
+    report = Divergence(SHARD, *what, (), (n1,), n1, False, Resolution.HEALED, 1)
     reports = SimpleNamespace(listed=lambda replica_of: [report])
     metadata = SimpleNamespace(current=SimpleNamespace(access=access))
     core = SimpleNamespace(node=n1, divergences=SimpleNamespace(reports=reports), metadata=metadata)

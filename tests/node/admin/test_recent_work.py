@@ -14,7 +14,7 @@ from cluster.ids import DocumentId, NodeId
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.recent_work import recent_work
 from cluster.node.loop import monotonic_ms
-from cluster.node.monitoring.call_latency import CallTimes
+from cluster.node.monitoring.call_latency import LatencyHistogram
 from cluster.node.monitoring.peer_packets import PeerPackets
 from cluster.shard.accounting.recent_work import RecentWork
 from cluster.shard.model.failures import HandlerFailure
@@ -28,7 +28,7 @@ SECURE = Access(nodes=(NodeAccess(NodeId("n1"), key=b"k"),), grants=GRANTS)
 
 def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: int = 1) -> dict[str, Any]:
     now_s = 0.0
-    work, times = RecentWork(lambda: now_s), CallTimes()
+    work, times = RecentWork(lambda: now_s), LatencyHistogram()
     for principal, took_s in (("ann@acme", 1.0), ("eve@acme", 3.0)):
         began_s, now_s = now_s, now_s + took_s
         work.read(began_s, ("burn", "hot"), principal)
@@ -59,7 +59,7 @@ def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: in
         wall_ms=lambda: time.time() * 1000,
         core=core,
         times=times,
-        loop=SimpleNamespace(sync_times=CallTimes()),
+        loop=SimpleNamespace(sync_times=LatencyHistogram()),
         packets=PeerPackets(dict),
         versions=lambda: dict.fromkeys(heard_ms, 1),
         handler_failures=failures,

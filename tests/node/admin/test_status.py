@@ -25,10 +25,10 @@ from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.replicas.lagging import LAGGING_AFTER_MS
 from cluster.node.membership.membership import NodeStatus
 from cluster.node.monitoring import resource_usage
-from cluster.node.monitoring.call_latency import CallTimes
+from cluster.node.monitoring.call_latency import LatencyHistogram
 from cluster.node.monitoring.peer_packets import PeerPackets
 from cluster.node.monitoring.resource_usage import MEBIBYTE, coarse, measure
-from cluster.shard.storage.checkpoints import NOT_WAITING, RecordStore, Waiting
+from cluster.shard.storage.checkpoints import NOT_WAITING, CheckpointStore, PendingWork
 from cluster.shard.storage.engine import Batch
 from tests.node.core.alarm_cluster import clocks, make, send, view
 from tests.node.core.alarm_cluster import leader_of as timed_leader
@@ -121,8 +121,8 @@ async def status(node: SimulatedNode, **more: Any) -> dict[str, Any]:
                 safety_copies=SimpleNamespace(existing=list),
                 core=node.core,
                 security=None,
-                times=CallTimes(),
-                loop=SimpleNamespace(sync_times=CallTimes()),
+                times=LatencyHistogram(),
+                loop=SimpleNamespace(sync_times=LatencyHistogram()),
                 packets=PeerPackets(dict),
                 versions=dict,
                 handler_failures=(),
@@ -185,8 +185,8 @@ async def test_a_voter_reports_what_its_copy_is_missing() -> None:
     assert (await status(world.nodes[NodeId("n4")]))["replicas_incomplete"] == [], "it is not a voter"
 
     file, batch = "ab" * 32, Batch()
-    waiting = Waiting(files=((file, 1 << 20),))
-    RecordStore(node.engine, SHARD).index(batch, replica.cache.generation, DocumentId("tally", "a"), NOT_WAITING, waiting)
+    waiting = PendingWork(files=((file, 1 << 20),))
+    CheckpointStore(node.engine, SHARD).index(batch, replica.cache.generation, DocumentId("tally", "a"), NOT_WAITING, waiting)
     node.engine.write(batch)
     node.core.files.need(file, 1 << 20)
     assert await missing() == ["FILES"]

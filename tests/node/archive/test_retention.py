@@ -26,7 +26,7 @@ from cluster.raft.lineage import UNFORKED
 from cluster.shard.archive.bases import decode_end, encode_end
 from cluster.shard.archive.erasure_markers import hash_of
 from cluster.shard.archive.files import FileName
-from cluster.shard.archive.hints import NamedAgain
+from cluster.shard.archive.hints import FileReuseHint
 from cluster.shard.archive.history import HistoryName, encode_history
 from cluster.shard.archive.logs import encode_log, part_of
 from cluster.shard.archive.names import (
@@ -257,8 +257,8 @@ def assert_refused(written: Written, folder: ObjectStore, why: str) -> None:
 
 def test_a_hint_keeps_an_old_file_for_as_long_as_a_new_one_would_stay(written: Written, folder: ObjectStore) -> None:
     long_ago, today = day_of(written.now_ms - 2 * DAYS * DAY_MS), day_of(written.now_ms)
-    kept = [str(FileName("a" * 64, 0, long_ago)), str(NamedAgain("a" * 64, today))]
-    deleted = [str(FileName("b" * 64, 0, long_ago)), str(NamedAgain("b" * 64, long_ago))]
+    kept = [str(FileName("a" * 64, 0, long_ago)), str(FileReuseHint("a" * 64, today))]
+    deleted = [str(FileName("b" * 64, 0, long_ago)), str(FileReuseHint("b" * 64, long_ago))]
     for name in kept + deleted:
         folder.create(name, b"")
     assert sorted(name for name in outdated(written, folder) if name.startswith((FILES, HINTS))) == deleted

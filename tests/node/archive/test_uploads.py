@@ -16,7 +16,7 @@ from cluster.errors import Unavailable
 from cluster.node.archive import uploads
 from cluster.node.archive.encryption import KeyMissing
 from cluster.node.archive.object_store import Created
-from cluster.node.archive.uploads import Archiving
+from cluster.node.archive.uploads import ArchiveUploader
 from cluster.node.core.archiving.uploads import Uploads
 from cluster.shard.archive.objects import Upload
 
@@ -39,7 +39,7 @@ class Rig:
         """Why the store cannot be used with the keys of this node."""
         self.looks = 0
         store: Any = SimpleNamespace(create=self.create, check_keys=self.check_keys, keeps_versions=self.keeps_versions)
-        self.archiving = Archiving(loop, archiver, store, deletes=True)
+        self.archiving = ArchiveUploader(loop, archiver, store, deletes=True)
         (self.turn,) = loop.on_turn
 
     def check_keys(self) -> None:

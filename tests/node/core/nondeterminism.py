@@ -14,7 +14,7 @@ from cluster.foundation.session.operations import Kind, Reply
 from cluster.ids import NodeId
 from cluster.node.divergence_hook import LeakingLoader
 from cluster.raft.events import Transfer
-from cluster.shard.messages.divergence import Divergence, Remedy
+from cluster.shard.messages.divergence import Divergence, Resolution
 from cluster.shard.replica import ShardReplica
 from tests.node.core.tally import TallyLoader
 from tests.node.core.world import Client, SimulatedNode, World, tallies
@@ -112,7 +112,7 @@ def healed(world: World) -> bool:
     """Whether every node has settled the report and has the same record."""
     known = reports(world)
     return (
-        all(each and all(report.remedy is Remedy.HEALED for report in each) for each in known.values())
+        all(each and all(report.remedy is Resolution.HEALED for report in each) for each in known.values())
         and len(set(world.records("a", "board"))) == 1
     )
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import typing
 
 from cluster.ids import LogIndex, NodeId, ShardId
-from cluster.node.core.inbox import Row
+from cluster.node.core.inbox import DispatchEntry
 from cluster.node.core.peers import frames
 from cluster.node.core.peers.lanes import Lane
 from cluster.shard.messages.ready import BulkLaneItem, RaftLaneItem, RemovedItem
@@ -14,7 +14,7 @@ from tests.node.core.world import tallies
 SHARD = ShardId(1)
 
 
-def rows() -> typing.Mapping[type, Row]:
+def rows() -> typing.Mapping[type, DispatchEntry]:
     world, _ = tallies()
     return world.nodes[NodeId("n1")].core._inbox.rows
 

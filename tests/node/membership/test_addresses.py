@@ -20,7 +20,7 @@ from cluster.node.membership.data_directory import load_directory_identity
 from cluster.node.membership.join_server import register_message
 from cluster.node.membership.membership import Membership
 from cluster.node.transport.introduction import introduce
-from cluster.shard.map.nodes import RegisteredNode, Standing
+from cluster.shard.map.nodes import MembershipState, RegisteredNode
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from tests.node.membership.test_bootstrap import a_cluster, boot, comes, configured, known
 
@@ -114,7 +114,7 @@ async def test_a_newcomer_waits_until_a_restored_node_has_registered_its_address
 
 def test_clients_are_sent_to_the_address_that_a_node_announces_for_them() -> None:
     places = [("n1", "10.0.0.1"), ("n2", "fd00::2"), ("n3", "10.0.0.3")]
-    nodes = tuple(RegisteredNode(NodeId(name), Standing.ACTIVE, b"", host, 2, 3, 7400) for name, host in places)
+    nodes = tuple(RegisteredNode(NodeId(name), MembershipState.ACTIVE, b"", host, 2, 3, 7400) for name, host in places)
     access = Access(nodes=(NodeAccess(NodeId("n3"), client_address="moot.example:443"), NodeAccess(NodeId("n1"), key=b"k")))
     metadata = ClusterMetadata(nodes=nodes, access=access)
     found = [metadata.client_address(name) for name in ("n1", "n2", "n3", "n4")]

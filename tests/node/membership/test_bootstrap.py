@@ -36,10 +36,10 @@ from cluster.node.membership.cluster_file import CLUSTER_FILE, ClusterFile, load
 from cluster.node.membership.data_directory import IDENTITY_FILE, STORE, claim, identity_for_joining, load_directory_identity
 from cluster.node.membership.join_server import wall_ms
 from cluster.node.node import Node
-from cluster.node.transport.introduction import Introduced, introduce
+from cluster.node.transport.introduction import IntroductionResponse, introduce
 from cluster.node.transport.peer_wire import Introduction
 from cluster.shard.map import nodes as registry
-from cluster.shard.map.nodes import RegisteredNode, Standing
+from cluster.shard.map.nodes import MembershipState, RegisteredNode
 from cluster.tools.local.ports import choose_ports
 
 pytestmark = pytest.mark.slow
@@ -93,7 +93,7 @@ async def boot(config: NodeConfig) -> Bootstrap:
     return found
 
 
-async def standing(node: Node, name: str, *wanted: Standing) -> None:
+async def standing(node: Node, name: str, *wanted: MembershipState) -> None:
     for each in wanted:
         await node.network.system_document.send("node", {"do": "standing", "node": name, "standing": each})
     await comes(lambda: known(node, name).standing is wanted[-1])
@@ -236,7 +236,7 @@ async def test_a_newcomer_waits_for_a_cluster_that_does_not_answer_and_says_so(
         await node.start()
         try:
             (await asyncio.wait_for(waiting, 30)).engine.close()
-            assert known(node, "n2").standing is Standing.ACTIVE
+            assert known(node, "n2").standing is MembershipState.ACTIVE
         finally:
             await node.stop()
 
@@ -278,7 +278,7 @@ async def test_a_wiped_initial_node_is_refused_before_it_stores_anything(tmp_pat
 async def test_a_removed_node_is_told_so_when_it_comes_back(tmp_path: Path) -> None:
     async with a_cluster(tmp_path) as (n1, address):
         await boot(configured(tmp_path / "d", join=(address,)))
-        await standing(n1, "n2", Standing.DECOMMISSIONING, Standing.REMOVED)
+        await standing(n1, "n2", MembershipState.DECOMMISSIONING, MembershipState.REMOVED)
         with pytest.raises(NodeRemoved):
             await bootstrap(configured(tmp_path / "d", join=(address,)))
         with pytest.raises(NodeRemoved):
@@ -389,13 +389,13 @@ async def test_a_directory_without_its_identity_and_its_store_is_no_member_any_m
 
 def test_an_answer_without_the_id_of_a_cluster_is_no_answer() -> None:
     with pytest.raises(Unavailable, match="cannot decode"):
-        check_answer(Introduced("no id", b"", 0, "1"), 1, "127.0.0.1:1", b"")
+        check_answer(IntroductionResponse("no id", b"", 0, "1"), 1, "127.0.0.1:1", b"")
 
 
 @pytest.mark.parametrize(("host", "kept"), [("127.0.0.1", "127.0.0.1"), ("0.0.0.0", "10.0.0.1")])
 def test_a_directory_has_the_address_of_its_node_before_the_cluster_knows_it(tmp_path: Path, host: str, kept: str) -> None:
     """Otherwise `moot --node-data` would ask whoever listens at the old address now, right after a start elsewhere."""
-    n1, n2 = (RegisteredNode(NodeId(name), Standing.ACTIVE, b"", "10.0.0.1", 7401, 7402, 7400) for name in ("n1", "n2"))
+    n1, n2 = (RegisteredNode(NodeId(name), MembershipState.ACTIVE, b"", "10.0.0.1", 7401, 7402, 7400) for name in ("n1", "n2"))
     save_peers(tmp_path, ClusterFile(b"c", (), 1, 1, ()), (n1, n2), InitialNode(NodeId("n1"), host, 7500, 7501, 7502))
     found = load_cluster_file(tmp_path)
     assert found is not None

@@ -30,17 +30,17 @@ from cluster.errors import (
     Unauthenticated,
     WrongCluster,
 )
-from cluster.foundation.access import Access, SecretsInForce
+from cluster.foundation.access import Access, CurrentSecrets
 from cluster.foundation.config import InitialNode, NodeConfig
 from cluster.foundation.security.certificates import key_fingerprint
 from cluster.foundation.security.invitation import Invitation
-from cluster.foundation.security.secrets import Secrets, SecretsFolder
+from cluster.foundation.security.secrets import Secrets, SecretsDirectory
 from cluster.foundation.security.tls import newcomer_context
 from cluster.foundation.security.tokens import TokenSigner
 from cluster.gossip.messages import State
 from cluster.ids import NodeId
 from cluster.node.admin.access import create_invitation
-from cluster.node.membership.bootstrap import JoinAnswer, Shown, introduce_to, most_agreed
+from cluster.node.membership.bootstrap import JoinCredentials, JoinResponse, introduce_to, most_agreed
 from cluster.node.membership.credentials import load_credentials, newest_credentials, read_invitation
 from cluster.node.membership.data_directory import SECRETS
 from cluster.node.membership.join_server import wall_ms
@@ -48,7 +48,7 @@ from cluster.node.node import Node
 from cluster.node.security import NodeSecurity
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.tools.local.ports import choose_ports
-from cluster.tools.rpc.calls import Way, ask_one
+from cluster.tools.rpc.calls import ClusterAccess, ask_one
 from cluster.v1 import admin_pb2, admin_pb2_grpc
 from tests.listening import TIMEOUT_S
 from tests.node.membership.test_bootstrap import STEADY, a_cluster, boot, comes, configured, known
@@ -58,7 +58,7 @@ pytestmark = pytest.mark.slow
 FAR_MS = 1 << 50
 
 
-async def introduce_at(address: str, config: NodeConfig, store: bytes, **more: Any) -> JoinAnswer:
+async def introduce_at(address: str, config: NodeConfig, store: bytes, **more: Any) -> JoinResponse:
     host, port = address.split(":")
     return await introduce_to(host, int(port), config, b"", store, **more)
 
@@ -110,7 +110,7 @@ async def test_an_invited_node_gets_the_secrets_and_is_known_by_its_key(
         thief = configured(tmp_path / "thief", "n3")
         for key, starting in itertools.product(("", "ab" * 32), (False, True)):
             with pytest.raises(InvitationInvalid):
-                await introduce_at(address, thief, bytes(16), shown=Shown(tls, key, secret), starting=starting)
+                await introduce_at(address, thief, bytes(16), shown=JoinCredentials(tls, key, secret), starting=starting)
         (tmp_path / "d" / SECRETS / "node.pem").unlink()
         with pytest.raises(IdentityFenced, match="different key"):
             await boot(configured(tmp_path / "d"))
@@ -193,7 +193,7 @@ async def test_a_directory_of_another_secure_cluster_is_refused_where_it_is_told
             await boot(configured(tmp_path / "d", join=(address,), invitation=await invite(n1)))
         own = load_credentials(tmp_path / "d")
         assert own is not None
-        SecretsFolder(tmp_path / "d").store(own.secrets.successor(1, 0))
+        SecretsDirectory(tmp_path / "d").store(own.secrets.successor(1, 0))
         await boot(configured(tmp_path / "d", join=(address,)))  # the other node may only have missed the new secrets
 
 
@@ -201,7 +201,7 @@ async def test_a_node_that_was_refused_for_old_secrets_joins_with_new_ones_or_an
     async with a_cluster(tmp_path, init="secure") as (n1, address):
         own, file = secrets_of(n1), tmp_path / "moot.secrets"
         file.write_text(own.text)
-        made = own.make_next(SecretsInForce(), int(time.time()), stolen=False)
+        made = own.make_next(CurrentSecrets(), int(time.time()), stolen=False)
         wanted = {"number": made.number, "fingerprint": made.fingerprint, "made_by": made.made_by}
         await n1.network.system_document.send("access", {"do": "replace_secrets", **wanted})
         await comes(lambda: own.number == 1)
@@ -251,12 +251,12 @@ class Three:
         self.running.remove(node)
         await node.stop()
 
-    def way(self, name: str) -> Way:
+    def way(self, name: str) -> ClusterAccess:
         """To one of them, as a client that knows only the old secrets."""
         cluster_id = self.running[0].storage.cluster_id.hex()
         token = TokenSigner(self.old.token_key, cluster_id).create("n1@node", 600, int(time.time()))
         proof = {"token": token, "ca": self.old.authority.certificate_pem.decode()}
-        return Way([f"127.0.0.1:{self.places[name][0]}"], lambda who: proof)
+        return ClusterAccess([f"127.0.0.1:{self.places[name][0]}"], lambda who: proof)
 
 
 @pytest.fixture(name="three")
@@ -317,7 +317,7 @@ async def test_a_stolen_node_is_shut_out_with_all_that_it_knew(tmp_path: Path, t
 
     old_token = three.way("n1").proof("") | {"ca": secrets_of(n1).admin.client_authority}
     with pytest.raises(Unauthenticated):
-        await ask_one(Way(three.way("n1").addresses, lambda who: old_token).places[0], "GetStatus", timeout_s=20)
+        await ask_one(ClusterAccess(three.way("n1").addresses, lambda who: old_token).places[0], "GetStatus", timeout_s=20)
     with pytest.raises(HandshakeFailed):
         await ask_one(three.way("n1").places[0], "GetStatus", timeout_s=20)
 
@@ -362,7 +362,7 @@ async def test_secrets_that_nobody_has_are_replaced_by_others(tmp_path: Path) ->
         secrets = secrets_of(node)
         token = secrets.admin.signer.create("n1@node", 600, int(time.time()))
         proof = {"token": token, "ca": secrets.admin.client_authority}
-        (place,) = Way([f"127.0.0.1:{node.config.client_port}"], lambda who: proof).places
+        (place,) = ClusterAccess([f"127.0.0.1:{node.config.client_port}"], lambda who: proof).places
         told = (await ask_one(place, "GetStatus", timeout_s=20)).secrets
         assert (told.number, told.wanted, told.made_by, told.stolen) == (0, 1, "n9", True)
         answer = await ask_one(place, "RotateSecrets", timeout_s=20)
@@ -373,7 +373,7 @@ async def test_of_secrets_that_a_node_makes_at_once_it_uses_those_that_were_deci
     """Two operators replace them in the same moment."""
     async with a_cluster(tmp_path, init="secure") as (node, _):
         own = secrets_of(node)
-        first, _second = (own.make_next(SecretsInForce(), 0, stolen=True) for _ in range(2))
+        first, _second = (own.make_next(CurrentSecrets(), 0, stolen=True) for _ in range(2))
         own.take_own(first)
         assert (own.number, Secrets.decode(own.text, "").fingerprint) == (1, first.fingerprint)
 
@@ -384,7 +384,7 @@ def no_room(*_: object, **__: object) -> None:
 
 async def replace_at_full_disk(node: Node, monkeypatch: pytest.MonkeyPatch, writing: str, *, stolen: bool) -> None:
     """Have new secrets decided that the node has made while it had room."""
-    made = secrets_of(node).make_next(SecretsInForce(), int(time.time()), stolen=stolen)
+    made = secrets_of(node).make_next(CurrentSecrets(), int(time.time()), stolen=stolen)
     monkeypatch.setattr(writing, no_room)
     wanted = {"number": made.number, "fingerprint": made.fingerprint, "made_by": made.made_by, "stolen": stolen}
     await node.network.system_document.send("access", {"do": "replace_secrets", **wanted})
@@ -403,7 +403,7 @@ async def test_a_node_whose_disk_is_full_takes_new_secrets_when_there_is_room(
         assert (ended.done(), own.number) == (False, 0)
         monkeypatch.undo()
         await comes(lambda: own.number == 1)
-        assert SecretsFolder(tmp_path / "n1").load().encode() == own.text  # type: ignore[union-attr]
+        assert SecretsDirectory(tmp_path / "n1").load().encode() == own.text  # type: ignore[union-attr]
         assert own.proof.authority_pem == own.admin.client_authority
 
 
@@ -420,7 +420,7 @@ def test_a_node_that_was_away_takes_the_newer_secrets_of_its_file(tmp_path: Path
     """So it never has to believe somebody who may have stolen its own."""
     own, data, file = Secrets.create(), tmp_path / "n2", tmp_path / "moot.secrets"
     config = configured(data, "n2", secrets_file=str(file))
-    SecretsFolder(data).store(own)
+    SecretsDirectory(data).store(own)
     planned = own.successor(1, 1_000)
     newest = planned.successor(2, 2_000, stolen=True)
     others = Secrets.create().successor(1, 1_000).successor(2, 2_000)
@@ -437,9 +437,9 @@ def test_a_node_that_was_away_takes_the_newer_secrets_of_its_file(tmp_path: Path
 
 
 def test_what_most_nodes_say_about_the_secrets_counts() -> None:
-    def answer(number: int, fingerprint: str, *, gives: bool = True) -> JoinAnswer:
-        access = Access(secrets=SecretsInForce(number, fingerprint, "n1", number))
-        return JoinAnswer(b"", ClusterMetadata(access=access), b"", fingerprint if gives else "")
+    def answer(number: int, fingerprint: str, *, gives: bool = True) -> JoinResponse:
+        access = Access(secrets=CurrentSecrets(number, fingerprint, "n1", number))
+        return JoinResponse(b"", ClusterMetadata(access=access), b"", fingerprint if gives else "")
 
     ours, thief, nothing_new = answer(1, "ours"), answer(9, "false"), answer(0, "", gives=False)
     assert most_agreed([thief, ours, ours]) == (ours, 2)
@@ -523,5 +523,5 @@ async def test_secrets_that_cannot_be_read_are_named_and_no_cluster_begins(
     with pytest.raises(ConfigurationInvalid) as refused:
         await boot(configured(tmp_path / "d", **settings))
     assert refused.value.details["field"] == field
-    assert SecretsFolder(tmp_path / "d").load() is None
+    assert SecretsDirectory(tmp_path / "d").load() is None
     assert "abc" not in str(refused.value)

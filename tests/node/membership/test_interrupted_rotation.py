@@ -10,8 +10,8 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.errors import Unavailable
-from cluster.foundation.access import SecretsInForce
-from cluster.foundation.security.secrets import Secrets, SecretsFolder
+from cluster.foundation.access import CurrentSecrets
+from cluster.foundation.security.secrets import Secrets, SecretsDirectory
 from cluster.node.admin import secrets as admin
 from cluster.node.core import node_metadata
 from cluster.node.core.deploy.metadata import read_metadata
@@ -41,19 +41,19 @@ async def test_the_decision_about_new_secrets_is_durable_before_they_are(
     """After a power cut in between, their maker heard only who had them, and that was nobody."""
     async with a_cluster(tmp_path, init="secure") as (node, _):
         own, engine, now = secrets_of(node), node.storage.engine, node.core.metadata.current
-        sync, store, steps = type(engine).sync, SecretsFolder.store, list[str]()
+        sync, store, steps = type(engine).sync, SecretsDirectory.store, list[str]()
 
         def noted_sync(self: Any) -> None:
             steps.append(f"decision {read_metadata(node_metadata.directory(engine) or b'').access.secrets.number}")
             sync(self)
 
-        def noted_store(self: SecretsFolder, secrets: Secrets) -> None:
+        def noted_store(self: SecretsDirectory, secrets: Secrets) -> None:
             steps.append(f"secrets {secrets.number}")
             store(self, secrets)
 
         monkeypatch.setattr(type(engine), "sync", noted_sync)
-        monkeypatch.setattr(SecretsFolder, "store", noted_store)
-        made = own.make_next(SecretsInForce(), 0, stolen=True)
+        monkeypatch.setattr(SecretsDirectory, "store", noted_store)
+        made = own.make_next(CurrentSecrets(), 0, stolen=True)
         node.core.metadata_sync.take(replace(now, version=now.version + 1, access=replace(now.access, secrets=made)))
         own.take_own(made)
         assert steps[-2:] == ["decision 1", "secrets 1"]
@@ -67,7 +67,7 @@ async def test_a_node_that_knows_of_no_theft_but_by_its_secrets_hears_those_who_
         config = configured(tmp_path / "n2", "n2", choose_ports(1, 3)[0], join=(address,), invitation=await invite(n1))
         await boot(config)
         await rotate(n1, stolen=True)
-        SecretsFolder(tmp_path / "n2").store(Secrets.decode(secrets_of(n1).text, ""))  # as from its `secrets_file`
+        SecretsDirectory(tmp_path / "n2").store(Secrets.decode(secrets_of(n1).text, ""))  # as from its `secrets_file`
         await rotate(n1, stolen=False)
 
         async def unanswered(*_: object, **__: object) -> None:
@@ -87,7 +87,7 @@ async def test_a_node_that_knows_of_no_theft_but_by_its_secrets_asks_nobody_who_
     async with a_cluster(tmp_path, init="secure", placement="off") as (n1, address):
         config = configured(tmp_path / "n2", "n2", choose_ports(1, 3)[0], join=(address,), invitation=await invite(n1))
         await boot(config)
-        SecretsFolder(tmp_path / "n2").store(Secrets.decode(secrets_of(n1).text, "").successor(1, 0, stolen=True))
+        SecretsDirectory(tmp_path / "n2").store(Secrets.decode(secrets_of(n1).text, "").successor(1, 0, stolen=True))
         n2 = Node(config)
         await n2.start()
         try:
@@ -100,7 +100,7 @@ async def test_a_node_that_knows_of_no_theft_but_by_its_secrets_asks_nobody_who_
 def test_a_node_whose_secrets_nobody_else_got_takes_the_newer_ones_of_its_file(tmp_path: Path) -> None:
     """It made them and stopped, so the others made theirs from the ones before. It went on believing the thief."""
     first, data, file = Secrets.create(), tmp_path / "n2", tmp_path / "moot.secrets"
-    SecretsFolder(data).store(first.successor(1, 1_000))
+    SecretsDirectory(data).store(first.successor(1, 1_000))
     file.write_text(first.successor(2, 2_000, stolen=True).encode())
     found = newest_credentials(configured(data, "n2", secrets_file=str(file)), data)
     assert found is not None
@@ -125,7 +125,7 @@ async def test_secrets_are_replaced_after_a_recovery_has_lost_the_decision_about
     """The new ones got the number of the present ones. So no node took them, and the command reported success."""
     async with a_cluster(tmp_path, init="secure") as (node, _):
         own = secrets_of(node)
-        own.take_own(own.make_next(SecretsInForce(), 0, stolen=False))  # as if the survivor's log ended before the decision
+        own.take_own(own.make_next(CurrentSecrets(), 0, stolen=False))  # as if the survivor's log ended before the decision
         stolen = own.text
         number = await rotate(node, stolen=True)
         assert own.text != stolen

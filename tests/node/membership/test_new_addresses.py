@@ -21,9 +21,9 @@ from cluster.foundation.security.secrets import Secrets
 from cluster.gossip.messages import State
 from cluster.ids import NodeId
 from cluster.node.membership import cluster_file, membership
-from cluster.node.membership.address_overrides import Relocated
+from cluster.node.membership.address_overrides import AddressOverrides
 from cluster.node.node import Node
-from cluster.shard.map.nodes import RegisteredNode, Standing
+from cluster.shard.map.nodes import MembershipState, RegisteredNode
 from cluster.tools.local.ports import choose_ports
 from tests.listening import TIMEOUT_S
 from tests.node.membership.test_bootstrap import STEADY, a_cluster, comes, configured
@@ -94,9 +94,9 @@ async def test_nodes_find_each_other_again_when_all_addresses_changed(tmp_path: 
 
 def test_an_address_that_a_node_told_counts_until_the_registry_has_a_newer_one() -> None:
     def at(host: str) -> RegisteredNode:
-        return RegisteredNode(NodeId("n1"), Standing.ACTIVE, b"", host, 7401, 7402, 7400)
+        return RegisteredNode(NodeId("n1"), MembershipState.ACTIVE, b"", host, 7401, 7402, 7400)
 
-    relocated = Relocated()
+    relocated = AddressOverrides()
     assert relocated.learn(at("old"), at("new"))
     assert not relocated.learn(at("old"), at("new")), "it is no news any more"
     assert relocated.address_of(at("old")) == ("new", 7401)

@@ -7,7 +7,7 @@ import pytest
 from cluster.errors import HandlerRefused, Unavailable
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Delta, Kind, Operation, Reply
-from cluster.node.monitoring.call_latency import BOUNDS_MS, CallTimes, OpenCalls
+from cluster.node.monitoring.call_latency import BOUNDS_MS, InFlightCalls, LatencyHistogram
 
 
 def operations(*ids: int) -> list[Operation]:
@@ -15,8 +15,8 @@ def operations(*ids: int) -> list[Operation]:
 
 
 def test_each_answer_is_counted_from_the_arrival_of_its_call() -> None:
-    times = CallTimes()
-    calls = OpenCalls(times)
+    times = LatencyHistogram()
+    calls = InFlightCalls(times)
     calls.arrived(operations(1, 2), 100.0)
     calls.arrived(operations(3), 108.0)
     calls.answered([Delta(9, 1, 1, 1, 2), Reply(1), Reply(3)], 110.0)
@@ -30,8 +30,8 @@ def test_each_answer_is_counted_from_the_arrival_of_its_call() -> None:
 
 def test_calls_that_could_not_be_taken_are_counted_apart() -> None:
     """A cluster without a leader refuses in no time, and would look fast."""
-    times = CallTimes()
-    calls = OpenCalls(times)
+    times = LatencyHistogram()
+    calls = InFlightCalls(times)
     calls.arrived(operations(1, 2), 100.0)
     calls.answered([Reply(1, failure=failure_of(Unavailable())), Reply(2, failure=failure_of(HandlerRefused()))], 101.0)
     assert (times.refused, [count for _, count in times.ranges()]) == (1, [1])
@@ -39,7 +39,7 @@ def test_calls_that_could_not_be_taken_are_counted_apart() -> None:
 
 @pytest.mark.parametrize("took_ms", [0.0, BOUNDS_MS[0], BOUNDS_MS[-1], 1e9])
 def test_every_duration_has_its_range(took_ms: float) -> None:
-    times = CallTimes()
+    times = LatencyHistogram()
     times.note(took_ms, 3, 0.0)
     assert [count for _, count in times.ranges()] == [3]
     cumulated = list(times.cumulated())

@@ -8,7 +8,7 @@ import pytest
 
 from cluster.ids import NodeId
 from cluster.node.core.clocks import Clocks
-from cluster.node.monitoring.clock_skew import OwnClock
+from cluster.node.monitoring.clock_skew import ClockSkewMonitor
 
 TRUE_MS = 1_700_000_000_000
 
@@ -28,7 +28,7 @@ def test_a_wrong_clock_is_logged_once_and_once_more_when_it_is_right(
 ) -> None:
     caplog.set_level(logging.INFO)
     clocks = compared(ahead_ms, 0, 10)
-    own = OwnClock(clocks)
+    own = ClockSkewMonitor(clocks)
     for _ in range(3):
         own.look(nodes=3)
     assert [told in text and "chrony" in text for text in caplog.messages] == [True]
@@ -46,5 +46,5 @@ def test_a_clock_that_is_right_or_cannot_be_judged_is_not_logged(
     own_ms: int, peers_ms: tuple[int, ...], nodes: int, caplog: pytest.LogCaptureFixture
 ) -> None:
     """With one other clock nobody can say whose is wrong."""
-    OwnClock(compared(own_ms, *peers_ms)).look(nodes)
+    ClockSkewMonitor(compared(own_ms, *peers_ms)).look(nodes)
     assert not caplog.messages

@@ -8,12 +8,12 @@ import threading
 import pytest
 
 from cluster.foundation.session.operations import Kind
-from cluster.node.monitoring.slow_turns import LongTurns, doing
-from cluster.node.watchdogs.runaway_guard import Guard
+from cluster.node.monitoring.slow_turns import SlowTurnProfiler, doing
+from cluster.node.watchdogs.runaway_guard import RunawayGuard
 from tests.node.core.world import World
 
 
-def look_from_another_thread(turns: LongTurns, now_ms: float) -> None:
+def look_from_another_thread(turns: SlowTurnProfiler, now_ms: float) -> None:
     thread = threading.Thread(target=turns.look, args=(now_ms,))
     thread.start()
     thread.join()
@@ -33,12 +33,12 @@ def test_the_function_and_the_document_are_named_but_no_value() -> None:
 
 def test_the_guard_is_not_blamed_for_the_work_that_it_interrupts() -> None:
     seen: list[str] = []
-    Guard(1_000, 1 << 30, 10_000, cpu_s=lambda: seen.append(doing(sys._getframe())) or 0.0).look(None)
+    RunawayGuard(1_000, 1 << 30, 10_000, cpu_s=lambda: seen.append(doing(sys._getframe())) or 0.0).look(None)
     assert set(seen) == {"work outside of Moot"}
 
 
 def test_a_long_turn_is_logged_once_and_later_ones_are_counted(caplog: pytest.LogCaptureFixture) -> None:
-    turns = LongTurns()
+    turns = SlowTurnProfiler()
     for began_ms in (0, 1_000, 2_000, 20_000):
         turns.begin(began_ms)
         look_from_another_thread(turns, began_ms + 200)
@@ -50,7 +50,7 @@ def test_a_long_turn_is_logged_once_and_later_ones_are_counted(caplog: pytest.Lo
 
 
 def test_short_turns_are_neither_logged_nor_looked_at(caplog: pytest.LogCaptureFixture) -> None:
-    turns = LongTurns()
+    turns = SlowTurnProfiler()
     turns.begin(0)
     look_from_another_thread(turns, 100)
     assert not turns._seen

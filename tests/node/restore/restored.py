@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from cluster.ids import NodeId
 from cluster.node.restore.catalog.catalog import Archive
 from cluster.node.restore.restore import Restore, plan_restore
-from cluster.shard.map.nodes import RegisteredNode, Standing
+from cluster.shard.map.nodes import MembershipState, RegisteredNode
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
 from cluster.shard.storage.memory import MemoryEngine
 from tests.node.core.archiving.store import Store
@@ -32,7 +32,7 @@ def restored(
     archive = Archive(store, store.world.cluster_id.hex())
     plan = plan_restore(archive, at_ms, latest=latest, before_gaps=before_gaps, skip_unreadable=skip_unreadable)
     engine = MemoryEngine()
-    owner = RegisteredNode(NODE, Standing.ACTIVE, b"", "0.0.0.0", 7401, 7402, 7400)
+    owner = RegisteredNode(NODE, MembershipState.ACTIVE, b"", "0.0.0.0", 7401, 7402, 7400)
     told = list(Restore(archive, plan, number, engine, owner).run(store.world.wall_ms))
     assert told == plan.objects
     world = World(1, shards=len(plan.shard_map.shards) - 1, seed=2, registry=True, **more)  # type: ignore[arg-type]

@@ -13,7 +13,7 @@ from cluster.raft.lineage import UNFORKED, Lineage
 from cluster.raft.messages import Configuration
 from cluster.shard.archive.names import BASES, CODE, LOGS, NODES
 from cluster.shard.archive.objects import MAGIC
-from cluster.shard.archive_progress import Archived
+from cluster.shard.archive_progress import ArchiveProgress
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.map.map import Split
 from cluster.shard.model.entries import SplitEntry, encode_split
@@ -292,7 +292,7 @@ def test_a_gap_from_before_a_recovery_is_reported_until_the_next_base(has_progre
     node, shard = world.nodes[NODE], shard_of(world)
     if not has_progress:  # like the child of a split
         for each in world.nodes.values():
-            each.core.replicas[shard].archive.archived = Archived()
+            each.core.replicas[shard].archive.archived = ArchiveProgress()
     add(client, store, 100)
     lose_two(world, store)
     recover(world, "n2", "n3", dated=True)

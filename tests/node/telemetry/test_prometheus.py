@@ -13,7 +13,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from chaos.live.load import LEDGER
 from chaos.live.processes import LiveCluster, until
-from cluster.node.monitoring.call_latency import CallTimes
+from cluster.node.monitoring.call_latency import LatencyHistogram
 from cluster.node.telemetry.labelled_metrics import LABELLED
 from cluster.node.telemetry.metrics import COUNTERS, GAUGES
 from cluster.node.telemetry.prometheus import NodeCollector
@@ -34,7 +34,7 @@ def test_prometheus_can_add_up_and_rank_what_it_reads() -> None:
     node_metrics.labelled = SimpleNamespace(
         latest={"moot_shard_commands_total": {"3": 5}, "moot_peer_silence_seconds": {"n2": 1}}
     )
-    times = CallTimes()
+    times = LatencyHistogram()
     times.note(1e9, 2, 0.0)
     registry = CollectorRegistry(auto_describe=False)
     registry.register(NodeCollector(node_metrics, times))  # type: ignore[arg-type]

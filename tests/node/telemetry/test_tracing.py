@@ -14,7 +14,7 @@ from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.foundation.session.trace_context import parent_of
 from cluster.ids import NodeId
 from cluster.node.loop import monotonic_ms
-from cluster.node.monitoring.call_latency import CallTimes
+from cluster.node.monitoring.call_latency import LatencyHistogram
 from cluster.shard.accounting.traces import CALL, Span
 from tests.node.core.alarm_cluster import Worker, clocks
 
@@ -102,7 +102,7 @@ class Shops:
     def at(self, gateway: str) -> None:
         """Go on at another gateway."""
         self.client = self.world.client(gateway)
-        self.calls = TracedCalls(CallTimes(), self.tracings[gateway], (NodeId(gateway), self.client.number))
+        self.calls = TracedCalls(LatencyHistogram(), self.tracings[gateway], (NodeId(gateway), self.client.number))
 
     def send(self, key: str, channel: str, *, parent: str = f"00-{TRACE}-{CALLER}-01", **parameters: Any) -> Reply:
         return self.call(self.client.operation(Kind.SEND, key, channel, parameters, space="clock"), parent)

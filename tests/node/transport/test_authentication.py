@@ -12,14 +12,19 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.errors import InvitationInvalid, Unavailable
-from cluster.foundation.security.certificates import CertificateAuthority, Proof, certificate_fingerprint, node_uri
+from cluster.foundation.security.certificates import (
+    CertificateAuthority,
+    CertificateIdentity,
+    certificate_fingerprint,
+    node_uri,
+)
 from cluster.foundation.security.tls import newcomer_context, peer_contexts
 from cluster.foundation.session.failures import error_of
 from cluster.ids import NodeId
 from cluster.node.core.peers.lanes import Lane
 from cluster.node.transport import tcp_inbound
 from cluster.node.transport.authentication import PeerAuthenticator
-from cluster.node.transport.introduction import Introduced, fetch_authority, introduce
+from cluster.node.transport.introduction import IntroductionResponse, fetch_authority, introduce
 from cluster.node.transport.peer import Refusal
 from cluster.node.transport.peer_wire import HEADER, Hello, Introduction, Refused, decode_opening, encode_opening
 from tests.listening import TIMEOUT_S
@@ -205,11 +210,11 @@ class Sponsor:
     """Answers introductions, and keeps them."""
 
     def __init__(self) -> None:
-        self.asked: list[tuple[Introduction, Proof | None]] = []
+        self.asked: list[tuple[Introduction, CertificateIdentity | None]] = []
 
-    async def answer(self, introduction: Introduction, shown: Proof | None) -> Introduced:
+    async def answer(self, introduction: Introduction, shown: CertificateIdentity | None) -> IntroductionResponse:
         self.asked.append((introduction, shown))
-        return Introduced(CLUSTER, b"decisions", 7, "1", secrets="of the cluster")
+        return IntroductionResponse(CLUSTER, b"decisions", 7, "1", secrets="of the cluster")
 
 
 async def test_a_newcomer_checks_the_authority_before_it_shows_its_invitation() -> None:
@@ -262,10 +267,10 @@ async def test_a_plain_node_has_no_authority_to_tell() -> None:
 async def test_strangers_leave_room_for_nodes_with_a_certificate() -> None:
     waiting = asyncio.Event()
 
-    async def slow(introduction: Introduction, shown: Proof | None) -> Introduced:
+    async def slow(introduction: Introduction, shown: CertificateIdentity | None) -> IntroductionResponse:
         if shown is None:
             await waiting.wait()
-        return Introduced(CLUSTER, b"", 7, "1")
+        return IntroductionResponse(CLUSTER, b"", 7, "1")
 
     async with secure("n1", on_introduction=slow) as n1:
         room = tcp_inbound.INTRODUCTIONS_MAX // 2

@@ -18,11 +18,11 @@ import pytest
 import uvloop
 
 from cluster.errors import TooLarge
-from cluster.foundation.security.gossip_encryption import Drop, Seal
+from cluster.foundation.security.gossip_encryption import DropReason, GossipCipher
 from cluster.gossip.config import GossipConfig
 from cluster.gossip.core import Gossip
 from cluster.gossip.effects import Cut, MemberChange
-from cluster.gossip.messages import STREAM_BYTES_MAX, Address, Refusal, State, Tags
+from cluster.gossip.messages import STREAM_BYTES_MAX, Address, RejectReason, State, Tags
 from cluster.ids import NodeId
 from cluster.node.transport import gossip
 from cluster.node.transport.gossip import GossipTransport, clock_ms
@@ -38,7 +38,7 @@ QUICK = GossipConfig(
 KEY = bytes(range(32))
 
 
-class RecordingSeal(Seal):
+class RecordingSeal(GossipCipher):
     """Keeps what a node sends and hears, as somebody on the wire could."""
 
     def __init__(self, key: bytes) -> None:
@@ -172,7 +172,7 @@ async def test_removed_ids_are_forgotten_for_good() -> None:
     async with n0, n1, n2:
         await all_see_all(n0, n1, n2)
         n0.transport.remove([n2.name], 1)
-        await eventually(lambda: n0.transport.core.refusals[Refusal.REMOVED] > 0)
+        await eventually(lambda: n0.transport.core.refusals[RejectReason.REMOVED] > 0)
         assert n0.holds(n2) is None
 
 
@@ -323,9 +323,9 @@ async def test_sealed_gossip_tells_the_members_and_nobody_else() -> None:
 async def test_whoever_has_not_the_key_is_not_heard_and_hears_nothing(key: bytes, caplog: pytest.LogCaptureFixture) -> None:
     n0, stranger, _ = trio(keys=(KEY, key, KEY))
     async with n0, stranger:
-        await eventually(lambda: n0.seal.dropped[Drop.OTHER_KEY] > 1)
+        await eventually(lambda: n0.seal.dropped[DropReason.OTHER_KEY] > 1)
         assert n0.transport.core.members() == stranger.transport.core.members() == []
-    assert caplog.text.count(Drop.OTHER_KEY) == 1
+    assert caplog.text.count(DropReason.OTHER_KEY) == 1
 
 
 async def test_recorded_gossip_does_nothing_when_it_is_sent_again() -> None:

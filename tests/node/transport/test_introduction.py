@@ -12,10 +12,10 @@ import msgspec
 import pytest
 
 from cluster.errors import Unavailable
-from cluster.foundation.security.certificates import Proof
+from cluster.foundation.security.certificates import CertificateIdentity
 from cluster.ids import NodeId
 from cluster.node.core.peers.lanes import Lane
-from cluster.node.transport.introduction import Introduced, introduce
+from cluster.node.transport.introduction import IntroductionResponse, introduce
 from cluster.node.transport.peer import Refusal
 from cluster.node.transport.peer_wire import MAGIC, Introduction, encode_opening, frame_header
 from cluster.node.transport.tcp import TcpPeerTransport
@@ -44,10 +44,10 @@ class Member:
             on_introduction=self.answer,
         )
 
-    async def answer(self, introduction: Introduction, proof: Proof | None) -> Introduced:
+    async def answer(self, introduction: Introduction, proof: CertificateIdentity | None) -> IntroductionResponse:
         self.asked.append(introduction)
         await self.wait.wait()
-        return Introduced(CLUSTER, b"d" * 3_000_000, 7, "1")
+        return IntroductionResponse(CLUSTER, b"d" * 3_000_000, 7, "1")
 
 
 @contextlib.asynccontextmanager

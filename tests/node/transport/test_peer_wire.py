@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.ids import NodeId
-from cluster.node.transport.introduction import Introduced, encode_introduced
+from cluster.node.transport.introduction import IntroductionResponse, encode_introduced
 from cluster.node.transport.peer import Refusal
 from cluster.node.transport.peer_wire import (
     HEADER,
@@ -145,7 +145,7 @@ class FirstIntroduction(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 
 class FirstIntroduced(msgspec.Struct, frozen=True, array_like=True):
-    """`Introduced` as release 0.1 reads it."""
+    """`IntroductionResponse` as release 0.1 reads it."""
 
     cluster_id: str
     metadata: bytes
@@ -158,7 +158,7 @@ def test_the_first_release_reads_introductions_and_their_answers() -> None:
     sent = ("0.2.0", "", "n9", "ab" * 16, "10.0.0.9", 7401, 7402, 7400, "h", "z", 5)
     data = encode_opening(Introduction(1, 2, *sent))[HEADER.size + len(MAGIC) :]
     assert msgspec.msgpack.decode(data, type=FirstIntroduction | Hello) == FirstIntroduction(1, 2, *sent)
-    data = encode_introduced(Introduced("c1", b"decisions", 7, "0.2.0"))[HEADER.size + len(MAGIC) :]
+    data = encode_introduced(IntroductionResponse("c1", b"decisions", 7, "0.2.0"))[HEADER.size + len(MAGIC) :]
     assert msgspec.msgpack.decode(data, type=FirstIntroduced) == FirstIntroduced("c1", b"decisions", 7, "0.2.0")
 
 
@@ -185,4 +185,6 @@ def test_what_the_first_release_sent_is_read(name: str) -> None:
 def test_the_answer_of_the_first_release_is_read() -> None:
     recorded = "1f000000880ab05c4d4f4f545045455295a26331c4096465636973696f6e7307a5302e312e30c0"
     (frame,) = FrameDecoder(HELLO_BYTES_MAX).feed(bytes.fromhex(recorded))
-    assert msgspec.msgpack.decode(frame[len(MAGIC) :], type=Introduced) == Introduced("c1", b"decisions", 7, "0.1.0")
+    assert msgspec.msgpack.decode(frame[len(MAGIC) :], type=IntroductionResponse) == IntroductionResponse(
+        "c1", b"decisions", 7, "0.1.0"
+    )

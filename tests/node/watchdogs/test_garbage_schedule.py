@@ -48,7 +48,7 @@ def heap(monkeypatch):
 @pytest.mark.parametrize("kind", ["small", "large", "free"])
 @pytest.mark.parametrize(("delay_ms", "grown_max"), [(0, 70 * MIB), (100, 38 * MIB)], ids=["busy", "idle"])
 def test_garbage_is_bounded_in_bytes(heap, kind, delay_ms, grown_max) -> None:
-    collector = gc_schedule.Collector()
+    collector = gc_schedule.GcScheduler()
     for _ in range(3_000):
         setattr(heap, kind, getattr(heap, kind) + MIB)
         collector.after_turn(next(heap.clock))
@@ -57,7 +57,7 @@ def test_garbage_is_bounded_in_bytes(heap, kind, delay_ms, grown_max) -> None:
 
 
 def test_a_busy_node_does_not_pause_for_memory_that_is_already_free(heap) -> None:
-    collector = gc_schedule.Collector()
+    collector = gc_schedule.GcScheduler()
     for _ in range(300):
         heap.free += MIB
         collector.after_turn(next(heap.clock))
@@ -65,7 +65,7 @@ def test_a_busy_node_does_not_pause_for_memory_that_is_already_free(heap) -> Non
 
 
 def test_the_pauses_of_a_growing_node_are_logarithmic_in_its_memory(heap) -> None:
-    collector = gc_schedule.Collector()
+    collector = gc_schedule.GcScheduler()
     while heap.live < 20 * LIVE:
         heap.live += MIB
         collector.after_turn(next(heap.clock))
@@ -73,7 +73,7 @@ def test_the_pauses_of_a_growing_node_are_logarithmic_in_its_memory(heap) -> Non
 
 
 def test_an_idle_node_frees_what_died_without_growth(heap) -> None:
-    collector = gc_schedule.Collector()
+    collector = gc_schedule.GcScheduler()
     heap.live = heap.large = LIVE // 2
     for _ in range(gc_schedule.FULL_EVERY_TURNS + 1):
         collector.after_turn(next(heap.clock))

@@ -6,9 +6,9 @@ import sys
 
 import pytest
 
-from cluster.documents.meter import METER, Exhausted, Series, charge, uncounted
+from cluster.documents.meter import METER, ExecutionGroup, Exhausted, charge, uncounted
 from cluster.documents.runaways import Interrupt, unguarded
-from cluster.node.watchdogs.runaway_guard import STEP_MS, STUCK_SIGNAL, Guard
+from cluster.node.watchdogs.runaway_guard import STEP_MS, STUCK_SIGNAL, RunawayGuard
 
 MIB = 1 << 20
 
@@ -18,7 +18,7 @@ class Machine:
 
     def __init__(self):
         self.cpu_s, self.resident = 0.0, 0
-        self.guard = Guard(1_000, 100 * MIB, 10_000, lambda: self.cpu_s, lambda: self.resident)
+        self.guard = RunawayGuard(1_000, 100 * MIB, 10_000, lambda: self.cpu_s, lambda: self.resident)
 
     def use(self, seconds=0.0, mebibytes=0, *, authors=True):
         self.cpu_s += seconds
@@ -63,7 +63,7 @@ def test_many_short_commands_are_not_one_long_one(machine):
 
 
 def test_the_runs_of_a_series_share_one_limit(machine, monkeypatch):
-    monkeypatch.setattr(METER, "series", Series(steps=100_000))
+    monkeypatch.setattr(METER, "series", ExecutionGroup(steps=100_000))
 
     def run():
         METER.end()

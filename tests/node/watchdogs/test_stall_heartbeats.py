@@ -5,11 +5,11 @@ from __future__ import annotations
 from cluster.ids import NodeId
 from cluster.node.core.peers.frames import unpack_liveness
 from cluster.node.core.peers.lanes import Lane
-from cluster.node.core.peers.liveness import Heartbeat, Repeatable
+from cluster.node.core.peers.liveness import Heartbeat, LastHeartbeatRound
 from cluster.node.watchdogs.stall_heartbeats import StallHeartbeater
 
 N2, N3 = NodeId("n2"), NodeId("n3")
-ROUND = Repeatable((N2, N3), Heartbeat(1, b"store", 7, b"digest", None))
+ROUND = LastHeartbeatRound((N2, N3), Heartbeat(1, b"store", 7, b"digest", None))
 
 
 class Wire:

@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.documents.quarantine import QUARANTINE, ReadAborted
-from cluster.node.watchdogs.runaway_guard import Guard
+from cluster.node.watchdogs.runaway_guard import RunawayGuard
 from cluster.node.watchdogs.stuck_reads import PAUSE_S, StuckReads
 
 BEST = ("code", "room/a", "view best")
@@ -14,7 +14,7 @@ def start(tmp_path):
     started = []
 
     def start(*, was_stuck=True, wall_s=0.0):
-        started.append(StuckReads(tmp_path, Guard(1_000, 1 << 30, 1_000), was_stuck=was_stuck, wall_s=lambda: wall_s))
+        started.append(StuckReads(tmp_path, RunawayGuard(1_000, 1 << 30, 1_000), was_stuck=was_stuck, wall_s=lambda: wall_s))
         started[-1].attach()
         return started[-1]
 

@@ -25,12 +25,12 @@ def test_whoever_watches_a_cluster_does_not_fill_the_log(caplog: pytest.LogCaptu
 
 
 def test_a_caller_who_goes_on_watching_has_a_line_every_ten_minutes() -> None:
-    looks, caller = audit.Looks(), ("wendy@staff", "10.0.0.7", "GetStatus")
+    looks, caller = audit.RecentEvents(), ("wendy@staff", "10.0.0.7", "GetStatus")
     assert [looks.is_new(caller, now_s) for now_s in (100.0, 101.0, 699.0, 700.0, 701.0)] == [True, False, False, True, False]
 
 
 def test_callers_are_forgotten_when_there_are_too_many() -> None:
-    looks = audit.Looks()
+    looks = audit.RecentEvents()
     for number in range(3 * audit.CALLERS_KEPT_MAX):
         assert looks.is_new((f"user{number}@staff", "10.0.0.7", "GetStatus"), 100.0)
     assert len(looks._until_s) <= audit.CALLERS_KEPT_MAX

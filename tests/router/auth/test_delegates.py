@@ -112,7 +112,7 @@ async def test_a_stream_lives_as_long_as_the_role_and_is_renewed_for_the_same_us
             stream.renew(token_of("ann@acme"))
         node.access = replace(ACCESS, grants=())
         node.identity.learn()
-        node.identity.judge_streams()
+        node.identity.revalidate_streams()
         assert [type(why) for why in ended] == [Unauthenticated]
     finally:
         stream.close()

@@ -12,7 +12,7 @@ from google.protobuf.message_factory import GetMessageClass
 
 from cluster.errors import PermissionDenied, UnknownSpace
 from cluster.foundation.access import NO_ACCESS, Access
-from cluster.router.auth.roles import NEEDS, Needs, check_role
+from cluster.router.auth.roles import NEEDS, RequiredRole, check_role
 from cluster.router.grpc.admin import to_dict
 from cluster.v1 import admin_pb2
 from cluster.v1 import documents_pb2 as wire
@@ -60,9 +60,13 @@ def test_roles(method: str) -> None:
     assert allowed(OPERATOR, method)
     assert allowed(LOCAL, method)
     assert not allowed(NOBODY, method)
-    assert allowed(OBSERVER, method) == (needs in (Needs.ANY_ROLE, Needs.OBSERVER, Needs.OBSERVER_OR_OWNER))
-    assert allowed(OWNER, method) == (needs not in (Needs.OBSERVER, Needs.OPERATOR))
-    assert allowed(OWNER, method, "chat") == (needs in (Needs.ANY_ROLE, Needs.ANY_OWNER)), "a space of somebody else"
+    assert allowed(OBSERVER, method) == (
+        needs in (RequiredRole.ANY_ROLE, RequiredRole.OBSERVER, RequiredRole.OBSERVER_OR_OWNER)
+    )
+    assert allowed(OWNER, method) == (needs not in (RequiredRole.OBSERVER, RequiredRole.OPERATOR))
+    assert allowed(OWNER, method, "chat") == (needs in (RequiredRole.ANY_ROLE, RequiredRole.ANY_OWNER)), (
+        "a space of somebody else"
+    )
 
 
 def test_roles_allow_what_the_manual_says_and_nothing_else() -> None:
@@ -98,7 +102,7 @@ def test_an_owner_needs_both_spaces_of_a_fork() -> None:
             check_role(ACCESS, OWNER, "ForkDocument", request | change)
 
 
-@pytest.mark.parametrize("method", [name for name, needs in NEEDS.items() if needs is Needs.OWNER])
+@pytest.mark.parametrize("method", [name for name, needs in NEEDS.items() if needs is RequiredRole.OWNER])
 def test_an_owner_names_what_it_is_about(method: str) -> None:
     with pytest.raises(PermissionDenied):
         check_role(ACCESS, OWNER, method, {"space": "", "document": None})

@@ -24,7 +24,7 @@ from cluster.router import http_server, http_service
 from cluster.router.auth import audit
 from cluster.router.http import app, fast_path
 from cluster.router.http.fast_parser import whole_request
-from cluster.router.http.fast_path import DirectAnswers
+from cluster.router.http.fast_path import FastPathHandler
 from cluster.router.http.guard import Guard
 from cluster.router.limits import Limits
 from cluster.router.server import Gateway
@@ -174,7 +174,7 @@ async def test_a_direct_answer_is_that_of_the_application(
             direct = not asgi
             answers[-1] += [CHANGES.sub(b"", await ask(browser, asked)) for asked in OTHERS]
         assert direct == (len(answers) == 1)
-        monkeypatch.setattr(DirectAnswers, "start", lambda *_: False)
+        monkeypatch.setattr(FastPathHandler, "start", lambda *_: False)
     for asked, one, other in zip(DIRECT + OTHERS, *answers, strict=True):
         assert one == other, asked
 
@@ -200,9 +200,9 @@ async def test_a_secure_gateway_answers_the_same_and_its_audit_log_has_the_same_
         lines: list[tuple[str, ...]] = []
         monkeypatch.setattr(audit, "_write", lambda *line, lines=lines: lines.append(line))
         for name in ("_LOOKS", "_REFUSALS_SEEN"):
-            monkeypatch.setattr(audit, name, audit.Looks())
+            monkeypatch.setattr(audit, name, audit.RecentEvents())
         for name in ("_FAILED", "_REFUSED"):
-            monkeypatch.setattr(audit, name, audit.Budget(1000))
+            monkeypatch.setattr(audit, name, audit.AuditRateLimit(1000))
         backend = MemoryBackend()
         for space in ("pages", "open"):
             backend.deploy(space, SOURCE)
@@ -217,7 +217,7 @@ async def test_a_secure_gateway_answers_the_same_and_its_audit_log_has_the_same_
                     await browser.get(path, method, **headers)
                     answers.append(CHANGES.sub(b"", browser.received))
         answers.append(lines)  # type: ignore[arg-type]
-        monkeypatch.setattr(DirectAnswers, "start", lambda *_: False)
+        monkeypatch.setattr(FastPathHandler, "start", lambda *_: False)
     half = len(answers) // 2
     assert answers[:half] == answers[half:]
     assert len(answers[-1]) > 5

@@ -13,11 +13,11 @@ import pytest
 from grpc import aio
 from grpc_health.v1 import health_pb2
 
-from chaos.bench.strangers import Stranger, stranger_at
+from chaos.bench.strangers import UnauthenticatedConnection, stranger_at
 from cluster.foundation.http2.endpoint import Stream
 from cluster.foundation.http2.headers import literal
 from cluster.foundation.http2.server import call
-from cluster.foundation.http2.server.request_budget import Shares, Unfinished
+from cluster.foundation.http2.server.request_budget import ClientQuota, RequestBudget
 from cluster.health import check
 from cluster.router import Limits, http_server, rejection
 from cluster.router.http.app import RULES
@@ -48,7 +48,7 @@ async def with_open_pages() -> AsyncIterator[int]:
         yield caller.port
 
 
-async def heard(stranger: Stranger) -> None:
+async def heard(stranger: UnauthenticatedConnection) -> None:
     """Wait until the gateway has seen everything that was sent before."""
     await ended(stranger.begin(b"GET", "/-/live", whole=True))
 
@@ -73,8 +73,8 @@ async def test_requests_without_their_body_take_no_place_of_others() -> None:
 
 @pytest.mark.parametrize(("whole", "status"), [(True, 204), (False, 429)])
 async def test_a_request_that_is_whole_needs_no_place(whole: bool, status: int) -> None:
-    unfinished = Unfinished()
-    unfinished.requests = unfinished.bytes = Shares(0, 0, 0)
+    unfinished = RequestBudget()
+    unfinished.requests = unfinished.bytes = ClientQuota(0, 0, 0)
     told = []
 
     async def app(scope: Any, receive: Any, send: Any) -> None:

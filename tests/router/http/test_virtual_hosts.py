@@ -10,7 +10,7 @@ import pytest
 
 from cluster.documents.deploy.bundle import Bundle
 from cluster.router import Limits
-from cluster.router.http.fast_path import DirectAnswers
+from cluster.router.http.fast_path import FastPathHandler
 from cluster.router.sessions.session import Dependencies
 from cluster.shard.model.code.deployments import RECENT_CODES_MAX
 from tests.router.http.test_http_secure import SecureBrowser
@@ -63,7 +63,7 @@ def hosting(hosts: dict[str, str] = HOSTS, **more: Any) -> Dependencies:
 @pytest.fixture(params=["fast path", "ASGI"])
 async def browser(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[SecureBrowser]:
     if request.param == "ASGI":
-        monkeypatch.setattr(DirectAnswers, "start", lambda *_: False)
+        monkeypatch.setattr(FastPathHandler, "start", lambda *_: False)
     async with serving_securely(backend(), dependencies=hosting) as caller:
         yield SecureBrowser(caller.port)
 

@@ -16,7 +16,7 @@ from cluster.examples import market
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.router import Limits
 from cluster.router.http import watch
-from cluster.router.http.watch import Watches
+from cluster.router.http.watch import SseWatches
 from tests.router.echo_backend import EchoBackend
 from tests.router.http_serving import TIMEOUT_S, Browser, browsing
 from tests.router.serving import eventually
@@ -214,7 +214,7 @@ async def test_whoever_leaves_before_the_document_has_answered_leaves_nothing_be
 
 async def serve_until(shown: asyncio.Event, backend: EchoBackend, send: Any) -> None:
     """Serve a watch of the document until the event."""
-    watches = Watches(backend, Limits())
+    watches = SseWatches(backend, Limits())
     operation = watches.operation("text", "a", "alice@acme", "", "")
     serving = asyncio.ensure_future(watches.serve(operation, asyncio.Event().wait, send, None))  # type: ignore[arg-type]
     await asyncio.wait_for(shown.wait(), TIMEOUT_S)

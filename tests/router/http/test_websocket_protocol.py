@@ -12,7 +12,7 @@ from websockets.protocol import State
 from websockets.server import ServerProtocol
 
 from cluster.errors import InvalidRequest, TooLarge
-from cluster.router.http.websocket_protocol import Incoming, frame
+from cluster.router.http.websocket_protocol import FrameParser, frame
 
 
 @pytest.mark.parametrize("size", [0, 1, 125, 126, 127, 65_535, 65_536, 100_000])
@@ -62,7 +62,7 @@ def parsed_by_library(data):
 @given(st.lists(_valid, max_size=4), st.sets(st.integers(0, 400), max_size=6) | st.just(range(400)))
 def test_input_is_parsed_as_by_the_library_however_it_is_split(ending, frames, cuts):
     data = b"".join([*frames, ENDINGS[ending], masked(Opcode.TEXT, b"last")])
-    incoming, messages, failed = Incoming(BYTES_MAX), [], False
+    incoming, messages, failed = FrameParser(BYTES_MAX), [], False
     for start, end in pairwise([0, *sorted(cuts), None]):
         try:
             messages.extend(incoming.receive(data[start:end]))
@@ -72,7 +72,7 @@ def test_input_is_parsed_as_by_the_library_however_it_is_split(ending, frames, c
 
 
 def test_whole_frames_bypass_the_library_again_after_a_split_frame():
-    incoming, data = Incoming(BYTES_MAX), masked(Opcode.TEXT, b"{}")
+    incoming, data = FrameParser(BYTES_MAX), masked(Opcode.TEXT, b"{}")
     assert [*incoming.receive(data[:3]), *incoming.receive(data[3:])] == [b"{}"]
     incoming.answers()
     assert list(incoming.receive(data + data)) == [b"{}", b"{}"]

@@ -21,7 +21,7 @@ from cluster.foundation.session.steering import Steering
 from cluster.router import Limits
 from cluster.router.auth.token_identity import TokenIdentity
 from cluster.router.http import websocket_sessions
-from cluster.router.http.websocket_protocol import Incoming
+from cluster.router.http.websocket_protocol import FrameParser
 from cluster.router.http_server import HttpGateway
 from cluster.router.sessions.session import Dependencies
 from tests.foundation.session.leaders import Leaders
@@ -121,7 +121,7 @@ async def test_frames_that_break_the_rules_of_websockets_get_a_reason(caller: Ca
 
 
 def test_very_many_frames_at_once_are_not_read_to_their_end() -> None:
-    incoming = Incoming(1000)
+    incoming = FrameParser(1000)
     ping = bytes([0x80 | PING, 0x80, *bytes(4)])
     assert list(incoming.receive(ping * 4000)) == []
     assert len(incoming.answers()) == 2 * 4000

@@ -15,7 +15,7 @@ from cluster.foundation.session.operations import Delta, Kind, Operation
 from cluster.router import Limits
 from cluster.router.auth import identity
 from cluster.router.grpc import session as session_grpc
-from cluster.router.port_state import Entrance
+from cluster.router.port_state import PortState
 from cluster.router.sessions.session import Dependencies, Session
 from cluster.v1 import documents_pb2 as wire
 from tests.router.echo_backend import EchoBackend, EchoStream
@@ -477,7 +477,7 @@ async def test_a_client_that_does_not_even_take_the_request_to_leave_is_ended_af
 
 
 def session_over(call: Any, limits: Limits) -> session_grpc.GrpcSession:
-    entrance = Entrance(EchoBackend(), identity.InsecureHeader("127.0.0.1"), limits, lambda: NOW_MS)
+    entrance = PortState(EchoBackend(), identity.InsecureHeader("127.0.0.1"), limits, lambda: NOW_MS)
     return session_grpc.GrpcSession(entrance, identity.Caller("alice@acme"), call, None)
 
 

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import msgspec
 
-from cluster.documents.handlers.outbox import ITEM_BYTES, Conclusion
+from cluster.documents.handlers.outbox import ITEM_BYTES, DeliveryResult
 from cluster.documents.runtime import SENT_CHANNEL, Item, Settings
 from cluster.errors import DocumentDeleted, Overloaded
 from cluster.ids import DocumentId
@@ -26,7 +26,7 @@ def test_what_came_of_an_item_of_a_deleted_document_needs_no_code() -> None:
     parts.apply(parts.create("a"), parts.command(CommandKind.DELETE, "a"))
     live = parts.live("a")
     live.parting = (Item((1, 2, 1), "tally/b", "take", b"{}"),)
-    payload = msgspec.json.encode(Conclusion((1, 2, 1), 0))
+    payload = msgspec.json.encode(DeliveryResult((1, 2, 1), 0))
     more = {"principal": principal_of("tally/b"), "code_hash": b"nowhere any more"}
     concluded = parts.command(CommandKind.SENT, "a", SENT_CHANNEL, payload, **more)
     index = live.index

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from cluster.documents.deploy.bundle import code_hash, from_source
-from cluster.documents.handlers.increments import Additions
+from cluster.documents.handlers.increments import IncrementBatch
 from cluster.documents.runtime import ADDED_CHANNEL
 from cluster.foundation.guests import guest_named
 from cluster.replay.file import exported, stored_rows
@@ -34,7 +34,7 @@ def test_the_denial_of_guests_is_gated(bundle_format: int, log_version: int, den
     parts.store_code(bundle)
     parts.apply(parts.create("a", code_hash=code))
     cheer = parts.command(CommandKind.SEND, "a", "cheers", b'{"by":1}', principal=GUEST, code_hash=code)
-    additions = msgspec.json.encode(Additions("cheers", {GUEST: 10, "bob@acme": 100}))
+    additions = msgspec.json.encode(IncrementBatch("cheers", {GUEST: 10, "bob@acme": 100}))
     batch = parts.command(CommandKind.SEND, "a", ADDED_CHANNEL, additions, principal=ADDERS, code_hash=code)
     parts.commit([cheer, cheer, parts.create("b", principal=GUEST, code_hash=code), batch], turn, semantics=log_version)
     parts.write(turn)

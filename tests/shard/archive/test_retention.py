@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from cluster.ids import LogIndex, NodeId, ShardId, Term
 from cluster.shard.archive.bases import BaseEnd
-from cluster.shard.archive.erasure_markers import ErasedName
+from cluster.shard.archive.erasure_markers import ErasureMarkerName
 from cluster.shard.archive.logs import LogPart
 from cluster.shard.archive.names import DAY_MS, BaseName, day_of, pack_name
-from cluster.shard.archive.retention import Needed, needed_for, outlived_markers
+from cluster.shard.archive.retention import RetainedObjects, needed_for, outlived_markers
 from cluster.shard.map.hashing import HASH_SPACE
 
 NOW_MS = 1_800_000_000_000
@@ -36,7 +36,7 @@ class Bases(dict):
         self[name] = BaseEnd(1, Term(1), LogIndex(through or point), at_ms, *owns, (LogIndex(1),) * line, packs)
         return name
 
-    def needed(self, days: int = 14, now_ms: int = NOW_MS) -> Needed | None:
+    def needed(self, days: int = 14, now_ms: int = NOW_MS) -> RetainedObjects | None:
         return needed_for(days, self, now_ms, {base.shard: base.line for base in sorted(self)})
 
     def kept(self, *shards: int) -> set[int]:
@@ -46,7 +46,7 @@ class Bases(dict):
         return {base.point for base in self if base.shard in shards and needed.has_base(base)}
 
 
-def has_entries(needed: Needed, first: int, last: int, shard: int = 1, line: int = 0) -> bool:
+def has_entries(needed: RetainedObjects, first: int, last: int, shard: int = 1, line: int = 0) -> bool:
     return needed.has_log([LogPart(ShardId(shard), (LogIndex(1),) * line, LogIndex(first), LogIndex(last))])
 
 
@@ -216,9 +216,9 @@ def test_an_erasure_marker_expires_once_nothing_older_can_be_restored() -> None:
     bases = Bases()
     bases.add(1, 10, 30)  # from before the split of shard 2
     bases.add(2, 50, 20, owns=(HALF, HASH_SPACE))
-    markers = [ErasedName(ShardId(2), 0, LogIndex(entry), 0) for entry in (40, 60)]
+    markers = [ErasureMarkerName(ShardId(2), 0, LogIndex(entry), 0) for entry in (40, 60)]
 
-    def expired(*old_parts: LogPart) -> list[ErasedName]:
+    def expired(*old_parts: LogPart) -> list[ErasureMarkerName]:
         needed = bases.needed()
         assert needed is not None
         return outlived_markers(markers, needed, bases, old_parts)

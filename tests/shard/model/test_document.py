@@ -15,7 +15,7 @@ from cluster.foundation.session import table
 from cluster.foundation.session.table import Answer
 from cluster.ids import DocumentId
 from cluster.shard.messages.ready import ReadyBuilder
-from cluster.shard.model.document import LiveDocument, Ran, decode_head, decode_record
+from cluster.shard.model.document import ExecutedBatch, LiveDocument, decode_head, decode_record
 from cluster.shard.model.entries import SEMANTICS, SEMANTICS_MIN, CommandKind
 from tests.node.core.tally import session_id
 from tests.shard.parts import Parts, with_tally
@@ -138,7 +138,7 @@ def test_the_chain_changes_with_every_part_of_its_input(change: dict[str, object
         )
         place = (fields.get("epoch", 1), fields.get("index", 7), fields["now_ms"], fields["seed"])
         outcome = Outcome(fields["code"], fields["answer"], fields["writes"])  # type: ignore[arg-type]
-        live.extend_chain(Ran(*place, [0], [command], [outcome]))  # type: ignore[arg-type]
+        live.extend_chain(ExecutedBatch(*place, [0], [command], [outcome]))  # type: ignore[arg-type]
         return live.chain
 
     assert chain() == chain()
@@ -150,7 +150,7 @@ def test_the_chain_tells_the_commands_of_one_entry_apart() -> None:
         live = LiveDocument(DocumentId("tally", "a"))
         commands = [Parts().command(CommandKind.SEND, "a", "add", payload) for payload in payloads]
         outcomes = [Outcome(Code.OK, answer, written) for answer, written in zip(answers, writes, strict=True)]
-        live.extend_chain(Ran(1, 1, 1, bytes(32), [0, 1], commands, outcomes))
+        live.extend_chain(ExecutedBatch(1, 1, 1, bytes(32), [0, 1], commands, outcomes))
         return live.chain
 
     told = {

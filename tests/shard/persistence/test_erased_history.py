@@ -10,8 +10,8 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, decode_record
 from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.persistence.last_rows import drop_packed, last_row
-from cluster.shard.persistence.snapshot import Lacking, Piece, StoredShard
-from cluster.shard.persistence.split_data import SplitChild, SplitLeftovers
+from cluster.shard.persistence.snapshot import MissingHistory, Piece, StoredShard
+from cluster.shard.persistence.split_data import SplitChild, SplitCleanup
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.log import ShardLog
 from tests.shard.apply.test_erasures import SECRET, A, erase, holds_secret, kept, told
@@ -29,7 +29,7 @@ def get(parts: Parts, pieces: list[Piece]) -> None:
     stored = StoredShard(
         parts.records, parts.history, ShardLog.open(parts.engine, SHARD), parts.cache, parts.programs, parts.files
     )
-    stored.lacking = Lacking(LogIndex(0), LogIndex(99), b"")
+    stored.lacking = MissingHistory(LogIndex(0), LogIndex(99), b"")
     turn = ReadyBuilder()
     stored.write_history(pieces, pieces[-1][0], turn)
     parts.write(turn)
@@ -130,7 +130,7 @@ def test_an_old_shard_hands_over_nothing_that_the_new_one_has_erased() -> None:
     for name, body in history_of(erased):
         parts.history.beside(HEIR).put_named(batch, name, body)
     parts.engine.write(batch)
-    left = SplitLeftovers(SplitChild(HEIR, HASH_SPACE), parts.records, parts.history)
+    left = SplitCleanup(SplitChild(HEIR, HASH_SPACE), parts.records, parts.history)
     for _ in range(9):
         batch = Batch()
         left.step(0, (0, 0), batch, lambda document: None)

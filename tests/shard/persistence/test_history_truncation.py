@@ -10,9 +10,9 @@ from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import decode_first_row, decode_row, encode_row
-from cluster.shard.persistence.history_truncation import OldHistory, first_record
+from cluster.shard.persistence.history_truncation import HistoryTruncator, first_record
 from cluster.shard.persistence.snapshot import StoredShard
-from cluster.shard.persistence.split_data import SplitChild, SplitLeftovers
+from cluster.shard.persistence.split_data import SplitChild, SplitCleanup
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.log import ShardLog
 from tests.shard.apply.test_cold_storage import shelved
@@ -28,7 +28,7 @@ def resting() -> Parts:
     parts = told()
     parts.apply(parts.add("a", SECRET))
     parts.save_all()
-    old = OldHistory(parts.cache, parts.history)
+    old = HistoryTruncator(parts.cache, parts.history)
     old.cut(A, LATER_MS, batch := Batch())
     parts.engine.write(batch)
     assert len(kept(parts)) == 1
@@ -56,7 +56,7 @@ def test_so_can_one_whose_history_was_deleted_while_the_archive_had_it() -> None
     parts = told()
     parts.save_all()
     away, back = shelved(parts)
-    old = OldHistory(parts.cache, parts.history)
+    old = HistoryTruncator(parts.cache, parts.history)
     parts.replay(away)
     old.cut(A, LATER_MS, batch := Batch())
     parts.engine.write(batch)
@@ -74,7 +74,7 @@ def test_so_can_one_that_the_archive_gives_back_in_the_turn_in_which_it_is_used(
     away, back = shelved(parts)
     before = msgspec.msgpack.decode(decode_record(back.payload).state)
     parts.replay(away)
-    OldHistory(parts.cache, parts.history).cut(A, LATER_MS, batch := Batch())
+    HistoryTruncator(parts.cache, parts.history).cut(A, LATER_MS, batch := Batch())
     parts.engine.write(batch)
     turn = ReadyBuilder()
     for command in (back, parts.add("a", 1)):
@@ -91,7 +91,7 @@ def test_a_history_never_begins_with_a_state_that_other_replicas_have_replaced()
     parts.save_all()
     old_ms, parts.now_ms = parts.now_ms, parts.now_ms + 1_000
     parts.apply(parts.add("a", 1))
-    old = OldHistory(parts.cache, parts.history)
+    old = HistoryTruncator(parts.cache, parts.history)
     old.cut(A, old_ms + 1, batch := Batch())
     parts.engine.write(batch)
     chosen = parts.history.ending_at(A, (1, 31))
@@ -117,7 +117,7 @@ def test_so_can_one_that_has_moved_to_a_new_shard_and_is_used_there_before_its_h
     theirs.put(batch := Batch(), theirs.generation, A, parts.live("a").record() if earlier else before)
     parts.engine.write(batch)
     parts.records.interval = (0, 1)
-    leaving, is_done = SplitLeftovers(SplitChild(HEIR, HASH_SPACE), parts.records, parts.history), False
+    leaving, is_done = SplitCleanup(SplitChild(HEIR, HASH_SPACE), parts.records, parts.history), False
     while not is_done:
         is_done = leaving.step(parts.cache.generation, (0, 1), batch := Batch(), lambda document: None)
         theirs.put(batch, theirs.generation, A, parts.live("a").record())

@@ -16,7 +16,7 @@ from cluster.shard.model.document import decode_record
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.split_data import CHANGED_FEW, GENERATION, SplitStaging
 from cluster.shard.storage import keys
-from cluster.shard.storage.checkpoints import RecordStore
+from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.engine import Batch
 from tests.shard.parts import SHARD, Parts, with_tally
 
@@ -42,7 +42,7 @@ def test_the_index_is_right_for_a_document_that_is_copied_twice_in_one_batch(ala
     batch = Batch()
     parts.records.put(batch, 0, A, first)
     parts.engine.write(batch)
-    target = RecordStore(parts.engine, CHILD)
+    target = CheckpointStore(parts.engine, CHILD)
     staging = SplitStaging(Split(SHARD, 0, CHILD), HASH_SPACE, parts.records, target, cache)
     while not staging.copied:
         batch = Batch()

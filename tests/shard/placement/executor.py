@@ -11,7 +11,7 @@ from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.raft.configuration import highest_of, leave_joint, next_configuration
 from cluster.raft.messages import Configuration
 from cluster.shard.map.map import Split
-from cluster.shard.map.nodes import PlacementSettings, Standing
+from cluster.shard.map.nodes import MembershipState, PlacementSettings
 from cluster.shard.messages.placement import Weight
 from cluster.shard.placement.controller import Controller
 from cluster.shard.placement.move import CATCH_UP_ENTRIES, Action, ConfigurationStatus, Member, next_step
@@ -102,7 +102,7 @@ class Executor:
 
     # -- what happens to nodes ---------------------------------------------------------------------------------------
 
-    def change(self, name: str, *, liveness: Liveness | None = None, standing: Standing | None = None) -> None:
+    def change(self, name: str, *, liveness: Liveness | None = None, standing: MembershipState | None = None) -> None:
         view = self.nodes[NodeId(name)]
         if liveness is not None:
             view = replace(view, liveness=liveness, since_ms=self.now_ms)
@@ -280,7 +280,7 @@ def made(planning: Generator[None, None, Plan]) -> Plan:
 
 
 def node(name: str, zone: str = "", host: str = "", **other: object) -> NodeView:
-    view = NodeView(NodeId(name), Standing.ACTIVE, Liveness.ALIVE, 0.0, zone, host)
+    view = NodeView(NodeId(name), MembershipState.ACTIVE, Liveness.ALIVE, 0.0, zone, host)
     return replace(view, **other)  # type: ignore[arg-type]
 
 

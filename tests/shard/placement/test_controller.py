@@ -10,7 +10,7 @@ import pytest
 
 from cluster.ids import NodeId, ReplicaId, ShardId
 from cluster.raft.configuration import next_configuration
-from cluster.shard.map.nodes import PlacementSettings, Standing
+from cluster.shard.map.nodes import MembershipState, PlacementSettings
 from cluster.shard.placement import balance
 from cluster.shard.placement.controller import Controller
 from cluster.shard.placement.plan import Cause, Move, State, Transfer
@@ -36,7 +36,7 @@ def test_nothing_is_ordered_until_most_shards_have_reported() -> None:
     cluster = three_of_four()
     cluster.elect_controller()
     cluster.silent = {ShardId(1), ShardId(2)}
-    cluster.change("d", standing=Standing.DECOMMISSIONING)
+    cluster.change("d", standing=MembershipState.DECOMMISSIONING)
     cluster.run(5)
     assert "2 of 4 shards have reported" in cluster.plan.standstill
     assert not cluster.moves
@@ -49,7 +49,7 @@ def test_nothing_is_ordered_for_so_long_after_an_election_if_shards_stay_silent(
     cluster = three_of_four()
     cluster.elect_controller()
     cluster.silent = {ShardId(1), ShardId(2)}
-    cluster.change("d", standing=Standing.DECOMMISSIONING)
+    cluster.change("d", standing=MembershipState.DECOMMISSIONING)
     cluster.run(int(RULES.warm_up_ms / 1000) + 1)
     assert not cluster.plan.standstill
     cluster.elect_controller()
@@ -82,7 +82,7 @@ def test_a_dead_node_that_is_decommissioned_is_replaced_at_once() -> None:
     cluster = three_of_four()
     cluster.run(1)
     cluster.kill("c")
-    cluster.change("c", standing=Standing.DECOMMISSIONING)
+    cluster.change("c", standing=MembershipState.DECOMMISSIONING)
     cluster.run(int(RULES.dead_after_ms / 1000) - 5)
     assert all("c" not in shard.nodes and len(shard.voters) == 3 for shard in cluster.shards.values())
 
@@ -151,7 +151,7 @@ def test_a_node_with_a_wrong_clock_gets_no_leadership_until_it_is_right() -> Non
 def test_leaders_that_must_go_do_not_go_to_a_wrong_clock() -> None:
     cluster = Executor(nodes("abc"), {1: list("abc"), 2: list("abc")})
     cluster.set_clocks(b=-60_000.0)
-    cluster.change("a", standing=Standing.DRAINING)
+    cluster.change("a", standing=MembershipState.DRAINING)
     cluster.run(2)
     assert cluster.leads()[NodeId("c")] == 2
 
@@ -203,7 +203,7 @@ def test_removing_dead_nodes_lets_repairs_go_on_when_too_many_look_dead() -> Non
     cluster.kill("a", "d")
     cluster.run(3 * DEAD_STEPS)
     assert "2 of 5 nodes appear dead (a, d)" in cluster.plan.standstill
-    cluster.change("a", standing=Standing.DECOMMISSIONING)
+    cluster.change("a", standing=MembershipState.DECOMMISSIONING)
     cluster.settle()
     assert all(set(shard.nodes) == set("bce") for shard in cluster.shards.values())
 
@@ -211,8 +211,8 @@ def test_removing_dead_nodes_lets_repairs_go_on_when_too_many_look_dead() -> Non
 def test_a_dead_node_that_is_decommissioned_counts_neither_as_dead_nor_as_alive() -> None:
     cluster = Executor(nodes("abcdefg"), {1: list("abc")})
     cluster.kill("d", "e", "f", "g")
-    cluster.change("d", standing=Standing.DECOMMISSIONING)
-    cluster.change("e", standing=Standing.DECOMMISSIONING)
+    cluster.change("d", standing=MembershipState.DECOMMISSIONING)
+    cluster.change("e", standing=MembershipState.DECOMMISSIONING)
     cluster.run(1)
     assert "2 of 5 nodes appear dead (f, g)" in cluster.plan.standstill
 
@@ -291,7 +291,7 @@ def test_three_voters_in_two_zones_stand_two_and_one() -> None:
 
 def test_a_draining_node_leads_nothing_and_keeps_its_replicas() -> None:
     cluster = three_of_four()
-    cluster.change("a", standing=Standing.DRAINING)
+    cluster.change("a", standing=MembershipState.DRAINING)
     cluster.settle()
     assert cluster.leads()[NodeId("a")] == 0
     assert cluster.counts()[NodeId("a")] == 3
@@ -300,7 +300,7 @@ def test_a_draining_node_leads_nothing_and_keeps_its_replicas() -> None:
 
 def test_a_draining_node_gets_no_new_replicas() -> None:
     cluster = Executor(nodes("abcde"), {number: list("abc") for number in range(1, 7)})
-    cluster.change("e", standing=Standing.DRAINING)
+    cluster.change("e", standing=MembershipState.DRAINING)
     cluster.settle()
     assert cluster.counts()[NodeId("e")] == 0
     assert cluster.counts()[NodeId("d")] > 0
@@ -308,7 +308,7 @@ def test_a_draining_node_gets_no_new_replicas() -> None:
 
 def test_a_decommissioned_node_is_left_by_everything() -> None:
     cluster = three_of_four()
-    cluster.change("a", standing=Standing.DECOMMISSIONING)
+    cluster.change("a", standing=MembershipState.DECOMMISSIONING)
     cluster.settle()
     assert cluster.counts()[NodeId("a")] == 0
     assert all(len(shard.voters) == 3 and "a" not in shard.nodes for shard in cluster.shards.values())
@@ -318,7 +318,7 @@ def test_a_decommissioned_node_is_left_by_everything() -> None:
 def test_what_blocks_a_decommission_is_said_for_each_shard() -> None:
     """cockroach#76249 and cockroachdb/docs#4435: stuck, and nobody says on what."""
     cluster = Executor(nodes("abc"), {1: list("abc"), 2: list("bca")})
-    cluster.change("a", standing=Standing.DECOMMISSIONING)
+    cluster.change("a", standing=MembershipState.DECOMMISSIONING)
     cluster.settle()
     assert cluster.counts()[NodeId("a")] == 2
     assert cluster.why(1).startswith("blocked: a is decommissioned, and no other node can take a replica")
@@ -328,7 +328,7 @@ def test_what_blocks_a_decommission_is_said_for_each_shard() -> None:
 
 def test_a_node_receives_and_sends_no_more_than_two_replicas_at_a_time() -> None:
     cluster = Executor(nodes("abcd"), {number: list("abc") for number in range(1, 20)})
-    cluster.change("a", standing=Standing.DECOMMISSIONING)
+    cluster.change("a", standing=MembershipState.DECOMMISSIONING)
     cluster.run(2)
     learning = [shard for shard in cluster.shards.values() if shard.now.learners]
     assert 1 <= len(learning) <= RULES.moves_in_max
@@ -356,7 +356,7 @@ def test_a_shard_shrinks_when_the_replication_factor_does() -> None:
 def test_a_frozen_cluster_and_a_frozen_shard_stand_still_and_say_so() -> None:
     cluster = three_of_four()
     cluster.settings = replace_settings(cluster, frozen=True)
-    cluster.change("a", standing=Standing.DECOMMISSIONING)
+    cluster.change("a", standing=MembershipState.DECOMMISSIONING)
     cluster.run(30)
     assert not cluster.moves
     assert "frozen" in cluster.plan.standstill
@@ -370,7 +370,7 @@ def test_a_frozen_cluster_and_a_frozen_shard_stand_still_and_say_so() -> None:
 def test_a_shard_that_somebody_moves_by_hand_is_left_to_him() -> None:
     cluster = three_of_four()
     cluster.shards[ShardId(1)].held = "somebody moves it by hand"
-    cluster.change("a", standing=Standing.DECOMMISSIONING)
+    cluster.change("a", standing=MembershipState.DECOMMISSIONING)
     cluster.settle()
     assert cluster.voters(1) == {"a", "b", "c"}
     assert cluster.why(1) == "waiting: somebody moves it by hand"
@@ -453,7 +453,7 @@ def test_who_does_not_take_over_is_asked_last() -> None:
     cluster = Executor(nodes("abc"), {1: list("abc"), 2: list("abc"), 3: list("abc")})
     cluster.run(1)
     cluster.shards[ShardId(2)].leader = NodeId("b")
-    cluster.change("a", standing=Standing.DRAINING)
+    cluster.change("a", standing=MembershipState.DRAINING)
     asked: list[NodeId] = []
     view = cluster.view()
     for second in range(12):
@@ -473,7 +473,7 @@ def test_a_useless_learner_does_not_hold_the_room_that_its_shard_waits_for() -> 
         shard.now = next_configuration(shard.now, shard.now.voters, (ReplicaId(9),), ((ReplicaId(9), NodeId("e")),))
         shard.leader = NodeId("a")
     cluster.kill("e")
-    cluster.change("c", standing=Standing.DECOMMISSIONING)
+    cluster.change("c", standing=MembershipState.DECOMMISSIONING)
     cluster.settle()
     assert all(set(shard.nodes) == {"a", "b", "d"} for shard in cluster.shards.values())
 
@@ -486,7 +486,7 @@ def test_a_learner_that_no_move_needs_is_removed() -> None:
     cluster.run(1)
     shard = cluster.shards[ShardId(1)]
     shard.now = next_configuration(shard.now, shard.now.voters, (ReplicaId(9),), ((ReplicaId(9), NodeId("e")),))
-    cluster.change("e", standing=Standing.DRAINING)
+    cluster.change("e", standing=MembershipState.DRAINING)
     cluster.settings = replace_settings(cluster, frozen=False)
     cluster.settle()
     assert "e" not in shard.nodes
@@ -494,7 +494,7 @@ def test_a_learner_that_no_move_needs_is_removed() -> None:
 
 def test_another_controller_goes_on_with_what_the_one_before_began() -> None:
     cluster = three_of_four()
-    cluster.change("a", standing=Standing.DECOMMISSIONING)
+    cluster.change("a", standing=MembershipState.DECOMMISSIONING)
     for _ in range(400):
         cluster.elect_controller()
         cluster.step()
@@ -527,7 +527,7 @@ def test_the_system_shard_is_kept_at_three_to_five_voters_over_zones() -> None:
 
 def test_the_system_shard_leaves_a_dead_node_and_a_decommissioned_one() -> None:
     cluster = Executor(nodes("abcde"), {0: list("abcd"), 1: list("abc")})
-    cluster.change("a", standing=Standing.DECOMMISSIONING)
+    cluster.change("a", standing=MembershipState.DECOMMISSIONING)
     cluster.settle()
     assert "a" not in cluster.shards[ShardId(0)].nodes
     cluster.kill("b")
@@ -540,7 +540,7 @@ def test_the_system_shard_leaves_a_dead_node_and_a_decommissioned_one() -> None:
 def test_the_system_shard_shrinks_with_the_cluster_down_to_the_replication_factor(names: str, factor: int, left: str) -> None:
     """It should have three voters. But with a lower factor a decommission may leave fewer nodes, and has to end."""
     cluster = Executor(nodes(names), {0: list(names)}, replication_factor=factor)
-    cluster.change(names[-1], standing=Standing.DECOMMISSIONING)
+    cluster.change(names[-1], standing=MembershipState.DECOMMISSIONING)
     cluster.settle()
     assert cluster.voters(0) == set(left), cluster.why(0)
 
@@ -548,7 +548,7 @@ def test_the_system_shard_shrinks_with_the_cluster_down_to_the_replication_facto
 def test_a_shared_zone_costs_the_voter_that_must_not_lead_and_not_the_leader() -> None:
     """Without either voter the others would stand equally far apart. The leader could not have gone: nobody could take over."""
     cluster = Executor(nodes("abc", "yzz"), {1: list("bc")})
-    cluster.change("c", standing=Standing.DECOMMISSIONING)
+    cluster.change("c", standing=MembershipState.DECOMMISSIONING)
     cluster.settle()
     assert cluster.voters(1) == {"a", "b"}, cluster.why(1)
 
@@ -559,9 +559,9 @@ def test_a_plan_pauses_after_each_shard(what: str) -> None:
     cluster = Executor(nodes("abcd"), {number: list("abc") for number in range(1, 501)})
     cluster.run(1)
     if what == "its leader has to go":
-        cluster.change("a", standing=Standing.DRAINING)
+        cluster.change("a", standing=MembershipState.DRAINING)
     elif what == "a voter is dead":
-        cluster.change("c", liveness=Liveness.DEAD, standing=Standing.DECOMMISSIONING)
+        cluster.change("c", liveness=Liveness.DEAD, standing=MembershipState.DECOMMISSIONING)
     pauses = sum(1 for _ in cluster.controller.plan(cluster.view(), cluster.now_ms))
     assert pauses >= len(cluster.shards) * (1 if what == "at rest" else 3)
 

@@ -12,7 +12,7 @@ from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
 from cluster.ids import SYSTEM_SHARD, NodeId
-from cluster.shard.map.nodes import Standing
+from cluster.shard.map.nodes import MembershipState
 from cluster.shard.placement.draft import crowding, replaced
 from cluster.shard.placement.view import Liveness
 from tests.seeds import stride
@@ -51,9 +51,9 @@ def clusters(draw: st.DrawFn, labels: bool) -> Executor:
             cluster.elect_controller()
         else:
             standings = {
-                "drain": Standing.DRAINING,
-                "decommission": Standing.DECOMMISSIONING,
-                "activate": Standing.ACTIVE,
+                "drain": MembershipState.DRAINING,
+                "decommission": MembershipState.DECOMMISSIONING,
+                "activate": MembershipState.ACTIVE,
             }
             cluster.change(name, standing=standings[what])
         cluster.run(draw(st.integers(0, 40)))
@@ -81,7 +81,7 @@ def test_at_the_fixpoint_no_single_exchange_would_stand_further_apart(cluster: E
     able = [
         node
         for node, view in cluster.nodes.items()
-        if view.liveness is Liveness.ALIVE and view.standing is Standing.ACTIVE and not view.full
+        if view.liveness is Liveness.ALIVE and view.standing is MembershipState.ACTIVE and not view.full
     ]
     for shard in cluster.shards.values():
         if shard.leader is None or any(cluster.away(voter) for voter in shard.voters):
@@ -97,7 +97,7 @@ def test_at_the_fixpoint_no_single_exchange_would_stand_further_apart(cluster: E
 @settings(max_examples=30 // stride(2), deadline=None, phases=PHASES)
 def test_at_the_fixpoint_replicas_and_leaders_differ_by_one_at_most(cluster: Executor) -> None:
     for name in list(cluster.nodes):
-        cluster.change(name, liveness=Liveness.ALIVE, standing=Standing.ACTIVE)
+        cluster.change(name, liveness=Liveness.ALIVE, standing=MembershipState.ACTIVE)
         cluster.fill(name, full=False)
     cluster.settle()
     assert cluster.plan.settled
@@ -128,7 +128,7 @@ def test_a_rolling_decommission_never_leaves_a_shard_short(order: list[str], sha
     placements = {number: [order[(number + step) % 6] for step in range(3)] for number in range(1, shards + 1)}
     cluster = Executor(nodes("".join(order)), placements)
     for name in order[:3]:
-        cluster.change(name, standing=Standing.DECOMMISSIONING)
+        cluster.change(name, standing=MembershipState.DECOMMISSIONING)
         cluster.settle()
         assert cluster.counts()[NodeId(name)] == 0
         cluster.remove(name)

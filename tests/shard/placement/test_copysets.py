@@ -9,7 +9,7 @@ from itertools import permutations
 import pytest
 
 from cluster.ids import NodeId, ShardId
-from cluster.shard.map.nodes import Standing
+from cluster.shard.map.nodes import MembershipState
 from cluster.shard.placement.view import Liveness
 from tests.seeds import seeds
 from tests.shard.placement.executor import Executor, node
@@ -80,7 +80,7 @@ def test_a_scattered_cluster_is_not_reshuffled_by_an_upgrade_or_a_join() -> None
 def test_a_drain_moves_no_replica() -> None:
     cluster = grown(14, 24, zones=3)
     for name in cluster.nodes:
-        for standing in (Standing.DRAINING, Standing.ACTIVE):
+        for standing in (MembershipState.DRAINING, MembershipState.ACTIVE):
             cluster.change(name, standing=standing)
             assert moves_to_settle(cluster) == 0
 
@@ -107,7 +107,7 @@ def test_rebalancing_terminates_after_any_interruptions(seed: int) -> None:
     cluster.run(source.randrange(20))
     cluster.elect_controller()
     cluster.shards[ShardId(1)].held = source.choice(("", "an operator is moving it"))
-    cluster.change(source.choice(names), standing=source.choice((Standing.ACTIVE, Standing.DRAINING)))
+    cluster.change(source.choice(names), standing=source.choice((MembershipState.ACTIVE, MembershipState.DRAINING)))
     cluster.run(source.randrange(20))
     cluster.change(source.choice(names), liveness=source.choice((Liveness.ALIVE, Liveness.DEAD)))
     cluster.settle()

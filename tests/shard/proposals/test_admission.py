@@ -18,9 +18,9 @@ from cluster.shard.proposals.admission import (
     SLICE_MS,
     WAIT_MS_MAX,
     Admission,
-    Refused,
+    ShedCommand,
 )
-from cluster.shard.proposals.in_flight import BYTES_WAITING_MAX, InflightProposals, Proposed
+from cluster.shard.proposals.in_flight import BYTES_WAITING_MAX, InflightEntry, InflightProposals
 from cluster.shard.scheduling.scheduler import Scheduler
 
 ROUND_MS = 5.0
@@ -44,7 +44,7 @@ class Leader:
         self.shares = scheduler.shares
         self.admission = Admission(scheduler, ShardId(1))
         self.entries: list[list[Operation]] = []
-        self.refused: list[Refused] = []
+        self.refused: list[ShedCommand] = []
         self.applied_ms: dict[int, float] = {}
         self._last = 0
         self._sent = 0
@@ -354,7 +354,7 @@ def test_a_single_command_may_exceed_that_size():
 
 
 def test_the_size_of_unapplied_proposals_is_bounded():
-    proposals, entry = InflightProposals(), Proposed(LogIndex(1), Term(1), [], [None], size_bytes=BYTES_WAITING_MAX // 2)
+    proposals, entry = InflightProposals(), InflightEntry(LogIndex(1), Term(1), [], [None], size_bytes=BYTES_WAITING_MAX // 2)
     full = []
     for change in (proposals.add, proposals.add, proposals.applied):
         change(entry)

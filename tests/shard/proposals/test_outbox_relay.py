@@ -14,7 +14,7 @@ from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Reply
 from cluster.ids import DocumentId, Term
 from cluster.raft.lineage import UNFORKED
-from cluster.shard.model.outbox_queries import Memory, Standing, encode
+from cluster.shard.model.outbox_queries import DedupState, TargetStatus, encode
 from cluster.shard.persistence import pending_work
 from cluster.shard.proposals import outbox_relay
 from cluster.shard.proposals.outbox_relay import LATER_MS, PAUSE_MS_MAX, OutboxRelay
@@ -124,7 +124,7 @@ def test_messages_to_documents_that_are_away_do_not_hold_up_more_than_there_are_
 def test_a_document_in_doubt_sends_nothing(why: str) -> None:
     purses = Purses("a")
     [(number, _)] = purses.ask()
-    purses.answer([(number, "a")], payload=encode(Memory(Standing.ALIVE, (1, 0))))
+    purses.answer([(number, "a")], payload=encode(DedupState(TargetStatus.ALIVE, (1, 0))))
     [question] = purses.relay.questions
     purses.answer([(question.id, "a")], failure=AWAY)
     if why == "frozen":

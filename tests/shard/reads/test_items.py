@@ -9,7 +9,7 @@ from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import principal_of
-from cluster.shard.model.outbox_queries import WAITS_CHANNEL, Question, encode
+from cluster.shard.model.outbox_queries import WAITS_CHANNEL, PendingQuery, encode
 from cluster.shard.reads.items import answer
 
 
@@ -20,7 +20,7 @@ def test_a_question_about_one_item_looks_at_no_other() -> None:
     live.parting = (Item((1, 2, 1), "tally/b", "take", b"{}"),)
     told = {}
     for item in ((1, 2, 1), (1, 2, 2), (2, 7, 1)):
-        question = encode(Question(item))
+        question = encode(PendingQuery(item))
         told[item] = answer(
             live, Operation(1, Kind.READ, "tally", "a", principal_of("tally/b"), WAITS_CHANNEL, question)
         ).payload

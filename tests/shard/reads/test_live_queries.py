@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cluster.documents.views.indexes import EVERYWHERE, Reach
+from cluster.documents.views.indexes import EVERYWHERE, AffectedRange
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import NodeId
 from cluster.shard.reads.live_queries import LiveQueryRegistry
@@ -19,8 +19,8 @@ def question(id: int, name: str = "Market.listed") -> Operation:
 def test_a_row_finds_the_questions_that_it_concerns() -> None:
     standing = LiveQueryRegistry()
     cheap, closed, total = question(1), question(2), question(3, "Market")
-    standing.add((NodeId("n1"), 1), cheap, Reach((False,), (False,), (False, 100)))
-    standing.add((NodeId("n2"), 2), closed, Reach((True,), (True,), (True, 100)))
+    standing.add((NodeId("n1"), 1), cheap, AffectedRange((False,), (False,), (False, 100)))
+    standing.add((NodeId("n2"), 2), closed, AffectedRange((True,), (True,), (True, 100)))
     standing.add((NodeId("n3"), 3), total, EVERYWHERE)
     assert standing.take_met("Market.listed", (False, 100, "a", b"{}")) == []
     assert standing.take_met("Market.listed", (False, 99, "a", b"{}")) == [((NodeId("n1"), 1), cheap)]

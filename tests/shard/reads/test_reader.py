@@ -11,7 +11,7 @@ from cluster.ids import DocumentId
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import CommandKind
 from cluster.shard.reads import reader as reading
-from cluster.shard.reads.reader import Unanswered, WaitingReads
+from cluster.shard.reads.reader import DeferredReads, WaitingReads
 from cluster.shard.reads.waiting_watches import WaitingWatches
 from cluster.shard.refusals import failure_for_clients
 from tests.node.core.tally import TallyInstance
@@ -44,7 +44,7 @@ def test_a_view_that_takes_long_is_made_in_several_turns(monkeypatch: pytest.Mon
     turns = 0
     while not turn.replies:
         turns += 1
-        unanswered = Unanswered()
+        unanswered = DeferredReads()
         for stream, operation in waiting.next_deferred(("tally", "a")):
             parts.reader.run(stream, operation, turn, 1.0, unanswered)
         for again in unanswered.deferred:

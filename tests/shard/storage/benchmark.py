@@ -20,7 +20,7 @@ from rocksdict import WriteBatch, WriteOptions
 from cluster.ids import DocumentId, LogIndex, ReplicaId, ShardId, Term
 from cluster.raft.effects import Persist
 from cluster.raft.messages import Configuration, HardState, Run, SnapshotMeta
-from cluster.shard.storage.checkpoints import RecordStore
+from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.engine import Batch, Engine, Family
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.storage.log import ShardLog
@@ -130,7 +130,7 @@ def logs(engine: RocksEngine) -> None:
 
 
 def stores(engine: RocksEngine) -> None:
-    records, history = RecordStore(engine, ShardId(1)), HistoryStore(engine, ShardId(1))
+    records, history = CheckpointStore(engine, ShardId(1)), HistoryStore(engine, ShardId(1))
     batch, documents = Batch(), [DocumentId("chat", f"document-{number}") for number in range(1000)]
 
     def put_all(body: bytes) -> None:

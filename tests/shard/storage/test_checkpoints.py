@@ -1,4 +1,4 @@
-"""Tests for RecordStore, which atomically stores one value per document and generation, in key order."""
+"""Tests for CheckpointStore, which atomically stores one value per document and generation, in key order."""
 
 from __future__ import annotations
 
@@ -13,35 +13,35 @@ from cluster.errors import InvalidName, StorageDamaged
 from cluster.ids import DocumentId, ShardId
 from cluster.shard.map.hashing import EVERYTHING, Interval
 from cluster.shard.storage import keys
-from cluster.shard.storage.checkpoints import NOT_WAITING, RecordStore, Waiting, erase_records
+from cluster.shard.storage.checkpoints import NOT_WAITING, CheckpointStore, PendingWork, erase_records
 from cluster.shard.storage.engine import Batch, Engine, Family
 from cluster.shard.storage.memory import MemoryEngine
 
 SHARD = ShardId(3)
 
 
-def put(engine: Engine, store: RecordStore, generation: int, *addresses: str) -> None:
+def put(engine: Engine, store: CheckpointStore, generation: int, *addresses: str) -> None:
     batch = Batch()
     for address in addresses:
         store.put(batch, generation, DocumentId.parse(address), b"body of " + address.encode())
     engine.write(batch)
 
 
-def listed(store: RecordStore, space: str, prefix: str = "", after: str | None = None, limit: int = 100) -> list[str]:
+def listed(store: CheckpointStore, space: str, prefix: str = "", after: str | None = None, limit: int = 100) -> list[str]:
     return [key for key, _ in store.scan(0, space, prefix, after, limit)]
 
 
 def test_a_record_comes_back_under_its_generation_only(engine: Engine) -> None:
-    store = RecordStore(engine, SHARD)
+    store = CheckpointStore(engine, SHARD)
     put(engine, store, 0, "chat/lobby")
     lobby = DocumentId("chat", "lobby")
     assert store.get(0, lobby) == b"body of chat/lobby"
     assert store.get(1, lobby) is None
-    assert RecordStore(engine, ShardId(4)).get(0, lobby) is None
+    assert CheckpointStore(engine, ShardId(4)).get(0, lobby) is None
 
 
 def test_scan_lists_one_space_by_prefix_in_order(engine: Engine) -> None:
-    store = RecordStore(engine, SHARD)
+    store = CheckpointStore(engine, SHARD)
     put(engine, store, 0, "chat/a/1", "chat/a/2", "chat/a", "chat/b", "chat/ä", "cha/a/1", "chat2/a/1")
     put(engine, store, 1, "chat/a/9")
     assert listed(store, "chat") == ["a", "a/1", "a/2", "b", "ä"]
@@ -51,7 +51,7 @@ def test_scan_lists_one_space_by_prefix_in_order(engine: Engine) -> None:
 
 
 def test_scan_goes_on_after_a_key_wherever_that_key_lies(engine: Engine) -> None:
-    store = RecordStore(engine, SHARD)
+    store = CheckpointStore(engine, SHARD)
     put(engine, store, 0, "chat/a", "chat/b", "chat/b/x", "chat/c")
     assert listed(store, "chat", after="a") == ["b", "b/x", "c"]
     assert listed(store, "chat", after="aa") == ["b", "b/x", "c"]
@@ -63,7 +63,7 @@ def test_scan_goes_on_after_a_key_wherever_that_key_lies(engine: Engine) -> None
 @pytest.mark.parametrize("interval", [None, EVERYTHING])
 def test_scan_reads_no_record_before_it_is_taken(interval: Interval | None, monkeypatch: pytest.MonkeyPatch) -> None:
     engine = MemoryEngine()
-    store = RecordStore(engine, SHARD)
+    store = CheckpointStore(engine, SHARD)
     store.interval = interval
     put(engine, store, 0, "chat/a", "chat/b", "chat/c")
     read, scan = [], MemoryEngine.scan
@@ -80,11 +80,11 @@ def test_scan_reads_no_record_before_it_is_taken(interval: Interval | None, monk
 
 
 def test_scan_all_pages_through_every_space_by_bytes_and_puts_elsewhere(engine: Engine) -> None:
-    store = RecordStore(engine, SHARD)
+    store = CheckpointStore(engine, SHARD)
     addresses = [f"chat/{number:03}" for number in range(150)] + ["note/x"]
     put(engine, store, 0, *addresses)
     other, batch, pages, after = MemoryEngine(), Batch(), 0, None
-    elsewhere = RecordStore(other, ShardId(9))
+    elsewhere = CheckpointStore(other, ShardId(9))
     while page := store.scan_all(0, after, 1000):
         assert len(page) == 1 or sum(len(name) + len(body) for name, body in page) <= 1000
         for name, body in page:
@@ -97,7 +97,7 @@ def test_scan_all_pages_through_every_space_by_bytes_and_puts_elsewhere(engine: 
 
 
 def test_scan_all_gives_one_record_even_above_the_limit(engine: Engine) -> None:
-    store = RecordStore(engine, SHARD)
+    store = CheckpointStore(engine, SHARD)
     put(engine, store, 0, "chat/a", "chat/b")
     assert [name for name, _ in store.scan_all(0, None, 1)] == [b"chat\0a"]
 
@@ -106,12 +106,12 @@ def test_scan_all_gives_one_record_even_above_the_limit(engine: Engine) -> None:
 def test_names_from_other_nodes_are_checked(name: bytes) -> None:
     batch = Batch()
     with pytest.raises(InvalidName):
-        RecordStore(MemoryEngine(), SHARD).put_named(batch, 0, name, b"")
+        CheckpointStore(MemoryEngine(), SHARD).put_named(batch, 0, name, b"")
     assert not batch
 
 
 def test_switching_the_generation_installs_a_snapshot(engine: Engine) -> None:
-    store = RecordStore(engine, SHARD)
+    store = CheckpointStore(engine, SHARD)
     put(engine, store, 0, "chat/old")
     put(engine, store, 1, "chat/new")
     batch = Batch()
@@ -119,14 +119,14 @@ def test_switching_the_generation_installs_a_snapshot(engine: Engine) -> None:
     store.put_metadata(batch, b"metadata")
     store.drop_generation(batch, 0)
     engine.write(batch)
-    again = RecordStore(engine, SHARD)
+    again = CheckpointStore(engine, SHARD)
     assert (again.generation, again.metadata()) == (1, b"metadata")
     assert again.get(0, DocumentId("chat", "old")) is None
     assert again.get(1, DocumentId("chat", "new")) == b"body of chat/new"
 
 
 def test_the_present_generation_is_not_dropped_and_none_comes_back() -> None:
-    store = RecordStore(MemoryEngine(), SHARD)
+    store = CheckpointStore(MemoryEngine(), SHARD)
     store.set_generation(Batch(), 2)
     with pytest.raises(AssertionError):
         store.drop_generation(Batch(), 2)
@@ -135,7 +135,7 @@ def test_the_present_generation_is_not_dropped_and_none_comes_back() -> None:
 
 
 def test_delete_and_erase(engine: Engine) -> None:
-    store, neighbour = RecordStore(engine, SHARD), RecordStore(engine, ShardId(SHARD + 1))
+    store, neighbour = CheckpointStore(engine, SHARD), CheckpointStore(engine, ShardId(SHARD + 1))
     put(engine, store, 0, "chat/a", "chat/b")
     put(engine, store, keys.GENERATION_MAX, "chat/a")
     put(engine, neighbour, 0, "chat/a")
@@ -152,17 +152,19 @@ def test_delete_and_erase(engine: Engine) -> None:
 
 
 def test_documents_that_wait_are_found_by_time_by_whom_they_ask_and_by_their_connections(engine: Engine) -> None:
-    store, batch = RecordStore(engine, SHARD), Batch()
+    store, batch = CheckpointStore(engine, SHARD), Batch()
     waiting = {
-        "late": Waiting(900),
-        "soon": Waiting(7, ("bob@acme", "eve@acme"), connected=True),
-        "same": Waiting(7),
-        "asks": Waiting(None, ("bob@acme",), connected=True),
+        "late": PendingWork(900),
+        "soon": PendingWork(7, ("bob@acme", "eve@acme"), connected=True),
+        "same": PendingWork(7),
+        "asks": PendingWork(None, ("bob@acme",), connected=True),
     }
     for key, waits in waiting.items():
         store.index(batch, 0, DocumentId("chat", key), NOT_WAITING, waits)
-    store.index(batch, 0, DocumentId("game", "a"), NOT_WAITING, Waiting(1, ("bob@acme",)))
-    RecordStore(engine, ShardId(SHARD + 1)).index(batch, 0, DocumentId("chat", "x"), NOT_WAITING, Waiting(1, ("bob@acme",)))
+    store.index(batch, 0, DocumentId("game", "a"), NOT_WAITING, PendingWork(1, ("bob@acme",)))
+    CheckpointStore(engine, ShardId(SHARD + 1)).index(
+        batch, 0, DocumentId("chat", "x"), NOT_WAITING, PendingWork(1, ("bob@acme",))
+    )
     engine.write(batch)
 
     def due(after: bytes, now_ms: int, limit: int = 9) -> list[tuple[int, str]]:
@@ -179,9 +181,9 @@ def test_documents_that_wait_are_found_by_time_by_whom_they_ask_and_by_their_con
     assert store.connected(0, b"chat\0asks", 9) == [b"chat\0soon"]
     assert store.connected(0, b"", 1) == [b"chat\0asks"]
     batch.clear()
-    store.index(batch, 0, DocumentId("chat", "soon"), waiting["soon"], Waiting(20, ("eve@acme",), connected=True))
+    store.index(batch, 0, DocumentId("chat", "soon"), waiting["soon"], PendingWork(20, ("eve@acme",), connected=True))
     store.index(batch, 0, DocumentId("chat", "same"), waiting["same"], NOT_WAITING)
-    store.index(batch, 0, DocumentId("chat", "asks"), waiting["asks"], Waiting(None, ("bob@acme",)))
+    store.index(batch, 0, DocumentId("chat", "asks"), waiting["asks"], PendingWork(None, ("bob@acme",)))
     engine.write(batch)
     assert store.connected(0, b"", 9) == [b"chat\0soon"]
     assert due(b"", 900) == [(1, "a"), (20, "soon"), (900, "late")]
@@ -195,9 +197,9 @@ def test_documents_that_wait_are_found_by_time_by_whom_they_ask_and_by_their_con
 
 
 def test_what_a_dropped_generation_waited_for_is_dropped_with_it(engine: Engine) -> None:
-    store, batch = RecordStore(engine, SHARD), Batch()
-    store.index(batch, 0, DocumentId("chat", "a"), NOT_WAITING, Waiting(1))
-    store.index(batch, 1, DocumentId("chat", "a"), NOT_WAITING, Waiting(2, connected=True))
+    store, batch = CheckpointStore(engine, SHARD), Batch()
+    store.index(batch, 0, DocumentId("chat", "a"), NOT_WAITING, PendingWork(1))
+    store.index(batch, 1, DocumentId("chat", "a"), NOT_WAITING, PendingWork(2, connected=True))
     store.set_generation(batch, 1)
     store.drop_generation(batch, 0)
     engine.write(batch)
@@ -206,7 +208,7 @@ def test_what_a_dropped_generation_waited_for_is_dropped_with_it(engine: Engine)
 
 def test_every_flipped_bit_of_a_record_is_told() -> None:
     engine = MemoryEngine()
-    store, document = RecordStore(engine, SHARD), DocumentId("chat", "a")
+    store, document = CheckpointStore(engine, SHARD), DocumentId("chat", "a")
     put(engine, store, 0, "chat/a")
     key = keys.record(keys.records_prefix(SHARD, 0), document)
     good = engine.get(Family.RECORDS, key)
@@ -229,14 +231,14 @@ def test_every_flipped_bit_of_a_record_is_told() -> None:
 @pytest.mark.parametrize("kind", [keys.SHARD_GENERATION, keys.SHARD_METADATA])
 def test_damaged_shard_values_are_told(kind: int) -> None:
     engine = MemoryEngine()
-    store, batch = RecordStore(engine, SHARD), Batch()
+    store, batch = CheckpointStore(engine, SHARD), Batch()
     store.set_generation(batch, 4)
     store.put_metadata(batch, b"metadata")
     engine.write(batch)
     key = keys.shard_meta(SHARD, kind)
     engine.corrupt(Family.META, key, (engine.get(Family.META, key) or b"") + b"!")
     with pytest.raises(StorageDamaged):
-        RecordStore(engine, SHARD).metadata()
+        CheckpointStore(engine, SHARD).metadata()
 
 
 NAMES = st.text(st.characters(codec="utf-8", exclude_categories=("Cc", "Cs")), min_size=1, max_size=6)
@@ -246,7 +248,7 @@ NAMES = st.text(st.characters(codec="utf-8", exclude_categories=("Cc", "Cs")), m
 @given(st.sets(NAMES, max_size=12), NAMES, st.one_of(st.none(), NAMES))
 def test_scan_equals_filtering_all_keys_sorted_as_utf8(names: set[str], prefix: str, after: str | None) -> None:
     engine = MemoryEngine()
-    store, batch = RecordStore(engine, SHARD), Batch()
+    store, batch = CheckpointStore(engine, SHARD), Batch()
     for name in names:
         store.put(batch, 0, DocumentId("chat", name), name.encode())
     engine.write(batch)

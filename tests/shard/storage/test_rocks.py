@@ -20,7 +20,7 @@ from cluster.node.watchdogs.disk_space import DiskSpace
 from cluster.raft.effects import Persist
 from cluster.raft.messages import HardState, Run
 from cluster.shard.storage.bundles import BundleStore, bundle_hash
-from cluster.shard.storage.checkpoints import NOT_WAITING, RecordStore, Waiting
+from cluster.shard.storage.checkpoints import NOT_WAITING, CheckpointStore, PendingWork
 from cluster.shard.storage.engine import Batch, Engine, Family
 from cluster.shard.storage.erased_ranges import ERASED_FILE, ErasedRanges
 from cluster.shard.storage.files import PART_BYTES, RECEIPT_BYTES, FileStore, StoredFile, part_count
@@ -636,12 +636,12 @@ def fill(engine: RocksEngine) -> None:
     log = ShardLog.open(engine, SHARD)
     runs = [Run(LogIndex(1), Term(1), [b"payload %d" % number for number in range(3000)])]
     log.persist(batch, Persist(Term(1), 1, HardState(Term(1), ReplicaId(1)), runs=runs))
-    records, history = RecordStore(engine, SHARD), HistoryStore(engine, SHARD)
+    records, history = CheckpointStore(engine, SHARD), HistoryStore(engine, SHARD)
     records.put_metadata(batch, b"metadata")
     for number in range(300):
         document = DocumentId("chat", f"d{number:03}")
         records.put(batch, 0, document, os.urandom(100))
-        records.index(batch, 0, document, NOT_WAITING, Waiting(number, ("bob@acme",)))
+        records.index(batch, 0, document, NOT_WAITING, PendingWork(number, ("bob@acme",)))
     for number in range(300):
         history.append(batch, LOBBY, 1, number + 1, 1, os.urandom(100))
     BundleStore(engine).put(batch, bundle_hash(CODE), CODE)
@@ -649,14 +649,14 @@ def fill(engine: RocksEngine) -> None:
 
 
 USES: dict[Family, Callable[[Engine], object]] = {
-    Family.META: lambda engine: (ShardLog.open(engine, SHARD).hard_state, RecordStore(engine, SHARD).metadata()),
+    Family.META: lambda engine: (ShardLog.open(engine, SHARD).hard_state, CheckpointStore(engine, SHARD).metadata()),
     Family.LOG: lambda engine: ShardLog.open(engine, SHARD).runs(LogIndex(1), LogIndex(3000), 1 << 40),
-    Family.RECORDS: lambda engine: RecordStore(engine, SHARD).scan_all(0, None, 1 << 30),
+    Family.RECORDS: lambda engine: CheckpointStore(engine, SHARD).scan_all(0, None, 1 << 30),
     Family.HISTORY: lambda engine: list(HistoryStore(engine, SHARD).read(LOBBY, 1, 1, 1000)),
     Family.BUNDLES: lambda engine: BundleStore(engine).get(bundle_hash(CODE)),
     Family.WAITS: lambda engine: (
-        RecordStore(engine, SHARD).due(0, b"", 1 << 40, 1000),
-        RecordStore(engine, SHARD).asking(0, "chat", "bob@acme", "", 1000),
+        CheckpointStore(engine, SHARD).due(0, b"", 1 << 40, 1000),
+        CheckpointStore(engine, SHARD).asking(0, "chat", "bob@acme", "", 1000),
     ),
 }
 

@@ -14,7 +14,7 @@ from cluster.raft.effects import Persist
 from cluster.raft.messages import Configuration, HardState, Run
 from cluster.shard.faults.salvage import Salvage, read_salvage
 from cluster.shard.storage import keys
-from cluster.shard.storage.checkpoints import RecordStore
+from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.log import ShardLog
 from cluster.shard.storage.memory import MemoryEngine
@@ -82,7 +82,7 @@ def _fill(disk: Disk) -> Disk:
     """Store 200 entries, of which the checkpoints include 50."""
     batch, run = Batch(), Run(LogIndex(1), Term(1), [b""] * 200)
     ShardLog.open(disk, SHARD).persist(batch, Persist(Term(1), 0, HardState(Term(1), ReplicaId(0)), None, [run], None))
-    RecordStore(disk, SHARD).put_written_through(batch, LogIndex(50))
+    CheckpointStore(disk, SHARD).put_written_through(batch, LogIndex(50))
     disk.write(batch)
     return disk
 
@@ -99,12 +99,12 @@ def _check_copy(disk: Disk) -> None:
 
 def test_an_unreadable_block_of_an_unfinished_snapshot_leaves_the_copy_usable() -> None:
     disk, batch, document = _fill(Disk(lambda *_: None)), Batch(), DocumentId("space", "key")
-    RecordStore(disk, SHARD).put(batch, 1, document, b"of the next generation")
-    RecordStore(disk, SHARD).put_transfer_note(batch, keys.SHARD_PARTIAL, b"progress")
+    CheckpointStore(disk, SHARD).put(batch, 1, document, b"of the next generation")
+    CheckpointStore(disk, SHARD).put_transfer_note(batch, keys.SHARD_PARTIAL, b"progress")
     disk.write(batch)
     disk.unreadable = Family.RECORDS, keys.record(keys.records_prefix(SHARD, 1), document)
     _check_copy(disk)
-    assert RecordStore(disk, keys.aside(SHARD)).transfer_note(keys.SHARD_PARTIAL) is None
+    assert CheckpointStore(disk, keys.aside(SHARD)).transfer_note(keys.SHARD_PARTIAL) is None
 
 
 def test_the_entries_between_two_unreadable_blocks_are_copied() -> None:

@@ -14,17 +14,17 @@ from cluster.foundation.access import (
     NO_ACCESS,
     Access,
     Authority,
+    CurrentSecrets,
     Login,
     NodeAccess,
     Role,
-    SecretsInForce,
     caller_of,
     on_behalf_of,
     represented,
 )
 from cluster.ids import DocumentId, NodeId, Principal
 from cluster.shard.map.map import bootstrap
-from cluster.shard.map.nodes import Standing
+from cluster.shard.map.nodes import MembershipState
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.system.access import TOKEN_S_MAX
 from cluster.shard.system.program import OPERATOR, SystemInstance, SystemProgram
@@ -258,10 +258,10 @@ def test_secrets_are_replaced_by_one_node_at_a_time() -> None:
     assert replace(1, "n1").code is Code.OK
     assert cluster.refusal(replace(1, "n2")) == "InvalidRequest"
     assert cluster.refusal(replace(3, "n2")) == "InvalidRequest"
-    assert cluster.access.secrets == SecretsInForce(1, "0" * 15 + "1", "n1")
+    assert cluster.access.secrets == CurrentSecrets(1, "0" * 15 + "1", "n1")
     assert replace(2, "n2", stolen=True, reason="a laptop").code is Code.OK
     assert replace(3, "n1").code is Code.OK
-    assert cluster.access.secrets == SecretsInForce(3, "0" * 15 + "3", "n1", 2)
+    assert cluster.access.secrets == CurrentSecrets(3, "0" * 15 + "3", "n1", 2)
     assert [(each.by, each.what, each.reason) for each in cluster.access.changes][1] == (
         "n1@node",
         "replaced the secrets",
@@ -282,10 +282,10 @@ def test_a_stolen_node_is_shut_out_by_the_decision_that_replaces_the_secrets() -
     after = cluster.instance.metadata
     assert (after.access.distrusted, after.access.secrets.safe_from) == ({"n2"}, 1)
     assert (after.version, after.members_epoch) == (before.version + 1, before.members_epoch + 1)
-    assert [each.standing for each in after.nodes] == [Standing.ACTIVE, Standing.DECOMMISSIONING]
+    assert [each.standing for each in after.nodes] == [MembershipState.ACTIVE, MembershipState.DECOMMISSIONING]
     assert after.access.changes[-1].what == "distrusted n2, and replaced the secrets"
     assert cluster.refusal(cluster.join("n2", secrets=1)) == "NodeRemoved"
-    undone = cluster.run("node", LOCAL, do="standing", node="n2", standing=Standing.ACTIVE)
+    undone = cluster.run("node", LOCAL, do="standing", node="n2", standing=MembershipState.ACTIVE)
     assert cluster.refusal(undone) == "NodeRemoved"
 
 

@@ -12,7 +12,7 @@ from cluster.errors import InvalidName, InvalidPayload, RejectedError
 from cluster.ids import NodeId
 from cluster.shard.map import nodes as registry
 from cluster.shard.map.map import bootstrap
-from cluster.shard.map.nodes import PlacementSettings, Standing
+from cluster.shard.map.nodes import MembershipState, PlacementSettings
 from cluster.shard.system.program import SystemInstance, SystemProgram
 from tests.shard.system.test_program import SYSTEM, code, fresh, run
 
@@ -31,7 +31,7 @@ def begun() -> tuple[SystemProgram, SystemInstance]:
     return program, instance
 
 
-def standing(instance: SystemInstance, name: str) -> Standing:
+def standing(instance: SystemInstance, name: str) -> MembershipState:
     return registry.get(instance.metadata.nodes, name).standing
 
 
@@ -68,21 +68,21 @@ def test_two_nodes_that_join_under_one_name_are_told_apart() -> None:
 def test_a_standing_is_a_compare_and_set_on_the_epoch_of_the_members() -> None:
     program, instance = begun()
     epoch = instance.metadata.members_epoch
-    change: dict[str, Any] = {"do": "standing", "node": "n2", "standing": Standing.DRAINING}
+    change: dict[str, Any] = {"do": "standing", "node": "n2", "standing": MembershipState.DRAINING}
     assert run(program, instance, "node", **change, expected=epoch) is Code.OK
     assert run(program, instance, "node", **{**change, "node": "n3"}, expected=epoch) is Code.REFUSED
-    assert (standing(instance, "n2"), standing(instance, "n3")) == (Standing.DRAINING, Standing.ACTIVE)
+    assert (standing(instance, "n2"), standing(instance, "n3")) == (MembershipState.DRAINING, MembershipState.ACTIVE)
 
 
 def test_a_node_that_the_map_names_is_not_removed() -> None:
     program, instance = begun()
-    run(program, instance, "node", do="standing", node="n3", standing=Standing.DECOMMISSIONING)
-    assert run(program, instance, "node", do="standing", node="n3", standing=Standing.REMOVED) is Code.REFUSED
+    run(program, instance, "node", do="standing", node="n3", standing=MembershipState.DECOMMISSIONING)
+    assert run(program, instance, "node", do="standing", node="n3", standing=MembershipState.REMOVED) is Code.REFUSED
     for shard in MAP.shards:
         replicas = [(place.replica, place.node) for place in shard.replicas if place.node != "n3"]
         run(program, instance, "place", shard=shard.shard, configured=5, replicas=replicas)
-    assert run(program, instance, "node", do="standing", node="n3", standing=Standing.REMOVED) is Code.OK
-    assert standing(instance, "n3") is Standing.REMOVED
+    assert run(program, instance, "node", do="standing", node="n3", standing=MembershipState.REMOVED) is Code.OK
+    assert standing(instance, "n3") is MembershipState.REMOVED
 
 
 def test_settings_of_placement_change_one_by_one() -> None:

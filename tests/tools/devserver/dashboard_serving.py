@@ -8,7 +8,7 @@ from typing import Any
 
 from cluster.tools.dashboard.actions import Actions
 from cluster.tools.dashboard.server import DashboardServer
-from cluster.tools.rpc.calls import Place
+from cluster.tools.rpc.calls import NodeRoute
 from cluster.tools.status.status import Processes
 from tests.tools.devserver.serving import Server, served, streaming
 
@@ -32,7 +32,7 @@ class Dashboard(Server):
 
 @asynccontextmanager
 async def dashboard(
-    places: Callable[[], Sequence[Place]], local: Processes | None = None, key: str = "", actions: Actions | None = None
+    places: Callable[[], Sequence[NodeRoute]], local: Processes | None = None, key: str = "", actions: Actions | None = None
 ) -> AsyncIterator[Dashboard]:
     """Run the server."""
     async with served(DashboardServer(places, local, key, actions).serve) as port:

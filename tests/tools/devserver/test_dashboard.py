@@ -16,11 +16,11 @@ from cluster.examples.chat import Room
 from cluster.ids import DocumentId, Principal
 from cluster.replay.timeline import at, end, shown
 from cluster.tools.dashboard import poller, search
-from cluster.tools.dashboard.history_cache import COMMANDS_MAX, Past, _opened
+from cluster.tools.dashboard.history_cache import COMMANDS_MAX, CachedHistory, _opened
 from cluster.tools.dashboard.poller import parts_of, percentile
 from cluster.tools.dashboard.server import FILES
 from cluster.tools.dashboard.shards import shards_page
-from cluster.tools.rpc.calls import Place, Way
+from cluster.tools.rpc.calls import ClusterAccess, NodeRoute
 from cluster.tools.status import findings
 from cluster.v1 import admin_pb2
 from tests.cli.scripted import ScriptedNode, scripted
@@ -41,8 +41,8 @@ READING = {
 }
 
 
-def places_of(nodes: list[ScriptedNode]) -> list[Place]:
-    return Way([node.address for node in nodes], lambda who: {"principal": "olga@staff"}).places
+def places_of(nodes: list[ScriptedNode]) -> list[NodeRoute]:
+    return ClusterAccess([node.address for node in nodes], lambda who: {"principal": "olga@staff"}).places
 
 
 def reachable(status: dict[str, Any]) -> bool:
@@ -77,7 +77,7 @@ async def test_the_page_is_told_what_is_wrong_and_the_command_that_mends_it() ->
 
 
 async def test_a_cluster_that_does_not_answer_is_a_finding_too() -> None:
-    way = Way(["127.0.0.1:9"], lambda who: {"principal": "olga@staff"})
+    way = ClusterAccess(["127.0.0.1:9"], lambda who: {"principal": "olga@staff"})
     async with dashboard(lambda: way.places) as page:
         status = await page.until("status")
         (found,) = status["findings"]
@@ -87,15 +87,15 @@ async def test_a_cluster_that_does_not_answer_is_a_finding_too() -> None:
 
 
 async def test_rates_are_what_all_nodes_answered_since_the_last_second(monkeypatch: pytest.MonkeyPatch) -> None:
-    now_s, sample = 0.0, poller.Readings._sample
+    now_s, sample = 0.0, poller.MetricsPoller._sample
 
-    async def two_seconds_later(self: poller.Readings) -> None:
+    async def two_seconds_later(self: poller.MetricsPoller) -> None:
         """On a busy machine the answers of one round come at different times."""
         nonlocal now_s
         now_s += 2.0
         await sample(self)
 
-    monkeypatch.setattr(poller.Readings, "_sample", two_seconds_later)
+    monkeypatch.setattr(poller.MetricsPoller, "_sample", two_seconds_later)
     monkeypatch.setattr(poller, "time", SimpleNamespace(monotonic=lambda: now_s, time_ns=time.time_ns))
     async with scripted("n1", "n2", "n3") as nodes:
         well(nodes)
@@ -188,7 +188,7 @@ def test_shards_that_need_attention_come_first() -> None:
 
 
 @pytest.fixture(name="past")
-def past_of_a_room() -> Past:
+def past_of_a_room() -> CachedHistory:
     room = Room.simulate(title="Lobby", by="ann@acme")
     ann = room.visitor("ann@acme")
     for word in ("one", "two", "three"):
@@ -198,38 +198,38 @@ def past_of_a_room() -> Past:
     async def nobody(method: str, **fields: Any) -> Any:
         raise AssertionError(method)
 
-    return Past(DocumentId.parse(exported["document"]), nobody, exported)
+    return CachedHistory(DocumentId.parse(exported["document"]), nobody, exported)
 
 
 @pytest.mark.parametrize("order", [(1, 2, 3, 4), (4, 3, 2, 1), (4, 4, 1, 3)])
-def test_every_step_shows_the_document_as_it_was_then_in_whatever_order(past: Past, order: tuple[int, ...]) -> None:
+def test_every_step_shows_the_document_as_it_was_then_in_whatever_order(past: CachedHistory, order: tuple[int, ...]) -> None:
     for step in order:
         for who in (None, ANN, EVE):
             _, instance = at(past.exported, step)
             assert past.at(step, who)["value"] == shown(instance, who)
 
 
-def test_a_step_names_what_it_has_changed(past: Past) -> None:
+def test_a_step_names_what_it_has_changed(past: CachedHistory) -> None:
     (changed,) = past.at(3, ANN)["changed"]
     assert re.fullmatch(r"/messages/\w+", changed)
     assert past.at(3, EVE)["changed"] == [], "who is no member sees no messages"
 
 
-def test_commands_that_came_later_are_run_from_where_it_stands(past: Past) -> None:
+def test_commands_that_came_later_are_run_from_where_it_stands(past: CachedHistory) -> None:
     later = past.commands.pop()
     before = past.at(3, None)["value"]
     past.commands.append(later)
     assert len(past.at(4, None)["value"]["messages"]) == len(before["messages"]) + 1
 
 
-def test_a_value_has_its_causes_with_their_steps(past: Past) -> None:
+def test_a_value_has_its_causes_with_their_steps(past: CachedHistory) -> None:
     (cause,) = past.why("/title")
     assert (cause["step"], cause["sender"], cause["before"], cause["after"]) == (1, "ann@acme", None, '"Lobby"')
 
 
-def test_a_document_is_shown_after_all_its_commands_were_deleted(past: Past) -> None:
+def test_a_document_is_shown_after_all_its_commands_were_deleted(past: CachedHistory) -> None:
     record = base64.b64encode(end(past.exported).record()).decode()
-    left = Past(past.target, past.ask, past.exported | {"commands": [], "whole": False, "record": record})
+    left = CachedHistory(past.target, past.ask, past.exported | {"commands": [], "whole": False, "record": record})
     assert left.at(left.last, ANN) == {"step": 0, "value": past.at(past.last, ANN)["value"], "changed": []}
     with pytest.raises(InvalidRequest):
         past.at(0, ANN)
@@ -256,7 +256,7 @@ async def test_of_a_long_history_the_commands_that_are_left_are_listed() -> None
 
 
 async def test_pages_of_other_sites_get_nothing() -> None:
-    way = Way(["127.0.0.1:9"], lambda who: {"principal": "olga@staff"})
+    way = ClusterAccess(["127.0.0.1:9"], lambda who: {"principal": "olga@staff"})
     async with dashboard(lambda: way.places) as page:
         for headers in ({"host": "evil.example"}, {"origin": "http://evil.example"}, {"sec_fetch_site": "cross-site"}):
             for path in ("/", "/api/live", "/api/spaces?errors=0"):
@@ -270,7 +270,7 @@ async def test_pages_of_other_sites_get_nothing() -> None:
 
 
 async def test_in_a_secure_cluster_only_who_has_the_whole_address_sees_anything() -> None:
-    way = Way(["127.0.0.1:9"], lambda who: {"principal": "olga@staff"})
+    way = ClusterAccess(["127.0.0.1:9"], lambda who: {"principal": "olga@staff"})
     async with dashboard(lambda: way.places, key="sesame") as page:
         for path in ("live", "shards?find=", "spaces?errors=0", "documents?space=a&prefix=", "document?name=a/b&after=0"):
             for headers in ({}, {"authorization": "Bearer sesam"}):
@@ -280,7 +280,7 @@ async def test_in_a_secure_cluster_only_who_has_the_whole_address_sees_anything(
 
 
 async def test_wrong_questions_are_refused_with_their_cause() -> None:
-    way = Way(["127.0.0.1:9"], lambda who: {"principal": "olga@staff"})
+    way = ClusterAccess(["127.0.0.1:9"], lambda who: {"principal": "olga@staff"})
     async with dashboard(lambda: way.places) as page:
         for path, told in (
             ("document?name=lobby&after=0", "space/key"),

@@ -12,12 +12,12 @@ from cluster.cli.node import drain
 from cluster.errors import ClusterError, InvalidRequest
 from cluster.tools.dashboard.actions import Actions
 from cluster.tools.dashboard.server import DashboardServer
-from cluster.tools.rpc.calls import Way
+from cluster.tools.rpc.calls import ClusterAccess
 from tests.cli.terminal import called
 from tests.tools.devserver.dashboard_serving import dashboard
 
 DOCUMENT = {"document": "chat/50% off"}
-NOWHERE = Way(["127.0.0.1:9"], lambda who: {"principal": "olga@staff"})
+NOWHERE = ClusterAccess(["127.0.0.1:9"], lambda who: {"principal": "olga@staff"})
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.foundation.access import REVOKED_AHEAD_S, Access, Authority, Issuer, Login, Revocation
-from cluster.foundation.security.issuers import IssuedTokens
+from cluster.foundation.security.issuers import IssuerTokenVerifier
 from cluster.foundation.security.key_sets import read_key_set
 from cluster.foundation.security.tls import gateway_context
 from cluster.foundation.security.tokens import TokenVerifier
@@ -105,7 +105,7 @@ async def secure(
     access: Access = ACCESS, logins: tuple[Login, ...] = (), revoked: Sequence[Revocation] = (), **options: Any
 ) -> AsyncIterator[int]:
     """A secure cluster, by its port. revoked: may grow."""
-    verifier = TokenVerifier([TOKEN_KEY.public_key()], CLUSTER, IssuedTokens(Keys()))
+    verifier = TokenVerifier([TOKEN_KEY.public_key()], CLUSTER, IssuerTokenVerifier(Keys()))
     identity = TokenIdentity(verifier, lambda: replace(access, revocations=tuple(revoked)), signer=SIGNER)
     around = Dependencies(logins=providers(access, logins), has_page=lambda space: True)
     own = {"identity": identity, "access": lambda: access, "dependencies": lambda: around}

@@ -15,7 +15,7 @@ import pytest
 from cluster.errors import ConfigurationInvalid, DirectoryInUse, FormatTooNew, StorageDamaged, WrongCluster
 from cluster.foundation.command_errors import Exit
 from cluster.foundation.config import InitialNode, NodeConfig, load
-from cluster.foundation.security.secrets import Secrets, SecretsFolder
+from cluster.foundation.security.secrets import Secrets, SecretsDirectory
 from cluster.ids import NodeId
 from cluster.node.membership.bootstrap import bootstrap
 from cluster.node.membership.cluster_file import ClusterFile, store_cluster_file
@@ -63,7 +63,7 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machine
 def test_the_first_process_uses_the_invitation_and_the_others_its_secrets(machine: Machine) -> None:
     machine.step(0)
     assert [each.invitation for each in machine.started] == ["secret"]
-    secrets = SecretsFolder(machine.join(1))
+    secrets = SecretsDirectory(machine.join(1))
     secrets.store(Secrets.create())
     machine.step(1)
     _, second = machine.started
@@ -141,7 +141,7 @@ def restored(path: Path) -> list[str]:
     """Write a directory like that of a restore, and return its entries."""
     identity_for_joining(path, NodeId("a"))
     store_cluster_file(path, ClusterFile(bytes(16), (), 1, 3, ()))
-    SecretsFolder(path).store(Secrets.create())
+    SecretsDirectory(path).store(Secrets.create())
     (path / "store").mkdir()
     return sorted(each.name for each in path.iterdir())
 

@@ -23,7 +23,7 @@ from typing import Final
 from urllib.parse import quote
 from xml.etree.ElementTree import Element
 
-from chaos.authored.live.record import LiveRecord, Violated
+from chaos.authored.live.record import FailedCheck, LiveRecord
 from chaos.authored.live.report.elements import document, make
 from chaos.authored.live.report.stats import ANSWERED, ENDS, end_of, longest_pause
 from chaos.authored.live.report.timeline import timeline
@@ -108,7 +108,7 @@ def verdict_header(kind: str, verdict: str, headline: str, facts: Sequence[str])
     return make("header", {"class": f"verdict is-{kind}"}, title, make("p", {"class": "what"}, headline), lines)
 
 
-def _violation(record: LiveRecord, broken: Violated) -> Element:
+def _violation(record: LiveRecord, broken: FailedCheck) -> Element:
     """Render a violation with its position, the state and the preceding commands."""
     place = f"at position {broken.position}" if broken.position else "in an actor's view"
     if broken.at_s is not None:

@@ -31,7 +31,7 @@ _Part = Literal["whole", "item", "looped"]
 """The part of a field that an expression refers to: its whole value, one item, or everything that iterating over it yields."""
 
 
-class StoredAgain(NamedTuple):
+class AliasingStore(NamedTuple):
     """A source line that stores the value of one field, or a part of that value, in another field.
 
     made: if the line passes the value to a callable and stores the result, the name of that callable.
@@ -44,7 +44,7 @@ class StoredAgain(NamedTuple):
     made: str = ""
 
 
-def stored_again(handler: ast.FunctionDef, methods: Mapping[str, ast.FunctionDef]) -> Iterator[StoredAgain]:
+def stored_again(handler: ast.FunctionDef, methods: Mapping[str, ast.FunctionDef]) -> Iterator[AliasingStore]:
     """Yield the candidate lines of a handler that store a value twice. Yields nothing for other functions.
 
     The caller must still rule out immutable values and attributes that are not fields.
@@ -63,7 +63,7 @@ def stored_again(handler: ast.FunctionDef, methods: Mapping[str, ast.FunctionDef
     yield from (each for each in found if not changed[each.source] and changed[each.target] == 1)
 
 
-def _stored_from(nodes: list[ast.AST]) -> Iterator[StoredAgain]:
+def _stored_from(nodes: list[ast.AST]) -> Iterator[AliasingStore]:
     """Yield the lines that store one field's value in another, regardless of other changes to either field."""
     held = _held(nodes)
     for node in nodes:
@@ -73,11 +73,11 @@ def _stored_from(nodes: list[ast.AST]) -> Iterator[StoredAgain]:
             sources = [(held.get(value.id) if isinstance(value, ast.Name) else _origin(value) or _items_of(value), "")]
             for source, maker in [*sources, *((_items_of(each), made) for each in given)]:
                 if source is not None and source[0] != target:
-                    yield StoredAgain(node.lineno, *source, target, maker)  # type: ignore[attr-defined]
+                    yield AliasingStore(node.lineno, *source, target, maker)  # type: ignore[attr-defined]
 
 
 def stored_twice(
-    path: str, found: Iterable[StoredAgain], fields: Mapping[str, FieldSpec], records: Iterable[type[Record]]
+    path: str, found: Iterable[AliasingStore], fields: Mapping[str, FieldSpec], records: Iterable[type[Record]]
 ) -> Iterator[Finding]:
     """Yield findings for the candidate lines of a file that store a mutable object.
 

@@ -42,7 +42,7 @@ _VALUES: Final = frozenset(
 """Base classes whose instances are not records."""
 
 
-class Known(NamedTuple):
+class BundleFacts(NamedTuple):
     """Bundle-wide facts that the escape analysis of a single function needs.
 
     functions: the names of all functions.
@@ -59,7 +59,7 @@ class Known(NamedTuple):
     enums: frozenset[str]
 
 
-def known_of(nodes: Iterable[ast.AST]) -> Known:
+def known_of(nodes: Iterable[ast.AST]) -> BundleFacts:
     """Collect the facts from all nodes of a bundle."""
     functions, mentioned, assigned = set(), set(), set()
     classes: dict[str, ast.ClassDef] = {}
@@ -88,7 +88,7 @@ def known_of(nodes: Iterable[ast.AST]) -> Known:
             telling |= {each.name for each in methods if not each.decorator_list or _tells_self(each)}
         if not any(each.name in ("__init__", "__new__") for each in methods):
             makers.add(name)
-    return Known(*map(frozenset, (functions, telling, mentioned, makers - assigned - functions, enums - assigned)))
+    return BundleFacts(*map(frozenset, (functions, telling, mentioned, makers - assigned - functions, enums - assigned)))
 
 
 def _tells_self(function: ast.FunctionDef) -> bool:
@@ -115,17 +115,17 @@ class _Part(NamedTuple):
     read: bool
 
 
-def changes_before_storing(function: ast.FunctionDef, known: Known) -> set[int]:
+def changes_before_storing(function: ast.FunctionDef, known: BundleFacts) -> set[int]:
     """Return the IDs of the attribute nodes that a function assigns or mutates while their record is still new."""
     nodes = walk(function)
     new = [*_read_from_message(function, known), *_made(nodes, known)]
     if not new:
         return set()
     bound = Counter(name for node in nodes for name in _bound(node))
-    return _Uses(nodes, {part.record: part for part in new if bound[part.record] == 1}, bound, known).before_storing()
+    return _EscapeAnalysis(nodes, {part.record: part for part in new if bound[part.record] == 1}, bound, known).before_storing()
 
 
-def _read_from_message(function: ast.FunctionDef, known: Known) -> Iterator[_Part]:
+def _read_from_message(function: ast.FunctionDef, known: BundleFacts) -> Iterator[_Part]:
     decorators = {_named(each.func if isinstance(each, ast.Call) else each) for each in function.decorator_list}
     if decorators and decorators <= _HANDLERS and function.name not in known.mentioned:
         begin, arguments = _begin(function), function.args
@@ -133,7 +133,7 @@ def _read_from_message(function: ast.FunctionDef, known: Known) -> Iterator[_Par
             yield _Part(one.arg, (), begin, begin, _end(function), read=True)
 
 
-def _made(nodes: list[ast.AST], known: Known) -> Iterator[_Part]:
+def _made(nodes: list[ast.AST], known: BundleFacts) -> Iterator[_Part]:
     found = {
         id(node): node.targets[0].id
         for node in nodes
@@ -155,13 +155,13 @@ def _named(node: ast.expr) -> str:
     return node.id if isinstance(node, ast.Name) else ""
 
 
-class _Uses:
+class _EscapeAnalysis:
     """The escape analysis of one function.
 
     It finds where the function mutates records that are not stored in the state yet, and where those records may escape.
     """
 
-    def __init__(self, nodes: list[ast.AST], parts: dict[str, _Part], bound: Counter[str], known: Known) -> None:
+    def __init__(self, nodes: list[ast.AST], parts: dict[str, _Part], bound: Counter[str], known: BundleFacts) -> None:
         self._known = known
         self._above = {id(child): node for node in nodes for child in children(node)}
         self._parts = parts

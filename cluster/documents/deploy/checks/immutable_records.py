@@ -17,7 +17,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from cluster.documents.deploy.checks.escape_analysis import Known, changes_before_storing, known_of
+from cluster.documents.deploy.checks.escape_analysis import BundleFacts, changes_before_storing, known_of
 from cluster.documents.deploy.checks.lint_rules import CHANGING
 from cluster.documents.source import Visitor, is_of_self, root_of, walk
 from cluster.documents.state import FieldSpec, OrderedSet, Record, StateType
@@ -55,7 +55,7 @@ _READING_METHODS: Final = (
 _COMPOUND: Final = (ast.For, ast.comprehension, ast.Compare, ast.Starred, ast.FormattedValue, ast.If, ast.While, ast.BinOp)
 
 
-class Uses(Visitor):
+class AttributeUses(Visitor):
     """An AST visitor that records which attributes a bundle's code assigns, and which attributes escape.
 
     An attribute escapes if its value is passed on to other code.
@@ -66,7 +66,7 @@ class Uses(Visitor):
     compared: for each identity comparison (`is`), the (class, field) pairs among its operands.
     """
 
-    def __init__(self, known: Known) -> None:
+    def __init__(self, known: BundleFacts) -> None:
         self._known = known
         self._reading = READING - known.functions
         self._new: set[int] = set()
@@ -148,16 +148,16 @@ class Uses(Visitor):
         self.generic_visit(node)
 
 
-def uses_in(trees: Iterable[ast.Module]) -> Uses:
+def uses_in(trees: Iterable[ast.Module]) -> AttributeUses:
     """Analyse how a bundle's code uses attributes. The trees must not be instrumented yet."""
     modules = list(trees)
-    uses = Uses(known_of(node for tree in modules for node in walk(tree)))
+    uses = AttributeUses(known_of(node for tree in modules for node in walk(tree)))
     for tree in modules:
         uses.visit(tree)
     return uses
 
 
-def mark_unchanging(uses: Uses, records: Iterable[type[Record]], cls: type, fields: Mapping[str, FieldSpec]) -> None:
+def mark_unchanging(uses: AttributeUses, records: Iterable[type[Record]], cls: type, fields: Mapping[str, FieldSpec]) -> None:
     """Mark on each record class what the bundle never mutates: the entire record, or the contents of some fields.
 
     cls, fields: the document class and its fields.
@@ -174,7 +174,7 @@ def mark_unchanging(uses: Uses, records: Iterable[type[Record]], cls: type, fiel
         record._moot_constant = frozenset(name for name in kind.parts if _holds_constants(kind, name, uses, set()))
 
 
-def _stays(kind: StateType, uses: Uses, seen: set[StateType]) -> bool:
+def _stays(kind: StateType, uses: AttributeUses, seen: set[StateType]) -> bool:
     """Whether values of a type inside a record are never mutated, provided that they do not escape."""
     kind = kind.without_none
     if kind.leaf or kind in seen:
@@ -187,7 +187,7 @@ def _stays(kind: StateType, uses: Uses, seen: set[StateType]) -> bool:
     return item is not None and (item.leaf or (isinstance(item.without_none, RecordType) and _stays(item, uses, seen)))
 
 
-def _holds_constants(record: RecordType, name: str, uses: Uses, seen: set[StateType]) -> bool:
+def _holds_constants(record: RecordType, name: str, uses: AttributeUses, seen: set[StateType]) -> bool:
     """Whether the contents of a record field are never mutated. The field itself may be reassigned."""
     kind = record.fields[name]
     handed_on = name in _names(uses.handed_on, record) or record.name in uses.matched

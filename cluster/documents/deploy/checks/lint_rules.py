@@ -22,7 +22,7 @@ from cluster.documents.sandbox.standard_library import OPERATOR
 from cluster.documents.state import Dict, List, OrderedSet, Record, Refused, StateRoot, Table, Tally, Text
 from cluster.ids import Principal
 
-_Why = tuple[str, str, str]
+_Rule = tuple[str, str, str]
 """(code, reason, replacement)"""
 
 
@@ -30,11 +30,11 @@ def _words(text: str) -> list[str]:
     return text.split()
 
 
-def _all(names: str, code: str, reason: str, replacement: str) -> dict[str, _Why]:
+def _all(names: str, code: str, reason: str, replacement: str) -> dict[str, _Rule]:
     return dict.fromkeys(_words(names), (code, reason, replacement))
 
 
-MODULES: Final[dict[str, _Why]] = (
+MODULES: Final[dict[str, _Rule]] = (
     _all("time sched calendar", "ambient-time", "reads the clock", "use ctx.now")
     | _all("zoneinfo", "platform", "requires bundle format 4", "deploy with release 0.4 or later")
     | _all(
@@ -71,13 +71,13 @@ MODULES: Final[dict[str, _Why]] = (
         "write the code without reflection",
     )
 )
-OUTSIDE: Final[_Why] = ("import", "is not on the list of modules a document may import", "put what you need in the bundle")
+OUTSIDE: Final[_Rule] = ("import", "is not on the list of modules a document may import", "put what you need in the bundle")
 MEMBERS: Final[dict[str, str]] = dict.fromkeys(("uuid1", "uuid4"), "use ctx.new_id()") | dict.fromkeys(
     ("Dialect", "Sniffer", "excel", "excel_tab", "field_size_limit", "register_dialect", "unix_dialect"),
     'pass the options to the reader: csv.reader(lines, delimiter=";")',
 )
 """Suggested replacements for unavailable members of allowed modules."""
-BUILTINS: Final[dict[str, _Why]] = (
+BUILTINS: Final[dict[str, _Rule]] = (
     _all("open input", "input-output", "performs I/O", "send the data as a message")
     | _all(
         "hash",
@@ -94,12 +94,12 @@ BUILTINS: Final[dict[str, _Why]] = (
         "name attributes and types in the source",
     )
 )
-ATTRIBUTES: Final[dict[str, _Why]] = _all(
+ATTRIBUTES: Final[dict[str, _Rule]] = _all(
     "format_map translate maketrans", "platform", "has unbounded cost", "use format or replace"
 ) | _all("as_integer_ratio with_traceback add_note mro", "reflection", "is not available to documents", "remove it")
 NEWER_ATTRIBUTES: Final = frozenset({"translate", "maketrans"})
 """Attributes that are rejected only in format 1."""
-DATE_METHODS: Final[dict[str, _Why]] = (
+DATE_METHODS: Final[dict[str, _Rule]] = (
     _all("now utcnow today", "ambient-time", "reads the clock", "use ctx.now")
     | _all("strftime ctime", "platform", "depends on the machine's locale", "use isoformat()")
     | _all("strptime", "platform", "depends on the machine's locale", "use datetime.fromisoformat(text)")

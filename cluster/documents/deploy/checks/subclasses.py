@@ -17,7 +17,7 @@ from cluster.documents.state import FieldSpec
 from cluster.documents.state.values.record import RecordType
 
 
-class StoredNew(NamedTuple):
+class ConstructorStore(NamedTuple):
     """A source line that stores the result of calling `called` in the field `target`."""
 
     line: int
@@ -25,17 +25,17 @@ class StoredNew(NamedTuple):
     target: str
 
 
-def stored_new(function: ast.FunctionDef) -> Iterator[StoredNew]:
+def stored_new(function: ast.FunctionDef) -> Iterator[ConstructorStore]:
     """Yield the lines of a function that store the result of a call in a field."""
     for node in walk(function):
         for target, value in stores(node):
             for each in value.elts if isinstance(value, ast.List | ast.Tuple) else (value,):
                 if isinstance(each, ast.Call) and isinstance(each.func, ast.Name):
-                    yield StoredNew(each.lineno, each.func.id, target)
+                    yield ConstructorStore(each.lineno, each.func.id, target)
 
 
 def stored_subclasses(
-    path: str, found: Iterable[StoredNew], fields: Mapping[str, FieldSpec], names: Mapping[str, object]
+    path: str, found: Iterable[ConstructorStore], fields: Mapping[str, FieldSpec], names: Mapping[str, object]
 ) -> Iterator[Finding]:
     """Yield findings for the lines of a file that store a record in a field of its base class.
 

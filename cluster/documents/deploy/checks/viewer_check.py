@@ -17,7 +17,7 @@ from cluster.documents.state.values.scalars import PrincipalType
 
 
 @dataclass(frozen=True, slots=True)
-class ChosenViewer:
+class SpoofableViewer:
     """A warning about a view parameter that looks like the viewer's identity but is chosen by the caller."""
 
     file: str
@@ -32,12 +32,12 @@ class ChosenViewer:
         )
 
 
-def chosen_viewers(program: Program) -> list[ChosenViewer]:
+def chosen_viewers(program: Program) -> list[SpoofableViewer]:
     """Return the view parameters that the author may have intended as `who`."""
     if not isinstance(program, DocumentProgram):
         return []
     return [
-        ChosenViewer(*program.place_of(view.name), view.name, one.name)
+        SpoofableViewer(*program.place_of(view.name), view.name, one.name)
         for view in program.declaration.views
         if not view.per_viewer
         for one in view.parameters

@@ -44,7 +44,7 @@ from cluster.documents.handlers.flows.retained_answers import (
 )
 from cluster.documents.handlers.flows.shared_values import Sharing
 from cluster.documents.handlers.flows.status import retry_of
-from cluster.documents.handlers.flows.values import Packing, Rest, Restoring, with_places
+from cluster.documents.handlers.flows.values import Rest, VariableDecoder, VariableEncoder, with_places
 from cluster.documents.handlers.outbox import made_id
 from cluster.documents.meter import METER, charge, charge_items, uncounted
 from cluster.documents.runtime import Invocation
@@ -333,7 +333,9 @@ class DocumentFlows:
             results = {}
             for place, value in running.results.items():
                 # Results are restored separately, so they cannot refer to objects in the variables.
-                own = Packing(self._document, self._declaration.classes) if self._declaration.semantics >= 4 else packing
+                own = (
+                    VariableEncoder(self._document, self._declaration.classes) if self._declaration.semantics >= 4 else packing
+                )
                 results[place] = own.packed({"": value})
                 packing.classes |= own.classes
         except (TypeError, ValueError) as error:
@@ -352,10 +354,10 @@ class DocumentFlows:
             if place not in results and id not in flows:
                 waits.put(id, running.id)
 
-    def _packed(self, running: Running) -> tuple[bytes, Packing]:
+    def _packed(self, running: Running) -> tuple[bytes, VariableEncoder]:
         """Serialize the variables of a flow. Raises TypeError or ValueError."""
         if self._declaration.semantics < 4:
-            packing = Packing(self._document, self._declaration.classes)
+            packing = VariableEncoder(self._document, self._declaration.classes)
             return packing.packed(running.keeps), packing
         sharing, waiting = running.sharing, [each for each in running.below if each.id in self._flows]
         sharing.below = {each.id: each.sharing for each in waiting}
@@ -365,7 +367,7 @@ class DocumentFlows:
             flow = borrowers.get(id(value))
             return None if flow is None else (flow, sharing.lend(flow, value))
 
-        packing = Packing(self._document, self._declaration.classes, lend if borrowers else None, sharing.borrowed)
+        packing = VariableEncoder(self._document, self._declaration.classes, lend if borrowers else None, sharing.borrowed)
         data = packing.packed(running.keeps | sharing.hidden(), sharing.marks(borrowers))
         sharing.kept, sharing.stale = packing.objects, False
         sharing.settle(borrowers)
@@ -391,7 +393,7 @@ class DocumentFlows:
         if id:  # otherwise the flow no longer awaits it
             if self.answers is not None and self._flows[id].how in _ALL:
                 self.answers.hold(ctx.cause)
-            self._go_on(ctx, id, ctx.cause, value, None)
+            self._advance(ctx, id, ctx.cause, value, None)
 
     def again(self, ctx: Command) -> None:
         """Retry a failed segment when its retry alarm fires."""
@@ -411,7 +413,7 @@ class DocumentFlows:
             cause, handler, payload, ctx._moot_refused = came[at : at + 4]
             answering = self._declaration.answers.get(handler)
             value = None if answering is None else answering.arguments(payload.encode())["value"]
-            self._go_on(ctx, id, cause, value, None, overtakes)
+            self._advance(ctx, id, cause, value, None, overtakes)
 
     def _check_in_time(self, id: str, ask: str) -> None:
         """Refuse an answer if a competing branch has retained input.
@@ -439,7 +441,7 @@ class DocumentFlows:
                 raise blocked(at) from error
         ctx._moot_refused = refused
 
-    def _go_on(self, ctx: Command, id: str, cause: str, value: Any, error: Exception | None, overtakes: bool = False) -> None:
+    def _advance(self, ctx: Command, id: str, cause: str, value: Any, error: Exception | None, overtakes: bool = False) -> None:
         """Resume a flow with a result or an error. If it finishes, resume its parent with its outcome, and so on.
 
         cause: the id of the operation that completed, or empty if the flow was cancelled and no longer awaits anything.
@@ -482,7 +484,7 @@ class DocumentFlows:
         if flow.how not in _ALL:
             return True
         below = self._continued_by(ctx).get(cause) or Sharing()  # a finished child returns the objects that it borrowed
-        packing = Packing(self._document, self._declaration.classes, borrowed=below.borrowed)
+        packing = VariableEncoder(self._document, self._declaration.classes, borrowed=below.borrowed)
         result = packing.packed({"": value} | below.hidden(), below.marks() if self._declaration.semantics >= 4 else None)
         flow.results.put(flow.waits.index(cause), result)  # type: ignore[attr-defined]
         if new := packing.classes.keys() - set(flow.classes):
@@ -533,7 +535,9 @@ class DocumentFlows:
         return variables
 
     def _restored(self, data: bytes, returned: Mapping[str, Sequence[Any]] | None = None) -> dict[str, Any]:
-        return Restoring(self._document, self._declaration.classes, returned or {}, self._declaration.zones).restored(data)
+        return VariableDecoder(self._document, self._declaration.classes, returned or {}, self._declaration.zones).restored(
+            data
+        )
 
     # Cancellation
 
@@ -574,7 +578,7 @@ class DocumentFlows:
                 if not tells and flows[each].above:
                     flows[each].above = ""
                 self._withdraw(each, ctx.cancel)
-                self._go_on(ctx, each, "", None, Cancelled())
+                self._advance(ctx, each, "", None, Cancelled())
 
     def _withdraw(self, id: str, cancel: Callable[[str], object]) -> None:
         """Cancel all operations that a flow awaits, and its retry alarm."""

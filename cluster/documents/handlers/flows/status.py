@@ -72,7 +72,7 @@ class _Flow(msgspec.Struct):
 _FIELDS = {"alarms": ALARMS_FIELD, "asks": ASKS_FIELD, "outbox": OUTBOX_FIELD, "flows": FLOWS_FIELD}
 
 
-class _Held(msgspec.Struct, rename=_FIELDS):
+class _StoredWork(msgspec.Struct, rename=_FIELDS):
     """The internal fields of a document's serialized state that are needed to report the status of its flows."""
 
     alarms: dict[str, _Alarm] = {}
@@ -81,7 +81,7 @@ class _Held(msgspec.Struct, rename=_FIELDS):
     flows: dict[str, _Flow] = {}
 
 
-_decode = msgspec.msgpack.Decoder(_Held).decode
+_decode = msgspec.msgpack.Decoder(_StoredWork).decode
 
 
 def flows_in(state: bytes) -> list[FlowStatus]:
@@ -95,7 +95,7 @@ def _began(id: str) -> list[int]:
     return [int(number) for number in id.removeprefix(MADE_ID).split(".")]
 
 
-def _status(held: _Held, id: str, flow: _Flow) -> FlowStatus:
+def _status(held: _StoredWork, id: str, flow: _Flow) -> FlowStatus:
     waits = [each for place, each in enumerate(flow.waits) if place not in flow.results]
     pending = [found for each in (*waits, retry_of(id)) if (found := held.alarms.get(each) or held.asks.get(each)) is not None]
     due_ms = min((each.due for each in pending), default=None)
@@ -104,7 +104,7 @@ def _status(held: _Held, id: str, flow: _Flow) -> FlowStatus:
     return FlowStatus(id, flow.at, flow.by, flow.above, _moment(flow.since), told, flow.failures, flow.error, due)
 
 
-def _told(held: _Held, id: str) -> str:
+def _told(held: _StoredWork, id: str) -> str:
     """Describe an awaited operation for operators."""
     if id in held.asks:
         return f"an answer from {held.asks[id].to}"

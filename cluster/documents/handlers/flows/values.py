@@ -97,7 +97,7 @@ class Rest:
         return self.items[self.place - 1]
 
 
-class Packing:
+class VariableEncoder:
     """A serializer for the variables of one suspended flow, which preserves aliasing between them.
 
     classes: the names of the user-defined classes and time zones that it has encountered.
@@ -325,8 +325,8 @@ def _instead_of(value: object) -> str:
     return f"it is a {name_of(type(value))}: keep the values needed to recreate it"
 
 
-class Restoring:
-    """A deserializer for the flow variables that `Packing` has serialized.
+class VariableDecoder:
+    """A deserializer for the flow variables that `VariableEncoder` has serialized.
 
     classes: the user-defined classes, by name.
     returned: for each child flow, the current values of the mutable objects that this flow lent to the child.
@@ -434,7 +434,7 @@ def _below(record: Any, path: list[Any]) -> Any:
     return found
 
 
-def _moment(_: Restoring, text: str, zone: list[Any] | None) -> datetime:
+def _moment(_: VariableDecoder, text: str, zone: list[Any] | None) -> datetime:
     """Restore a datetime. zone: the UTC offset in microseconds, and the zone's name."""
     moment = datetime.fromisoformat(text)
     if zone is None:
@@ -445,13 +445,13 @@ def _moment(_: Restoring, text: str, zone: list[Any] | None) -> datetime:
 
 
 _MAKE: Final[dict[str, Callable[..., Any]]] = {
-    _PLACE: Restoring._at,
+    _PLACE: VariableDecoder._at,
     _SAME: lambda restoring, number: restoring._shared[number],
     _PART: lambda restoring, number, path: _below(restoring._shared[number], list(map(restoring._of, path))),
-    _TYPED: Restoring._typed,
-    _LENT: Restoring._lent,
-    _RECORD: Restoring._record,
-    _IMMUTABLE: Restoring._object,
+    _TYPED: VariableDecoder._typed,
+    _LENT: VariableDecoder._lent,
+    _RECORD: VariableDecoder._record,
+    _IMMUTABLE: VariableDecoder._object,
     "moment": _moment,
     "zone": lambda restoring, key: restoring._zones[key],
     "zoned": lambda restoring, text, fold, zone: datetime.fromisoformat(text).replace(tzinfo=restoring._of(zone), fold=fold),

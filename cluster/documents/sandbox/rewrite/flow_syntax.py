@@ -193,7 +193,7 @@ class FlowSyntax:
             label = label or value.target.id
         temporary = self._temporary("a")
         step = self._step(waits[0], temporary, label)
-        return [step], _Replaced(waits[0], temporary).visit(value)
+        return [step], _AwaitReplacer(waits[0], temporary).visit(value)
 
     def _temporary(self, kind: str) -> str:
         self._temporaries += 1
@@ -344,7 +344,7 @@ def _moved(
     return [say, *chosen], [*cases, case]
 
 
-class _Replaced(ast.NodeTransformer):
+class _AwaitReplacer(ast.NodeTransformer):
     """A transformer that replaces one await with a variable."""
 
     def __init__(self, wait: ast.Await, name: str) -> None:

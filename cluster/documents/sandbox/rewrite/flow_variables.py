@@ -22,10 +22,10 @@ _NONE: Final[_Names] = frozenset()
 def find_kept(body: Sequence[ast.stmt], parameters: Sequence[str], lists: Set[str], refuse: Refuse) -> None:
     """Fill `kept` and `unsure` for every step of a flow. `lists` names the document fields that hold lists of records."""
     bindings = list(_bindings(body))
-    live = _Live(frozenset(name for name, _ in bindings if name[:1] != "@") | frozenset(parameters))
+    live = _LivenessAnalysis(frozenset(name for name, _ in bindings if name[:1] != "@") | frozenset(parameters))
     while live.changed:
         live.changed = False
-        live.before(body, _NONE, _Elsewhere())
+        live.before(body, _NONE, _JumpTargets())
     _mark_unsure(body, frozenset(parameters))
     _refuse_unstorable(body, bindings, lists, refuse)
 
@@ -95,7 +95,7 @@ def _names_in(target: ast.expr) -> Iterator[str]:
             yield from _names_in(inner)
 
 
-class _Elsewhere(NamedTuple):
+class _JumpTargets(NamedTuple):
     """The live variables at the targets of jumps: after a `break`, after a `continue`, and at an exception handler."""
 
     broken: _Names = _NONE
@@ -103,7 +103,7 @@ class _Elsewhere(NamedTuple):
     raised: _Names = _NONE
 
 
-class _Live:
+class _LivenessAnalysis:
     """The liveness analysis of one flow.
 
     names: the flow's variables.
@@ -116,13 +116,13 @@ class _Live:
         self._heads: dict[int, _Names] = {}
         """The variables known so far to be live at the head of each loop."""
 
-    def before(self, block: Sequence[ast.stmt], after: _Names, elsewhere: _Elsewhere) -> _Names:
+    def before(self, block: Sequence[ast.stmt], after: _Names, elsewhere: _JumpTargets) -> _Names:
         """Return the variables that are live before a block, given those that are live `after` it."""
         for each in reversed(block):
             after = self._before(each, after, elsewhere) | elsewhere.raised
         return after
 
-    def _before(self, node: ast.stmt, after: _Names, elsewhere: _Elsewhere) -> _Names:
+    def _before(self, node: ast.stmt, after: _Names, elsewhere: _JumpTargets) -> _Names:
         match node:
             case Step():
                 kept = ((after - {node.target}) | elsewhere.raised) & self._names
@@ -155,9 +155,9 @@ class _Live:
                 return _read(node)
         return (after - _targets(node)) | _read(node)
 
-    def _loop(self, node: ast.While | ast.For, test: _Names, after: _Names, elsewhere: _Elsewhere) -> _Names:
+    def _loop(self, node: ast.While | ast.For, test: _Names, after: _Names, elsewhere: _JumpTargets) -> _Names:
         head = self._heads.get(id(node), _NONE)
-        body = self.before(node.body, head, _Elsewhere(after, head, elsewhere.raised))
+        body = self.before(node.body, head, _JumpTargets(after, head, elsewhere.raised))
         body -= frozenset(_names_in(node.target)) if isinstance(node, ast.For) else _NONE
         found = head | test | body | self.before(node.orelse, after, elsewhere)
         if found != head:
@@ -165,15 +165,15 @@ class _Live:
             self.changed = True
         return found
 
-    def _try(self, node: ast.Try, after: _Names, elsewhere: _Elsewhere) -> _Names:
+    def _try(self, node: ast.Try, after: _Names, elsewhere: _JumpTargets) -> _Names:
         broken, continued, raised = elsewhere
         if node.finalbody:  # it runs on every exit path
             after, broken, continued, raised = (self.before(node.finalbody, each, elsewhere) for each in (after, *elsewhere))
-        outer = _Elsewhere(broken, continued, raised)
+        outer = _JumpTargets(broken, continued, raised)
         for handler in node.handlers:
             caught = self.before(handler.body, after, outer) - {handler.name or ""}
             raised |= caught | (_NONE if handler.type is None else _read(handler.type))
-        return self.before(node.body, self.before(node.orelse, after, outer), _Elsewhere(broken, continued, raised))
+        return self.before(node.body, self.before(node.orelse, after, outer), _JumpTargets(broken, continued, raised))
 
 
 # Definite assignment

@@ -51,7 +51,7 @@ class FlowFinding(NamedTuple):
 # The form of the source that the other checks analyze
 
 
-class _Plain(ast.NodeTransformer):
+class _AsyncStripper(ast.NodeTransformer):
     """A transformer that removes `async` and `await`, so that the checks for handlers also apply to flows."""
 
     def visit_AsyncFunctionDef(self, node: ast.AsyncFunctionDef) -> ast.AST:
@@ -66,7 +66,7 @@ class _Plain(ast.NodeTransformer):
 
 def plain(tree: ast.Module) -> ast.Module:
     """Remove `async` and `await` from a module in place, and return it."""
-    changed: ast.Module = _Plain().visit(tree)
+    changed: ast.Module = _AsyncStripper().visit(tree)
     return changed
 
 
@@ -177,7 +177,7 @@ class _Flow:
         steps: Any = tuple([(each.number, each.name, each.lineno, each.text, each.named, each.kept) for each in syntax.steps])
         taken = arguments(owner, ctx, "@at", "@flow", *given)
         taken.defaults = [ast.Constant(None) for _ in given]
-        body = _Entered(syntax.body).block(syntax.body) or [ast.Pass()]
+        body = _ResumeRewriter(syntax.body).block(syntax.body) or [ast.Pass()]
         machine = ast.FunctionDef(f"{name}{MACHINE}", taken, body, [call("steps", ast.Constant(steps))], None)
         by_name = ast.Dict([ast.Constant(each) for each in given], [load(each) for each in given])
         start = ast.Return(call("call", load(ctx), ast.Constant(name), by_name))
@@ -215,7 +215,7 @@ def _either(*tests: ast.expr) -> ast.expr:
     return ast.BoolOp(ast.Or(), list(tests))
 
 
-class _Entered:
+class _ResumeRewriter:
     """A pass that rewrites a flow's body so that execution can skip directly to any suspension point (await).
 
     The generated variable `@at` holds the number of the target suspension point, and is reset to 0 once execution reaches that

@@ -1,4 +1,4 @@
-"""`Pieces`: a piece table that tracks which parts of a sequence survive its splices. It holds positions, never content."""
+"""`PieceTable`: a piece table that tracks which parts of a sequence survive its splices. It holds positions, never content."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ Run = tuple[int, int, int]
 """A run of surviving elements: (old position, current position, length)."""
 
 
-class Pieces:
+class PieceTable:
     """A piece table for one sequence. Each piece has a length and an origin: its position before the first splice, or NEW."""
 
     __slots__ = ("_lengths", "_origins", "_sums")

@@ -21,7 +21,7 @@ from cluster.documents.state.node import snapshot
 from cluster.documents.state.patches.alignment import Alignment
 from cluster.documents.state.patches.differences import ObjectChange, array_patch, diff_at, part_type, splice, text_patch
 from cluster.documents.state.patches.patch import Patch, encode, pointer
-from cluster.documents.state.patches.piece_table import NEW, Pieces, Run
+from cluster.documents.state.patches.piece_table import NEW, PieceTable, Run
 from cluster.documents.state.types import KeyType, StateType
 from cluster.documents.state.values.dicts import DictType
 from cluster.documents.state.values.record import RecordType
@@ -88,7 +88,7 @@ class Trace:
         self.old: Any = _KEPT
         self.parts: dict[Any, Trace] = {}
         self.removed: dict[str, int] = {}
-        self.pieces: Pieces | None = None
+        self.pieces: PieceTable | None = None
         self.splices: list[tuple[int, Write]] = []
         self._restored: Any = _ABSENT
 
@@ -121,7 +121,7 @@ class Trace:
         """Return the original position of the written element, or NEW. `operation` is set if the write adds or removes it."""
         if operation is None:
             return at if self.pieces is None else self.pieces.origin(at)
-        self.pieces = self.pieces or Pieces()
+        self.pieces = self.pieces or PieceTable()
         if operation == REMOVE:
             return self.pieces.delete(at, 1)[0][0]
         self.pieces.insert(at, 1)
@@ -176,7 +176,7 @@ class Trace:
         if self.pieces is None and len(parts) == 1:  # there is nothing to align, and the element may be large
             ((at, part),) = parts.items()
             return part.patch((*path, at), item, items[at], edits=edits)
-        runs, old_length = (self.pieces or Pieces()).runs(len(items))
+        runs, old_length = (self.pieces or PieceTable()).runs(len(items))
 
         def values(start: int, stop: int) -> list[Any]:
             return list(map(item.to_json, _elements(items, start, stop)))
@@ -248,7 +248,7 @@ class Trace:
                 sequences = {name(key): order[key] for key in items} | self.removed
                 names = sorted({*names, *self.removed}, key=sequences.__getitem__)
             return {step: self._part_before(step, item, entries.get(step)) for step in names}
-        runs, old_length = (self.pieces or Pieces()).runs(len(later))
+        runs, old_length = (self.pieces or PieceTable()).runs(len(later))
         elements = [None] * old_length
         for origin, at, length in runs:
             elements[origin : origin + length] = later[at : at + length]
@@ -264,7 +264,7 @@ _UNTOUCHED: Final = Trace()
 
 def _texts(splices: list[Write], now: Slice, length: int) -> Alignment:
     """Return the alignment of a text before and after these splices."""
-    pieces, lost = Pieces(), {}
+    pieces, lost = PieceTable(), {}
     for _, _, _, (at, delete, insert), (deleted, _) in splices:
         offset = 0
         for origin, count in pieces.delete(at, delete):

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from cluster.documents.meter import Fault
 from cluster.documents.wasm.engine.settings import ENGINE, NATIVE, Trapped, c, new_engine, wasmtime
-from cluster.documents.wasm.guest import ANSWER_BYTES_MAX, Ended, UnfitModule
+from cluster.documents.wasm.guest import ANSWER_BYTES_MAX, CallOutcome, UnfitModule
 
 MEMORY_BYTES_MAX: Final = 64 * 1024 * 1024
 """The maximum size of each linear memory."""
@@ -96,7 +96,7 @@ class Component:
         """Serialize the component's native code."""
         return bytes(self._component.serialize())
 
-    def call(self, request: bytes, fuel: int) -> Ended:
+    def call(self, request: bytes, fuel: int) -> CallOutcome:
         """See Guest."""
         store = c.wasmtime_store_new(_engine().ptr(), None, _NO_FINALIZER)
         context = c.wasmtime_store_context(store)
@@ -111,7 +111,7 @@ class Component:
                 trap, limit = "" if error.limit else str(error), error.limit
             left = ctypes.c_uint64(0)
             c.wasmtime_context_get_fuel(context, byref(left))
-            return Ended(answer, trap, limit, fuel - left.value)
+            return CallOutcome(answer, trap, limit, fuel - left.value)
         finally:
             c.wasmtime_store_delete(store)
 

@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from cluster.documents.wasm.engine.instance import MEMORY_BYTES_MAX
-from cluster.documents.wasm.engine.instance_cache import KEPT_MAX, Instances
+from cluster.documents.wasm.engine.instance_cache import KEPT_MAX, InstanceCache
 from cluster.documents.wasm.engine.reusable import GLOBAL, MARK, reusable
 from cluster.documents.wasm.engine.settings import ENGINE, NATIVE, new_engine, wasmtime
 from cluster.documents.wasm.guest import UnfitModule
@@ -44,7 +44,7 @@ class CoreModule:
 
     def __init__(self, module: Any) -> None:
         self._module = module
-        self.call = Instances(core_engine(), module, open_globals(module)).call
+        self.call = InstanceCache(core_engine(), module, open_globals(module)).call
         """See Guest."""
 
     @classmethod

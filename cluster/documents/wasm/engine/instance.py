@@ -17,7 +17,7 @@ from typing import Any, Final, Never
 from cluster.documents.meter import Fault
 from cluster.documents.wasm.engine.pages import PAGES_MAX
 from cluster.documents.wasm.engine.settings import TABLE_ELEMENTS_MAX, Trapped, c, wasmtime
-from cluster.documents.wasm.guest import ANSWER_BYTES_MAX, Ended
+from cluster.documents.wasm.guest import ANSWER_BYTES_MAX, CallOutcome
 
 MEMORY_BYTES_MAX: Final = 16 * 1024 * 1024
 
@@ -27,7 +27,7 @@ _PAIR: Final = Struct("<II")
 """The address and length of the response."""
 
 
-class _Room(ctypes.Structure):
+class _Scratch(ctypes.Structure):
     """A scratch buffer for wasmtime's output parameters and for guest function arguments. Each argument takes 16 bytes."""
 
     _fields_ = (
@@ -43,12 +43,12 @@ class _Room(ctypes.Structure):
 
 ITEM: Final = c.wasmtime_extern_t.of.offset
 """The offset of the function, memory or global within a wasmtime_extern_t."""
-MEMORY: Final = _Room.memory.offset + ITEM
-_ALLOCATE: Final = _Room.allocate.offset + ITEM
-_HANDLE: Final = _Room.handle.offset + ITEM
-_VALUES: Final = _Room.values.offset
-_TRAP: Final = _Room.trap.offset
-_FUEL: Final = _Room.fuel.offset
+MEMORY: Final = _Scratch.memory.offset + ITEM
+_ALLOCATE: Final = _Scratch.allocate.offset + ITEM
+_HANDLE: Final = _Scratch.handle.offset + ITEM
+_VALUES: Final = _Scratch.values.offset
+_TRAP: Final = _Scratch.trap.offset
+_FUEL: Final = _Scratch.fuel.offset
 
 
 def c_function(library: Any, name: str, result: Any, *given: Any) -> Any:
@@ -104,7 +104,7 @@ class Instance:
         self._module = module
         self._store = _store_new(engine, None, None)
         self.context = _store_context(self._store)
-        self._room = _Room()
+        self._room = _Scratch()
         self._at = ctypes.addressof(self._room)
         self._values = self._room.values
         self._get_fuel = _bind_get_fuel(self.context, self._at + _FUEL)
@@ -126,7 +126,7 @@ class Instance:
         self._get_fuel()
         self.begun = fuel - self._room.fuel
 
-    def call(self, request: bytes, fuel: int) -> Ended:
+    def call(self, request: bytes, fuel: int) -> CallOutcome:
         """See Guest. `fuel` must exceed `begun`. If this raises, the instance is destroyed."""
         set_fuel(self.context, fuel - self.begun)
         answer, trap, limit = b"", "", ""
@@ -145,7 +145,7 @@ class Instance:
             self._store = None
             raise
         self._get_fuel()
-        return Ended(answer, trap, limit, fuel - self._room.fuel)
+        return CallOutcome(answer, trap, limit, fuel - self._room.fuel)
 
     def export(self, name: bytes, to: int) -> None:
         """Write an export to this address, as a wasmtime_extern_t."""

@@ -21,10 +21,10 @@ from typing import Any, Final
 from weakref import WeakSet
 
 from cluster.documents.wasm.engine.instance import ITEM, Instance, bind_global_set, global_get
-from cluster.documents.wasm.engine.pages import Pages, TooManyPages, pages_are_known
+from cluster.documents.wasm.engine.pages import DirtyPageTracker, TooManyPages, pages_are_known
 from cluster.documents.wasm.engine.reusable import GLOBAL
 from cluster.documents.wasm.engine.settings import Trapped, c
-from cluster.documents.wasm.guest import Ended
+from cluster.documents.wasm.guest import CallOutcome
 from cluster.foundation.logs import log_event
 
 KEPT_MAX: Final = 120
@@ -41,7 +41,7 @@ logger = logging.getLogger(__name__)
 _calls: Final = itertools.count()
 
 
-class Instances:
+class InstanceCache:
     """The instance cache of one WebAssembly module. It runs each call in the cached instance if possible, or in a fresh one.
 
     engine, module: the wasmtime objects.
@@ -61,7 +61,7 @@ class Instances:
         self._globals = globals if pages_are_known() else None
         self._fits = self._globals is not None
         """Whether the instance of the last call was reusable."""
-        self._kept: list[_Kept] = []
+        self._kept: list[_ReusableInstance] = []
         """At most one instance. A call removes it, so that no other thread can use it concurrently."""
         self._pages = 0
         """The number of dirty pages in the cached instance."""
@@ -70,7 +70,7 @@ class Instances:
         self._waits = 0
         """The call number before which the cache has no space for this module's instance."""
 
-    def call(self, request: bytes, fuel: int) -> Ended:
+    def call(self, request: bytes, fuel: int) -> CallOutcome:
         """See Guest."""
         self._used = next(_calls)
         kept = self._kept.pop() if self._kept else self._new(fuel) if self._fits and self._used >= self._waits else None
@@ -91,20 +91,20 @@ class Instances:
             self._kept.append(kept)
         return ended
 
-    def _call_fresh(self, request: bytes, fuel: int) -> Ended:
+    def _call_fresh(self, request: bytes, fuel: int) -> CallOutcome:
         instance = self._new_instance(*self._addresses)
         ended = instance.call(request, fuel)
         self._fits = self._globals is not None and not ended.trap and not ended.limit and not instance.has_grown()
         return ended
 
-    def _new(self, fuel: int) -> _Kept | None:
+    def _new(self, fuel: int) -> _ReusableInstance | None:
         """Create a reusable instance, if the cache has space."""
         assert self._globals is not None, "it fits"
         if not self._has_room(self._pages):
             return None
         _keeping.add(self)
         try:
-            return _Kept(self._new_instance(*self._addresses), self._globals, fuel)
+            return _ReusableInstance(self._new_instance(*self._addresses), self._globals, fuel)
         except (Trapped, TooManyPages, OSError):
             return None
 
@@ -123,11 +123,11 @@ class Instances:
         return True
 
 
-_keeping: Final[WeakSet[Instances]] = WeakSet()
+_keeping: Final[WeakSet[InstanceCache]] = WeakSet()
 """The modules that may have a cached instance."""
 
 
-class _Kept:
+class _ReusableInstance:
     """A reusable WebAssembly instance, which resets its memory and globals after each call.
 
     The constructor instantiates the module, and raises Trapped, TooManyPages or OSError.
@@ -144,7 +144,7 @@ class _Kept:
         self._instance = instance
         self.begun = instance.begun
         self.calls = 0
-        self.pages = Pages(instance.memory, instance.address or 0, instance.pages_max)
+        self.pages = DirtyPageTracker(instance.memory, instance.address or 0, instance.pages_max)
         items, values = (c.wasmtime_extern_t * globals)(), (c.wasmtime_val_t * globals)()
         self._room = items, values
         self._resets = []
@@ -154,7 +154,7 @@ class _Kept:
             global_get(instance.context, item, value)
             self._resets.append(bind_global_set(instance.context, item, value))
 
-    def call(self, request: bytes, fuel: int) -> tuple[Ended, bool]:
+    def call(self, request: bytes, fuel: int) -> tuple[CallOutcome, bool]:
         """Run a call. Returns its outcome, and whether the instance was reset and can be reused."""
         self.calls += 1
         instance = self._instance

@@ -13,10 +13,10 @@ from typing import Any, Final
 import zstandard
 
 from cluster.documents.wasm.engine.core_module import CoreModule, compiled_module, core_engine, open_globals
-from cluster.documents.wasm.engine.instance_cache import Instances, address_of
+from cluster.documents.wasm.engine.instance_cache import InstanceCache, address_of
 from cluster.documents.wasm.engine.program_instance import OnRead, ProgramInstance, Reads
 from cluster.documents.wasm.engine.settings import Trapped, wasmtime
-from cluster.documents.wasm.guest import PROGRAM_FUEL_PER_STEP, Ended, Program, ReadState, UnfitModule
+from cluster.documents.wasm.guest import PROGRAM_FUEL_PER_STEP, CallOutcome, Program, ReadState, UnfitModule
 
 INTERPRETERS: Final = {3: "quickjs-4d8bbc2d"}
 """The interpreters, by the first bundle format that uses each.
@@ -57,7 +57,7 @@ class JavaScript(Program):
         except Trapped as error:
             told = f"it takes more than {START_STEPS_MAX} steps or recurses too deeply" if error.limit else error
             raise UnfitModule(f"the program failed to start: {told}") from None
-        self._instances = Instances(core_engine(), module, globals, partial(new, left=left))
+        self._instances = InstanceCache(core_engine(), module, globals, partial(new, left=left))
 
     @staticmethod
     def cache_key(format: int) -> str:
@@ -84,7 +84,7 @@ class JavaScript(Program):
         """Serialize the interpreter's native code."""
         return bytes(self._module.serialize())
 
-    def call(self, request: bytes, fuel: int, read: ReadState) -> Ended:
+    def call(self, request: bytes, fuel: int, read: ReadState) -> CallOutcome:
         """See documents/wasm/guest.py."""
         self._reads.read = read
         return self._instances.call(request, fuel)

@@ -34,7 +34,7 @@ class TooManyPages(Exception):
     """Raised when an instance's memory has too many dirty pages to be worth resetting."""
 
 
-class Pages:
+class DirtyPageTracker:
     """A dirty page tracker that resets a memory region to its initial content. It works only if `pages_are_known()` is true.
 
     most: the maximum number of dirty pages. Beyond it, the constructor and `restore` raise TooManyPages.
@@ -118,7 +118,7 @@ def pages_are_known() -> bool:
         finally:
             os.close(file)
         view = memoryview(memory)
-        pages = Pages(view, ctypes.addressof(ctypes.c_char.from_buffer(memory)))
+        pages = DirtyPageTracker(view, ctypes.addressof(ctypes.c_char.from_buffer(memory)))
         for _ in range(2):
             view[PAGE + 1] = view[3 * PAGE - 1] = 0
             pages.restore()

@@ -52,7 +52,7 @@ _trap_new: Final = c_function(quick, "trap_new_code", c_void_p, c_uint8)
 _memory_grow: Final = c_function(quick, "memory_grow", c_void_p, c_void_p, c_void_p, c_uint64, c_void_p)
 
 
-class Left(NamedTuple):
+class InterpreterSnapshot(NamedTuple):
     """A snapshot of the JavaScript interpreter after it has evaluated a program, as a diff from a fresh instance.
 
     size: the size of the memory.
@@ -104,13 +104,13 @@ class ProgramInstance(Instance):
     __slots__ = ("_import", "_left", "_on_read", "_reads")
     pages_max = PAGES_MAX + LEFT_BYTES_MAX // PAGE
 
-    def __init__(self, engine: int, module: int, reads: Reads, on_read: Any, left: Left | None = None) -> None:
+    def __init__(self, engine: int, module: int, reads: Reads, on_read: Any, left: InterpreterSnapshot | None = None) -> None:
         super().__init__(engine, module)
         self._reads, self._on_read, self._left = reads, on_read, left
         self._import = c.wasmtime_extern_t()  # kind 0 is a function
         _func_new(self.context, _READ_TYPE.ptr(), on_read, None, None, addressof(self._import) + ITEM)
 
-    def run(self, text: bytes, globals: int, fuel: int) -> Left:
+    def run(self, text: bytes, globals: int, fuel: int) -> InterpreterSnapshot:
         """Evaluate a program and return the snapshot. globals: the number of mutable globals. Raises Trapped."""
         self.begin(fuel)
         before = bytes(self.memory)
@@ -129,7 +129,7 @@ class ProgramInstance(Instance):
         values = (c.wasmtime_val_t * globals)()
         for value, item in zip(values, self._globals(globals), strict=True):
             global_get(self.context, addressof(item) + ITEM, addressof(value))
-        return Left(len(self.memory), parts, values)
+        return InterpreterSnapshot(len(self.memory), parts, values)
 
     def answer_read(self, read: ReadState, arguments: Any) -> None:
         """Serve a read by copying the value into the guest's memory. Raises Trapped, and propagates errors from `read`."""

@@ -32,7 +32,7 @@ response.
 """
 
 
-class NotTaken(Outcome):
+class UnprocessedOutcome(Outcome):
     """The outcome of a call that the server refused without processing it, so that a retry is safe."""
 
     __slots__ = ()

@@ -11,7 +11,7 @@ import math
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
-from cluster.foundation.http2.client.call import CLOSED, Call, NotTaken, StreamCall, decoded
+from cluster.foundation.http2.client.call import CLOSED, Call, StreamCall, UnprocessedOutcome, decoded
 from cluster.foundation.http2.client.dialling import reason_of
 from cluster.foundation.http2.client.link import ClientLink
 from cluster.foundation.http2.headers import Malformed
@@ -96,7 +96,7 @@ class Http2Channel:
             try:
                 return decoded(await call.answer(), decode)
             except RpcError:
-                if again or not isinstance(call.outcome, NotTaken):
+                if again or not isinstance(call.outcome, UnprocessedOutcome):
                     raise
                 again = True
             finally:

@@ -135,7 +135,7 @@ class ClientConnection(Endpoint[ResponseHead]):
             stream.window_out = self._stream_window_out
             self._begin(stream, block)
             if stream.unsent:
-                self._go_on(stream)
+                self._resume_sending(stream)
             elif stream.last is not None:
                 self._send_last(stream)
 

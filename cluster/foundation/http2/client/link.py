@@ -7,7 +7,7 @@ import math
 from collections.abc import Callable
 from typing import Final
 
-from cluster.foundation.http2.client.call import CLOSED, OUT_OF_TIME, Call, NotTaken, end_call
+from cluster.foundation.http2.client.call import CLOSED, OUT_OF_TIME, Call, UnprocessedOutcome, end_call
 from cluster.foundation.http2.client.connection import ClientConnection
 from cluster.foundation.http2.client.dialling import reason_of
 from cluster.foundation.http2.endpoint import DataReceived, Event, ResponseEnded, Stream, StreamDrained, StreamReset
@@ -144,7 +144,7 @@ class ClientLink(Link):
     def _reset_outcome(self, code: int) -> Outcome:
         if code == ErrorCode.REFUSED_STREAM:
             why = self.connection.farewell or "the server is at its stream limit or is shutting down"
-            return NotTaken(StatusCode.UNAVAILABLE, f"{self._address} refused the call: {why}")
+            return UnprocessedOutcome(StatusCode.UNAVAILABLE, f"{self._address} refused the call: {why}")
         name = ErrorCode(code).name if code in _ERROR_CODES else f"{code:#x}"
         return Outcome(_CODES.get(code, StatusCode.INTERNAL), f"the call was reset: {name}")
 

@@ -3,7 +3,7 @@
 Rejecting the excess instead would break web pages, which request all their assets concurrently.
 
 Invariant: a request starts only while the socket is writable and the connection's `Backlog` has capacity for the response. A
-request that is waiting for its body or streaming its response gives up its slot; `Unfinished` limits those.
+request that is waiting for its body or streaming its response gives up its slot; `RequestBudget` limits those.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ WAITING_BYTES_MAX: Final = 512 * 1024
 """The memory limit for queued requests. Above it, the newest are refused, and clients retry them."""
 
 
-class Served(Protocol):
-    """The interface of an HTTP request or gRPC call that occupies a slot in the admission queue (`Line`)."""
+class AdmittedRequest(Protocol):
+    """The interface of an HTTP request or gRPC call that occupies a slot in the admission queue (`AdmissionQueue`)."""
 
     @property
     def answer_bytes(self) -> int:
@@ -35,8 +35,8 @@ class Served(Protocol):
         ...
 
 
-class Waiting(Served, Protocol):
-    """The interface of a request that is waiting in the admission queue (`Line`) and can still be refused."""
+class QueuedRequest(AdmittedRequest, Protocol):
+    """The interface of a request that is waiting in the admission queue (`AdmissionQueue`) and can still be refused."""
 
     @property
     def held_bytes(self) -> int:
@@ -48,7 +48,7 @@ class Waiting(Served, Protocol):
         ...
 
 
-class Line:
+class AdmissionQueue:
     """The admission queue for the unauthenticated requests on one connection.
 
     Call `go_on` after every change to the queued or running requests.
@@ -58,40 +58,40 @@ class Line:
 
     def __init__(self, backlog: Backlog) -> None:
         self.backlog = backlog
-        self._served: set[Served] = set()
-        self._answered: set[Served] = set()
+        self._served: set[AdmittedRequest] = set()
+        self._answered: set[AdmittedRequest] = set()
         self._waiting: dict[Any, int] = {}
         self._waiting_bytes = 0
-        self._back: dict[Served, None] = {}
-        """Requests that `Unfinished` already accounts for. They have priority and are never refused."""
+        self._back: dict[AdmittedRequest, None] = {}
+        """Requests that `RequestBudget` already accounts for. They have priority and are never refused."""
 
-    def join(self, request: Waiting) -> None:
+    def join(self, request: QueuedRequest) -> None:
         """Enqueue a new request."""
         self._waiting[request] = 0
         self.weigh(request)
 
-    def weigh(self, request: Waiting) -> None:
+    def weigh(self, request: QueuedRequest) -> None:
         """Update the memory accounting of a queued request after more of it has arrived."""
         if request in self._waiting:
             self._waiting_bytes += request.held_bytes - self._waiting[request]
             self._waiting[request] = request.held_bytes
 
-    def step_aside(self, request: Served) -> None:
+    def step_aside(self, request: AdmittedRequest) -> None:
         """Release the slot of a request that is waiting for its body or streaming its response."""
         self._served.discard(request)
         self.backlog.hold(request, 0)
 
-    def come_back(self, request: Served) -> None:
+    def come_back(self, request: AdmittedRequest) -> None:
         """Enqueue, with priority, a request whose body has arrived or a call whose message has arrived."""
         self._back[request] = None
 
-    def made(self, request: Served, *, is_wanted: bool) -> None:
+    def made(self, request: AdmittedRequest, *, is_wanted: bool) -> None:
         """Release a request's reservation, because all or part of its response is ready, or because there will be none."""
         self.backlog.hold(request, 0)
         if is_wanted:
             self._answered.add(request)
 
-    def leave(self, request: Served) -> None:
+    def leave(self, request: AdmittedRequest) -> None:
         """Remove a request whose stream has closed. Its reservation stays, or a client could bypass the limit with resets."""
         self._served.discard(request)
         self._answered.discard(request)

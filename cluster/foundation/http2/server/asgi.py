@@ -13,7 +13,7 @@ from urllib.parse import unquote
 from cluster.foundation.http2.endpoint import Stream
 from cluster.foundation.http2.frames import ErrorCode
 from cluster.foundation.http2.headers import RequestHead, literal
-from cluster.foundation.http2.server.admission_queue import Line
+from cluster.foundation.http2.server.admission_queue import AdmissionQueue
 from cluster.foundation.http2.server.response_budget import HELD, READ_BYTES, WRITE_BYTES
 from cluster.foundation.logs import log_event
 
@@ -39,7 +39,7 @@ class Exchange(Protocol):
         ...
 
 
-DirectApp = Callable[[MutableMapping[str, Any], bytes, Exchange], bool]
+FastPathApp = Callable[[MutableMapping[str, Any], bytes, Exchange], bool]
 """A fast-path handler. It takes the scope and body of a complete request, and responds later through `Exchange.answer`. It
 returns False, without side effects, to pass the request to the ASGI application.
 """
@@ -66,7 +66,7 @@ async def not_served(_scope: Any, _receive: Any, send: Send) -> None:
 
 
 def never(_scope: Any, _body: bytes, _exchange: Exchange) -> bool:
-    """The default `DirectApp`, which declines every request."""
+    """The default `FastPathApp`, which declines every request."""
     return False
 
 
@@ -78,7 +78,9 @@ class Request:
 
     __slots__ = ("_arrived", "_awaits_consent", "_kept_bytes", "_line", "_parts", "_protocol", "_room", "_stream", "_task")
 
-    def __init__(self, protocol: Http2Protocol, stream: Stream[RequestHead], ended: bool, line: Line | None = None) -> None:
+    def __init__(
+        self, protocol: Http2Protocol, stream: Stream[RequestHead], ended: bool, line: AdmissionQueue | None = None
+    ) -> None:
         self._protocol = protocol
         self._line = line
         self._stream = stream

@@ -20,8 +20,8 @@ from cluster.foundation.http2.messages import (
     RESPONSE_HEAD,
     TRAILERS_OK,
     CallFailed,
+    CompressedMessage,
     MessageReader,
-    Packed,
     framed,
     trailers,
 )
@@ -41,11 +41,11 @@ STRANGERS_BYTES_MAX: Final = 16 * 1024
 INTRODUCTION_BYTES_MAX: Final = 2 * 1024 * 1024
 """How much input a connection may buffer until one of its messages has authenticated the client."""
 
-Direct = Callable[[bytes, "Call"], bool]
+FastPath = Callable[[bytes, "Call"], bool]
 """A fast-path unary handler, which responds later through `Call.answer`. It returns False to defer to the regular handler."""
 
 
-class Single(NamedTuple):
+class UnaryRequestMethod(NamedTuple):
     """A unary or server-streaming gRPC method, for which the client sends exactly one message.
 
     respond: the handler. It receives the message and calls `Call.answer` once, or `Call.write` for each streamed response.
@@ -55,11 +55,11 @@ class Single(NamedTuple):
 
     respond: Callable[[bytes, Call], Coroutine[Any, Any, None]]
     encode: Callable[[Any], bytes] = bytes
-    direct: Direct | None = None
+    direct: FastPath | None = None
     message_bytes_max: int = 0
 
 
-class Conversation(NamedTuple):
+class BidiStreamingMethod(NamedTuple):
     """A bidirectional streaming gRPC method.
 
     converse: the handler, which uses `Call.read` and `Call.write`.
@@ -70,7 +70,7 @@ class Conversation(NamedTuple):
     decode: Callable[[bytes], Any] = bytes
 
 
-Method = Single | Conversation
+Method = UnaryRequestMethod | BidiStreamingMethod
 """The handler for one path. If it returns without finishing the call, the call ends with OK."""
 
 
@@ -156,7 +156,7 @@ class Call:
         Propagates errors from `decode`.
         """
         method = self._route.method
-        assert isinstance(method, Conversation)
+        assert isinstance(method, BidiStreamingMethod)
         while not self._messages:
             if self._stream.ended:
                 return None
@@ -215,7 +215,7 @@ class Call:
 
     def begin(self, ended: bool) -> None:
         """Start the call after its headers have arrived."""
-        if isinstance(self._route.method, Conversation):
+        if isinstance(self._route.method, BidiStreamingMethod):
             self.go_on(self._route.method.converse(self))
         elif ended:
             self.finish(StatusCode.INTERNAL, "the request message is missing")
@@ -275,7 +275,11 @@ class Call:
 
     def _message_bytes_max(self) -> int:
         method, usual = self._route.method, self._protocol.server.message_bytes_max
-        return max(usual, method.message_bytes_max) if isinstance(method, Single) and self._route.has_account else usual
+        return (
+            max(usual, method.message_bytes_max)
+            if isinstance(method, UnaryRequestMethod) and self._route.has_account
+            else usual
+        )
 
     def _await_rest(self, reader: MessageReader, *, begins: bool) -> None:
         """Track an incomplete message. Raises CallFailed if buffering it would exceed a limit.
@@ -306,7 +310,7 @@ class Call:
         """Pop and decompress the next message. If decompression fails, fail the call and return None."""
         assert self._messages, "a message is queued"
         message = self._messages.popleft()
-        if type(message) is not Packed:
+        if type(message) is not CompressedMessage:
             return message
         assert self._reader is not None, "the reader produced the message"
         try:
@@ -320,7 +324,7 @@ class Call:
         if self._is_stranger:
             self._protocol.incomplete.pop(self, None)
         method = self._route.method
-        if isinstance(method, Conversation):
+        if isinstance(method, BidiStreamingMethod):
             self._messages = deque((message,))
         elif method.direct is None or not method.direct(message, self):
             self.go_on(method.respond(message, self))

@@ -14,10 +14,10 @@ from cluster.foundation.http2.headers import RequestHead
 from cluster.foundation.http2.link import Link
 from cluster.foundation.http2.messages import ENCODINGS, CallFailed, metadata_of, timeout_s
 from cluster.foundation.http2.server import asgi, descriptor_reserve
-from cluster.foundation.http2.server.admission_queue import Line
-from cluster.foundation.http2.server.call import Call, Conversation, Route, Single, refuse
+from cluster.foundation.http2.server.admission_queue import AdmissionQueue
+from cluster.foundation.http2.server.call import BidiStreamingMethod, Call, Route, UnaryRequestMethod, refuse
 from cluster.foundation.http2.server.connection import Connection
-from cluster.foundation.http2.server.queued_call import LinedCall
+from cluster.foundation.http2.server.queued_call import QueuedCall
 from cluster.foundation.http2.server.request_budget import NO_ADDRESS
 from cluster.foundation.http2.server.response_budget import Backlog
 from cluster.foundation.http2.status import StatusCode
@@ -42,7 +42,7 @@ such bytes, the server also stops reading from the connection.
 """
 
 
-class FirstBytes(asyncio.Protocol):
+class ProtocolDetector(asyncio.Protocol):
     """The initial protocol of an accepted connection, which detects HTTP/2 or HTTP/1.1 from ALPN or from the first bytes."""
 
     def __init__(self, server: Http2Server) -> None:
@@ -182,7 +182,7 @@ class Http2Protocol(Link):
         self._requests = 0
         """The number of open streams that are not gRPC calls."""
         self._backlog: Backlog | None = None
-        self._line: Line | None = None
+        self._line: AdmissionQueue | None = None
         """The admission queue, created on the first unauthenticated request."""
         self._paused_at: int | None = None
         """The value of `_written_bytes` when writing was paused, or None while the socket is writable."""
@@ -308,20 +308,20 @@ class Http2Protocol(Link):
             refuse(self, stream, refusal)
         else:
             if route.is_lined:
-                call: Call = LinedCall(self, stream, route, self._line or self._new_line())
+                call: Call = QueuedCall(self, stream, route, self._line or self._new_line())
             else:
                 call = Call(self, stream, route)
             stream.owner = call
             if not route.has_account:
                 self.incomplete[call] = self.loop.time()
-            if ended or isinstance(route.method, Conversation):
+            if ended or isinstance(route.method, BidiStreamingMethod):
                 call.begin(ended)
 
-    def _new_line(self) -> Line:
+    def _new_line(self) -> AdmissionQueue:
         is_paused = self._paused_at is not None
         backlog = self._backlog = Backlog(self.server.unfinished.untaken, self._transport, is_paused=is_paused)
         backlog.wakes.add(self.wants_to_write)
-        self._transport, self._line = backlog.transport, Line(backlog)
+        self._transport, self._line = backlog.transport, AdmissionQueue(backlog)
         return self._line
 
     def _refusal(self, stream: Stream[RequestHead], route: Route) -> CallFailed | None:
@@ -365,7 +365,7 @@ class Http2Protocol(Link):
             has_account = self.server.doubt(self.peer, metadata) is None
             limit_s = None if given is None else timeout_s(given)
             is_lined = not has_account and b"authorization" in named and head.path != self.server.introducing
-            if is_lined and isinstance(method, Single):
+            if is_lined and isinstance(method, UnaryRequestMethod):
                 method = method._replace(direct=None)
             return Route(method, metadata, limit_s, ENCODINGS[encoding], has_account=has_account, is_lined=is_lined)
         except CallFailed as failed:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from cluster.foundation.http2.endpoint import Stream
 from cluster.foundation.http2.headers import RequestHead
-from cluster.foundation.http2.server.admission_queue import Line
+from cluster.foundation.http2.server.admission_queue import AdmissionQueue
 from cluster.foundation.http2.server.call import Call, Route
 from cluster.foundation.http2.server.response_budget import READ_BYTES
 
@@ -17,10 +17,10 @@ if TYPE_CHECKING:
     from cluster.foundation.http2.server.protocol import Http2Protocol
 
 
-class LinedCall(Call):
+class QueuedCall(Call):
     """A gRPC call from an unauthenticated or anonymous client.
 
-    Its handler runs only after the admission queue (`Line`) admits the call.
+    Its handler runs only after the admission queue (`AdmissionQueue`) admits the call.
 
     Such a call never takes the fast path.
 
@@ -29,11 +29,11 @@ class LinedCall(Call):
 
     __slots__ = ("_line", "_turn", "backlog")
 
-    def __init__(self, protocol: Http2Protocol, stream: Stream[RequestHead], route: Route, line: Line) -> None:
+    def __init__(self, protocol: Http2Protocol, stream: Stream[RequestHead], route: Route, line: AdmissionQueue) -> None:
         super().__init__(protocol, stream, route)
         self._line = line
         self.backlog = line.backlog
-        self._turn = _Turn(stream)
+        self._turn = _QueueEntry(stream)
         stream.at_end = partial(_ended, line, self._turn, stream.at_end)
 
     async def _run(self, rest: Coroutine[Any, Any, None]) -> None:
@@ -59,10 +59,10 @@ class LinedCall(Call):
         self._protocol.wants_to_write()
 
 
-class _Turn:
-    """The entry of a `LinedCall` in the admission queue.
+class _QueueEntry:
+    """The entry of a `QueuedCall` in the admission queue.
 
-    It implements `cluster.foundation.http2.server.admission_queue.Served`.
+    It implements `cluster.foundation.http2.server.admission_queue.AdmittedRequest`.
     """
 
     answer_bytes = READ_BYTES
@@ -79,7 +79,7 @@ class _Turn:
         self.has_come.set()
 
 
-def _ended(line: Line, turn: _Turn, also: Callable[[], None] | None) -> None:
+def _ended(line: AdmissionQueue, turn: _QueueEntry, also: Callable[[], None] | None) -> None:
     line.leave(turn)
     if also is not None:
         also()

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final
 
-from cluster.foundation.http2.server.response_budget import Untaken
+from cluster.foundation.http2.server.response_budget import ResponseBudget
 
 Client = tuple[str, int]
 """A client's address and port, which identify its connection."""
@@ -22,7 +22,7 @@ CONNECTION_BYTES_MAX: Final = MIB // 2
 """The limit on the buffered input of one unauthenticated connection."""
 
 
-class Shares:
+class ClientQuota:
     """A quota on one resource for unauthenticated clients, enforced per connection, per client address and in total."""
 
     def __init__(self, connection_max: int, address_max: int, all_max: int) -> None:
@@ -58,7 +58,7 @@ class Shares:
                 del self._taken[name]
 
 
-class Unfinished:
+class RequestBudget:
     """A server's budget for incomplete requests and their buffered input.
 
     In its methods, `stranger` is the connection of an unauthenticated client, or None for an authenticated one.
@@ -71,9 +71,9 @@ class Unfinished:
     def __init__(self, bytes_max: int = 256 * MIB) -> None:
         self.bytes_max = bytes_max
         self.held_bytes = 0
-        self.requests = Shares(16, 256, 512)
-        self.bytes = Shares(CONNECTION_BYTES_MAX, 8 * MIB, 16 * MIB)
-        self.untaken = Untaken()
+        self.requests = ClientQuota(16, 256, 512)
+        self.bytes = ClientQuota(CONNECTION_BYTES_MAX, 8 * MIB, 16 * MIB)
+        self.untaken = ResponseBudget()
 
     @property
     def is_full(self) -> bool:
@@ -90,7 +90,7 @@ class Unfinished:
             self.requests.give_back(stranger, 1)
 
     def hold(self, stranger: Client | None, size: int, granted: int = 0) -> bool:
-        """Try to reserve `size` bytes. On success, the caller must call `release` later. granted: as for `Shares.take`."""
+        """Try to reserve `size` bytes. On success, the caller must call `release` later. granted: as for `ClientQuota.take`."""
         if self.is_full or (stranger is not None and not self.bytes.take(stranger, size, granted)):
             return False
         self.held_bytes += size

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from cluster.foundation.http2.chunked_writes import PacedTransport
+from cluster.foundation.http2.chunked_writes import ChunkedTransport
 from cluster.foundation.http2.link import taken_since
 
 READ_BYTES: Final = 1024 * 1024
@@ -36,7 +36,7 @@ HELD: Final = "held_bytes"
 """A key in an ASGI body message: how many bytes the application holds until the client has read this chunk."""
 
 
-class Untaken:
+class ResponseBudget:
     """A server's memory budget for responses that unauthenticated clients have not read.
 
     bytes: the total of all connections' backlogs.
@@ -88,7 +88,7 @@ class Backlog:
     not notified when other connections free capacity.
     """
 
-    def __init__(self, untaken: Untaken, transport: asyncio.Transport, *, is_paused: bool = False) -> None:
+    def __init__(self, untaken: ResponseBudget, transport: asyncio.Transport, *, is_paused: bool = False) -> None:
         self._untaken = untaken
         self._counted: dict[object, int] = {}
         self._expected: dict[object, bool] = {}
@@ -98,7 +98,7 @@ class Backlog:
         self.bytes = 0
         self.stalled = 0
         self.wakes: set[Callable[[], object]] = set()
-        self.transport = PacedTransport(transport, partial(self.hold, PacedTransport), is_paused=is_paused)
+        self.transport = ChunkedTransport(transport, partial(self.hold, ChunkedTransport), is_paused=is_paused)
 
     def has_room(self, size: int) -> bool:
         """Whether the budget allows a response of up to `size` bytes."""

@@ -11,10 +11,10 @@ from typing import Final
 from cluster.foundation.http2.limits import BACKLOG, Http2Limits
 from cluster.foundation.http2.listening import stop_listening
 from cluster.foundation.http2.messages import CallFailed
-from cluster.foundation.http2.server.asgi import App, DirectApp, never, not_served
+from cluster.foundation.http2.server.asgi import App, FastPathApp, never, not_served
 from cluster.foundation.http2.server.call import Method
-from cluster.foundation.http2.server.protocol import FirstBytes, Http1Protocol, Http2Protocol
-from cluster.foundation.http2.server.request_budget import Unfinished
+from cluster.foundation.http2.server.protocol import Http1Protocol, Http2Protocol, ProtocolDetector
+from cluster.foundation.http2.server.request_budget import RequestBudget
 from cluster.foundation.http2.server.tls import TlsListener
 from cluster.foundation.http2.status import Metadata
 
@@ -59,12 +59,12 @@ class Http2Server:
         connections_max: int = 16_384,
         http1: Http1 | None = None,
         app: App = not_served,
-        direct: DirectApp = never,
+        direct: FastPathApp = never,
         explain: Callable[[CallFailed], Metadata] = lambda failed: (),
         doubt: Callable[[str, Metadata], CallFailed | None] = lambda peer, metadata: None,
         introducing: str = "",
         first: str = "",
-        unfinished: Unfinished | None = None,
+        unfinished: RequestBudget | None = None,
         overflow: Http2Server | None = None,
     ) -> None:
         self.limits = limits or Http2Limits()
@@ -78,9 +78,9 @@ class Http2Server:
         self.doubt = doubt
         self.introducing = introducing.encode()
         self.first = first.encode()
-        self.unfinished = unfinished or Unfinished()
-        self.connections: set[FirstBytes | Http1Protocol | Http2Protocol] = set()
-        self.silent: dict[FirstBytes, None] = {}
+        self.unfinished = unfinished or RequestBudget()
+        self.connections: set[ProtocolDetector | Http1Protocol | Http2Protocol] = set()
+        self.silent: dict[ProtocolDetector, None] = {}
         """The connections that have sent nothing yet, oldest first."""
         self.calls = 0
         self.loop: asyncio.AbstractEventLoop
@@ -110,7 +110,7 @@ class Http2Server:
         """
         self.loop = asyncio.get_running_loop()
         if tls is None:
-            self._listening = await self.loop.create_server(lambda: FirstBytes(self), host, port, backlog=BACKLOG)
+            self._listening = await self.loop.create_server(lambda: ProtocolDetector(self), host, port, backlog=BACKLOG)
             bound: int = self._listening.sockets[0].getsockname()[1]
         else:
             listener = TlsListener(self, plain_text, tls)
@@ -131,7 +131,9 @@ class Http2Server:
         if isinstance(self._listening, TlsListener):
             await self._listening.listen(host, port, shared=shared)
         else:
-            further = await self.loop.create_server(lambda: FirstBytes(self), host, port, backlog=BACKLOG, reuse_port=shared)
+            further = await self.loop.create_server(
+                lambda: ProtocolDetector(self), host, port, backlog=BACKLOG, reuse_port=shared
+            )
             self._further.append(further)
 
     async def stop(self, grace_s: float) -> None:
@@ -180,10 +182,10 @@ class Http2Server:
             return self
         return None if self._overflow is None else self._overflow.admit()
 
-    def forget(self, connection: FirstBytes | Http1Protocol | Http2Protocol) -> None:
+    def forget(self, connection: ProtocolDetector | Http1Protocol | Http2Protocol) -> None:
         """Unregister a connection that has ended."""
         self.connections.discard(connection)
-        if isinstance(connection, FirstBytes):
+        if isinstance(connection, ProtocolDetector):
             self.silent.pop(connection, None)
         if self._all_gone is not None and not self.connections:
             self._all_gone.set()

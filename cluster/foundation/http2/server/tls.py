@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from cluster.foundation.http2.limits import BACKLOG
 from cluster.foundation.http2.server import descriptor_reserve
-from cluster.foundation.http2.server.protocol import FirstBytes
+from cluster.foundation.http2.server.protocol import ProtocolDetector
 from cluster.foundation.logs import log_event
 
 if TYPE_CHECKING:
@@ -122,14 +122,14 @@ class TlsListener:
                 self._silent.pop(cast("asyncio.Task[None]", asyncio.current_task()), None)
             if first == HANDSHAKE:
                 await loop.connect_accepted_socket(
-                    lambda: FirstBytes(server),
+                    lambda: ProtocolDetector(server),
                     accepted,
                     ssl=self._tls,
                     ssl_handshake_timeout=timeout_s,
                     ssl_shutdown_timeout=SHUTDOWN_S,
                 )
             elif first and (plain := self._plain_text) is not None:
-                await loop.connect_accepted_socket(lambda: FirstBytes(plain), accepted)
+                await loop.connect_accepted_socket(lambda: ProtocolDetector(plain), accepted)
             else:
                 accepted.close()
         except (OSError, asyncio.CancelledError) as error:  # OSError includes handshake errors and TimeoutError

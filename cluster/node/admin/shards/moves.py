@@ -24,7 +24,7 @@ from cluster.node.admin.leader_messages import (
 )
 from cluster.node.core.node_core import NodeCore
 from cluster.node.leader_transfer import best_successor
-from cluster.shard.map.nodes import Standing, not_to_lead
+from cluster.shard.map.nodes import MembershipState, not_to_lead
 from cluster.shard.placement.move import Action, ConfigurationStatus, Stage, Step, check_move, stage_of
 
 TRANSFER_POLL_MS = 5
@@ -199,7 +199,7 @@ def _check_known(context: AdminContext, status: ConfigurationStatus, node: NodeI
 def _check_active(context: AdminContext, node: NodeId) -> None:
     """Raise InvalidMove if the node may not receive new replicas."""
     registered = next((each.registered for each in context.nodes() if each.node == node), None)
-    if registered is not None and registered.standing is not Standing.ACTIVE:
+    if registered is not None and registered.standing is not MembershipState.ACTIVE:
         raise InvalidMove(f"{node} is {registered.standing.name.lower()} and cannot receive replicas")
 
 

@@ -11,7 +11,7 @@ from cluster.ids import DocumentId
 from cluster.node.admin.context import Row, in_pieces
 from cluster.node.core.node_core import NodeCore
 from cluster.node.core.replicas.halts import REPLY_MS
-from cluster.shard.model.parked import Parked
+from cluster.shard.model.parked import ParkedState
 from cluster.shard.replica import ShardReplica
 
 FROZEN_LISTED_MAX: Final = 100
@@ -46,7 +46,7 @@ def parked_rows(core: NodeCore) -> Iterator[Row]:
                 }
 
 
-def isolate_parked(core: NodeCore, replica: ShardReplica, parked: Parked, reason: str, *, unsafe: bool) -> Row:
+def isolate_parked(core: NodeCore, replica: ShardReplica, parked: ParkedState, reason: str, *, unsafe: bool) -> Row:
     """Start isolating a parked document's command. Raises IsolationUnsafe or Unavailable, in which case nothing is changed."""
     if not replica.leads:
         raise Unavailable(f"{core.node} does not lead shard {replica.id}", retry_after_ms=500)

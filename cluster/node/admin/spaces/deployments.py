@@ -54,7 +54,7 @@ from cluster.shard.model.code.deployments import Deployment, Plan, Space
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.settings import given_settings
 from cluster.shard.pending_handlers import pending
-from cluster.shard.removed_fields import PIECE_BYTES, HeldValues
+from cluster.shard.removed_fields import PIECE_BYTES, FieldValueScan
 from cluster.shard.replica import ShardReplica
 from cluster.shard.system.chunked_deploy import PART_BYTES_MAX, PARTS_FORMAT_MIN
 from cluster.shard.system.deletions import check_unused
@@ -268,7 +268,7 @@ async def find_held_as_leader(context: AdminContext, request: FindHeldRequest) -
     if space is None or space.deployments < (request.deployments or 0):
         raise Unavailable(f"this node does not know the latest deployment of {request.space} yet", retry_after_ms=200)
     plan = Plan(request.keys, request.prefix, request.percent)
-    search = HeldValues(space, frozenset(request.fields), plan, context.core.programs)
+    search = FieldValueScan(space, frozenset(request.fields), plan, context.core.programs)
     while not search.complete:
         replica = _whole_replica(context.core, request)
         search.take(replica.cache, replica.stored.read(replica.cache.generation, search.after, PIECE_BYTES))

@@ -27,13 +27,13 @@ from cluster.ids import DocumentId, check_key
 from cluster.node.admin.context import AdminContext, Row, named_document
 from cluster.node.system_document import COMMAND_TIMEOUT_MS, send_until_answered
 from cluster.shard.apply.imports import ImportOrder
-from cluster.shard.archive.objects import Objects
+from cluster.shard.archive.objects import ObjectReader
 from cluster.shard.archive.packs import decode_pack
 from cluster.shard.model.decoders import of_json
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import RULES, importer_of
 from cluster.shard.model.usage import ACCOUNTS
-from cluster.shard.reads.export_pages import Exported, ExportPage
+from cluster.shard.reads.export_pages import ExportedDocument, ExportPage
 from cluster.shard.storage.keys import record_name
 
 DOCUMENTS_MAX: Final = 512
@@ -73,7 +73,7 @@ async def export_documents(context: AdminContext, request: Row, principal: str) 
     return {"documents": [_exported_row(each, codes) for each in page.documents], "next_page_token": page.next_page_token}
 
 
-def _exported_row(document: Exported, codes: set[bytes]) -> Row:
+def _exported_row(document: ExportedDocument, codes: set[bytes]) -> Row:
     if document.problem or document.code_hash not in codes:
         return {"key": document.key, "problem": document.problem or "its code is older than all retained deployments"}
     return {
@@ -85,7 +85,7 @@ def _exported_row(document: Exported, codes: set[bytes]) -> Row:
     }
 
 
-async def _read_cold(context: AdminContext, space: str, documents: list[Exported], principal: str) -> None:
+async def _read_cold(context: AdminContext, space: str, documents: list[ExportedDocument], principal: str) -> None:
     """Fill in the states of cold documents that share a pack. They stay cold if this node can read the archive."""
     if context.read_archive is None:
         await asyncio.gather(*[_load(context, space, each.key, principal) for each in documents])
@@ -103,7 +103,7 @@ async def _read_cold(context: AdminContext, space: str, documents: list[Exported
             document.state = decode_record(body).state
 
 
-def _read_pack(cluster: str, pack: str, objects: Objects) -> dict[bytes, bytes]:
+def _read_pack(cluster: str, pack: str, objects: ObjectReader) -> dict[bytes, bytes]:
     return dict(decode_pack(pack, objects.read(pack), cluster).records)
 
 

@@ -1,13 +1,15 @@
 """Ships the shards that this node leads to the archive, and retains every log entry until it is archived.
 
-Each replica truncates its own log, so the leader reports its archiving progress (`Archived`) to the followers. If the store is
-unavailable for so long that a node exceeds its backlog limit, logs are truncated anyway. The archive then has a gap, and the
-leader writes a new base after it. Commands never wait for the store.
+Each replica truncates its own log, so the leader reports its archiving progress (`ArchiveProgress`) to the followers. If the
+store is unavailable for so long that a node exceeds its backlog limit, logs are truncated anyway. The archive then has a gap,
+and the leader writes a new base after it. Commands never wait for the store.
 
-`Archived` includes the id of the archive that it describes. A leader that finds a different id in the store *starts over*: it
-discards the shard's progress and archives the shard again. It does the same if an audit finds a missing or corrupt object.
+`ArchiveProgress` includes the id of the archive that it describes. A leader that finds a different id in the store *starts
+over*: it discards the shard's progress and archives the shard again. It does the same if an audit finds a missing or corrupt
+object.
 
-Invariant: `Archived.base` is always the point of a base after which all entries up to `Archived.through` are archived.
+Invariant: `ArchiveProgress.base` is always the point of a base after which all entries up to `ArchiveProgress.through` are
+archived.
 """
 
 from __future__ import annotations
@@ -27,15 +29,15 @@ from cluster.node.core.archiving.bases import Base, BaseWriter
 from cluster.node.core.archiving.code import CodeShipper
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.archiving.downloads import Downloads
-from cluster.node.core.archiving.file_fetcher import LostFiles
+from cluster.node.core.archiving.file_fetcher import ArchivedFileFetcher
 from cluster.node.core.archiving.files import LATE_MS, FileShipper
 from cluster.node.core.archiving.history import HistoryShipper
 from cluster.node.core.archiving.identity.detection import ArchiveIdentity
-from cluster.node.core.archiving.identity.ownership import Ownership
+from cluster.node.core.archiving.identity.ownership import OwnershipCheck
 from cluster.node.core.archiving.logs import LogObject, LogShipper
-from cluster.node.core.archiving.metadata import NeededMetadata
-from cluster.node.core.archiving.pack_fetcher import Fetcher
-from cluster.node.core.archiving.pack_verifier import LostPacks
+from cluster.node.core.archiving.metadata import MetadataWatermark
+from cluster.node.core.archiving.pack_fetcher import PackFetcher
+from cluster.node.core.archiving.pack_verifier import PackVerifier
 from cluster.node.core.archiving.packing import Packer
 from cluster.node.core.archiving.scrub import Scrubber
 from cluster.node.core.archiving.uploads import Uploads
@@ -43,7 +45,7 @@ from cluster.node.core.context import CoreContext
 from cluster.shard.archive.logs import LogPart
 from cluster.shard.archive.names import node_name
 from cluster.shard.archive.objects import Download, Upload, seal
-from cluster.shard.archive_progress import Archived, Backlog, LogHold, first_to_ship, marked
+from cluster.shard.archive_progress import ArchiveProgress, Backlog, LogHold, first_to_ship, marked
 from cluster.shard.files.state import Files
 from cluster.shard.messages.ready import ArchivedItem
 from cluster.shard.model.entries import SPLIT_MARK, entry_time_ms
@@ -82,15 +84,15 @@ class Archiver:
         self.uploads = Uploads()
         self.downloads = Downloads()
         own = Upload(node_name(context.node), partial(seal, cluster, 0, context.liveness.store_id, []))
-        self._ownership = Ownership(context, self.uploads, self.downloads, self._identify_by, self._refuted)
+        self._ownership = OwnershipCheck(context, self.uploads, self.downloads, self._identify_by, self._refuted)
         admits = self._ownership.admits
         self.identity = ArchiveIdentity(
             cluster, config.address, own, self.uploads, self.downloads, entropy, config.check_every_ms, admits, self._confirmed
         )
         self._unseen: list[ShardId] = []
         """The shards that have not been examined since the archive was identified."""
-        self._lost_packs = LostPacks(cluster, self.downloads)
-        self._metadata = NeededMetadata(context.metadata)
+        self._lost_packs = PackVerifier(cluster, self.downloads)
+        self._metadata = MetadataWatermark(context.metadata)
         code = self._code = CodeShipper(cluster, bundle, context.programs.missing, self.uploads, self.downloads)
         self._auditor = Auditor(context, files, self.downloads, self._intact, self._lost, code.require)
         self._scrubber = Scrubber(context, self.downloads, self._lost)
@@ -115,10 +117,10 @@ class Archiver:
         self.files = FileShipper(
             context, files, self.uploads, self.downloads, config.file_bytes_per_second, config.kept_ms, self._files_checked
         )
-        self._lost_files = LostFiles(context, files, self.downloads, config.file_bytes_per_second)
+        self._lost_files = ArchivedFileFetcher(context, files, self.downloads, config.file_bytes_per_second)
         self._archiving: dict[NodeId, bytes] = {}
         """The archive id that each peer has last reported on its current connection."""
-        self._fetcher = Fetcher(context, self.downloads, self._pack_lost)
+        self._fetcher = PackFetcher(context, self.downloads, self._pack_lost)
         self._packer = Packer(context, config, boot, self.uploads, self.downloads, self._shares_archive, self.tell)
 
     # -- the turn ----------------------------------------------------------------------------------------------------
@@ -137,7 +139,7 @@ class Archiver:
             # The new timeline expects the truncated entries in its parent, and only the old progress shows that they are not.
             is_cut = bool(before.archive) and max(before.through, before.base) < replica.raft.snapshot.index
             # The files are checked again: retention may have deleted some that only an outdated survivor still names.
-            anew = Archived(lineage.line, archive=before.archive, gap=before.gap or is_cut)
+            anew = ArchiveProgress(lineage.line, archive=before.archive, gap=before.gap or is_cut)
             hold.arrived(replace(anew, foreign=before.foreign), replica.log_size, now_ms)
         self._ownership.look_at(replica, now_ms)
         if 0 < hold.archived.base < replica.isolations.unsafe_at:
@@ -165,12 +167,12 @@ class Archiver:
         The marks describe the log, so they stay.
         """
         before, has_files = hold.archived, self._may_have_files(replica)
-        anew = Archived(before.line, marks=before.marks, archive=self.identity.id, files_checked=not has_files)
+        anew = ArchiveProgress(before.line, marks=before.marks, archive=self.identity.id, files_checked=not has_files)
         gap = self._leaves_gap(replica, before, anew.archive)
         self._note(replica, hold, replace(anew, refills=before.refills + 1, gap=gap), math.inf)
         self.files.look_again(replica.id)
 
-    def _leaves_gap(self, replica: ShardReplica, before: Archived, archive: bytes) -> bool:
+    def _leaves_gap(self, replica: ShardReplica, before: ArchiveProgress, archive: bytes) -> bool:
         """Whether a replica may have truncated entries that `archive` has lost or missed. They may include erasures."""
         if before.archive == archive:
             return before.gap or replica.raft.snapshot.index > 0
@@ -199,7 +201,7 @@ class Archiver:
             self._lost_packs.missing[replica.id] = pack
             self._lost(replica, now_ms)
 
-    def _intact(self, replica: ShardReplica, audited: Archived) -> None:
+    def _intact(self, replica: ShardReplica, audited: ArchiveProgress) -> None:
         """Record a passed audit. Of the audited log objects, only the newest is checked again."""
         assert replica.archive is not None, "archiving is on"
         archived = replica.archive.archived
@@ -230,7 +232,7 @@ class Archiver:
         self._code.ship(self._logs.overdue)
         self._code.audit(self._context.metadata.codes)
         self._auditor.begin_round()
-        if not is_new:  # otherwise `Archived` may still describe another archive
+        if not is_new:  # otherwise `ArchiveProgress` may still describe another archive
             self._scrubber.begin_round(now_ms)
             self.files.retry_scans()
         self._bases.look_for_packs()
@@ -505,7 +507,7 @@ class Archiver:
         This is needed when the progress changes, when a follower receives a snapshot, and periodically in case a report was
         lost.
         """
-        told: dict[NodeId, list[tuple[ShardId, Archived]]] = {}
+        told: dict[NodeId, list[tuple[ShardId, ArchiveProgress]]] = {}
         for replica in replicas:
             assert replica.archive is not None, "archiving is on"
             for _, node in replica.raft.configuration.places:
@@ -514,7 +516,7 @@ class Archiver:
         for node, shards in told.items():
             self._context.turn.send_now(node, ArchivedItem(shards, self.identity.id))
 
-    def _note(self, replica: ShardReplica, hold: LogHold, archived: Archived, at_ms: float) -> None:
+    def _note(self, replica: ShardReplica, hold: LogHold, archived: ArchiveProgress, at_ms: float) -> None:
         # A base from before an unsafe isolation may contain abandoned commands (`cluster.node.restore.catalog.abandoned`). A
         # base from before a heal may contain the outvoted state or replay to it, because a heal carries no checkpoint.
         if archived.base < max(replica.isolations.unsafe_at, archived.healed):
@@ -527,12 +529,12 @@ class Archiver:
         replica.stored.note_archived(archived, self._context.turn.batch)
 
 
-def _follows_gap(part: LogPart, archived: Archived) -> bool:
+def _follows_gap(part: LogPart, archived: ArchiveProgress) -> bool:
     """Whether entries just before `part` were not shipped, even if a base includes them or `part` is the shard's first."""
     return archived.through < part.first - 1
 
 
-def _skips_retained_entries(part: LogPart, archived: Archived, replica: ShardReplica) -> bool:
+def _skips_retained_entries(part: LogPart, archived: ArchiveProgress, replica: ShardReplica) -> bool:
     """Whether the log has unarchived entries before `part`, because the shard has started over since `part` was read."""
     return part.first > first_to_ship(archived.through, replica.raft.snapshot.index, replica.raft.configuration)
 

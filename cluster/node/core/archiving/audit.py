@@ -5,11 +5,11 @@ objects that the nodes uploaded after it removed the id. Both lose whole prefixe
 sample is enough.
 
 New uploads may follow a rollback. A log object is therefore checked until it has been found after its successor was uploaded.
-Until then it is listed in `Archived.logs`, which survives restarts and elections. If that list overflows, the shard starts over
-once the store responds again.
+Until then it is listed in `ArchiveProgress.logs`, which survives restarts and elections. If that list overflows, the shard
+starts over once the store responds again.
 
 The newest objects do not reveal the loss of older ones, for example to a lifecycle rule or the deletion of one day's prefix.
-`Archived.days` therefore lists the first log object after the base, and the first of each later day.
+`ArchiveProgress.days` therefore lists the first log object after the base, and the first of each later day.
 
 A leader audits a shard before it reports the shard as restorable. After that, each round audits a bounded number of shards, in
 rotation.
@@ -37,7 +37,7 @@ from cluster.node.core.context import CoreContext
 from cluster.shard.archive.bases import BaseEnd, decode_end
 from cluster.shard.archive.names import FILES, BaseName, parse_base_name
 from cluster.shard.archive.objects import Download
-from cluster.shard.archive_progress import Archived
+from cluster.shard.archive_progress import ArchiveProgress
 from cluster.shard.files.state import Files
 from cluster.shard.replica import ShardReplica
 
@@ -46,9 +46,11 @@ AUDITS_AT_ONCE_MAX: Final = 4
 """Limited because audits share the store's reader threads with clients that wait for cold documents."""
 FILES_PER_AUDIT: Final = 2
 LOGS_MAX: Final = 16
-"""The capacity of `Archived.logs`. It exceeds three names only while the store accepts uploads but fails other requests."""
+"""The capacity of `ArchiveProgress.logs`. It exceeds three names only while the store accepts uploads but fails other
+requests.
+"""
 DAYS_MAX: Final = 16
-"""The capacity of `Archived.days`. It exceeds two names only if a shard that changes gets no base for days."""
+"""The capacity of `ArchiveProgress.days`. It exceeds two names only if a shard that changes gets no base for days."""
 
 
 @dataclass(slots=True)
@@ -63,7 +65,7 @@ class _Audit:
 
     replica: ShardReplica
     term: Term
-    archived: Archived
+    archived: ArchiveProgress
     waiting: int = 0
     lost: bool = False
     failed: bool = False
@@ -104,7 +106,7 @@ class Auditor:
         context: CoreContext,
         files: Files,
         downloads: Downloads,
-        intact: Callable[[ShardReplica, Archived], None],
+        intact: Callable[[ShardReplica, ArchiveProgress], None],
         lost: Callable[[ShardReplica, float], None],
         require_code: Callable[[Iterable[bytes]], None],
     ) -> None:
@@ -147,7 +149,7 @@ class Auditor:
         if previous is not None:
             self._look_for(previous)
 
-    def with_log(self, archived: Archived, newest: str) -> Archived:
+    def with_log(self, archived: ArchiveProgress, newest: str) -> ArchiveProgress:
         """Return a shard's progress with the log object `newest` added to the objects to audit."""
         logs, writer = archived.logs, newest.rstrip(digits)
         doubtful = [name for name in logs[1:] if name in self._logs or not name.startswith(writer)]
@@ -288,6 +290,6 @@ def first_of_days(logs: Iterable[str]) -> tuple[str, ...]:
     return (*names[:1], *names[1:][1 - DAYS_MAX :])
 
 
-def _archived(replica: ShardReplica) -> Archived:
+def _archived(replica: ShardReplica) -> ArchiveProgress:
     assert replica.archive is not None, "archiving is on"
     return replica.archive.archived

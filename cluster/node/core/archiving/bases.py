@@ -21,7 +21,7 @@ from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId, Term
 from cluster.node.core.archiving.base_queue import BaseQueue
 from cluster.node.core.archiving.code import CodeShipper
 from cluster.node.core.archiving.config import ArchiveConfig
-from cluster.node.core.archiving.pack_verifier import LostPacks, PackCheck
+from cluster.node.core.archiving.pack_verifier import PackCheck, PackVerifier
 from cluster.node.core.archiving.uploads import RETRY_MS, Uploads
 from cluster.node.core.context import CoreContext
 from cluster.node.core.snapshot.rate_limit import TokenBucket
@@ -152,7 +152,7 @@ class BaseWriter:
         boot: int,
         code: CodeShipper,
         uploads: Uploads,
-        lost_packs: LostPacks,
+        lost_packs: PackVerifier,
         written: Callable[[Base, float], None],
         lost: Callable[[ShardReplica, float], None],
         hurry_log: Callable[[float], None],
@@ -219,7 +219,7 @@ class BaseWriter:
         if base is not None and base.name.shard == part.shard and part.last > base.name.point:
             base.logs[name] = None
             if not base.ended:
-                self._go_on()
+                self._advance()
 
     def tick(self, now_ms: float, expired: Callable[[], bool]) -> None:
         """Continue the current base or start the next, for one time slice."""
@@ -250,14 +250,14 @@ class BaseWriter:
             self._give_up(base)
             self._queue.postpone(base.replica, now_ms, DOUBT_PAUSE_MS)
 
-    def _go_on(self) -> None:
+    def _advance(self) -> None:
         """Continue the current base in the next turn."""
         self._due_ms = 0.0
 
     def _code_arrived(self) -> None:
         if self._base is not None:
             self._base.waiting_ms = math.inf
-        self._go_on()
+        self._advance()
 
     def _begin_next(self, now_ms: float, expired: Callable[[], bool]) -> None:
         while (replica := self._queue.take(self._context.replicas, now_ms, expired)) is not None:
@@ -286,7 +286,7 @@ class BaseWriter:
     def _save(self, base: Base) -> None:
         """Save the next checkpoints that are behind the point. They are readable in the next turn."""
         base.saved = base.replica.save_some(base.name.point, self._context.turn)
-        self._go_on()
+        self._advance()
 
     def _read_files(self, base: Base, now_ms: float) -> None:
         """Read the next file references.
@@ -302,7 +302,7 @@ class BaseWriter:
             return
         base.files += map(bytes.fromhex, named)
         base.files_after = after or None
-        self._go_on()
+        self._advance()
 
     def _found_damaged(self, base: Base, error: StorageDamaged, now_ms: float) -> None:
         """Abandon a base whose checkpoints are unreadable here, so that another replica takes over as leader."""
@@ -358,7 +358,7 @@ class BaseWriter:
 
     def _stored(self, base: Base, now_ms: float) -> None:
         base.on_its_way -= 1
-        self._go_on()
+        self._advance()
 
     def _end(self, base: Base, now_ms: float) -> None:
         """All checkpoints are uploaded. Upload the `end` object once the required entries and bundles are archived too."""

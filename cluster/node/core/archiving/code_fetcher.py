@@ -18,7 +18,7 @@ PATIENCE_MS: Final = 2_000.0
 """How long to wait for a peer to send a missing bundle, and the interval between attempts."""
 
 
-class LostCode:
+class ArchivedCodeFetcher:
     """A background task of the node core that downloads missing bundles from the archive.
 
     store: called with the hash and the bytes of each downloaded bundle.

@@ -7,7 +7,7 @@ from typing import Any
 
 from cluster.shard.archive.objects import Download
 
-Arrived = Callable[[Any, float], None]
+OnDownloaded = Callable[[Any, float], None]
 """A callback that receives the result of `Download.decode`, or the error, and the current time."""
 
 
@@ -17,10 +17,10 @@ class Downloads:
     def __init__(self) -> None:
         self.outgoing: list[Download] = []
         """The requests that have not been taken yet."""
-        self._waiting: dict[tuple[str | None, str], list[Arrived]] = {}
+        self._waiting: dict[tuple[str | None, str], list[OnDownloaded]] = {}
         """The callbacks, by cluster and name. A late response must not satisfy a request to another cluster's archive."""
 
-    def add(self, download: Download, arrived: Arrived) -> None:
+    def add(self, download: Download, arrived: OnDownloaded) -> None:
         """Request an object. If a request for it is already in flight, share that request's result."""
         waiting = self._waiting.setdefault((download.cluster, download.name), [])
         if not waiting:

@@ -8,7 +8,7 @@ from functools import partial
 from cluster.documents.runtime import ERASE_CHANNEL
 from cluster.errors import StorageDamaged
 from cluster.ids import DocumentId, LogIndex, ShardId
-from cluster.shard.archive.erasure_markers import ErasedName, encode_erased
+from cluster.shard.archive.erasure_markers import ErasureMarkerName, encode_erased
 from cluster.shard.archive.logs import Piece
 from cluster.shard.archive.objects import Upload
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, decode_entry
@@ -26,7 +26,7 @@ def notes_of(cluster: str, pieces: list[Piece], replicas: Mapping[ShardId, Shard
                 if _MARK in payload and payload[0] != SPLIT_MARK:
                     entry = LogIndex(run.first_index + place)
                     for offset, document in _erased_by(payload, entry, replicas.get(part.shard)):
-                        name = str(ErasedName(part.shard, part.line, entry, offset))
+                        name = str(ErasureMarkerName(part.shard, part.line, entry, offset))
                         yield Upload(name, partial(encode_erased, cluster, document))
 
 

@@ -60,7 +60,7 @@ class _Fetch:
         self.until_ms = math.inf
 
 
-class LostFiles:
+class ArchivedFileFetcher:
     """The downloader of large files that exist only in the archive.
 
     bytes_per_second: the download rate limit. It does not apply to a file that a client is waiting for.

@@ -30,7 +30,7 @@ from cluster.node.core.archiving.uploads import RETRY_MS, Uploads
 from cluster.node.core.context import CoreContext
 from cluster.node.core.snapshot.rate_limit import TokenBucket
 from cluster.shard.archive.files import FileName, Piece, encode_piece, parse_file_name
-from cluster.shard.archive.hints import NamedAgain, upload_of
+from cluster.shard.archive.hints import FileReuseHint, upload_of
 from cluster.shard.archive.names import DAY_MS, FILES, day_of
 from cluster.shard.archive.objects import Download, Upload
 from cluster.shard.files.state import Files, Name
@@ -66,7 +66,7 @@ class _Shipment:
     file: StoredFile
     parts: list[bytes] = field(default_factory=list)
     done: int = 0
-    name: FileName | NamedAgain | None = None
+    name: FileName | FileReuseHint | None = None
     named_ms: float = 0.0
     in_doubt: bool = False
     asked: bool = False
@@ -83,7 +83,8 @@ class FileShipper:
 
     bytes_per_second: the rate limit.
     kept_ms: the retention period of the archive.
-    checked: called for a shard without `Archived.files_checked` once a scan after its base has found or uploaded all its local
+    checked: called for a shard without `ArchiveProgress.files_checked` once a scan after its base has found or uploaded all its
+        local
     files.
     """
 
@@ -228,12 +229,12 @@ class FileShipper:
         time_ms = self._context.clocks.time_of(replica, now_ms)
         day = day_of(max(0.0, time_ms - self._kept_ms))
         if has_pieces(shipment.file, [name for name in names if (piece := parse_file_name(name)) and piece.day >= day]):
-            shipment.name, shipment.named_ms = NamedAgain(shipment.hash, day_of(time_ms)), now_ms
+            shipment.name, shipment.named_ms = FileReuseHint(shipment.hash, day_of(time_ms)), now_ms
             upload = upload_of(self._context.cluster_id.hex(), shipment.name)
             self._uploads.add(upload, partial(self._hinted, shipment))
 
     def _hinted(self, shipment: _Shipment, now_ms: float) -> None:
-        """Handle an uploaded `NamedAgain` hint. If the upload was slow, the pieces may have been deleted meanwhile."""
+        """Handle an uploaded `FileReuseHint` hint. If the upload was slow, the pieces may have been deleted meanwhile."""
         shipment.name, shipment.in_doubt = None, now_ms - shipment.named_ms >= LATE_MS
         if not shipment.in_doubt:
             self._shipment = None

@@ -19,7 +19,7 @@ from typing import Final
 from cluster.ids import DocumentId, NodeId
 from cluster.node.core.archiving.uploads import Uploads
 from cluster.shard.archive.erasure_markers import hash_of
-from cluster.shard.archive.history import HistoryName, Place, encode_history
+from cluster.shard.archive.history import HistoryName, HistoryPosition, encode_history
 from cluster.shard.archive.names import day_of
 from cluster.shard.archive.objects import Upload
 from cluster.shard.model.entries import CommandKind, decode_row, row_time_ms
@@ -48,7 +48,7 @@ class HistoryShipper:
         self._keep_ms = keep_ms
         self.on_arrived: Callable[[float], None] = lambda now_ms: None
         self._document: DocumentId | None = None
-        self._until: Place = (0, 0)
+        self._until: HistoryPosition = (0, 0)
         """The position up to which that document's commands are archived."""
         self._number = 0
         self.waits = False
@@ -94,7 +94,7 @@ class HistoryShipper:
         encode = partial(encode_history, cluster, self._metadata.semantics, name, content)
         self._uploads.add(Upload(name, encode), partial(self._stored, until))
 
-    def _stored(self, until: Place, now_ms: float) -> None:
+    def _stored(self, until: HistoryPosition, now_ms: float) -> None:
         self.waits, self._until = False, until
         self.on_arrived(now_ms)
 

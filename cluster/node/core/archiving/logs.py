@@ -21,7 +21,7 @@ from cluster.node.core.archiving.erasures import notes_of
 from cluster.node.core.archiving.uploads import Uploads
 from cluster.raft.messages import Run
 from cluster.shard.apply.kinds import NEED_CODE
-from cluster.shard.archive.hints import Abandoned, upload_of
+from cluster.shard.archive.hints import IsolationHint, upload_of
 from cluster.shard.archive.logs import LogPart, Piece, encode_log, part_of
 from cluster.shard.archive.names import DAY_MS, log_name
 from cluster.shard.archive.objects import Upload
@@ -60,13 +60,13 @@ class LogObject(NamedTuple):
     began_ms: float
 
 
-Arrived = Callable[[LogObject, float], None]
+OnUploaded = Callable[[LogObject, float], None]
 """A callback that receives an uploaded object and the current time."""
-Unreadable = Callable[[ShardReplica, StorageDamaged, float], None]
+OnUnreadable = Callable[[ShardReplica, StorageDamaged, float], None]
 """A callback that receives a replica whose log is unreadable, the error, and the current time."""
 
 
-class _Held(NamedTuple):
+class _DeferredUpload(NamedTuple):
     """A log object whose upload waits until the bundles in `codes` are archived, but no longer than until `until_ms`.
 
     stored: called with the current time once the upload has succeeded.
@@ -96,8 +96,8 @@ class LogShipper:
         cluster_id: bytes,
         replicas: dict[ShardId, ShardReplica],
         uploads: Uploads,
-        arrived: Arrived,
-        unreadable: Unreadable,
+        arrived: OnUploaded,
+        unreadable: OnUnreadable,
         every_ms: float,
         object_bytes: int,
         stamp: Callable[[ShardReplica, int], int],
@@ -136,7 +136,7 @@ class LogShipper:
         self._bytes = 0
         self._codes: set[bytes] = set()
         self._healed: dict[ShardId, LogIndex] = {}
-        self._held: _Held | None = None
+        self._held: _DeferredUpload | None = None
         self.overdue: set[bytes] = set()
         """The bundles for which an object's wait has timed out."""
 
@@ -251,10 +251,10 @@ class LogShipper:
         stored = partial(self._stored, LogObject(name, [part for part, _ in pieces], self._healed, self._began_ms), next_ms)
         codes, self._codes, self._healed = self._codes, set(), {}
         self._hand_out(
-            _Held(Upload(name, encode), partial(self._note, notes, stored), codes, now_ms + CODE_PATIENCE_MS), now_ms
+            _DeferredUpload(Upload(name, encode), partial(self._note, notes, stored), codes, now_ms + CODE_PATIENCE_MS), now_ms
         )
 
-    def _hand_out(self, held: _Held, now_ms: float) -> None:
+    def _hand_out(self, held: _DeferredUpload, now_ms: float) -> None:
         """Upload an object, unless it must still wait for code."""
         if now_ms >= held.until_ms:
             self.overdue |= held.codes
@@ -308,12 +308,12 @@ def _with_cessions(replica: ShardReplica, runs: list[Run]) -> list[Run]:
     return runs
 
 
-def _abandoned_in(pieces: list[Piece]) -> Iterator[Abandoned]:
+def _abandoned_in(pieces: list[Piece]) -> Iterator[IsolationHint]:
     """Yield a retention hint for each unsafe isolation in these entries."""
     for part, runs in pieces:
         for each in chain.from_iterable(map(logged_in, runs)):
             if each.isolation.epoch:
-                yield Abandoned(part.shard, part.lineage.until(each.index).line, each.isolation.index, each.index)
+                yield IsolationHint(part.shard, part.lineage.until(each.index).line, each.isolation.index, each.index)
 
 
 def _commands_in(runs: list[Run]) -> Iterator[tuple[LogIndex, LogCommand]]:

@@ -13,7 +13,7 @@ from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.replica import ShardReplica
 
 
-class NeededMetadata:
+class MetadataWatermark:
     """Tracks the system shard's log index at which the cluster metadata last changed in a way that matters to a restore."""
 
     def __init__(self, metadata: MetadataCache) -> None:

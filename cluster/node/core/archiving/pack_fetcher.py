@@ -40,7 +40,7 @@ class _Pack:
     wanted: dict[tuple[ShardId, Name], None]
 
 
-class Fetcher:
+class PackFetcher:
     """The loader of cold documents for all shards that this node leads.
 
     lost: called with a shard and one of its packs that is missing or corrupt.

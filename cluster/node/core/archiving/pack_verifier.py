@@ -3,8 +3,8 @@
 A cold document exists only in its pack. If the archive is replaced or emptied, no node can upload that pack again, so the
 operator must copy it. Until then the base does not count as complete.
 
-Invariant: every pack of the base in `Archived.base_folder` has been read in this archive, so the next base reads only new
-packs.
+Invariant: every pack of the base in `ArchiveProgress.base_folder` has been read in this archive, so the next base reads only
+new packs.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ class PackCheck(NamedTuple):
     unread: tuple[str, ...] = ()
 
 
-Checked = Callable[[PackCheck | Exception, float], None]
+OnChecked = Callable[[PackCheck | Exception, float], None]
 """A callback that receives the result of one step, or the store's error, and the current time."""
 
 
-class LostPacks:
+class PackVerifier:
     """A verifier of the packs that base backups reference. It tracks the shards that have a missing or corrupt pack.
 
     missing: for each of those shards, one of its missing or corrupt packs.
@@ -49,11 +49,11 @@ class LostPacks:
         self._cluster = cluster
         self._downloads = downloads
 
-    def begin(self, base: BaseName, packs: Set[str], previous: BaseName | None, checked: Checked) -> None:
+    def begin(self, base: BaseName, packs: Set[str], previous: BaseName | None, checked: OnChecked) -> None:
         """Start a check by listing a base's packs. `previous` is the shard's last complete base in this archive."""
         self._downloads.add(Download.query(PACKS + base.folder, partial(self._list, frozenset(packs), previous)), checked)
 
-    def read_next(self, check: PackCheck, checked: Checked) -> None:
+    def read_next(self, check: PackCheck, checked: OnChecked) -> None:
         """Read the next unread pack."""
         pack = check.unread[0]
 

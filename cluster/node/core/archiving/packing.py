@@ -1,8 +1,8 @@
 """Offloads idle documents: uploads their checkpoints to the archive in packs, and then removes them from disk.
 
 The leader scans the checkpoints of its shards incrementally, as it does for a base. Checkpoints have no timestamp, but each
-base records the log index at which it was started (`Archived.marks`). A checkpoint with no later entry has not changed since
-that time.
+base records the log index at which it was started (`ArchiveProgress.marks`). A checkpoint with no later entry has not changed
+since that time.
 
 A pack whose upload takes hours is not used. The day in its name, which comes from the shard's monotonic time, therefore shows
 when documents began to depend on it. `cluster.shard.archive.retention` relies on this.

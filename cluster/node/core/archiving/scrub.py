@@ -18,7 +18,7 @@ from cluster.shard.archive.logs import decode_log
 from cluster.shard.archive.names import BaseName, parse_base_name
 from cluster.shard.archive.objects import Download, Store
 from cluster.shard.archive.packs import decode_pack
-from cluster.shard.archive_progress import Archived
+from cluster.shard.archive_progress import ArchiveProgress
 from cluster.shard.replica import ShardReplica
 
 
@@ -71,7 +71,7 @@ class Scrubber:
         else:
             (decode_log if name in logs else decode_pack)(name, body, self._cluster)
 
-    def _answered(self, replica: ShardReplica, read: Archived, outcome: Exception | None, now_ms: float) -> None:
+    def _answered(self, replica: ShardReplica, read: ArchiveProgress, outcome: Exception | None, now_ms: float) -> None:
         """Report corruption. Other errors are ignored, because audits already report an unavailable store."""
         self._reading = False
         is_held = self._context.replicas.get(replica.id) is replica

@@ -14,7 +14,7 @@ RETRY_MS_MAX = 60_000.0
 EARLIER_CLUSTER = "the archive belongs to an earlier cluster with the same nodes: set a different `archive`"
 
 
-class _Waiting(NamedTuple):
+class _QueuedUpload(NamedTuple):
     upload: Upload
     stored: Callable[[float], None]
 
@@ -36,7 +36,7 @@ class Uploads:
         self.ended = ""
         self.keeps_versions = self.replaces = False
         self.on_other_registration: Callable[[], None] = lambda: self.end(EARLIER_CLUSTER)
-        self._waiting: dict[str, _Waiting] = {}
+        self._waiting: dict[str, _QueuedUpload] = {}
         self._again: list[str] = []
         self._failures = 0
         self._now_ms = 0.0
@@ -57,7 +57,7 @@ class Uploads:
 
     def add(self, upload: Upload, stored: Callable[[float], None]) -> None:
         """Queue an upload. `stored` is called with the current time once it has succeeded."""
-        self._waiting[upload.name] = _Waiting(upload, stored)
+        self._waiting[upload.name] = _QueuedUpload(upload, stored)
         self._in_doubt.discard(upload.name)
         self.outgoing.append(upload)
 

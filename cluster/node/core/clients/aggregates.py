@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from cluster.documents.runtime import Aggregated, Merged
+from cluster.documents.runtime import DeclaredAggregate, MergedResult
 from cluster.errors import ClusterError, InvalidRequest, PermissionDenied, Unavailable
 from cluster.foundation.payloads import Relayed
 from cluster.foundation.session.operations import Delta, Failure, Kind, Operation, Reply
@@ -26,17 +26,17 @@ from cluster.node.core.clients.listings import check_may_list
 from cluster.node.core.clients.streams import Streams
 from cluster.node.core.context import CoreContext
 from cluster.shard.reads.changes import PUBLIC
-from cluster.shard.reads.totals import Part
+from cluster.shard.reads.totals import PartialResult
 from cluster.shard.refusals import failure_for_clients
 
 MERGED_BYTES = 64 * 1024
 """The bytes of partial results to merge per turn. Merging this much takes a few milliseconds."""
 
-Asker = tuple[int, int]
+Requester = tuple[int, int]
 """A client's request, identified by its stream number and operation ID."""
 
 
-class Question(NamedTuple):
+class QueryKey(NamedTuple):
     """The identity of a query on an aggregate, a secondary index or a feed. Requests with the same identity share one result.
 
     name: the name of the aggregate or index.
@@ -57,12 +57,12 @@ class _Round:
     """One scatter-gather execution of a query across the shards, shared by all clients that are waiting for it.
 
     missing: the number of partial results that have not been merged yet.
-    left_out: the number of documents that are excluded from the result (see `Part`).
+    left_out: the number of documents that are excluded from the result (see `PartialResult`).
     """
 
-    question: Question
-    merged: Merged
-    askers: list[Asker]
+    question: QueryKey
+    merged: MergedResult
+    askers: list[Requester]
     missing: int = 0
     complete: bool = True
     left_out: int = 0
@@ -87,13 +87,13 @@ class Aggregates:
         streams.answer_here(Kind.QUERY, lambda number, query: self._asked.append((number, query)))
         self._asked: list[tuple[int, Operation]] = []
         """The queries received since the last tick, with their stream numbers."""
-        self._waiting: dict[Question, list[Asker]] = {}
+        self._waiting: dict[QueryKey, list[Requester]] = {}
         """The requests that are waiting for the next round of each query."""
-        self._admitted_by: dict[Question, bytes] = {}
+        self._admitted_by: dict[QueryKey, bytes] = {}
         """For each waiting query, the hash of the code whose gate admitted its first request."""
-        self._next: list[Question] = []
+        self._next: list[QueryKey] = []
         """The waiting queries that have no round in progress."""
-        self._running: set[Question] = set()
+        self._running: set[QueryKey] = set()
         self._rounds: dict[int, _Round] = {}
         """The rounds in progress, by the number of the internal stream that queries the shards."""
         self._arrived: deque[tuple[int, Reply | Delta]] = deque()
@@ -126,22 +126,25 @@ class Aggregates:
         for question in questions:
             self._begin(question, self._waiting.pop(question), now_ms)
 
-    def _answer(self, askers: list[Asker], payload: bytes, failure: Failure | None, now_ms: float) -> None:
+    def _answer(self, askers: list[Requester], payload: bytes, failure: Failure | None, now_ms: float) -> None:
         for number, query in askers:
             self._streams.answered(number, self._node, [], [Reply(query, payload=Relayed(payload), failure=failure)], now_ms)
 
-    def admitted(self, query: Operation) -> Question:
-        """Authorize a query and return its identity. Raises PermissionDenied, or an error from `find` or `Aggregated.page`."""
+    def admitted(self, query: Operation) -> QueryKey:
+        """Authorize a query and return its identity.
+
+        Raises PermissionDenied, or an error from `find` or `DeclaredAggregate.page`.
+        """
         _, aggregate, index = self.find(query.space, query.aggregate)
         if not self._gates.admits(aggregate.admits, query.space, query.principal):
             raise PermissionDenied("access denied by the aggregate's gate")
         if not index:
             public = bool(query.page) and self._needs_public_feed(query, aggregate)
-            return Question(query.space, query.aggregate, query.page, "", public)
+            return QueryKey(query.space, query.aggregate, query.page, "", public)
         personal = aggregate.page(index, query.page).personal
-        return Question(query.space, query.aggregate, query.page, query.principal if personal else "")
+        return QueryKey(query.space, query.aggregate, query.page, query.principal if personal else "")
 
-    def _needs_public_feed(self, query: Operation, aggregate: Aggregated) -> bool:
+    def _needs_public_feed(self, query: Operation, aggregate: DeclaredAggregate) -> bool:
         """Whether the caller may not have the full feed, which reveals every key. Raises PermissionDenied if it has neither."""
         try:
             check_may_list(self._metadata, self._programs, self._gates, query.space, query.principal)
@@ -151,7 +154,7 @@ class Aggregates:
             return True
         return False
 
-    def find(self, space: str, name: str) -> tuple[bytes, Aggregated, str]:
+    def find(self, space: str, name: str) -> tuple[bytes, DeclaredAggregate, str]:
         """Resolve `name` to the space's code hash, the aggregate, and the name of the index, if any.
 
         Raises InvalidRequest, UnknownSpace or CodeMissing.
@@ -163,7 +166,7 @@ class Aggregates:
             raise InvalidRequest(f"{space} has no aggregate {wanted[:64]!r}; available: {', '.join(aggregates) or 'none'}")
         return code_hash, aggregates[wanted], index
 
-    def _begin(self, question: Question, askers: list[Asker], now_ms: float) -> None:
+    def _begin(self, question: QueryKey, askers: list[Requester], now_ms: float) -> None:
         """Start a round by sending the query to the shards."""
         space, name, page, who, public = question
         admitted_by = self._admitted_by.pop(question)
@@ -172,7 +175,7 @@ class Aggregates:
             if code_hash != admitted_by:  # the new gate may deny access, or the new index may be personal
                 raise Unavailable("the space's code changed while the query was waiting", retry_after_ms=20)
             shards = [shard for shard in self._router.map.shards if shard.shard != SYSTEM_SHARD]
-            merged: Merged
+            merged: MergedResult
             if page and not index:
                 after = msgspec.json.decode(page, type=str)
                 merged = changes = MergedChanges(mark_of(self._cluster_id, space, name), after, shards)
@@ -220,4 +223,4 @@ class Aggregates:
         return len(reply.payload)
 
 
-_decode_part = msgspec.json.Decoder(Part).decode
+_decode_part = msgspec.json.Decoder(PartialResult).decode

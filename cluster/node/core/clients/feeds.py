@@ -19,7 +19,7 @@ from cluster.errors import InvalidRequest
 from cluster.foundation.decoding import UNDECODABLE
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.map.map import Shard
-from cluster.shard.reads.changes import Cursor, NextChanges
+from cluster.shard.reads.changes import ChangePage, Cursor
 
 SHARDS_AT_ONCE = 64
 """The maximum number of shards that one request queries. Each returns about 32 KiB."""
@@ -97,4 +97,4 @@ def _parsed(after: str, mark: bytes) -> Token:
 
 
 _decode_token: Final = msgspec.msgpack.Decoder(Token).decode
-_decode_part: Final = msgspec.json.Decoder(NextChanges).decode
+_decode_part: Final = msgspec.json.Decoder(ChangePage).decode

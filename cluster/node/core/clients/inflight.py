@@ -21,7 +21,7 @@ Key = tuple[int, int]
 """A stream number and an operation ID."""
 
 
-_Owed = dict[Key, tuple[ShardId, float]]
+_AwaitedReplies = dict[Key, tuple[ShardId, float]]
 
 
 class InflightOperations:
@@ -34,8 +34,8 @@ class InflightOperations:
     __slots__ = ("_by_node", "_looked_at_ms", "_standing")
 
     def __init__(self) -> None:
-        self._by_node: dict[NodeId, _Owed] = {}
-        self._standing: dict[NodeId, _Owed] = {}
+        self._by_node: dict[NodeId, _AwaitedReplies] = {}
+        self._standing: dict[NodeId, _AwaitedReplies] = {}
         self._looked_at_ms = 0.0
 
     def sent(self, node: NodeId, number: int, shard: ShardId, operations: list[Operation], now_ms: float) -> None:

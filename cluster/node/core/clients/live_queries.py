@@ -23,15 +23,15 @@ from typing import Any, Final
 
 import msgspec
 
-from cluster.documents.runtime import Aggregated, Followed
+from cluster.documents.runtime import DeclaredAggregate, LiveResult
 from cluster.documents.views.indexes import spelled
 from cluster.errors import ClusterError, InvalidArguments, InvalidRequest, Overloaded, PermissionDenied, TooLarge
 from cluster.foundation.payloads import Relayed
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Delta, Failure, Kind, Operation, Reply, code_name
-from cluster.node.core.clients.aggregates import Aggregates, Question
+from cluster.node.core.clients.aggregates import Aggregates, QueryKey
 from cluster.node.core.clients.inflight import REMOTE_OPERATION_TIMEOUT_MS
-from cluster.node.core.clients.partial_results import LiveParts
+from cluster.node.core.clients.partial_results import PartialResults
 from cluster.node.core.clients.streams import WATCHES_PER_STREAM_MAX, Streams
 from cluster.node.core.context import CoreContext
 from cluster.shard.reads.fanout import CREDIT_DEFAULT_BYTES
@@ -52,7 +52,7 @@ PACE_PER_WATCHER_MS: Final = 0.2
 _NONE: Final = 0
 """The result version of a viewer that has received nothing yet."""
 
-Asker = tuple[int, int]
+Requester = tuple[int, int]
 """A client's watch, identified by its stream number and watch ID."""
 _encode = msgspec.json.encode
 
@@ -70,7 +70,7 @@ class _Watcher:
     answer_by_ms: the deadline for that notification. If the deadline passes, the watch is rejected.
     """
 
-    asker: Asker
+    asker: Requester
     principal: str
     credit: int
     version: int
@@ -83,7 +83,7 @@ class _Watcher:
 
 
 @dataclass(slots=True, eq=False)
-class _Live:
+class _SharedQuery:
     """The state of one live query (a watch of an aggregate or index page), shared by all of its viewers on this node.
 
     The node queries all shards in rounds, merges their responses, and publishes the merged result to the viewers.
@@ -92,7 +92,7 @@ class _Live:
     arrived: unprocessed responses from shards.
     coming: new viewers that are waiting for the current round of requests.
     next: new viewers that are waiting for the following round.
-    answer, about, state: the published result, the extra fields that `LiveParts.merge` returned with it, and the result's
+    answer, about, state: the published result, the extra fields that `PartialResults.merge` returned with it, and the result's
     version.
     at: the latest position sent to any viewer.
     patch: the JSON Patch from the previous version, or empty if all viewers need the full view.
@@ -104,17 +104,17 @@ class _Live:
     wakes_ms: when the query's timer fires.
     """
 
-    question: Question
+    question: QueryKey
     number: int
-    parts: LiveParts
+    parts: PartialResults
     first: str
     code_hash: bytes = b""
     arrived: list[Reply] = field(default_factory=list)
-    watchers: dict[Asker, _Watcher] = field(default_factory=dict)
+    watchers: dict[Requester, _Watcher] = field(default_factory=dict)
     coming: list[_Watcher] = field(default_factory=list)
     next: list[_Watcher] = field(default_factory=list)
     late: deque[_Watcher] = field(default_factory=deque)
-    answer: Followed | None = None
+    answer: LiveResult | None = None
     about: dict[str, Any] = field(default_factory=dict)
     state: int = _NONE
     at: int = 0
@@ -148,20 +148,20 @@ class LiveQueries:
         self._streams = streams
         self._aggregates = aggregates
         self._close = close
-        self._lives: dict[Question, _Live] = {}
+        self._lives: dict[QueryKey, _SharedQuery] = {}
         self._begun: Counter[str] = Counter()
         """The number of live queries that each principal has started."""
-        self._by_number: dict[int, _Live] = {}
+        self._by_number: dict[int, _SharedQuery] = {}
         """The live queries, by the number of the internal stream that queries the shards."""
-        self._watched: dict[int, dict[int, _Live | None]] = {}
+        self._watched: dict[int, dict[int, _SharedQuery | None]] = {}
         """The live query of each client stream and watch, or None until the next tick has processed the watch."""
         self._wanted: list[tuple[int, Operation]] = []
         """The client operations received since the last tick."""
-        self._opening: dict[Asker, Operation] = {}
+        self._opening: dict[Requester, Operation] = {}
         """Those of `_wanted` that open a watch. Credit that is granted in the meantime is added to them."""
-        self._stirred: dict[_Live, None] = {}
+        self._stirred: dict[_SharedQuery, None] = {}
         """The queries with pending work, so that a tick can skip thousands of idle ones."""
-        self._timers: list[tuple[float, int, _Live]] = []
+        self._timers: list[tuple[float, int, _SharedQuery]] = []
         self._order = count()
         self._seen: tuple[int, int] = (-1, 0)
         """The versions of the cluster metadata and shard map for which all queries have been checked or scheduled."""
@@ -200,7 +200,7 @@ class LiveQueries:
         for live in list(islice(self._stirred, LOOKED_AT_ONCE)):
             del self._stirred[live]
             if live.watchers:
-                self._go_on(live, now_ms)
+                self._advance(live, now_ms)
 
     # -- client operations -------------------------------------------------------------------------------------------
 
@@ -262,7 +262,7 @@ class LiveQueries:
         if operation.kind != Kind.WATCH or failure is not None:
             self._streams.reply(number, Reply(operation.id, failure=failure))
 
-    def _join(self, asker: Asker, operation: Operation, now_ms: float) -> None:
+    def _join(self, asker: Requester, operation: Operation, now_ms: float) -> None:
         """Subscribe a viewer that opens a watch, resumes it over a new connection, or changes its page.
 
         Raises TooLarge, Overloaded, or an error from `Aggregates.admitted`.
@@ -287,7 +287,7 @@ class LiveQueries:
                 raise Overloaded(told, retry_after_ms=1_000)
             self._begun[operation.principal] += 1
             stream = self._streams.open(self._keep)
-            live = _Live(question, stream, LiveParts(question, stream, self._streams), operation.principal)
+            live = _SharedQuery(question, stream, PartialResults(question, stream, self._streams), operation.principal)
             self._lives[question] = self._by_number[stream] = live
         code_hash = self._metadata.space(operation.space).code_hash
         answer_by_ms = now_ms + REMOTE_OPERATION_TIMEOUT_MS
@@ -310,7 +310,7 @@ class LiveQueries:
         if not self._watched[number]:
             del self._watched[number]
 
-    def _leave(self, asker: Asker) -> None:
+    def _leave(self, asker: Requester) -> None:
         """Unsubscribe a viewer. After the last one, the query is also closed on all shards."""
         live = self._watched[asker[0]][asker[1]]
         if live is None:
@@ -334,7 +334,7 @@ class LiveQueries:
             live.arrived += [event for event in events if isinstance(event, Reply)]
             self._stirred[live] = None
 
-    def _go_on(self, live: _Live, now_ms: float) -> None:
+    def _advance(self, live: _SharedQuery, now_ms: float) -> None:
         """Advance one query as far as is currently possible."""
         try:
             code_hash, aggregate, index = self._aggregates.find(live.question.space, live.question.name)
@@ -369,7 +369,7 @@ class LiveQueries:
         shows = live.parts.changed and live.parts.whole
         self._wake(live, min(live.parts.deadline_ms, live.next_ms if shows else math.inf))
 
-    def _divide(self, live: _Live, now_ms: float) -> None:
+    def _divide(self, live: _SharedQuery, now_ms: float) -> None:
         """Give each viewer its own query, because new code has made this index personal."""
         for watcher in list(live.watchers.values()):
             again = Operation(0, Kind.ARGUMENTS, live.question.space, "", watcher.principal)
@@ -379,12 +379,12 @@ class LiveQueries:
             except ClusterError as error:
                 self._refuse(watcher, failure_for_clients(error))
 
-    def _wake(self, live: _Live, at_ms: float) -> None:
+    def _wake(self, live: _SharedQuery, at_ms: float) -> None:
         if at_ms < live.wakes_ms:
             live.wakes_ms = at_ms
             heappush(self._timers, (at_ms, next(self._order), live))
 
-    def _fail(self, live: _Live, failure: Failure, now_ms: float) -> None:
+    def _fail(self, live: _SharedQuery, failure: Failure, now_ms: float) -> None:
         """Handle a failed query. A retryable failure ends only the watches that have waited too long to open, any other ends
         all.
         """
@@ -399,7 +399,7 @@ class LiveQueries:
 
     # -- publishing --------------------------------------------------------------------------------------------------
 
-    def _merge(self, live: _Live, aggregate: Aggregated, answer: Followed, now_ms: float) -> None:
+    def _merge(self, live: _SharedQuery, aggregate: DeclaredAggregate, answer: LiveResult, now_ms: float) -> None:
         """Merge the partial results into the empty `answer`, if the next update is due or a new viewer is waiting."""
         comes = bool(live.coming) and not live.parts.round_runs
         shows = now_ms >= live.next_ms and not live.late
@@ -439,12 +439,12 @@ class LiveQueries:
                     self._open(live, watcher)
             live.coming = []
 
-    def _position(self, live: _Live, now_ms: float) -> int:
+    def _position(self, live: _SharedQuery, now_ms: float) -> int:
         """Return the position of the current result, which is at least any that a client received from another gateway."""
         live.at = max(live.at, self._time.read(now_ms))
         return live.at
 
-    def _serve(self, live: _Live, aggregate: Aggregated, now_ms: float) -> None:
+    def _serve(self, live: _SharedQuery, aggregate: DeclaredAggregate, now_ms: float) -> None:
         """Send updates to a bounded number of the viewers that may be behind."""
         if live.answer is None:
             live.late.clear()  # the first result goes to all viewers anyway
@@ -462,7 +462,7 @@ class LiveQueries:
                 watcher.state = live.state
             self._open(live, watcher)
 
-    def _admits(self, live: _Live, aggregate: Aggregated, watcher: _Watcher) -> bool:
+    def _admits(self, live: _SharedQuery, aggregate: DeclaredAggregate, watcher: _Watcher) -> bool:
         """Return whether the gate of the code that produced the result admits a viewer. If not, end the watch."""
         if watcher.code_hash != live.code_hash:
             if not self._gates.admits(aggregate.admits, live.question.space, watcher.principal):
@@ -471,7 +471,7 @@ class LiveQueries:
             watcher.code_hash = live.code_hash
         return True
 
-    def _tell(self, live: _Live, watcher: _Watcher, at: int, view: bytes) -> None:
+    def _tell(self, live: _SharedQuery, watcher: _Watcher, at: int, view: bytes) -> None:
         """Send the full `view`, or the current patch if `view` is empty."""
         number, watch = watcher.asker
         if view:
@@ -484,7 +484,7 @@ class LiveQueries:
         watcher.credit -= delta.credit_bytes
         self._streams.tell(number, delta)
 
-    def _open(self, live: _Live, watcher: _Watcher) -> None:
+    def _open(self, live: _SharedQuery, watcher: _Watcher) -> None:
         """Notify the client that its watch is open, unless that has already happened."""
         if not watcher.answered:
             watcher.answered = True

@@ -15,27 +15,27 @@ from typing import Any, Final
 
 import msgspec
 
-from cluster.documents.runtime import Followed
+from cluster.documents.runtime import LiveResult
 from cluster.foundation.session.operations import Failure, Kind, Operation, Reply
 from cluster.ids import SYSTEM_SHARD, ShardId
-from cluster.node.core.clients.aggregates import Question
+from cluster.node.core.clients.aggregates import QueryKey
 from cluster.node.core.clients.streams import Streams
 from cluster.shard.map.map import ShardMap
-from cluster.shard.reads.totals import Part, mark_of
+from cluster.shard.reads.totals import PartialResult, mark_of
 
 RETRY_MS: Final = 50.0
 """The minimum delay before retrying a shard that rejected a request. The rejection may specify a longer one."""
 POLL_MS: Final = 1_000.0
 """The polling interval for leaders on release 0.2, which respond immediately even if nothing has changed."""
 
-_decode_part = msgspec.json.Decoder(Part).decode
+_decode_part = msgspec.json.Decoder(PartialResult).decode
 
 
 @dataclass(slots=True)
 class _Shard:
     """One shard's latest partial result for a live query, and the state of the request for its next one.
 
-    read: the partial result as decoded by `Followed.read`, or None before the first response.
+    read: the partial result as decoded by `LiveResult.read`, or None before the first response.
     complete, left_out: see `Found`.
     mark, term: a fingerprint of the latest response, and the term of the leader that sent it.
     asked: the ID of the outstanding request, or 0.
@@ -55,7 +55,7 @@ class _Shard:
     awaited: bool = True
 
 
-class LiveParts:
+class PartialResults:
     """The per-shard partial results of one live query, kept up to date by long-polling the shard leaders.
 
     number: the number of the internal stream that carries the requests.
@@ -64,7 +64,7 @@ class LiveParts:
 
     __slots__ = ("_asked", "_code_hash", "_last_id", "_map", "_number", "_question", "_shards", "_streams", "changed")
 
-    def __init__(self, question: Question, number: int, streams: Streams) -> None:
+    def __init__(self, question: QueryKey, number: int, streams: Streams) -> None:
         self._question = question
         self._number = number
         self._streams = streams
@@ -136,7 +136,7 @@ class LiveParts:
                 question.waits, question.known, question.known_term = 1, shard.mark, shard.term
             self._streams.submit_to(self._number, name, question, now_ms)
 
-    def take(self, reply: Reply, answer: Followed, now_ms: float, next_ms: float) -> Failure | None:
+    def take(self, reply: Reply, answer: LiveResult, now_ms: float, next_ms: float) -> Failure | None:
         """Process a shard's response. Returns the failure if the shard rejected the request.
 
         answer: decodes the partial result.
@@ -160,7 +160,7 @@ class LiveParts:
         shard.term, shard.awaited, shard.ask_ms = reply.epoch, False, max(now_ms, next_ms)
         return None
 
-    def merge(self, answer: Followed) -> dict[str, Any]:
+    def merge(self, answer: LiveResult) -> dict[str, Any]:
         """Add all partial results to `answer`. Returns the remaining fields of the response (see `Found`)."""
         shards = self._shards.values()
         for shard in shards:

@@ -20,7 +20,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from cluster.documents.handlers.increments import ADDERS_MAX, NOT_ASKED, Additions, decode_added, encode_additions
+from cluster.documents.handlers.increments import ADDERS_MAX, NOT_ASKED, IncrementBatch, decode_added, encode_additions
 from cluster.documents.runtime import ADDED_CHANNEL, Code
 from cluster.documents.state.values.tally import ADDED_MAX
 from cluster.errors import InvalidPayload, UnknownDocument
@@ -35,7 +35,7 @@ from cluster.foundation.session.client_events import (
     Settings,
     StreamLimits,
     Submitted,
-    TimeReached,
+    TimerFired,
 )
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.identity import RANDOM_BYTES, new_identity
@@ -48,7 +48,7 @@ from cluster.shard.model.entries import ADDERS
 SETTINGS: Final = Settings(operation_timeout_ms=5_000, reply_timeout_ms=15_000, lost_reply_ms=15_000)
 """The session's timeouts. `Streams` responds to every operation within 10 s."""
 
-_Place = tuple[str, str, str, int]
+_TallyKey = tuple[str, str, str, int]
 """The address of a tally: space, key, tally name, and the epoch to which its increments are pinned."""
 
 
@@ -97,10 +97,10 @@ class TallyCoalescer:
         self._sessions = 0
         self._machine: ClientSession | None = None
         self._now_ms = 0.0
-        self._sums: dict[_Place, deque[_Sum]] = {}
-        self._sent: dict[int, _Place] = {}
+        self._sums: dict[_TallyKey, deque[_Sum]] = {}
+        self._sent: dict[int, _TallyKey] = {}
         """The tallies whose first sum is in flight, by ticket."""
-        self._ready: dict[_Place, None] = {}
+        self._ready: dict[_TallyKey, None] = {}
         """The tallies whose first sum is ready to be sent."""
         self._last_ticket = 0
         self._stirred = False
@@ -130,7 +130,7 @@ class TallyCoalescer:
             ready, self._ready = self._ready, {}
             self._step(Submitted([self._intent(place) for place in ready]))
         elif self._machine is not None:
-            self._step(TimeReached())
+            self._step(TimerFired())
 
     def _received(self, _: int, events: list[Reply | Delta], now_ms: float) -> None:
         """Handle responses to sums."""
@@ -170,11 +170,11 @@ class TallyCoalescer:
         """
         self._streams.submit(number, [msgspec.structs.replace(operation, kind=Kind.SEND.value)], self._now_ms)
 
-    def _intent(self, place: _Place) -> Intent:
+    def _intent(self, place: _TallyKey) -> Intent:
         self._last_ticket += 1
         self._sent[self._last_ticket] = place
         space, key, tally, pin = place
-        payload = encode_additions(Additions(tally, self._sums[place][0].by))
+        payload = encode_additions(IncrementBatch(tally, self._sums[place][0].by))
         return Intent(self._last_ticket, Kind.SEND.value, space, key, ADDED_CHANNEL, payload, epoch=pin)
 
     def _answered(self, ticket: int, reply: Reply) -> None:

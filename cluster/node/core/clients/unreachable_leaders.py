@@ -37,7 +37,7 @@ _NEVER = float("inf")
 
 
 @dataclass(slots=True)
-class _Missed:
+class _RedirectState:
     """The state for redirecting the clients of one shard, whose leader this node has been unable to reach since `since_ms`.
 
     told: each peer's latest reply about this shard: the term, the leader, the number of nodes that the peer cannot reach, and
@@ -80,7 +80,7 @@ class UnreachableLeaders:
         self._patience_ms = patience_ms
         self._began_ms = began_ms
         self._wanted: dict[ShardId, None] = {}
-        self._missed: dict[ShardId, _Missed] = {}
+        self._missed: dict[ShardId, _RedirectState] = {}
         self._awaited: dict[NodeId, float] = {}
         """The seemingly healthy peers that have not replied to a query, and when they were asked."""
         self._due_ms = _NEVER
@@ -125,7 +125,7 @@ class UnreachableLeaders:
             self._due_ms = _NEVER
         self._wanted = {}
         for shard in asked:
-            self._missed.setdefault(shard, _Missed(now_ms))
+            self._missed.setdefault(shard, _RedirectState(now_ms))
         if not asked:
             self._awaited.clear()
             return
@@ -188,7 +188,7 @@ class UnreachableLeaders:
         found = self._liveness.vouched(shard, heard)
         return (own, self._node) if own is not None and (found is None or own > found[0]) else found
 
-    def _judge(self, shard: ShardId, missed: _Missed, heard: set[NodeId], now_ms: float) -> None:
+    def _judge(self, shard: ShardId, missed: _RedirectState, heard: set[NodeId], now_ms: float) -> None:
         """Decide whether and where to redirect the shard's clients."""
         said = {node: told for node, told in missed.told.items() if now_ms - told[3] <= 1.5 * self._patience_ms}
         missed.told = said

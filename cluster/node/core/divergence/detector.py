@@ -24,7 +24,7 @@ from msgspec.structs import replace
 
 from cluster.errors import ApplyHalted, CodeMissing, StorageDamaged
 from cluster.ids import DocumentId, LogIndex, Name, NodeId, ReplicaId, ShardId, Term
-from cluster.node.core.containment import WorkFor
+from cluster.node.core.containment import FaultBoundary
 from cluster.node.core.divergence.comparison import Comparison, Examination, ShardComparison, ask_to_recount, recount
 from cluster.node.core.divergence.follower import FollowerComparer
 from cluster.node.core.divergence.new_epoch import is_cold, plan_epoch
@@ -40,7 +40,7 @@ from cluster.shard.messages.divergence import (
     EvidenceReply,
     EvidenceRequest,
     HealedItem,
-    Remedy,
+    Resolution,
     VerdictItem,
 )
 from cluster.shard.messages.ready import ReadyBuilder
@@ -278,7 +278,7 @@ class DivergenceDetector:
             if known is not None and (not known.right or known.next_epoch is None):
                 # The diverged replica is offline or correct by now, but it may have served clients.
                 if not known.right:
-                    known = self.reports.write(replica, examined.name, examined.answers, chains, right, Remedy.HEALING)
+                    known = self.reports.write(replica, examined.name, examined.answers, chains, right, Resolution.HEALING)
                 self._outvote(replica, state, examined, known, right, now_ms, turn)
                 return
             self.reports.seen_equal(replica, examined.name, chains, turn)
@@ -290,7 +290,7 @@ class DivergenceDetector:
             return
         frozen = divergence.frozen_chains(replica, examined.name, examined.answers.values())
         if right in frozen:
-            report = self.reports.write(replica, examined.name, examined.answers, counted, None, Remedy.FROZEN)
+            report = self.reports.write(replica, examined.name, examined.answers, counted, None, Resolution.FROZEN)
             self._freeze(replica, state, report, turn)
             return
         if right is None and known is None and all(chain == own for chain in chains.values()):
@@ -301,15 +301,15 @@ class DivergenceDetector:
         undecided = right is None and now_ms - examined.began_ms < UNDECIDED_MS_MAX
         # If a replica is already frozen, the wait has happened. Waiting again would only delay an operator's thaw.
         if undecided and not frozen and divergence.majority_possible(counted, voters, awaited):
-            report = self.reports.write(replica, examined.name, examined.answers, counted, None, Remedy.WAITING)
+            report = self.reports.write(replica, examined.name, examined.answers, counted, None, Resolution.WAITING)
             self.reports.publish(replica, report, turn)
             state.set_aside(examined)
             return
         if right is None:
-            report = self.reports.write(replica, examined.name, examined.answers, counted, None, Remedy.FROZEN)
+            report = self.reports.write(replica, examined.name, examined.answers, counted, None, Resolution.FROZEN)
             self._freeze(replica, state, report, turn)
             return
-        report = self.reports.write(replica, examined.name, examined.answers, counted, right, Remedy.HEALING)
+        report = self.reports.write(replica, examined.name, examined.answers, counted, right, Resolution.HEALING)
         self._outvote(replica, state, examined, report, right, now_ms, turn)
 
     def _freeze(self, replica: ShardReplica, state: ShardComparison, report: Divergence, turn: ReadyBuilder) -> None:
@@ -338,7 +338,7 @@ class DivergenceDetector:
         """
         plan = plan_epoch(replica, report, examined.answers.values(), right)
         if plan.freezes:
-            self._freeze(replica, state, replace(report, remedy=Remedy.FROZEN), turn)
+            self._freeze(replica, state, replace(report, remedy=Resolution.FROZEN), turn)
             return
         if plan.heal is not None:
             report = replace(report, next_epoch=None)
@@ -466,7 +466,7 @@ class DivergenceDetector:
         except (CodeMissing, ApplyHalted):
             pass  # the leader will retry, and the code may be available by then
 
-    def tick(self, now_ms: float, turn: ReadyBuilder, work_for: WorkFor) -> list[ShardReplica]:
+    def tick(self, now_ms: float, turn: ReadyBuilder, work_for: FaultBoundary) -> list[ShardReplica]:
         """Advance all comparisons. Returns the replicas whose state may have changed.
 
         Do not call this between apply and the write of its batch, because it reads history from the storage engine.
@@ -481,7 +481,7 @@ class DivergenceDetector:
         for replica in moved:
             with work_for(replica):
                 try:
-                    self._go_on(replica, now_ms, turn)
+                    self._advance(replica, now_ms, turn)
                 except StorageDamaged as error:
                     replica.found_unreadable(error.message, turn)
                     self.reset(replica)
@@ -490,7 +490,7 @@ class DivergenceDetector:
         self.reports.save(turn.batch)
         return moved
 
-    def _go_on(self, replica: ShardReplica, now_ms: float, turn: ReadyBuilder) -> None:
+    def _advance(self, replica: ShardReplica, now_ms: float, turn: ReadyBuilder) -> None:
         state = self._states.get(replica.id)
         if state is None or not replica.serves or state.term != replica.raft.term:
             self.reset(replica)

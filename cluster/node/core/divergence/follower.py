@@ -10,20 +10,20 @@ from contextlib import suppress
 
 from cluster.errors import ApplyHalted, CodeMissing, StorageDamaged
 from cluster.ids import LogIndex, Name, ShardId
-from cluster.node.core.containment import WorkFor
+from cluster.node.core.containment import FaultBoundary
 from cluster.node.core.divergence.reports import DivergenceReports
 from cluster.shard import divergence
 from cluster.shard.messages.divergence import (
     CompareRequest,
     EvidenceRequest,
     HealedItem,
-    Remedy,
+    Resolution,
     VerdictItem,
 )
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.replica import ShardReplica
 
-Question = CompareRequest | EvidenceRequest
+DivergenceQuery = CompareRequest | EvidenceRequest
 
 
 class FollowerComparer:
@@ -35,7 +35,7 @@ class FollowerComparer:
     def __init__(self, replicas: dict[ShardId, ShardReplica], reports: DivergenceReports) -> None:
         self._replicas = replicas
         self._reports = reports
-        self._waiting: dict[tuple[ShardId, type], Question] = {}
+        self._waiting: dict[tuple[ShardId, type], DivergenceQuery] = {}
         """The latest unanswered query of each type for each shard."""
         self._settled: dict[ShardId, tuple[Name, LogIndex]] = {}
         """For each shard, the document that was last examined, and an index that the leader had applied at that time."""
@@ -54,12 +54,12 @@ class FollowerComparer:
                 return True
         return False
 
-    def ask(self, question: Question, turn: ReadyBuilder) -> None:
+    def ask(self, question: DivergenceQuery, turn: ReadyBuilder) -> None:
         """Accept a leader's query, and answer it immediately if possible. Raises CodeMissing or StorageDamaged."""
         self._waiting[(question.shard, type(question))] = question
         self._answer(question, turn)
 
-    def answer(self, turn: ReadyBuilder, work_for: WorkFor) -> None:
+    def answer(self, turn: ReadyBuilder, work_for: FaultBoundary) -> None:
         """Answer the queries that have become answerable. A query that hits a fault is dropped, and the leader retries."""
         for place, question in list(self._waiting.items()):
             replica = self._replicas.get(question.shard)
@@ -70,7 +70,7 @@ class FollowerComparer:
             with work_for(replica), suppress(CodeMissing, ApplyHalted, StorageDamaged):
                 self._answer(question, turn)
 
-    def _answer(self, question: Question, turn: ReadyBuilder) -> None:
+    def _answer(self, question: DivergenceQuery, turn: ReadyBuilder) -> None:
         replica = self._replicas.get(question.shard)
         if replica is None or not replica.health.may_compare:
             del self._waiting[(question.shard, type(question))]  # a corrupt replica's state is not evidence
@@ -92,7 +92,7 @@ class FollowerComparer:
         self._reports.keep(verdict.divergence)
         if verdict.heals:
             self._take_over(replica, verdict, turn)
-        elif verdict.divergence.remedy is Remedy.FROZEN:
+        elif verdict.divergence.remedy is Resolution.FROZEN:
             divergence.freeze(replica, verdict.divergence, turn)
         self._reports.look_at_health(replica)
 
@@ -110,6 +110,6 @@ class FollowerComparer:
         turn.send_after_sync(node, HealedItem(replica.id, replica.replica, verdict.sender, *name, chain))
 
 
-def _asked_through(question: Question) -> LogIndex:
+def _asked_through(question: DivergenceQuery) -> LogIndex:
     """Return the index that a replica must have applied before it can answer."""
     return question.applied if isinstance(question, CompareRequest) else question.settled

@@ -22,7 +22,7 @@ from cluster.shard.health import HealthEvent
 from cluster.shard.messages.divergence import (
     Divergence,
     EvidenceReply,
-    Remedy,
+    Resolution,
     Side,
     VerdictItem,
 )
@@ -51,7 +51,7 @@ class DivergenceReports:
         self.open: dict[tuple[ShardId, Name], Divergence] = {}
         self.equal: dict[tuple[ShardId, Name], set[ReplicaId]] = {}
         self._settled: list[Divergence] = []
-        self._announced: dict[tuple[ShardId, Name], tuple[Remedy, int | None]] = {}
+        self._announced: dict[tuple[ShardId, Name], tuple[Resolution, int | None]] = {}
         """The remedy and next epoch with which each open report was last added to `news`."""
         self.fresh = False
         self.unsaved = False
@@ -86,7 +86,7 @@ class DivergenceReports:
         Only a replica of a frozen document knows whether it has been thawed since, so other nodes omit its report.
         """
         for report in self.all():
-            if report.remedy is not Remedy.FROZEN:
+            if report.remedy is not Resolution.FROZEN:
                 yield report
             elif (replica := replica_of(report.name)) is not None:
                 yield report if replica.health.damaged else divergence.after_thaw(replica, report)
@@ -98,7 +98,7 @@ class DivergenceReports:
         answers: Mapping[ReplicaId, EvidenceReply],
         chains: Mapping[ReplicaId, bytes],
         right: bytes | None,
-        remedy: Remedy,
+        remedy: Resolution,
     ) -> Divergence:
         """Build a document's report, or update its open one. Raises CodeMissing or StorageDamaged.
 
@@ -162,7 +162,7 @@ class DivergenceReports:
             return
         chains = {sender: answer.chain for sender, answer in answers.items()} | {replica.replica: own}
         counted = self.first_hand(replica, name, answers, chains)
-        self._spread(replica, self.write(replica, name, answers, counted, None, Remedy.WAITING), turn)
+        self._spread(replica, self.write(replica, name, answers, counted, None, Resolution.WAITING), turn)
 
     def first_hand(
         self,
@@ -265,7 +265,7 @@ class DivergenceReports:
         equal.update(replicas)
         voters = {*replica.raft.configuration.voters, *replica.raft.committed_configuration.voters}
         if equal >= voters and report.next_epoch is not None:
-            self.publish(replica, msgspec.structs.replace(report, remedy=Remedy.HEALED), turn)
+            self.publish(replica, msgspec.structs.replace(report, remedy=Resolution.HEALED), turn)
 
     def try_settle(self, replica: ShardReplica, name: Name, turn: ReadyBuilder) -> bool:
         """Settle a report if the replicas that are still incorrect are no longer voters. Returns whether it is settled."""

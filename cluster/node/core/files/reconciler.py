@@ -41,7 +41,7 @@ ROWS_AT_ONCE: Final = 256
 class FileReconciler:
     """Deletes this node's unreferenced large files, and finds referenced files that are missing.
 
-    has_unsettled: see `HeldReplicas.has_unsettled`.
+    has_unsettled: see `ReplicaRegistry.has_unsettled`.
     """
 
     def __init__(self, context: CoreContext, files: Files, has_unsettled: Callable[[], bool], now_ms: float) -> None:

@@ -50,6 +50,6 @@ class FilesTask:
         if now_ms < self.deadline_ms and not self.busy:
             return
         self.reconciler.tick(now_ms)
-        self._uploads.end_silent(self._turn.batch, now_ms)
+        self._uploads.expire_idle(self._turn.batch, now_ms)
         self.quorum.tick(now_ms)
         self.fetcher.tick(now_ms)

@@ -44,7 +44,7 @@ STANDSTILL_MS_MAX = 10_000.0
 ROUND_BITS = 32
 """A process starts at round (boot generation << 32) + 1, so replies to an earlier process never count for a later one."""
 
-Led = tuple[tuple[ShardId, Term], ...]
+LedShards = tuple[tuple[ShardId, Term], ...]
 """A leader list: the groups that a node leads, each with its term."""
 
 
@@ -66,7 +66,7 @@ class Heartbeat(Struct, frozen=True, array_like=True, tag=1):
     store_id: bytes
     round: int
     digest: bytes
-    led: Led | None
+    led: LedShards | None
     urgent: bool = False
     decided: int = 0
     lacks_code: bool = False
@@ -124,7 +124,7 @@ class Fenced(Struct, frozen=True, array_like=True, tag=3):
 LivenessMessage = Heartbeat | HeartbeatReply | Fenced
 
 
-class Repeatable(NamedTuple):
+class LastHeartbeatRound(NamedTuple):
     """The latest heartbeat round, in a form that can be resent while this node's event loop is stalled.
 
     Each round refers to a list of the shards that this node leads. The round can be resent only to peers that already have that
@@ -135,12 +135,12 @@ class Repeatable(NamedTuple):
     beat: Heartbeat
 
 
-def digest_of(led: Led) -> bytes:
+def digest_of(led: LedShards) -> bytes:
     return blake2b(msgspec.msgpack.encode(led), digest_size=8).digest()
 
 
 @dataclass(slots=True)
-class News:
+class LivenessChanges:
     """Liveness changes to which a quiescent Raft group may have to react.
 
     nodes: peers that became silent, stopped acknowledging, recovered or restarted.
@@ -271,7 +271,7 @@ class NodeLiveness:
         self._peers: dict[NodeId, _Peer] = {}
         self._led: dict[ShardId, tuple[Term, int]] = {}
         """The groups that this node leads, with the term and the first round that lists them."""
-        self._list: Led = ()
+        self._list: LedShards = ()
         """`_led` as it was last sent."""
         self._digest = digest_of(())
         self._list_current = True
@@ -290,12 +290,12 @@ class NodeLiveness:
         """Peers that sent heartbeats but have not replied to any for an election timeout, as in a one-way partition."""
         self.silence_due_ms = float("inf")
         """When `find_silent` or `find_deaf` will next report a peer if nothing arrives. Updated once per round."""
-        self._news = News()
+        self._news = LivenessChanges()
         self.round = generation << ROUND_BITS
         """The number of the latest heartbeat round."""
         self._rounds: deque[float] = deque()
         """The send times of the latest rounds."""
-        self.repeatable: Repeatable | None = None
+        self.repeatable: LastHeartbeatRound | None = None
         """The heartbeat to resend during a stall. It is replaced atomically, so another thread can read it at any time."""
         self.standstill_ms_max = standstill_ms_max
         self._standstills: list[tuple[float, float]] = []
@@ -435,7 +435,7 @@ class NodeLiveness:
         while len(self._rounds) > ROUNDS_KEPT and self._rounds[0] < now_ms - self.standstill_ms_max:
             self._rounds.popleft()
         again = Heartbeat(self.generation, self.store_id, self.round, self._digest, None, False, self.decided, self.lacks_code)
-        self.repeatable = Repeatable(peers, again)
+        self.repeatable = LastHeartbeatRound(peers, again)
         if self._standstills:
             oldest_ms = now_ms - 2 * self.standstill_ms_max
             self._standstills = [still for still in self._standstills if still[1] > oldest_ms]
@@ -587,7 +587,8 @@ class NodeLiveness:
         return deaf
 
     def find_silent(self, now_ms: float, timeout_ms: float) -> list[NodeId]:
-        """Add peers to `News` that have sent no heartbeat or no acknowledgement for `timeout_ms`, reporting each once.
+        """Add peers to `LivenessChanges` that have sent no heartbeat or no acknowledgement for `timeout_ms`, reporting each
+        once.
 
         Returns the peers that sent no heartbeat.
         """
@@ -634,10 +635,10 @@ class NodeLiveness:
     def has_news(self) -> bool:
         return bool(self._news.nodes or self._news.shards)
 
-    def take_news(self) -> News:
+    def take_news(self) -> LivenessChanges:
         """Return and clear the changes since the last call."""
         news = self._news
-        self._news = News()
+        self._news = LivenessChanges()
         return news
 
     # -- queries -----------------------------------------------------------------------------------------------------

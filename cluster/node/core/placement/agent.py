@@ -100,14 +100,14 @@ class PlacementAgent:
             self._round = self._report_and_decide(now_ms)
         self.load.tick(self._replicas, now_ms)
         if self._round is not None:
-            self._go_on(self._round)
+            self._advance(self._round)
         self.orders.tick(now_ms)
 
     def _report_and_decide(self, now_ms: float) -> Iterator[None]:
         yield from self.reporter.report(now_ms)
         yield from self.controller.decide(now_ms)
 
-    def _go_on(self, steps: Iterator[None]) -> None:
+    def _advance(self, steps: Iterator[None]) -> None:
         """Continue the reporting and planning round for one time slice."""
         expired = self._slice()
         for count, _ in enumerate(steps, 1):

@@ -24,7 +24,7 @@ from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId
 from cluster.node.core.context import CoreContext
 from cluster.raft.configuration import highest_of
 from cluster.raft.events import ChangeConfiguration, Event, Transfer
-from cluster.raft.messages import Places
+from cluster.raft.messages import ReplicaNodes
 from cluster.shard.persistence.split_data import NO_HEIR
 from cluster.shard.placement.move import Action, ConfigurationStatus, Member, Step, next_step
 from cluster.shard.replica import ShardReplica
@@ -111,7 +111,7 @@ class ConfigurationChanges:
         expected_index: LogIndex,
         voters: tuple[ReplicaId, ...],
         learners: tuple[ReplicaId, ...],
-        places: Places,
+        places: ReplicaNodes,
         now_ms: float,
     ) -> None:
         """Append a new configuration on a shard's leader, provided that the latest one is at `expected_index`.

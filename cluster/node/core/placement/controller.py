@@ -48,7 +48,7 @@ class _Reporter:
 
 
 @dataclass(slots=True)
-class _Told:
+class _ReportedShard:
     """The latest state of a shard, as reported to the placement controller by the node that leads the shard.
 
     report: the same state in the planner's format, converted on first use.
@@ -97,7 +97,7 @@ class ControllerRunner:
         self._term = Term(0)
         self._led_since_ms = 0.0
         self._reporters: dict[NodeId, _Reporter] = {}
-        self._shards: dict[ShardId, _Told] = {}
+        self._shards: dict[ShardId, _ReportedShard] = {}
         self._terms: dict[ShardId, Term] = {}
         self._unconfirmed: set[NodeId] = set()
         self._ordered: set[NodeId] = set()
@@ -132,7 +132,7 @@ class ControllerRunner:
             # Accept shards that are not in the map yet. They were just split off, and will not be reported again.
             if state.term >= self._terms.get(state.shard, 0) and state.shard <= SHARD_ID_MAX:
                 self._terms[state.shard] = state.term
-                self._shards[state.shard] = _Told(node, state)
+                self._shards[state.shard] = _ReportedShard(node, state)
 
     def _forget(self, shard: ShardId, node: NodeId) -> None:
         told = self._shards.get(shard)
@@ -256,7 +256,7 @@ class ControllerRunner:
         return (Liveness.DEAD, since_ms[majority - 1]) if len(since_ms) >= majority else (Liveness.ALIVE, self._led_since_ms)
 
 
-def _report_on(shard: Shard, told: _Told | None) -> ShardReport | None:
+def _report_on(shard: Shard, told: _ReportedShard | None) -> ShardReport | None:
     """Return a shard's report for the planner, omitting a weight that was measured before the shard's latest split."""
     if told is None:
         return None

@@ -77,7 +77,7 @@ class LoadMeter:
         self._sizes = SizeCounter(rules)
         self._ran_ms: dict[ShardId, float] = {}
         """The time that each shard has spent in apply during the current window."""
-        self._busy: dict[ShardId, _Busy] = {}
+        self._busy: dict[ShardId, _ShardLoad] = {}
         self._intervals: dict[ShardId, tuple[int, int]] = {}
         """The hash range of each measured shard. A split changes it and restarts the measurement."""
         self._reported: dict[ShardId, Weight] = {}
@@ -138,7 +138,7 @@ class LoadMeter:
                     self._report(shard, replace(self._reported[shard], load_permille=0, load_at=0, hottest=""))
         for shard, ran_ms in ran.items():
             if shard not in self._busy and busy_from and ran_ms >= busy_from * window_ms and shard in self._intervals:
-                self._busy[shard] = _Busy(self._window_began_ms)
+                self._busy[shard] = _ShardLoad(self._window_began_ms)
             busy = self._busy.get(shard)
             if busy is not None and shard in replicas:
                 busy.ran_ms += ran_ms
@@ -146,9 +146,9 @@ class LoadMeter:
                 _sample(replicas[shard], busy.sampled)
                 if now_ms - busy.since_ms >= self._rules.split_load_after_ms:
                     self._report_load(shard, busy, now_ms)
-                    self._busy[shard] = _Busy(now_ms)
+                    self._busy[shard] = _ShardLoad(now_ms)
 
-    def _report_load(self, shard: ShardId, busy: _Busy, now_ms: float) -> None:
+    def _report_load(self, shard: ShardId, busy: _ShardLoad, now_ms: float) -> None:
         start, end = self._intervals[shard]
         load = min(busy.ran_ms / (now_ms - busy.since_ms), 2 * busy.lowest)  # a short spike must not dominate minutes of load
         at = 0
@@ -184,7 +184,7 @@ class LoadMeter:
 
 
 @dataclass(slots=True)
-class _Busy:
+class _ShardLoad:
     """The load measurements of a shard whose CPU usage is high enough to consider a split.
 
     ran_ms: the time spent applying the shard's log since `since_ms`.

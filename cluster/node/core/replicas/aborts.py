@@ -26,7 +26,7 @@ from cluster.shard.faults.halted import command_at, isolating_entry, members_sin
 from cluster.shard.faults.isolations import Promise
 from cluster.shard.messages.halts import AbortQuery, AbortReply, HaltQuery, HaltReply, Progress
 from cluster.shard.model.entries import Abort
-from cluster.shard.model.parked import Parked
+from cluster.shard.model.parked import ParkedState
 from cluster.shard.replica import ShardReplica
 
 ASK_AGAIN_MS = 500.0
@@ -42,7 +42,7 @@ class Inquiry:
     forced: if an operator forced the abort and accepted the loss of acknowledged commands, the reason that the operator gave.
     """
 
-    parked: Parked
+    parked: ParkedState
     query: HaltQuery
     term: int = 0
     since_ms: float = 0.0
@@ -62,7 +62,7 @@ class Aborts:
     def __init__(self, context: CoreContext) -> None:
         self._context = context
         self.inquiries: dict[ShardId, dict[DocumentId, Inquiry]] = {}
-        self.news: list[tuple[ShardId, Parked]] = []
+        self.news: list[tuple[ShardId, ParkedState]] = []
         self.proposed = 0
 
     def look_at(self, replica: ShardReplica, now_ms: float) -> None:
@@ -128,7 +128,7 @@ class Aborts:
                 inquiry.final_at = inquiry.final_at or item.final_at or None
         self._context.replica_changed(replica, now_ms)
 
-    def _begin(self, replica: ShardReplica, parked: Parked, now_ms: float) -> Inquiry:
+    def _begin(self, replica: ShardReplica, parked: ParkedState, now_ms: float) -> Inquiry:
         index, offset = parked.command
         query = HaltQuery(replica.id, replica.replica, index, replica.raft.term_of(index), offset, *parked.id)
         self._promise(replica, query, parked.cause)

@@ -24,7 +24,7 @@ from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.node.core.context import CoreContext
 from cluster.node.core.replicas.lifecycle import ReplicaLifecycle
 from cluster.node.core.replicas.quorum_recovery import QuorumRecovery
-from cluster.node.core.replicas.registry import HeldReplicas
+from cluster.node.core.replicas.registry import ReplicaRegistry
 from cluster.node.core.replicas.survivors import Survivors
 from cluster.raft.configuration import encode, highest_of
 from cluster.raft.effects import Persist
@@ -81,7 +81,7 @@ class ArchivedReplicas:
     def __init__(
         self,
         context: CoreContext,
-        held: HeldReplicas,
+        held: ReplicaRegistry,
         lifecycle: ReplicaLifecycle,
         recovery: QuorumRecovery,
         survivors: Survivors,

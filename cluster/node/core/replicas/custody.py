@@ -2,7 +2,8 @@
 
 **Retire freely.** Data that leaves service becomes a *retired copy*, whatever the reason: a move, a recovery, a lost log, or a
 split or snapshot that takes a range away (`cluster.node.core.replicas.split_cleanup`). It takes no part in its shard. It serves
-its command history, and a recovery can continue from it. Its record (`Held.reserve`) calls it a reserve, as release 0.4 did.
+its command history, and a recovery can continue from it. Its record (`ReplicaRecord.reserve`) calls it a reserve, as release
+0.4 did.
 
 **Destroy in one place.** `_collect` destroys a retired copy only if the operator has given it up, or if each of its hash ranges
 
@@ -27,17 +28,17 @@ from msgspec.structs import replace
 from cluster.errors import InvalidRequest
 from cluster.ids import ShardId, Term
 from cluster.node.core.context import CoreContext
-from cluster.node.core.node_metadata import Held
+from cluster.node.core.node_metadata import ReplicaRecord
 from cluster.node.core.replicas.labels import labels_of, labels_of_stopped
-from cluster.node.core.replicas.registry import HeldReplicas, is_faulty, retired_record
-from cluster.node.core.replicas.retired_store import CopiesAside
+from cluster.node.core.replicas.registry import ReplicaRegistry, is_faulty, retired_record
+from cluster.node.core.replicas.retired_store import CopyRelocator
 from cluster.node.core.replicas.witnesses import Witnesses
 from cluster.shard.faults.salvage import ReadSalvage
 from cluster.shard.messages.copies import Label
 
 RECOVERED = "it was removed by a recovery"
 REMOVED = "it was removed from its shard"
-"""Reasons for `Held.why`. Release 0.4 compares them after a rollback."""
+"""Reasons for `ReplicaRecord.why`. Release 0.4 compares them after a rollback."""
 KEPT_MS = 7 * 24 * 3_600_000
 SAVE_EVERY_MS = 600_000
 """How often the healthy time of a copy is stored. A restart loses the rest, which only delays the copy's expiry."""
@@ -52,7 +53,7 @@ class RetiredCopy(NamedTuple):
     is_healthy: whether they were healthy in the last round. No replica covers the copy then.
     """
 
-    record: Held
+    record: ReplicaRecord
     left_ms: int
     is_healthy: bool
 
@@ -61,7 +62,7 @@ class Custody:
     """The component that retires a node's replicas, and destroys its retired copies."""
 
     def __init__(
-        self, context: CoreContext, held: HeldReplicas, aside: CopiesAside, witnesses: Witnesses, read_salvage: ReadSalvage
+        self, context: CoreContext, held: ReplicaRegistry, aside: CopyRelocator, witnesses: Witnesses, read_salvage: ReadSalvage
     ) -> None:
         self._context = context
         self._held = held
@@ -88,7 +89,7 @@ class Custody:
         self._context.liveness.floor_term(shard, retired.term)
         self._context.liveness.accept(shard)
 
-    def _collect(self, place: ShardId, record: Held, *, is_given_up: bool) -> bool:
+    def _collect(self, place: ShardId, record: ReplicaRecord, *, is_given_up: bool) -> bool:
         """Destroy the retired copy with this storage ID if the rule allows it. Returns whether it did."""
         shard = record.shard.shard
         is_awaited = shard in self._held.lost or shard in self._held.narrowing or self._aside.is_moving(shard)
@@ -142,7 +143,7 @@ class Custody:
         for place, record in self._copies_of(shard):
             self._collect(place, record, is_given_up=True)
 
-    def _copies_of(self, shard: ShardId) -> list[tuple[ShardId, Held]]:
+    def _copies_of(self, shard: ShardId) -> list[tuple[ShardId, ReplicaRecord]]:
         found = [(place, record) for place, record in self._aside.retired() if record.shard.shard == shard]
         if not found:
             raise InvalidRequest(f"{self._context.node} has no retired copy of shard {shard}")
@@ -152,14 +153,14 @@ class Custody:
     def _replication_factor(self) -> int:
         return self._context.metadata.current.placement.replication_factor
 
-    def _left_ms(self, place: ShardId, record: Held) -> int:
+    def _left_ms(self, place: ShardId, record: ReplicaRecord) -> int:
         return KEPT_MS - record.healthy_ms - self._unsaved_ms[place]
 
-    def _save(self, place: ShardId, record: Held, left_ms: int) -> None:
+    def _save(self, place: ShardId, record: ReplicaRecord, left_ms: int) -> None:
         self._unsaved_ms.pop(place, None)
         self._aside.update(place, replace(record, healthy_ms=KEPT_MS - left_ms))
 
-    def _labels(self, place: ShardId, record: Held) -> tuple[Label, ...]:
+    def _labels(self, place: ShardId, record: ReplicaRecord) -> tuple[Label, ...]:
         """Return the labels of a copy. Unless it was retired while it was running, they are first read from its data."""
         if record.labels is not None:
             return record.labels

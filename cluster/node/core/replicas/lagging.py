@@ -22,7 +22,7 @@ LAGGING_AFTER_MS: Final = 5_000.0
 """A follower that is behind and makes no progress for this long is reported. Bursts, disk stalls and restarts are shorter."""
 
 
-class Lagging(NamedTuple):
+class LaggingFollower(NamedTuple):
     """A follower that is behind its leader and is making no progress.
 
     last: the index of the last entry that the follower has.
@@ -43,7 +43,7 @@ class LaggingReplicas:
         self._replicas = context.replicas
         self._schedule = context.schedule
         self._transfers = transfers
-        self._behind: dict[ShardId, dict[ReplicaId, Lagging]] = {}
+        self._behind: dict[ShardId, dict[ReplicaId, LaggingFollower]] = {}
         self._awake: set[ShardId] = set()
         """The shards that were awake at the last check."""
 
@@ -65,9 +65,9 @@ class LaggingReplicas:
         self,
         replica: ShardReplica,
         behind: Mapping[ReplicaId, LogIndex],
-        before: Mapping[ReplicaId, Lagging],
+        before: Mapping[ReplicaId, LaggingFollower],
         now_ms: float,
-    ) -> dict[ReplicaId, Lagging]:
+    ) -> dict[ReplicaId, LaggingFollower]:
         found = {}
         for follower, last in behind.items():
             node = replica.members.node_of(follower)
@@ -75,7 +75,7 @@ class LaggingReplicas:
                 continue
             known = before.get(follower)
             if known is None or last != known.last or self._gets_snapshot(replica, follower, now_ms):
-                known = Lagging(replica.id, follower, node, last, now_ms)
+                known = LaggingFollower(replica.id, follower, node, last, now_ms)
             found[follower] = known
         return found
 
@@ -84,13 +84,13 @@ class LaggingReplicas:
         needs_one = replica.raft.only_snapshot_helps(follower)
         return needs_one and now_ms - self._transfers.taken_ms(now_ms) < LAGGING_AFTER_MS
 
-    def found(self, now_ms: float) -> list[Lagging]:
+    def found(self, now_ms: float) -> list[LaggingFollower]:
         """Return the followers that have made no progress for LAGGING_AFTER_MS, the longest stalled first."""
         known = [each for followers in self._behind.values() for each in followers.values()]
         found = [each for each in known if now_ms - each.since_ms >= LAGGING_AFTER_MS and self._lags_still(each)]
         return sorted(found, key=lambda each: (each.since_ms, each.shard, each.node))
 
-    def _lags_still(self, known: Lagging) -> bool:
+    def _lags_still(self, known: LaggingFollower) -> bool:
         """Whether a follower has not advanced since the last check. Its shard may have been awake briefly in between."""
         replica = self._replicas.get(known.shard)
         return replica is not None and replica.raft.behind.get(known.replica) == known.last

@@ -27,14 +27,14 @@ import msgspec
 from cluster.errors import InvalidRequest
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.node.core.context import CoreContext
-from cluster.node.core.node_metadata import Held
+from cluster.node.core.node_metadata import ReplicaRecord
 from cluster.node.core.outbox import Outbox
 from cluster.node.core.replicas.custody import RECOVERED, REMOVED, Custody
 from cluster.node.core.replicas.lost_logs import LostLogs
 from cluster.node.core.replicas.missed_recovery import follows_unknown_recovery
 from cluster.node.core.replicas.quorum_recovery import QuorumRecovery
-from cluster.node.core.replicas.registry import HeldReplicas, is_empty, retired_record
-from cluster.node.core.replicas.retired_store import CopiesAside
+from cluster.node.core.replicas.registry import ReplicaRegistry, is_empty, retired_record
+from cluster.node.core.replicas.retired_store import CopyRelocator
 from cluster.raft.configuration import highest_of
 from cluster.raft.events import Campaign
 from cluster.raft.messages import AppendEntries, Configuration, RequestVote, SnapshotOffer
@@ -73,10 +73,10 @@ class ReplicaLifecycle:
     def __init__(
         self,
         context: CoreContext,
-        held: HeldReplicas,
+        held: ReplicaRegistry,
         lost_logs: LostLogs,
         custody: Custody,
-        aside: CopiesAside,
+        aside: CopyRelocator,
         recovery: QuorumRecovery,
         outbox: Outbox,
     ) -> None:
@@ -223,10 +223,10 @@ class ReplicaLifecycle:
         owned = self._held.without_split_off(item.shard, item.term)
         if record is None:
             forget_staged(shard, self._turn.batch)
-            record = Held(owned, item.replica, item.replica, NO_MEMBERS, item.term)
+            record = ReplicaRecord(owned, item.replica, item.replica, NO_MEMBERS, item.term)
         else:
             term = max(item.term, record.term)
-            record = Held(
+            record = ReplicaRecord(
                 owned, item.replica, item.replica, NO_MEMBERS, term, record.lost, record.why, reported=record.reported
             )
         replica = self._held.open(record, now_ms)
@@ -264,14 +264,14 @@ class ReplicaLifecycle:
             self._held.save(record)
             self._held.opening[child.shard.shard] = msgspec.structs.replace(child, replica=record.replica, term=record.term)
 
-    def _record_of(self, child: Child, *, is_recovered: bool) -> Held:
+    def _record_of(self, child: Child, *, is_recovered: bool) -> ReplicaRecord:
         """Return the record of a replica that a split creates.
 
         A recovered parent can apply a split after the child has already run here. The new replica then lacks the votes and
         entries of its id, so that id counts as lost, and the replica gets one that is not in its configuration. The same
         applies to a voter that could help to elect a leader beside the child's recovery.
         """
-        record = Held(child.shard, child.replica, child.replica, child.configuration, child.term)
+        record = ReplicaRecord(child.shard, child.replica, child.replica, child.configuration, child.term)
         known = self._held.records.get(child.shard.shard)
         first = child.configuration
         if child.replica in first.voters and self._recovery.could_outlive_plan(child.shard.shard, first):
@@ -388,12 +388,12 @@ class ReplicaLifecycle:
                     self._turn.send_now(place.node, InquiryItem(shard, replica.replica))
 
 
-def _as_lost(child: Child, known: Held | None, why: str) -> Held:
+def _as_lost(child: Child, known: ReplicaRecord | None, why: str) -> ReplicaRecord:
     """Return the record of a child replica whose id counts as lost. `known` is this node's earlier record of the shard."""
     # If the child was recovered too, its new timeline will assign the ids after `known.highest`.
     used = 0 if known is None or skips_terms(child.term, known.term) else known.highest
     unused = ReplicaId(max(used, highest_of(child.configuration)) + 1)
-    return Held(child.shard, unused, unused, child.configuration, child.term, lost=child.replica, why=why)
+    return ReplicaRecord(child.shard, unused, unused, child.configuration, child.term, lost=child.replica, why=why)
 
 
 def may_invite(replica: ShardReplica) -> bool:

@@ -28,10 +28,10 @@ import msgspec
 from cluster.errors import ChangePending, InvalidRequest, LearnerBehind, NotLeader, Transferring
 from cluster.ids import SYSTEM_SHARD, NodeId, ReplicaId, ShardId, Term
 from cluster.node.core.context import CoreContext
-from cluster.node.core.node_metadata import Held
+from cluster.node.core.node_metadata import ReplicaRecord
 from cluster.node.core.placement.confchange import REPLACING_MS, ConfigurationChanges, status_of
 from cluster.node.core.replicas.custody import REMOVED, Custody
-from cluster.node.core.replicas.registry import NO_REPLICA, HeldReplicas
+from cluster.node.core.replicas.registry import NO_REPLICA, ReplicaRegistry
 from cluster.raft.configuration import voters_of
 from cluster.raft.messages import Configuration
 from cluster.raft.quorum import VoteResult, vote_result
@@ -64,7 +64,7 @@ class LostLogs:
     def __init__(
         self,
         context: CoreContext,
-        held: HeldReplicas,
+        held: ReplicaRegistry,
         custody: Custody,
         changes: ConfigurationChanges,
         read_salvage: ReadSalvage,
@@ -234,7 +234,9 @@ class LostLogs:
             term = record.term if record is not None else item.term
             self._salvages.pop(shard, None)
             lost = item.replica
-            self._held.save(Held(item.shard, NO_REPLICA, lost, Configuration(()), term, lost, WHOLE_STORE, reported=lost))
+            self._held.save(
+                ReplicaRecord(item.shard, NO_REPLICA, lost, Configuration(()), term, lost, WHOLE_STORE, reported=lost)
+            )
             self._liveness.refuse(shard)
 
     def _may_have_had(self, shard: ShardId, replica: ReplicaId) -> bool:

@@ -19,7 +19,7 @@ from cluster.raft.events import Event, LeaderLost, LivenessChanged
 TOLD_PER_TURN = 512
 """The number of groups to notify in one turn, which takes a few milliseconds."""
 
-News = tuple[NodeId, Event | None]
+PeerEvent = tuple[NodeId, Event | None]
 """A node and an event for the groups that it leads. None means that messages were lost, which concerns all groups."""
 
 
@@ -39,7 +39,7 @@ class PeerFailures:
         self._streams = streams
         self._transfers = transfers
         self._silence_ms = silence_ms
-        self._telling: OrderedDict[News, OrderedDict[ShardId, None]] = OrderedDict()
+        self._telling: OrderedDict[PeerEvent, OrderedDict[ShardId, None]] = OrderedDict()
         """The pending notifications, each with the groups that have not received it yet."""
 
     @property
@@ -86,7 +86,7 @@ class PeerFailures:
             # Active groups replace a silent leader in rank order, without waiting for the first randomized timeout.
             self._tell((node, LivenessChanged()), now_ms)
 
-    def _tell(self, news: News, now_ms: float) -> None:
+    def _tell(self, news: PeerEvent, now_ms: float) -> None:
         """Notify all groups that are awake now: the first ones immediately, and the rest in the next turns.
 
         Messages can be lost in every turn, so a group that is already queued for the same event keeps its place and is notified

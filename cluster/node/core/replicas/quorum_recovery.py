@@ -44,8 +44,8 @@ from cluster.node.core.context import CoreContext
 from cluster.node.core.replicas.custody import RECOVERED, Custody
 from cluster.node.core.replicas.labels import labels_of
 from cluster.node.core.replicas.lost_logs import LostLogs
-from cluster.node.core.replicas.registry import HeldReplicas, is_empty, retired_record
-from cluster.node.core.replicas.retired_store import CopiesAside
+from cluster.node.core.replicas.registry import ReplicaRegistry, is_empty, retired_record
+from cluster.node.core.replicas.retired_store import CopyRelocator
 from cluster.node.core.replicas.survivors import Survivors, surviving
 from cluster.raft.configuration import encode, highest_of, single_survivor
 from cluster.raft.effects import Persist
@@ -79,10 +79,10 @@ class QuorumRecovery:
     def __init__(
         self,
         context: CoreContext,
-        held: HeldReplicas,
+        held: ReplicaRegistry,
         lost_logs: LostLogs,
         custody: Custody,
-        aside: CopiesAside,
+        aside: CopyRelocator,
         survivors: Survivors,
         agreed: Sequence[Continuation],
         ended_lines: dict[ShardId, int],

@@ -1,6 +1,6 @@
 """The registry of this node's replicas: the running replica, its data on disk, and the durable record of its identity.
 
-`ReplicaLifecycle`, `LostLogs`, `Custody` and `QuorumRecovery` change all three through `HeldReplicas`.
+`ReplicaLifecycle`, `LostLogs`, `Custody` and `QuorumRecovery` change all three through `ReplicaRegistry`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from cluster.ids import LogIndex, ReplicaId, ShardId, Term
 from cluster.node.core import node_metadata
 from cluster.node.core.clients.document_streams import DocumentStreams
 from cluster.node.core.context import CoreContext
-from cluster.node.core.node_metadata import Aside, Held, HeldShards
+from cluster.node.core.node_metadata import RelocatedCopyRecord, ReplicaRecord, ReplicaRecords
 from cluster.node.core.outbox import Outbox
 from cluster.node.core.snapshot.transfers import Transfers
 from cluster.raft.events import Committed
@@ -29,20 +29,20 @@ from cluster.shard.split import Child
 NO_REPLICA = ReplicaId(0)
 
 
-class HeldReplicas:
+class ReplicaRegistry:
     """The registry that records, stops and erases one node's replicas.
 
     records: the durable record of each shard of which this node has, or once had, a replica.
-    aside: the retired copies that are not under their shard's keys, by storage ID (see `CopiesAside`).
+    aside: the retired copies that are not under their shard's keys, by storage ID (see `CopyRelocator`).
     open: opens a replica from disk, given its record.
     """
 
     def __init__(
         self,
         context: CoreContext,
-        records: HeldShards,
-        aside: dict[ShardId, Aside],
-        open_held: Callable[[Held, float], ShardReplica],
+        records: ReplicaRecords,
+        aside: dict[ShardId, RelocatedCopyRecord],
+        open_held: Callable[[ReplicaRecord, float], ShardReplica],
         transfers: Transfers,
         outbox: Outbox,
         document_streams: DocumentStreams,
@@ -59,9 +59,9 @@ class HeldReplicas:
         self.records = records
         self.aside = aside
         self.open = open_held
-        self.lost: dict[ShardId, Held] = {}
+        self.lost: dict[ShardId, ReplicaRecord] = {}
         """The records of replicas that lost their logs, until a replacement becomes a voter."""
-        self.reserves: dict[ShardId, Held] = {}
+        self.reserves: dict[ShardId, ReplicaRecord] = {}
         """The records of the retired copies that are under their shard's keys."""
         self.places: dict[ShardId, list[ShardId]] = {}
         """The keys of `aside`, by shard."""
@@ -95,13 +95,13 @@ class HeldReplicas:
             self._liveness.floor_term(shard, record.term)
             self._index(record)
 
-    def save(self, record: Held) -> None:
+    def save(self, record: ReplicaRecord) -> None:
         """Replace a shard's record. The change becomes durable with this turn's batch."""
         self.records[record.shard.shard] = record
         self._index(record)
         node_metadata.remember_held(self._turn.batch, record)
 
-    def save_aside(self, one: Aside) -> None:
+    def save_aside(self, one: RelocatedCopyRecord) -> None:
         """Add or replace the record of a copy that is aside."""
         if one.place not in self.aside:
             self.places.setdefault(one.shard, []).append(one.place)
@@ -116,7 +116,7 @@ class HeldReplicas:
             del self.places[one.shard]
         node_metadata.forget_aside(self._turn.batch, one)
 
-    def _index(self, record: Held) -> None:
+    def _index(self, record: ReplicaRecord) -> None:
         shard = record.shard.shard
         for index, belongs in ((self.lost, record.lost and not record.reserve), (self.reserves, record.reserve)):
             if belongs:
@@ -206,7 +206,7 @@ class HeldReplicas:
     def forget_replica(self, shard: ShardId) -> None:
         """Record that a shard's keys hold no replica. Its highest id and its term are kept."""
         record = self.records[shard]
-        self.save(Held(record.shard, NO_REPLICA, record.highest, Configuration(()), record.term))
+        self.save(ReplicaRecord(record.shard, NO_REPLICA, record.highest, Configuration(()), record.term))
 
     def open_again(self, shard: ShardId) -> None:
         """Schedule a stopped replica to be reopened from disk once this turn's changes are written."""
@@ -264,11 +264,13 @@ def heir_of(parent: ShardReplica) -> ShardId | None:
     return None if leaving is None or leaving.heir.shard == NO_HEIR else leaving.heir.shard
 
 
-def retired_record(record: Held, replica: ShardReplica | None, term: Term, why: str) -> Held:
+def retired_record(record: ReplicaRecord, replica: ShardReplica | None, term: Term, why: str) -> ReplicaRecord:
     """Return the record of a running or lost replica as a retired copy without labels."""
     term = max(record.term, term, Term(0) if replica is None else replica.raft.term)
     halted = LogIndex(0) if replica is None else halted_at(replica)
-    return Held(record.shard, NO_REPLICA, record.highest, record.first, term, record.replica or record.lost, why, True, halted)
+    return ReplicaRecord(
+        record.shard, NO_REPLICA, record.highest, record.first, term, record.replica or record.lost, why, True, halted
+    )
 
 
 def is_empty(replica: ShardReplica) -> bool:

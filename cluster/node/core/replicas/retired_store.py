@@ -20,9 +20,9 @@ from msgspec.structs import replace
 from cluster.errors import StorageDamaged
 from cluster.ids import ShardId
 from cluster.node.core.context import CoreContext
-from cluster.node.core.node_metadata import Aside, Held, Phase
+from cluster.node.core.node_metadata import Phase, RelocatedCopyRecord, ReplicaRecord
 from cluster.node.core.replicas.labels import within
-from cluster.node.core.replicas.registry import HeldReplicas, retired_record
+from cluster.node.core.replicas.registry import ReplicaRegistry, retired_record
 from cluster.raft.events import Committed
 from cluster.shard.faults.salvage import ReadSalvage, Salvage, Unsalvageable
 from cluster.shard.files.state import Files
@@ -52,7 +52,7 @@ class _Move:
     slices: Iterator[Batch] | None = None
 
 
-class CopiesAside:
+class CopyRelocator:
     """A background task that moves the data of a node's retired copies to separate storage keys and back.
 
     It must run first in each turn, because its reads would miss any writes that other components had already added to the
@@ -62,7 +62,7 @@ class CopiesAside:
     """
 
     def __init__(
-        self, context: CoreContext, files: Files, held: HeldReplicas, copy: CopyShard, read_salvage: ReadSalvage
+        self, context: CoreContext, files: Files, held: ReplicaRegistry, copy: CopyShard, read_salvage: ReadSalvage
     ) -> None:
         self._files = files
         self._schedule = context.schedule
@@ -78,7 +78,7 @@ class CopiesAside:
 
     # -- the inventory -----------------------------------------------------------------------------------------------
 
-    def retired(self) -> list[tuple[ShardId, Held]]:
+    def retired(self) -> list[tuple[ShardId, ReplicaRecord]]:
         """Return the storage ID and the record of each retired copy, except those that a recovery is moving back."""
         found = dict(self._held.reserves)
         found |= {place: each.reserve for place, each in self._held.aside.items() if each.phase is Phase.ASIDE}
@@ -115,7 +115,7 @@ class CopiesAside:
         if isinstance(known := self.salvage(place), Salvage):
             self._salvages[place] = known.as_corrupt(why)
 
-    def update(self, place: ShardId, record: Held) -> None:
+    def update(self, place: ShardId, record: ReplicaRecord) -> None:
         """Replace the record of a copy in `retired`."""
         move = self._moving.get(place)
         if place in self._held.reserves:
@@ -135,7 +135,7 @@ class CopiesAside:
 
     # -- moves -------------------------------------------------------------------------------------------------------
 
-    def set_aside(self, record: Held, *, keeps_original: bool = False) -> None:
+    def set_aside(self, record: ReplicaRecord, *, keeps_original: bool = False) -> None:
         """Start to move or duplicate a stopped replica, as this retired copy. It stays usable in place meanwhile."""
         if record.shard.shard not in self._moving:
             self._begin(record, keeps_original=keeps_original)
@@ -203,10 +203,10 @@ class CopiesAside:
         is_stopped = shard in self._held.suspended or (not record.replica and record.lost == aside.reserve.lost)
         return aside.phase is Phase.LEAVING and not is_stopped
 
-    def _begin(self, record: Held, *, keeps_original: bool, fault: str = "") -> None:
+    def _begin(self, record: ReplicaRecord, *, keeps_original: bool, fault: str = "") -> None:
         shard = record.shard.shard
         place = keys.free_aside(shard, self._held.aside)
-        self._held.save_aside(Aside(record, Phase.LEAVING, place))
+        self._held.save_aside(RelocatedCopyRecord(record, Phase.LEAVING, place))
         self._moving[shard] = _Move(place, keeps_original, fault)
         self._schedule.parts_called = self.busy = True
 

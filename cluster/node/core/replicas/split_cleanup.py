@@ -14,8 +14,8 @@ from cluster.ids import ReplicaId, ShardId
 from cluster.node.core.context import CoreContext
 from cluster.node.core.replicas.custody import Custody
 from cluster.node.core.replicas.labels import labels_of, within
-from cluster.node.core.replicas.registry import HeldReplicas
-from cluster.node.core.replicas.retired_store import CopiesAside
+from cluster.node.core.replicas.registry import ReplicaRegistry
+from cluster.node.core.replicas.retired_store import CopyRelocator
 from cluster.node.core.replicas.witnesses import Witnesses
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.messages.copies import Label
@@ -29,7 +29,7 @@ RETRY_ROUNDS = 60
 
 
 @dataclass(slots=True)
-class _Waiting:
+class _PendingDrop:
     """A replica that is waiting to drop the data with these labels.
 
     rounds: the housekeeping rounds for which it has waited. Negative if the disk was full, so that a copy is unlikely to fit.
@@ -40,30 +40,30 @@ class _Waiting:
     rounds: int = 0
 
 
-class Narrowing:
+class SplitCleanupGuard:
     """The component that decides when a replica may drop a range, and copies the replica aside if no witnesses respond."""
 
     def __init__(
-        self, context: CoreContext, held: HeldReplicas, aside: CopiesAside, custody: Custody, witnesses: Witnesses
+        self, context: CoreContext, held: ReplicaRegistry, aside: CopyRelocator, custody: Custody, witnesses: Witnesses
     ) -> None:
         self._context = context
         self._held = held
         self._aside = aside
         self._custody = custody
         self._witnesses = witnesses
-        self._waiting: dict[ShardId, _Waiting] = {}
+        self._waiting: dict[ShardId, _PendingDrop] = {}
         held.guard_narrowing(self.may_drop)
 
     def may_drop(self, replica: ShardReplica, start: int) -> bool:
         """Return whether a replica may drop its data from hash `start` onward. If not, start to make that safe."""
         labels = within(labels_of(replica), start, HASH_SPACE)
-        waiting = self._waiting.setdefault(replica.id, _Waiting(replica.replica, labels))
+        waiting = self._waiting.setdefault(replica.id, _PendingDrop(replica.replica, labels))
         waiting.labels = labels
         self._held.narrowing[replica.id] = min(start, replica.cache.interval[1])
         self._witnesses.ask(labels)
         return self._is_safe(replica, waiting)
 
-    def _is_safe(self, replica: ShardReplica, waiting: _Waiting) -> bool:
+    def _is_safe(self, replica: ShardReplica, waiting: _PendingDrop) -> bool:
         labels, is_full = waiting.labels, self._aside.lacks_room or waiting.rounds < 0
         return self._aside.has_copy(replica, labels) or self._custody.is_covered(labels, is_blocking=is_full)
 

@@ -24,10 +24,10 @@ from cluster.ids import NodeId, ShardId
 from cluster.node.core.context import CoreContext
 from cluster.node.core.divergence.detector import DivergenceDetector
 from cluster.node.core.replicas.lifecycle import Vacancy
-from cluster.node.core.replicas.registry import HeldReplicas, is_empty
-from cluster.node.core.replicas.split_cleanup import Narrowing
+from cluster.node.core.replicas.registry import ReplicaRegistry, is_empty
+from cluster.node.core.replicas.split_cleanup import SplitCleanupGuard
 from cluster.shard.map.map import ShardMap, Split
-from cluster.shard.persistence.split_data import NO_HEIR, SplitChild, SplitLeftovers, SplitStaging
+from cluster.shard.persistence.split_data import NO_HEIR, SplitChild, SplitCleanup, SplitStaging
 from cluster.shard.replica import ShardReplica
 from cluster.shard.split import awaits_release, obstacle, prepare, propose
 
@@ -54,8 +54,8 @@ class SplitExecutor:
     def __init__(
         self,
         context: CoreContext,
-        held: HeldReplicas,
-        narrowing: Narrowing,
+        held: ReplicaRegistry,
+        narrowing: SplitCleanupGuard,
         locate: Callable[[ShardId], NodeId | None],
         report: Callable[[Split, ShardReplica, float], None],
         divergences: DivergenceDetector,
@@ -297,7 +297,7 @@ class SplitExecutor:
             with self._work_for(child):
                 self._inherited(child, leaving, done=done)
 
-    def _inherited(self, child: ShardReplica, leaving: SplitLeftovers, *, done: bool) -> None:
+    def _inherited(self, child: ShardReplica, leaving: SplitCleanup, *, done: bool) -> None:
         """Record which history the child is still missing. After an intervening snapshot, it fetches all from its other
         replicas.
         """
@@ -312,7 +312,7 @@ class SplitExecutor:
         elif lacking.last == child.shard.configured + 1 and done and leaving.gaps_through and not leaving.damaged:
             child.stored.lack_only(leaving.heir.whole_through, leaving.gaps_through, self._turn)
 
-    def _may_delete(self, replica: ShardReplica, leaving: SplitLeftovers) -> bool:
+    def _may_delete(self, replica: ShardReplica, leaving: SplitCleanup) -> bool:
         """Whether the history that no child inherits may go. A split without a child has waited for that already."""
         start = max(replica.cache.interval[1], leaving.heir.end)
         return leaving.heir.shard == NO_HEIR or self._narrowing.may_drop(replica, start)

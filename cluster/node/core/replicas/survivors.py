@@ -18,11 +18,11 @@ from cluster.errors import NoReplica, StaleConfiguration, StorageDamaged
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, ShardId, Term
 from cluster.node.core.context import CoreContext
 from cluster.node.core.divergence.reports import DivergenceReports
-from cluster.node.core.node_metadata import Held
+from cluster.node.core.node_metadata import ReplicaRecord
 from cluster.node.core.replicas.lost_logs import LostLogs
 from cluster.node.core.replicas.pending_splits import READ_BYTES, logged_split, unapplied_splits
-from cluster.node.core.replicas.registry import HeldReplicas, halted_at
-from cluster.node.core.replicas.retired_store import CopiesAside
+from cluster.node.core.replicas.registry import ReplicaRegistry, halted_at
+from cluster.node.core.replicas.retired_store import CopyRelocator
 from cluster.raft.configuration import highest_of, members_of
 from cluster.raft.messages import Configuration
 from cluster.shard.faults.salvage import Salvage, Unsalvageable
@@ -40,7 +40,7 @@ from cluster.shard.recovery.surveys import (
     SurvivingReplica,
 )
 from cluster.shard.replica import ShardReplica
-from cluster.shard.storage.checkpoints import RecordStore
+from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.refused_heals import RefusedHeal
 
 ReadRecord = Callable[[DocumentId], bytes | None]
@@ -52,9 +52,9 @@ class Survivors:
     def __init__(
         self,
         context: CoreContext,
-        held: HeldReplicas,
+        held: ReplicaRegistry,
         lost_logs: LostLogs,
-        aside: CopiesAside,
+        aside: CopyRelocator,
         reports: DivergenceReports,
         refused_heals: Callable[[], list[RefusedHeal]],
     ) -> None:
@@ -115,7 +115,7 @@ class Survivors:
                     keeps = f"the plan would abandon them and continue shard {each.shard} from entry {each.extent.index}"
                     raise StaleConfiguration(f"{has}: {keeps}", index=replica.extent.index)
 
-    def _widest_end(self, record: Held) -> int:
+    def _widest_end(self, record: ReplicaRecord) -> int:
         places = self._held.places.get(record.shard.shard, ())
         return max([record.shard.end, *[self._held.aside[place].reserve.shard.end for place in places]])
 
@@ -259,7 +259,7 @@ def surviving(replica: ShardReplica) -> SurvivingReplica:
     )
 
 
-def _salvaged(record: Held, salvage: Salvage | Unsalvageable) -> SurvivingReplica:
+def _salvaged(record: ReplicaRecord, salvage: Salvage | Unsalvageable) -> SurvivingReplica:
     """Describe a replica whose log is lost, or a retired copy, as it would be after a recovery revives it."""
     shard = record.shard
     if isinstance(salvage, Salvage):
@@ -306,7 +306,7 @@ def _overruled_commands(replica: ShardReplica) -> Iterator[DocumentEntry]:
             yield DocumentEntry(str(DocumentId(*name)), isolation.index)
 
 
-def _read_records(records: RecordStore, after: bytes) -> bytes:
+def _read_records(records: CheckpointStore, after: bytes) -> bytes:
     """Read the next checkpoints and return the last name, or b"" at the end. Raises StorageDamaged."""
     pieces = records.scan_all(records.generation, after, READ_BYTES)
     return pieces[-1][0] if pieces else b""

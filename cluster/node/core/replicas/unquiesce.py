@@ -27,7 +27,7 @@ LOOKED_AT_PER_TURN = 1024
 """Examining this many groups takes a few milliseconds."""
 
 
-class _NodeNews:
+class _LivenessChange:
     """A change in a peer's liveness, with the Raft groups that have yet to be checked for whether the change affects them.
 
     restarted: whether the peer's process restarted.
@@ -56,7 +56,7 @@ class Unquiescer:
         self._turn = context.turn
         self._replica_changed = context.replica_changed
         self._work_for = context.work_for
-        self._news: deque[_NodeNews] = deque()
+        self._news: deque[_LivenessChange] = deque()
         self._in_use: OrderedDict[ShardId, set[NodeId]] = OrderedDict()
         self._waiting: OrderedDict[ShardId, set[NodeId]] = OrderedDict()
         self.deadline_ms = math.inf  # this task has no timers
@@ -107,7 +107,7 @@ class Unquiescer:
             if replica is not None and replica.raft.asleep:
                 self._enqueue(shard)
         for node in sorted(news.nodes):
-            self._news.append(_NodeNews(node, node in news.restarted, list(self._replicas)))
+            self._news.append(_LivenessChange(node, node in news.restarted, list(self._replicas)))
 
     def _look_at_next(self) -> None:
         """Examine the next groups that a change in a node's liveness may affect."""
@@ -120,7 +120,7 @@ class Unquiescer:
             shard, _ = news.shards.popitem()
             self._look_at(shard, news)
 
-    def _look_at(self, shard: ShardId, news: _NodeNews) -> None:
+    def _look_at(self, shard: ShardId, news: _LivenessChange) -> None:
         replica = self._replicas.get(shard)
         # A group that is awake now may have been quiescent when the connection to the previous process was lost.
         if replica is not None and (replica.raft.asleep or news.restarted) and _concerns(replica, news.node):

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from cluster.ids import SYSTEM_SHARD, NodeId
 from cluster.node.core.context import CoreContext
 from cluster.node.core.replicas.labels import covers, has_entries, within
-from cluster.node.core.replicas.registry import HeldReplicas, is_faulty, is_unsettled
+from cluster.node.core.replicas.registry import ReplicaRegistry, is_faulty, is_unsettled
 from cluster.node.core.snapshot.retired_history import RetiredHistory
 from cluster.shard.files.state import Files
 from cluster.shard.map.map import Shard
@@ -33,7 +33,7 @@ class Witnesses:
     knows_copies: whether a connected peer supports COPIES_PROTOCOL_VERSION.
     """
 
-    def __init__(self, context: CoreContext, files: Files, held: HeldReplicas, history: RetiredHistory) -> None:
+    def __init__(self, context: CoreContext, files: Files, held: ReplicaRegistry, history: RetiredHistory) -> None:
         self._context = context
         self._files = files
         self._held = held

@@ -30,7 +30,7 @@ EVERY_MS: Final = 24 * 3600 * 1000.0
 """The interval between two full scans."""
 
 
-class HistoryCutter:
+class HistoryRetention:
     """A background task that scans all local documents and deletes their expired history.
 
     archive: archives the history before it is deleted.
@@ -49,7 +49,7 @@ class HistoryCutter:
         self._archive = archive
         self._packs = packs
         if archive is not None:
-            archive.on_arrived = self._go_on
+            archive.on_arrived = self._advance
         self._shards: list[ShardId] = []
         """The shards that remain to be scanned, processed from the end."""
         self._after: DocumentId | None = None
@@ -87,7 +87,7 @@ class HistoryCutter:
                 return
         self.deadline_ms = now_ms + EVERY_MS
 
-    def _go_on(self, now_ms: float) -> None:
+    def _advance(self, now_ms: float) -> None:
         self.deadline_ms = now_ms
         self._schedule.parts_called = True
 

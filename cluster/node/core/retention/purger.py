@@ -26,7 +26,7 @@ _Kind = Literal["spaces", "tombstones", "sweep", "log"]
 
 
 @dataclass(slots=True)
-class _Running:
+class _RunningJob:
     """A job in progress, and the time of its next step."""
 
     replica: ShardReplica
@@ -48,7 +48,7 @@ class Purger:
         self._deleted = context.metadata.deleted
         self._checked: dict[ShardId, Term] = {}
         """The term in which each shard's leader last started to purge the spaces in `_deleted`."""
-        self._running: dict[tuple[ShardId, _Kind], _Running] = {}
+        self._running: dict[tuple[ShardId, _Kind], _RunningJob] = {}
         self.scrub: Scrub = lambda family, start, end: None
         self.busy = False  # purging is never urgent
         self.deadline_ms = math.inf
@@ -88,7 +88,7 @@ class Purger:
         return Proposer(replica, turn, lambda: self._now_ms, lambda: clocks.stamp(replica, clocks.read_ms(self._now_ms)))
 
     def _start(self, replica: ShardReplica, kind: _Kind, job: Job) -> None:
-        self._running[replica.id, kind] = _Running(replica, job, self._now_ms)
+        self._running[replica.id, kind] = _RunningJob(replica, job, self._now_ms)
         self.deadline_ms = min(self.deadline_ms, self._now_ms)
 
     def _advance(self, now_ms: float) -> None:
@@ -108,7 +108,7 @@ class Purger:
                     context.replica_changed(replica, now_ms)
                     continue
                 if pause_ms is not None:
-                    self._running[name] = _Running(replica, running.job, now_ms + pause_ms)
+                    self._running[name] = _RunningJob(replica, running.job, now_ms + pause_ms)
                     context.replica_changed(replica, now_ms)
             if expired():
                 break

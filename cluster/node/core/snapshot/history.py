@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 
 from cluster.errors import InvalidName
 from cluster.ids import NodeId, ReplicaId, ShardId
-from cluster.node.core.containment import WorkFor
+from cluster.node.core.containment import FaultBoundary
 from cluster.node.core.snapshot.rate_limit import AdaptiveTimeout
 from cluster.shard.messages.ready import HistoryChunk, HistoryPull, ReadyBuilder
 from cluster.shard.replica import ShardReplica
@@ -134,7 +134,7 @@ class HistoryPuller:
         self._searches.pop(shard, None)
         self._asking.pop(shard, None)
 
-    def tick(self, now_ms: float, turn: ReadyBuilder, work_for: WorkFor) -> None:
+    def tick(self, now_ms: float, turn: ReadyBuilder, work_for: FaultBoundary) -> None:
         """Send the requests that are due."""
         for search in list(self._asking.values()):
             if search.patience.ends_ms <= now_ms or search.replica.stored.lacking is None:

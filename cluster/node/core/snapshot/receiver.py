@@ -17,7 +17,7 @@ from dataclasses import dataclass
 
 from cluster.errors import InvalidName
 from cluster.ids import NodeId, ReplicaId, ShardId
-from cluster.node.core.containment import WorkFor
+from cluster.node.core.containment import FaultBoundary
 from cluster.node.core.snapshot.rate_limit import AdaptiveTimeout
 from cluster.node.core.snapshot.sender import TRANSFERS_MAX, SnapshotEnd, decode_end
 from cluster.raft.events import SnapshotInstalled
@@ -42,7 +42,7 @@ REPEATS_MAX = 6
 PATIENCES_MAX = 4
 """The maximum interval between two requests, as a multiple of `patience_ms`."""
 
-MayNarrow = Callable[[ShardReplica, int], bool]
+MayDropRange = Callable[[ShardReplica, int], bool]
 """Returns whether a replica may delete its hashes from the given one onward. If not, it starts to make that safe."""
 
 
@@ -63,7 +63,7 @@ class SnapshotReceiver:
     """Receives and installs snapshots for all replicas of one node.
 
     installed: the number of snapshots installed.
-    may_narrow: set by the node's `Narrowing`.
+    may_narrow: set by the node's `SplitCleanupGuard`.
     patience_ms: the initial timeout after which a chunk is requested again, about one election timeout.
     """
 
@@ -71,7 +71,7 @@ class SnapshotReceiver:
         self._patience_ms = patience_ms
         self._incoming: dict[ShardId, _Incoming] = {}
         self.installed = 0
-        self.may_narrow: MayNarrow = lambda replica, end: False
+        self.may_narrow: MayDropRange = lambda replica, end: False
 
     @property
     def deadline_ms(self) -> float:
@@ -212,7 +212,7 @@ class SnapshotReceiver:
         """End the transfer of a local replica that was stopped."""
         self._incoming.pop(shard, None)
 
-    def tick(self, now_ms: float, turn: ReadyBuilder, work_for: WorkFor) -> None:
+    def tick(self, now_ms: float, turn: ReadyBuilder, work_for: FaultBoundary) -> None:
         """Retry requests that have timed out."""
         if not self._incoming:
             return

@@ -18,7 +18,7 @@ from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.node.core.context import CoreContext
 from cluster.node.core.snapshot.rate_limit import TokenBucket
 from cluster.shard.messages.copies import Label, RetiredHistoryChunk, RetiredHistoryPull
-from cluster.shard.persistence.snapshot import Lacking, read_history
+from cluster.shard.persistence.snapshot import MissingHistory, read_history
 from cluster.shard.recovery.surveys import NO_GAP
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage.history import HistoryStore
@@ -138,7 +138,7 @@ class RetiredHistory:
             return
         history = self._history_of(place)
         try:
-            rows, through, size = read_history(history, Lacking(pull.first, pull.last, pull.after), self._chunk_bytes)
+            rows, through, size = read_history(history, MissingHistory(pull.first, pull.last, pull.after), self._chunk_bytes)
         except StorageDamaged:
             return  # the copy stays uncovered, and is reported
         self._bucket.charge(size, now_ms)

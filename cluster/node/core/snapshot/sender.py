@@ -20,7 +20,7 @@ from msgspec import Struct
 from cluster.errors import InvalidRequest, StorageDamaged
 from cluster.foundation.decoding import UNDECODABLE
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId
-from cluster.node.core.containment import WorkFor
+from cluster.node.core.containment import FaultBoundary
 from cluster.node.core.snapshot.rate_limit import TokenBucket
 from cluster.raft import configuration
 from cluster.raft.messages import SnapshotMeta
@@ -34,8 +34,8 @@ from cluster.shard.messages.ready import (
     SnapshotOpening,
     SnapshotPull,
 )
-from cluster.shard.model.purge_summary import Floor
-from cluster.shard.persistence.snapshot import Lacking
+from cluster.shard.model.purge_summary import PurgeBounds
+from cluster.shard.persistence.snapshot import MissingHistory
 from cluster.shard.replica import ShardReplica
 from cluster.shard.split import is_unconfirmed
 
@@ -53,7 +53,7 @@ SILENT_PATIENCES = 10
 It exceeds the receiver's maximum interval between two requests (see `cluster.node.core.snapshot.receiver`).
 """
 
-Place = tuple[ShardId, ReplicaId]
+ReplicaKey = tuple[ShardId, ReplicaId]
 
 
 class SnapshotEnd(Struct, frozen=True, array_like=True):
@@ -73,7 +73,7 @@ class SnapshotEnd(Struct, frozen=True, array_like=True):
     doubted: bool
     start: int
     end: int
-    floors: dict[str, Floor] = {}
+    floors: dict[str, PurgeBounds] = {}
 
 
 def decode_end(body: bytes) -> SnapshotEnd | None:
@@ -134,10 +134,10 @@ class SnapshotSender:
         self._chunk_bytes = chunk_bytes
         self._patience_ms = patience_ms
         self._silence_ms = patience_ms * SILENT_PATIENCES
-        self._outgoing: dict[Place, _Outgoing] = {}
-        self._waiting: dict[Place, tuple[ShardReplica, bool]] = {}
+        self._outgoing: dict[ReplicaKey, _Outgoing] = {}
+        self._waiting: dict[ReplicaKey, tuple[ShardReplica, bool]] = {}
         """Transfers that are waiting for a free slot, each with whether its receiver is corrupt."""
-        self._history: dict[Place, tuple[ShardReplica, HistoryPull]] = {}
+        self._history: dict[ReplicaKey, tuple[ShardReplica, HistoryPull]] = {}
         self._number = 0
         self._taken_ms = -_NEVER
         self._failed: dict[ShardId, ShardReplica] = {}
@@ -242,7 +242,7 @@ class SnapshotSender:
                 self._taken_ms = now_ms
             self._end(place, now_ms, turn, failed=not close.done)
 
-    def node_lost(self, node: NodeId, now_ms: float, turn: ReadyBuilder, work_for: WorkFor) -> None:
+    def node_lost(self, node: NodeId, now_ms: float, turn: ReadyBuilder, work_for: FaultBoundary) -> None:
         """End the transfers to a disconnected node. They resume when it reconnects."""
         for place, transfer in list(self._outgoing.items()):
             if place in self._outgoing and transfer.replica.members.node_of(transfer.peer) == node:
@@ -268,7 +268,7 @@ class SnapshotSender:
             turn.send_bulk(node, HistoryChunk(*head, [], b"", False, False, pull.last, later=True))
         self._history[(replica.id, pull.sender)] = (replica, pull)
 
-    def tick(self, now_ms: float, turn: ReadyBuilder, work_for: WorkFor) -> None:
+    def tick(self, now_ms: float, turn: ReadyBuilder, work_for: FaultBoundary) -> None:
         """Send requested chunks as the rate limit allows, and end transfers whose receivers have timed out."""
         if not (self._outgoing or self._history):
             return
@@ -283,7 +283,7 @@ class SnapshotSender:
                 with work_for(replica):
                     self._send_history(replica, pull, now_ms, turn)
 
-    def _advance(self, place: Place, transfer: _Outgoing, now_ms: float, turn: ReadyBuilder) -> None:
+    def _advance(self, place: ReplicaKey, transfer: _Outgoing, now_ms: float, turn: ReadyBuilder) -> None:
         node = transfer.replica.members.node_of(transfer.peer)
         point = transfer.point if transfer.pull is None else transfer.pull.point
         if not transfer.replica.serves or node is None or point < transfer.replica.raft.snapshot.index:
@@ -298,7 +298,9 @@ class SnapshotSender:
 
     # -- chunks ------------------------------------------------------------------------------------------------------
 
-    def _send_chunk(self, place: Place, transfer: _Outgoing, pull: SnapshotPull, now_ms: float, turn: ReadyBuilder) -> None:
+    def _send_chunk(
+        self, place: ReplicaKey, transfer: _Outgoing, pull: SnapshotPull, now_ms: float, turn: ReadyBuilder
+    ) -> None:
         replica = transfer.replica
         try:
             records = replica.stored.read(replica.cache.generation, pull.after, self._chunk_bytes)
@@ -329,7 +331,7 @@ class SnapshotSender:
         if node is None:
             return
         head = (replica.id, replica.replica, pull.sender, pull.after)
-        wanted = Lacking(pull.first, pull.last, pull.after)
+        wanted = MissingHistory(pull.first, pull.last, pull.after)
         # A leader that had this history could remove this replica before it has handed the history to a split's child.
         hands_over = replica.stored.clears and not replica.health.damaged
         own = replica.stored.lacking
@@ -350,7 +352,7 @@ class SnapshotSender:
         end, omitted = replica.cache.interval[1], gap if pull.partial else None
         turn.send_bulk(node, HistoryChunk(*head, rows, through, not through, False, pull.last, end, gap=omitted))
 
-    def _end(self, place: Place, now_ms: float, turn: ReadyBuilder, *, failed: bool, told: bool = False) -> None:
+    def _end(self, place: ReplicaKey, now_ms: float, turn: ReadyBuilder, *, failed: bool, told: bool = False) -> None:
         transfer = self._outgoing.pop(place)
         replica = transfer.replica
         peer = transfer.peer
@@ -378,6 +380,6 @@ def _close(replica: ShardReplica, peer: ReplicaId, number: int, turn: ReadyBuild
         turn.send_bulk(node, SnapshotClose(replica.id, replica.replica, peer, number, False))
 
 
-def _overlaps(own: Lacking | None, wanted: Lacking) -> bool:
+def _overlaps(own: MissingHistory | None, wanted: MissingHistory) -> bool:
     """Return whether a replica is itself missing some of the requested history."""
     return own is not None and wanted.first < own.last and own.first < wanted.last

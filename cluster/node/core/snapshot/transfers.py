@@ -27,10 +27,10 @@ from dataclasses import dataclass
 from cluster.errors import InvalidRequest
 from cluster.foundation.empty import NO_ITEMS
 from cluster.ids import NodeId, ShardId
-from cluster.node.core.containment import WorkFor
+from cluster.node.core.containment import FaultBoundary
 from cluster.node.core.snapshot.history import HistoryPuller
 from cluster.node.core.snapshot.rate_limit import TokenBucket
-from cluster.node.core.snapshot.receiver import MayNarrow, SnapshotReceiver
+from cluster.node.core.snapshot.receiver import MayDropRange, SnapshotReceiver
 from cluster.node.core.snapshot.sender import CHUNK_BYTES, SnapshotSender
 from cluster.shard.messages.ready import (
     HistoryPull,
@@ -88,7 +88,7 @@ class Transfers:
         """The total bytes of snapshots and history that this node has sent."""
         return self.bucket.charged
 
-    def guard_narrowing(self, may_narrow: MayNarrow) -> None:
+    def guard_narrowing(self, may_narrow: MayDropRange) -> None:
         """Set the check that a snapshot must pass if it is narrower than the replica that it replaces."""
         self._receiving.may_narrow = may_narrow
 
@@ -100,7 +100,7 @@ class Transfers:
         """Return when `tick` next has work."""
         return min(self._sending.deadline_ms(now_ms), self._receiving.deadline_ms, self._history.deadline_ms)
 
-    def tick(self, now_ms: float, turn: ReadyBuilder, work_for: WorkFor) -> list[ShardReplica]:
+    def tick(self, now_ms: float, turn: ReadyBuilder, work_for: FaultBoundary) -> list[ShardReplica]:
         """Send the chunks and requests that are due. Returns the replicas whose state changed because a transfer failed."""
         self._sending.tick(now_ms, turn, work_for)
         self._receiving.tick(now_ms, turn, work_for)
@@ -143,7 +143,7 @@ class Transfers:
         """Retry history requests now that `node` has connected."""
         self._history.node_connected(node, now_ms)
 
-    def node_lost(self, node: NodeId, now_ms: float, turn: ReadyBuilder, work_for: WorkFor) -> None:
+    def node_lost(self, node: NodeId, now_ms: float, turn: ReadyBuilder, work_for: FaultBoundary) -> None:
         """Abandon the outgoing snapshots and the history requests for a node, because messages to and from it may be lost."""
         self._sending.node_lost(node, now_ms, turn, work_for)
         self._history.node_lost(node, now_ms)

@@ -14,7 +14,7 @@ from msgspec.structs import astuple, replace
 from cluster.ids import LogIndex, ShardId
 from cluster.raft.messages import Run
 from cluster.shard.archive.bases import BaseEnd
-from cluster.shard.archive.hints import Abandoned
+from cluster.shard.archive.hints import IsolationHint
 from cluster.shard.archive.logs import LogPart
 from cluster.shard.archive.names import BaseName
 from cluster.shard.model.entries import (
@@ -48,7 +48,7 @@ class AbandonedRun(NamedTuple):
 
     def taints(self, name: BaseName, end: BaseEnd) -> bool:
         """Whether a base may contain effects of the command."""
-        return Abandoned(self.shard, self.line, self.isolation.index, self.until).taints(name, end)
+        return IsolationHint(self.shard, self.line, self.isolation.index, self.until).taints(name, end)
 
 
 def abandoned_runs(part: LogPart, run: Run) -> Iterator[AbandonedRun]:

@@ -28,8 +28,8 @@ from cluster.node.restore.catalog.abandoned import AbandonedRun, abandoned_runs,
 from cluster.node.restore.catalog.log_dates import misdated_nodes
 from cluster.node.restore.catalog.replayed import Heal, erasures_in, heals_in
 from cluster.node.restore.catalog.source import (
+    ArchivedSplit,
     Base,
-    Division,
     LogLineage,
     LogLineages,
     LogSegment,
@@ -48,13 +48,13 @@ from cluster.shard.archive.bases import BaseEnd, LastRow, Records, decode_code, 
 from cluster.shard.archive.files import decode_piece, parse_file_name
 from cluster.shard.archive.logs import LogPart, Piece, decode_log, part_of
 from cluster.shard.archive.names import BASES, CODE, DAY_MS, FILES, LOGS, BaseName, day_of, parse_base_name, parse_log_name
-from cluster.shard.archive.objects import ObjectGone, Objects, semantics_of
+from cluster.shard.archive.objects import ObjectGone, ObjectReader, semantics_of
 from cluster.shard.archive.packs import Pack, decode_pack
 from cluster.shard.model.causes import causes_in, newest
 from cluster.shard.model.entries import SEMANTICS, SPLIT_MARK, Isolation, decode_split, entry_time_ms
 from cluster.shard.storage.bundles import bundle_hash
 
-Mapped = Callable[[Callable[[str], Any], Iterable[str]], Iterable[Any]]
+MapFunction = Callable[[Callable[[str], Any], Iterable[str]], Iterable[Any]]
 """`map`, or an equivalent that prefetches in threads to hide the latency of the store."""
 LOGS_KEPT = 8
 """The number of decoded log objects to cache. Each holds entries of many shards, which are requested sequentially."""
@@ -81,7 +81,7 @@ class Archive:
     cluster: the id of the cluster.
     """
 
-    def __init__(self, objects: Objects, cluster: str, mapped: Mapped = map) -> None:
+    def __init__(self, objects: ObjectReader, cluster: str, mapped: MapFunction = map) -> None:
         self.cluster = cluster
         self.names = objects.names
         self._objects = objects
@@ -198,7 +198,7 @@ class Catalog:
     """
 
     lines: LogLineages = field(default_factory=LogLineages)
-    divisions: dict[ShardId, list[Division]] = field(default_factory=dict)
+    divisions: dict[ShardId, list[ArchivedSplit]] = field(default_factory=dict)
     problems: dict[str, str] = field(default_factory=dict)
     since: str = ""
     whole: bool = True
@@ -227,7 +227,7 @@ class Catalog:
     """The shards that end early because of a gap (`cluster.node.restore.planning.gaps`), each with the time of its last
     command.
     """
-    disregarded: dict[ShardId, list[Division]] = field(default_factory=dict)
+    disregarded: dict[ShardId, list[ArchivedSplit]] = field(default_factory=dict)
     """The original splits of each child for which some were removed from `divisions`. `reinstate` puts them back."""
     aside: list[Base] = field(default_factory=list)
     """The intact bases that only the current plan excludes."""
@@ -264,7 +264,7 @@ class Catalog:
         return found, missing
 
     @property
-    def splits(self) -> dict[ShardId, Division]:
+    def splits(self) -> dict[ShardId, ArchivedSplit]:
         """The splits in the restored histories, by child. Excludes splits that a recovery lost or that follow the cuts."""
         return {
             child: each
@@ -651,7 +651,7 @@ def _note_divisions(catalog: Catalog, part: LogPart, run: Run) -> None:
                 continue  # inherited: this shard was restored from the log of the shard that split
             at, interval = LogIndex(run.first_index + place), (entry.split.at, entry.end)
             born = entry.configuration.lineage if entry.configuration.voters else None
-            found = Division(part.shard, part.lineage, at, interval, entry.split, born)
+            found = ArchivedSplit(part.shard, part.lineage, at, interval, entry.split, born)
             known = catalog.divisions.setdefault(entry.split.child, [])
             if found not in known:
                 known.append(found)

@@ -51,7 +51,7 @@ class Load(NamedTuple):
     keeps: Callable[[DocumentId], bool]
 
 
-class LackingCode(NamedTuple):
+class MissingBundle(NamedTuple):
     """A bundle that a restore or recovery needs and that the archive cannot supply.
 
     problem: why the bundle is unusable.
@@ -65,7 +65,7 @@ class LackingCode(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Lacks:
+class MissingObjects:
     """The objects that a restore or recovery needs and that the archive cannot supply.
 
     problems: the fault of each unusable object by name, including bundles and packs that the plan does not need.
@@ -81,14 +81,16 @@ class Lacks:
 
     problems: dict[str, str]
     bundles: frozenset[bytes]
-    code: dict[bytes, LackingCode]
+    code: dict[bytes, MissingBundle]
     stubs: list[Stub]
     files_unarchived: int
     bases: list[Base]
     shelves: bool
 
 
-def find_lacks(archive: Archive, loads: Sequence[Load], *, shelves: bool, files: Container[str] | None = None) -> Lacks:
+def find_lacks(
+    archive: Archive, loads: Sequence[Load], *, shelves: bool, files: Container[str] | None = None
+) -> MissingObjects:
     """Read every object that these loads depend on, and return the missing or corrupt ones.
 
     shelves: whether the data is loaded into the archive's own cluster, which replays SHELVE commands.
@@ -98,7 +100,7 @@ def find_lacks(archive: Archive, loads: Sequence[Load], *, shelves: bool, files:
     """
     problems: dict[str, str] = {}
     bundles = frozenset(_readable_bundles(archive, problems))
-    needs = _Needs(archive.cluster if shelves else None, bundles | {SYSTEM_CODE}, problems)
+    needs = _ReferenceCollector(archive.cluster if shelves else None, bundles | {SYSTEM_CODE}, problems)
     for load, run in _entries(archive, loads):
         needs.note_entries(load, run)
     bases: dict[Base, list[Load]] = {}
@@ -125,7 +127,9 @@ def find_lacks(archive: Archive, loads: Sequence[Load], *, shelves: bool, files:
         pieces = [name for name in archive.names(FILES) if (file := parse_file_name(name)) and file.hash in wanted]
         files = complete_files(archive, pieces, lambda name, error: problems.update({name: error.message}))
     note_missing_files([hash for hash in named if hash not in files], problems)
-    return Lacks(problems, bundles, needs.code, stubs, sum(hash not in files for hash in needs.files), damaged, shelves)
+    return MissingObjects(
+        problems, bundles, needs.code, stubs, sum(hash not in files for hash in needs.files), damaged, shelves
+    )
 
 
 def complete_files(archive: Archive, names: Iterable[str], wrong: Callable[[str, ArchiveDamaged], None]) -> dict[str, int]:
@@ -194,7 +198,7 @@ def _entries(archive: Archive, loads: Sequence[Load]) -> Iterator[tuple[Load, Ru
                 yield load, run
 
 
-class _Needs:
+class _ReferenceCollector:
     """A collector of the bundles, packs and large files that checkpoints and log entries reference.
 
     cluster: the id of the cluster that wrote the archive, if the commands that offload documents (SHELVE) will be replayed.
@@ -212,7 +216,7 @@ class _Needs:
         """Each stub with the index that offloads it or, for a stub in a base, the last index that it contains."""
         self._returned: dict[tuple[ShardId, DocumentId, bytes], int] = {}
         """By shard, document and chain hash, the last index that loads the checkpoint again."""
-        self.code: dict[bytes, LackingCode] = {}
+        self.code: dict[bytes, MissingBundle] = {}
         self.files: set[str] = set()
 
     @property
@@ -238,7 +242,7 @@ class _Needs:
                 if command.kind in NEED_CODE and command.code_hash not in self._bundles:
                     known = self.code.get(command.code_hash)
                     if known is None or entry.now_ms < known.since_ms:
-                        self.code[command.code_hash] = LackingCode(self._problem(command.code_hash), since_ms=entry.now_ms)
+                        self.code[command.code_hash] = MissingBundle(self._problem(command.code_hash), since_ms=entry.now_ms)
                 if command.kind == CommandKind.SHELVE:
                     order, document = shelve_order(command), DocumentId(command.space, command.key)
                     if order.cluster.hex() == self._cluster and load.keeps(document):
@@ -251,7 +255,7 @@ class _Needs:
         """Collect the references of a checkpoint in a base. To save memory, skip a stub whose pack is known to be intact."""
         head = decode_head(body)
         if head.alive and head.code_hash not in self._bundles:
-            self.code[head.code_hash] = LackingCode(self._problem(head.code_hash), document)
+            self.code[head.code_hash] = MissingBundle(self._problem(head.code_hash), document)
         if head.format == STUB_FORMAT and ((stub := decode_record(body)).pack in unreadable or needs_comparison(stub.pack)):
             shards = [load.shard for load in loads if load.keeps(document)]
             self._shelved += [(Stub(shard, document, stub.chain, stub.pack), stub.applied_through) for shard in shards]

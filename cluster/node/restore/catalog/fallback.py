@@ -14,7 +14,7 @@ from collections.abc import Iterable, Sequence
 
 from cluster.errors import ArchiveDamaged
 from cluster.node.restore.catalog.catalog import Archive, Catalog
-from cluster.node.restore.catalog.dependencies import Lacks, Load, find_lacks
+from cluster.node.restore.catalog.dependencies import Load, MissingObjects, find_lacks
 from cluster.node.restore.catalog.source import Base, RestoreSource, older_pasts
 
 
@@ -28,7 +28,7 @@ def exclude_damaged(archive: Archive, catalog: Catalog, bases: Iterable[Base]) -
     catalog.check_vanished(archive)
 
 
-def fall_back(archive: Archive, catalog: Catalog, loads: Sequence[Load], lacks: Lacks) -> bool:
+def fall_back(archive: Archive, catalog: Catalog, loads: Sequence[Load], lacks: MissingObjects) -> bool:
     """Exclude each base that is corrupt, or that loses more documents to unreadable packs than an older source does.
 
     Returns whether any base was excluded, in which case the caller must plan again. Raises ArchiveDamaged and Unavailable.
@@ -41,7 +41,7 @@ def fall_back(archive: Archive, catalog: Catalog, loads: Sequence[Load], lacks: 
     return bool(excluded)
 
 
-def _worse_bases(archive: Archive, catalog: Catalog, load: Load, lacks: Lacks) -> list[Base]:
+def _worse_bases(archive: Archive, catalog: Catalog, load: Load, lacks: MissingObjects) -> list[Base]:
     """Return the bases of a load that are newer than the first source that loses fewer documents, if there is such a source."""
     lost = {stub.document for stub in lacks.stubs if stub.shard == load.shard}
     if not lost or not isinstance(load.source, RestoreSource) or load.source.base is None:

@@ -17,8 +17,8 @@ from typing import Final, NamedTuple
 
 from cluster.errors import ArchiveDamaged
 from cluster.ids import DocumentId, ShardId
-from cluster.shard.archive.history import HistoryName, Place, Rows, decode_history, history_folder, parse_history_name
-from cluster.shard.archive.objects import Objects
+from cluster.shard.archive.history import HistoryName, HistoryPosition, Rows, decode_history, history_folder, parse_history_name
+from cluster.shard.archive.objects import ObjectReader
 from cluster.shard.archive.packs import decode_pack
 from cluster.shard.model.entries import decode_first_row, is_cut
 from cluster.shard.persistence.last_rows import returned
@@ -50,7 +50,7 @@ class OlderPage(NamedTuple):
 NOTHING_OLDER: Final = OlderPage([], 0, [], b"")
 
 
-def joined(names: list[HistoryName], until: Place) -> list[HistoryName]:
+def joined(names: list[HistoryName], until: HistoryPosition) -> list[HistoryName]:
     """Return the objects that lead up to `until` without a gap, in order, skipping those that others contain."""
     chain: list[HistoryName] = []
     for name in sorted(names, key=lambda each: (each.start, [-part for part in each.until])):
@@ -64,7 +64,7 @@ def joined(names: list[HistoryName], until: Place) -> list[HistoryName]:
 
 
 def read_older(
-    cluster: str, document: DocumentId, own: StoredCommands, epoch: int, first: int, limit: int, objects: Objects
+    cluster: str, document: DocumentId, own: StoredCommands, epoch: int, first: int, limit: int, objects: ObjectReader
 ) -> OlderPage:
     """Read up to about `limit` commands of an epoch, starting at index `first`, or at the earliest index if that is 0.
 
@@ -95,7 +95,7 @@ def read_older(
     return OlderPage(list(dict.fromkeys([name.start[0] for name in chain])), earliest, rows, record or b"")
 
 
-def read_packed(cluster: str, document: DocumentId, pack: str, objects: Objects) -> HistoryStore:
+def read_packed(cluster: str, document: DocumentId, pack: str, objects: ObjectReader) -> HistoryStore:
     """Return the history that a cold document will have once it is loaded from `pack`, which is just its last row.
 
     Raises ArchiveDamaged and Unavailable.

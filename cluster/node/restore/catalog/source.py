@@ -95,7 +95,7 @@ class LogSegment(NamedTuple):
         return found
 
 
-class Division(NamedTuple):
+class ArchivedSplit(NamedTuple):
     """An archived shard split: entry `at` of `shard` gave the hash range `interval` to a child.
 
     lineage: the lineage of the timeline that contains the entry.
@@ -117,7 +117,7 @@ class Division(NamedTuple):
         return self.lineage.line
 
 
-Divisions = Mapping[ShardId, Sequence[Division]]
+ArchivedSplits = Mapping[ShardId, Sequence[ArchivedSplit]]
 """The splits that created each child. If a recovery loses a split, a later timeline can split off the same child again."""
 
 
@@ -330,7 +330,7 @@ class RestoreSource(NamedTuple):
 
 def past_of(
     lines: LogLineages,
-    divisions: Divisions,
+    divisions: ArchivedSplits,
     shard: ShardId,
     cuts: Cuts = NO_CUTS,
     at_ms: float = math.inf,
@@ -346,7 +346,7 @@ def past_of(
     return _past(lines, divisions, shard, *_end_of(lines, divisions, shard, cuts), at_ms, interval)
 
 
-def earlier_pasts(lines: LogLineages, divisions: Divisions, shard: ShardId) -> Iterator[RestoreSource]:
+def earlier_pasts(lines: LogLineages, divisions: ArchivedSplits, shard: ShardId) -> Iterator[RestoreSource]:
     """Yield a shard's restore sources that end at a natural boundary.
 
     The boundaries are a base, a gap, the end of a timeline, and the split that created the shard.
@@ -363,7 +363,7 @@ def earlier_pasts(lines: LogLineages, divisions: Divisions, shard: ShardId) -> I
             yield _past(lines, divisions, shard, lineage, until, math.inf, None)
 
 
-def reshipped_pasts(lines: LogLineages, divisions: Divisions, shard: ShardId) -> Iterator[RestoreSource]:
+def reshipped_pasts(lines: LogLineages, divisions: ArchivedSplits, shard: ShardId) -> Iterator[RestoreSource]:
     """Yield a shard's restore sources that end just before a fork, with entries that a later timeline has shipped."""
     for line in lines.of(shard).values():
         for last in [LogIndex(fork - 1) for fork in line.lineage.forks]:
@@ -373,7 +373,7 @@ def reshipped_pasts(lines: LogLineages, divisions: Divisions, shard: ShardId) ->
 
 
 def complete_pasts(
-    lines: LogLineages, divisions: Divisions, cuts: Cuts, at_ms: float
+    lines: LogLineages, divisions: ArchivedSplits, cuts: Cuts, at_ms: float
 ) -> Iterator[tuple[ShardId, RestoreSource]]:
     """Yield the restore sources of all shards and timelines that end at a cut, a gap, a split or a base.
 
@@ -402,7 +402,7 @@ def complete_pasts(
             yield shard, past
 
 
-def older_pasts(lines: LogLineages, divisions: Divisions, past: RestoreSource) -> Iterator[RestoreSource]:
+def older_pasts(lines: LogLineages, divisions: ArchivedSplits, past: RestoreSource) -> Iterator[RestoreSource]:
     """Yield the equivalent restore sources that start at an older base or at the first entry, the shortest first."""
     if past.base is None:
         return
@@ -417,7 +417,7 @@ def older_pasts(lines: LogLineages, divisions: Divisions, past: RestoreSource) -
         yield past._replace(base=None, entries=entries_after(entries, 0))
 
 
-def last_unlogged(lines: LogLineages, divisions: Divisions, base: Base) -> int:
+def last_unlogged(lines: LogLineages, divisions: ArchivedSplits, base: Base) -> int:
     """Return the index of the last entry that a base contains and that is missing from the archived log, or 0."""
     index: int = base.end.through
     with suppress(ArchiveDamaged):
@@ -433,7 +433,7 @@ def entries_after(entries: Iterable[LogSegment], index: int) -> list[LogSegment]
 
 def _past(
     lines: LogLineages,
-    divisions: Divisions,
+    divisions: ArchivedSplits,
     shard: ShardId,
     lineage: Lineage,
     until: LogIndex | None,
@@ -457,7 +457,7 @@ def _ending(base: Base | None, entries: list[LogSegment], lineage: Lineage, last
     return RestoreSource(base, entries, lineage.until(last), last)
 
 
-class Trail(NamedTuple):
+class ContiguousLog(NamedTuple):
     """The longest gap-free suffix of a shard's archived log, including entries that a base already contains.
 
     last: the last index.
@@ -471,8 +471,10 @@ class Trail(NamedTuple):
     floor_ms: int
 
 
-def trail_of(lines: LogLineages, divisions: Divisions, shard: ShardId, cuts: Cuts, at_ms: float, interval: Interval) -> Trail:
-    """Return the `Trail` of a shard that `past_of` can restore with the same arguments."""
+def trail_of(
+    lines: LogLineages, divisions: ArchivedSplits, shard: ShardId, cuts: Cuts, at_ms: float, interval: Interval
+) -> ContiguousLog:
+    """Return the `ContiguousLog` of a shard that `past_of` can restore with the same arguments."""
     lineage, until = _end_of(lines, divisions, shard, cuts)
     if until is None and not lines[shard, lineage.line].segments:
         until = next((each.at for each in origins(divisions, shard, lineage) if each.born == lineage), None)
@@ -485,10 +487,10 @@ def trail_of(lines: LogLineages, divisions: Divisions, shard: ShardId, cuts: Cut
         floors.append((LogIndex(0), 0))
     last = until if until is not None else entries[-1].last if entries else LogIndex(0)
     floor, floor_ms = min(floors, default=(LogIndex(INDEX_MAX), 0))
-    return Trail(entries, last, floor, floor_ms)
+    return ContiguousLog(entries, last, floor, floor_ms)
 
 
-def _end_of(lines: LogLineages, divisions: Divisions, shard: ShardId, cuts: Cuts) -> tuple[Lineage, LogIndex | None]:
+def _end_of(lines: LogLineages, divisions: ArchivedSplits, shard: ShardId, cuts: Cuts) -> tuple[Lineage, LogIndex | None]:
     """Return the lineage and index at which a shard ends. The index is None for the latest state. Raises ArchiveDamaged."""
     lineage = lineage_at(lines, divisions, shard, cuts)
     if lineage is None:
@@ -502,7 +504,7 @@ def _end_of(lines: LogLineages, divisions: Divisions, shard: ShardId, cuts: Cuts
 
 def _walk_back(
     lines: LogLineages,
-    divisions: Divisions,
+    divisions: ArchivedSplits,
     shard: ShardId,
     lineage: Lineage,
     until: LogIndex | None,
@@ -582,7 +584,7 @@ def is_inherited(lineage: Lineage, index: LogIndex) -> bool:
     return index < lineage.fork
 
 
-def lineage_at(lines: LogLineages, divisions: Divisions, shard: ShardId, cuts: Cuts) -> Lineage | None:
+def lineage_at(lines: LogLineages, divisions: ArchivedSplits, shard: ShardId, cuts: Cuts) -> Lineage | None:
     """Return the lineage of a shard's newest timeline at the cuts, or None if the shard did not exist yet."""
     own = {number: line.lineage for number, line in lines.of(shard).items()}
     born = {each.born.line: each.born for each in divisions.get(shard, ()) if each.born is not None}
@@ -600,14 +602,14 @@ def lineage_at(lines: LogLineages, divisions: Divisions, shard: ShardId, cuts: C
     return None
 
 
-def forks_before_split(divisions: Divisions, shard: ShardId, lineage: Lineage) -> bool:
+def forks_before_split(divisions: ArchivedSplits, shard: ShardId, lineage: Lineage) -> bool:
     """Whether a recovery continued a child from an ancestor's log that ended before the child's archived split."""
     return not origins(divisions, shard, lineage) and any(
         each.born is not None and each.born.line < lineage.line and lineage.fork <= each.at for each in divisions.get(shard, ())
     )
 
 
-def origins(divisions: Divisions, shard: ShardId, lineage: Lineage) -> list[Division]:
+def origins(divisions: ArchivedSplits, shard: ShardId, lineage: Lineage) -> list[ArchivedSplit]:
     """Return the splits from which this history of a shard can have started, the newest first."""
     found = [
         (each.born.line, each.line, each)
@@ -617,7 +619,7 @@ def origins(divisions: Divisions, shard: ShardId, lineage: Lineage) -> list[Divi
     return [each for *_, each in sorted(found, key=lambda each: each[:2], reverse=True)]
 
 
-def has_happened(lines: LogLineages, divisions: Divisions, division: Division, cuts: Cuts) -> bool:
+def has_happened(lines: LogLineages, divisions: ArchivedSplits, division: ArchivedSplit, cuts: Cuts) -> bool:
     """Whether a split is part of its shard's history at the cuts. A recovery may have lost it."""
     shard, at = division.shard, division.at
     lineage = lineage_at(lines, divisions, shard, cuts)
@@ -629,7 +631,7 @@ def has_happened(lines: LogLineages, divisions: Divisions, division: Division, c
     return not is_logged and not _is_refuted(lines, division, lineage)
 
 
-def _is_refuted(lines: LogLineages, division: Division, lineage: Lineage) -> bool:
+def _is_refuted(lines: LogLineages, division: ArchivedSplit, lineage: Lineage) -> bool:
     """Whether a base proves that the later timelines of `lineage` never had a split.
 
     Their log may not include the split's index, because of a gap or retention. The proof is a base that covers the child's
@@ -644,7 +646,7 @@ def _is_refuted(lines: LogLineages, division: Division, lineage: Lineage) -> boo
     )
 
 
-def _is_split_off_later(divisions: Divisions, shard: ShardId, lineage: Lineage, cuts: Cuts) -> bool:
+def _is_split_off_later(divisions: ArchivedSplits, shard: ShardId, lineage: Lineage, cuts: Cuts) -> bool:
     """Whether this history of a shard, or of one of its ancestors, began after the cuts."""
     while found := origins(divisions, shard, lineage):
         # A survivor ships the split again, so a fallback to the earlier timeline cuts only that copy.

@@ -20,7 +20,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from cluster.ids import LogIndex, ShardId, Term
-from cluster.node.restore.catalog.source import Divisions, LogLineage, LogLineages, may_overwrite, origins
+from cluster.node.restore.catalog.source import ArchivedSplits, LogLineage, LogLineages, may_overwrite, origins
 from cluster.raft.lineage import Lineage
 
 
@@ -44,7 +44,7 @@ def detached_prefix(lines: LogLineages, shard: ShardId, line: LogLineage) -> Log
 
 
 def first_to_adopt(
-    lines: LogLineages, divisions: Divisions, shard: ShardId, line: LogLineage, is_of_ancestor: Callable[[], bool]
+    lines: LogLineages, divisions: ArchivedSplits, shard: ShardId, line: LogLineage, is_of_ancestor: Callable[[], bool]
 ) -> LogIndex | None:
     """Return the first index of a stranded timeline that extends the earlier timeline, or None if no entry does.
 
@@ -83,7 +83,9 @@ def _supersedes(other: LogLineage, stranded: LogLineage, first: int) -> bool:
     return any(chain[0].first <= first and fork <= chain[-1].last for chain in other.chains())
 
 
-def _end_of(lines: LogLineages, divisions: Divisions, shard: ShardId, lineage: Lineage) -> tuple[LogIndex, Term | None] | None:
+def _end_of(
+    lines: LogLineages, divisions: ArchivedSplits, shard: ShardId, lineage: Lineage
+) -> tuple[LogIndex, Term | None] | None:
     """Return the last archived index of a history and its term, if known. Returns None if the history is not archived."""
     line = lines.get((shard, lineage.line))
     if line is not None:

@@ -17,7 +17,7 @@ from cluster.node.restore.catalog.source import LogLineage, RestoreSource
 from cluster.shard.archive.names import BaseName, LogName, parse_base_name, parse_log_name
 
 
-class Unreadable(NamedTuple):
+class UnreadableObject(NamedTuple):
     """An unreadable archive object that a restore or recovery skips only with the operator's consent.
 
     reason: a description of the resulting loss.

@@ -23,7 +23,7 @@ from cluster.foundation.session.operations import Cause
 from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
 from cluster.node.restore.catalog.catalog import Archive, Catalog
 from cluster.node.restore.catalog.forks import CLOCK_SKEW_MS
-from cluster.node.restore.catalog.source import LogSegment, RestoreSource, SourceMissing, Trail, entries_after, trail_of
+from cluster.node.restore.catalog.source import ContiguousLog, LogSegment, RestoreSource, SourceMissing, entries_after, trail_of
 from cluster.node.restore.planning.cut import Cut, Log, newest_cut
 from cluster.node.restore.planning.erased import last_history_erasure
 from cluster.node.restore.planning.layout import Layout
@@ -39,7 +39,7 @@ Arrange = Callable[[Container[ShardId]], Layout]
 """`cluster.node.restore.planning.layout.arrange`, bound to one catalog."""
 
 
-class LeftOut(NamedTuple):
+class OmittedEntries(NamedTuple):
     """A summary of one shard's archived entries that a restore omits.
 
     commands: the number of omitted commands. Commands that are archived only as part of a base are not counted.
@@ -56,7 +56,7 @@ class LeftOut(NamedTuple):
     more_in_base: bool = False
 
 
-class Ending(NamedTuple):
+class RestorePoint(NamedTuple):
     """The point in the shards' logs at which a restore stops.
 
     latest: the layout without the consistent cut.
@@ -66,23 +66,23 @@ class Ending(NamedTuple):
 
     layout: Layout
     latest: Layout
-    left_out: list[LeftOut]
+    left_out: list[OmittedEntries]
     unverified: list[str]
 
 
-def end_at_latest(archive: Archive, catalog: Catalog, layout: Layout, metadata: ClusterMetadata) -> Ending:
+def end_at_latest(archive: Archive, catalog: Catalog, layout: Layout, metadata: ClusterMetadata) -> RestorePoint:
     """End every shard at its newest archived state. Raises ArchiveDamaged."""
     reasons = ["each shard is restored to its own latest state"] if len(layout.shards) > 1 else []
-    return Ending(layout, layout, list(_unusable(archive, catalog, layout, metadata)), [*reasons, *_torn(layout)])
+    return RestorePoint(layout, layout, list(_unusable(archive, catalog, layout, metadata)), [*reasons, *_torn(layout)])
 
 
-def end_salvaged(layout: Layout, why: str) -> Ending:
+def end_salvaged(layout: Layout, why: str) -> RestorePoint:
     """End every shard as `cluster.node.restore.planning.salvage` has chosen. `why` is the error of the regular planner."""
     reason = f"as a last resort, each range has its newest complete state, even one that a recovery abandoned (otherwise {why})"
-    return Ending(layout, layout, [], [reason, *_torn(layout)])
+    return RestorePoint(layout, layout, [], [reason, *_torn(layout)])
 
 
-def end_at_cut(archive: Archive, catalog: Catalog, arrange: Arrange, metadata: ClusterMetadata) -> Ending:
+def end_at_cut(archive: Archive, catalog: Catalog, arrange: Arrange, metadata: ClusterMetadata) -> RestorePoint:
     """Lower the cuts of the catalog until they are consistent. Raises ArchiveDamaged."""
     latest, cuts = arrange(()), dict(catalog.cuts)
     trails, unusable = _trails(catalog, latest), list(_unusable(archive, catalog, latest, metadata))
@@ -92,11 +92,13 @@ def end_at_cut(archive: Archive, catalog: Catalog, arrange: Arrange, metadata: C
         catalog.cuts = cuts
         layout = arrange(())
         reason = f"the newest consistent cut cannot be restored: {error.message}"
-        return Ending(layout, latest, unusable, [reason, *_torn(layout)])
+        return RestorePoint(layout, latest, unusable, [reason, *_torn(layout)])
     ends = {each.shard: layout.pasts[each.shard].last for each in layout.shards}
     rows = [_left_out(archive, shard, latest.pasts[shard], trail, ends.get(shard)) for shard, trail in sorted(trails.items())]
     left_out = [row for row in rows if row.entries]
-    return Ending(layout, latest, left_out + unusable, [*reasons, *_torn(layout), *_unknown_causes(catalog, layout, left_out)])
+    return RestorePoint(
+        layout, latest, left_out + unusable, [*reasons, *_torn(layout), *_unknown_causes(catalog, layout, left_out)]
+    )
 
 
 def newest_restored_ms(archive: Archive, past: RestoreSource) -> int:
@@ -165,7 +167,7 @@ def _cut_after_erasures(archive: Archive, logs: list[Log]) -> Cut:
     return newest_cut(raised, partial(_causes_of, archive))
 
 
-def _trails(catalog: Catalog, layout: Layout) -> dict[ShardId, Trail]:
+def _trails(catalog: Catalog, layout: Layout) -> dict[ShardId, ContiguousLog]:
     return {
         each.shard: trail_of(catalog.lines, catalog.divisions, source, catalog.cuts, catalog.at_ms, (each.start, each.end))
         for each in layout.shards
@@ -173,7 +175,7 @@ def _trails(catalog: Catalog, layout: Layout) -> dict[ShardId, Trail]:
     }
 
 
-def _log_of(shard: Shard, past: RestoreSource, trail: Trail) -> Log:
+def _log_of(shard: Shard, past: RestoreSource, trail: ContiguousLog) -> Log:
     """Build a shard's input to the cut. The shard ends with its log, unless every usable base contains later entries."""
     if trail.floor > trail.last:
         return Log(shard.shard, shard.start, past.lineage, trail.entries, past.last, past.last)
@@ -195,7 +197,7 @@ def _causes_of(archive: Archive, segment: LogSegment) -> Iterator[tuple[LogIndex
 # -- the report --------------------------------------------------------------------------------------------------------------
 
 
-def _left_out(archive: Archive, shard: ShardId, latest: RestoreSource, trail: Trail, end: int | None) -> LeftOut:
+def _left_out(archive: Archive, shard: ShardId, latest: RestoreSource, trail: ContiguousLog, end: int | None) -> OmittedEntries:
     """Summarize the entries of a shard that the cut omits. Entries from before a split are attributed to the parent.
 
     end: the shard's last restored index, or None if its split is undone.
@@ -206,10 +208,10 @@ def _left_out(archive: Archive, shard: ShardId, latest: RestoreSource, trail: Tr
     else:
         end = inherited or (trail.entries[0].first - 1 if trail.entries else latest.point - 1)
     commands, since_ms = _count_commands(archive, entries_after(trail.entries, end))
-    return LeftOut(shard, max(latest.last - end, 0), commands, since_ms)
+    return OmittedEntries(shard, max(latest.last - end, 0), commands, since_ms)
 
 
-def _unusable(archive: Archive, catalog: Catalog, latest: Layout, metadata: ClusterMetadata) -> Iterator[LeftOut]:
+def _unusable(archive: Archive, catalog: Catalog, latest: Layout, metadata: ClusterMetadata) -> Iterator[OmittedEntries]:
     """Summarize the logged commands of shards that cannot be restored because their split is not archived.
 
     A shard that is absent from the map after a later recovery is skipped, because that recovery abandoned it.
@@ -227,7 +229,9 @@ def _unusable(archive: Archive, catalog: Catalog, latest: Layout, metadata: Clus
             entries = [each._replace(last=min(each.last, cut)) for each in own if each.first <= min(each.last, cut)]
             commands, since_ms = _count_commands(archive, entries)
             if commands:
-                yield LeftOut(shard, sum([each.last - each.first + 1 for each in entries]), commands, since_ms, in_latest=False)
+                yield OmittedEntries(
+                    shard, sum([each.last - each.first + 1 for each in entries]), commands, since_ms, in_latest=False
+                )
 
 
 def _count_commands(archive: Archive, entries: Iterable[LogSegment]) -> tuple[int, int]:
@@ -246,7 +250,7 @@ def _torn(layout: Layout) -> Iterator[str]:
         yield f"the base of shard {shard} was taken while commands ran, and the archived log is missing some of them"
 
 
-def _unknown_causes(catalog: Catalog, layout: Layout, left_out: Collection[LeftOut]) -> Iterator[str]:
+def _unknown_causes(catalog: Catalog, layout: Layout, left_out: Collection[OmittedEntries]) -> Iterator[str]:
     """Describe the restored entries whose causes are unknown and that are too recent to be harmless."""
     complete = _complete_ms(catalog, layout, left_out)
     oldest = sorted(complete, key=complete.__getitem__)[:2]
@@ -260,7 +264,7 @@ def _unknown_causes(catalog: Catalog, layout: Layout, left_out: Collection[LeftO
             yield f"the base of shard {shard} contains recent entries that are missing from the archived log"
 
 
-def _unlogged_ms(past: RestoreSource, trail: Trail) -> float:
+def _unlogged_ms(past: RestoreSource, trail: ContiguousLog) -> float:
     """Return an upper bound, on any clock, for the times of restored entries that only a base contains; 0 if there are none."""
     if past.base is None or not trail.floor:
         return 0
@@ -270,7 +274,7 @@ def _unlogged_ms(past: RestoreSource, trail: Trail) -> float:
     return min(first_ms + CLOCK_SKEW_MS, _day_ms(trail.entries[0]) + DAY_MS)
 
 
-def _complete_ms(catalog: Catalog, layout: Layout, left_out: Collection[LeftOut]) -> dict[ShardId, float]:
+def _complete_ms(catalog: Catalog, layout: Layout, left_out: Collection[OmittedEntries]) -> dict[ShardId, float]:
     """Return, by shard, a time before which all its entries are restored. Leaders report idle shards several times a day."""
     known: dict[ShardId, float] = {each.shard: 0 for each in layout.shards}
     for (shard, _), line in catalog.lines.items():

@@ -19,12 +19,12 @@ from cluster.ids import DocumentId, LogIndex, ShardId
 from cluster.node.restore.catalog.catalog import Archive, sound
 from cluster.node.restore.catalog.overlaps import has_taken_over
 from cluster.node.restore.catalog.replayed import Erasure
-from cluster.node.restore.catalog.source import Divisions, LogLineages, LogSegment, RestoreSource
+from cluster.node.restore.catalog.source import ArchivedSplits, LogLineages, LogSegment, RestoreSource
 from cluster.node.restore.planning.layout import Layout
 from cluster.raft.messages import Run
 from cluster.shard.apply.cold_storage import SHELVES
 from cluster.shard.apply.purges import is_purge
-from cluster.shard.archive.erasure_markers import ErasedName, decode_erased, hash_of, parse_erased_name
+from cluster.shard.archive.erasure_markers import ErasureMarkerName, decode_erased, hash_of, parse_erased_name
 from cluster.shard.archive.names import ERASED
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.map.map import Shard
@@ -38,7 +38,7 @@ document has an empty name, so this command has no effect.
 """
 
 
-class Erased:
+class ErasedDocuments:
     """The set of documents that a restore omits because they were erased after the restore's target time.
 
     lines: for each such document, the newest timeline in which it was erased. Documents are identified by a hash
@@ -99,8 +99,8 @@ def erased_later(
     layout: Layout,
     recoveries: Sequence[Recovery] = (),
     mapped: Sequence[Shard] = (),
-    divisions: Divisions = MappingProxyType({}),
-) -> Erased:
+    divisions: ArchivedSplits = MappingProxyType({}),
+) -> ErasedDocuments:
     """Return the documents that were erased by commands that are not restored. Restored erasures simply run again in replay.
 
     recoveries, mapped: the recoveries that the archived metadata records, and the shards of its map.
@@ -117,10 +117,10 @@ def erased_later(
         if (past := _owner_of(restored, each.document)) is not None and _includes(lines, divisions, past, line, each)
     }
 
-    def not_included(lost: Mapping[ErasedName, bytes]) -> dict[ErasedName, bytes]:
+    def not_included(lost: Mapping[ErasureMarkerName, bytes]) -> dict[ErasureMarkerName, bytes]:
         return {note: hashed for note, hashed in lost.items() if (note.entry, note.offset, hashed) not in included}
 
-    def is_kept(note: ErasedName) -> bool:
+    def is_kept(note: ErasureMarkerName) -> bool:
         return note.line < oldest or note in inherited or _is_restored(note, pasts.get(note.shard))
 
     later = not_included(lost_erasures(archive, lines, is_kept))
@@ -139,10 +139,10 @@ def erased_later(
         later |= own
     owners = [(shard.start, past.lineage.line) for shard, past in restored]
     histories = _still_existing(archive.cluster, later, [*logged.values(), *[each for _, each in lines.reshipped_erasures()]])
-    return Erased(archive.cluster, newest, owners, histories, local)
+    return ErasedDocuments(archive.cluster, newest, owners, histories, local)
 
 
-def _still_existing(cluster: str, lost: Mapping[ErasedName, bytes], logged: Iterable[Erasure]) -> set[DocumentId]:
+def _still_existing(cluster: str, lost: Mapping[ErasureMarkerName, bytes], logged: Iterable[Erasure]) -> set[DocumentId]:
     """Return the documents of which these erasures removed only the history. One erasure can have a marker in each timeline."""
     histories = {(each.entry, each.offset, hash_of(cluster, each.document)): each.document for each in logged if each.history}
     places = {(note.entry, note.offset, hashed) for note, hashed in lost.items()}
@@ -157,7 +157,7 @@ def _owner_of(restored: Sequence[tuple[Shard, RestoreSource]], document: Documen
     return past if shard.start <= at < shard.end else None
 
 
-def _includes(lines: LogLineages, divisions: Divisions, past: RestoreSource, line: int, erasure: Erasure) -> bool:
+def _includes(lines: LogLineages, divisions: ArchivedSplits, past: RestoreSource, line: int, erasure: Erasure) -> bool:
     """Whether the source of a document includes its erasure, which was first logged in timeline `line`.
 
     It does not matter which shard shipped the erasure. Children continue their parent's indexes, so a hash, a timeline and an
@@ -175,13 +175,15 @@ def _includes(lines: LogLineages, divisions: Divisions, past: RestoreSource, lin
     return agrees and end.lineage.until(index).line == line
 
 
-def _loggers(divisions: Divisions, shard: ShardId, index: LogIndex) -> set[ShardId]:
+def _loggers(divisions: ArchivedSplits, shard: ShardId, index: LogIndex) -> set[ShardId]:
     """Return a shard, and the ancestors from which it may have inherited an entry."""
     parents = {each.shard for each in divisions.get(shard, ()) if index <= each.at}
     return {shard}.union(*[_loggers(divisions, each, index) for each in parents])
 
 
-def _erased_elsewhere(archive: Archive, lines: LogLineages, layout: Layout) -> Iterator[tuple[Shard, dict[ErasedName, bytes]]]:
+def _erased_elsewhere(
+    archive: Archive, lines: LogLineages, layout: Layout
+) -> Iterator[tuple[Shard, dict[ErasureMarkerName, bytes]]]:
     """Yield shards with the erasures that they may lack, even if another shard's source has them. Raises ArchiveDamaged."""
     if not layout.salvaged:
         from_ancestors = [each for each in layout.shards if layout.sources[each.shard].shard != each.shard]
@@ -197,7 +199,7 @@ def _erased_elsewhere(archive: Archive, lines: LogLineages, layout: Layout) -> I
 
 def _erased_by_heirs(
     archive: Archive, lines: LogLineages, layout: Layout, recoveries: Sequence[Recovery]
-) -> Iterator[tuple[Shard, dict[ErasedName, bytes]]]:
+) -> Iterator[tuple[Shard, dict[ErasureMarkerName, bytes]]]:
     """Yield shards with the erasures of later timelines, which took over their ranges if a recovery abandoned those shards.
 
     A marker alone does not show its document's range. To keep the plan's count exact in ordinary restores, it is used only if
@@ -207,7 +209,7 @@ def _erased_by_heirs(
     recorded_ms = max([each.at_ms for each in recoveries], default=0)
     forks = {row.last_index + 1 for each in recoveries for row in each.shards}
 
-    def is_kept(number: int, note: ErasedName) -> bool:
+    def is_kept(number: int, note: ErasureMarkerName) -> bool:
         if (shipped := lines.get((note.shard, note.line))) is None:
             return True  # no source is in that timeline
         ran = shipped.lineage.until(note.entry)  # a survivor ships older erasures again
@@ -221,7 +223,7 @@ def _erased_by_heirs(
 
 def _erased_in_stale_ranges(
     archive: Archive, lines: LogLineages, layout: Layout, recoveries: Sequence[Recovery], mapped: Sequence[Shard]
-) -> Iterator[tuple[Shard, dict[ErasedName, bytes]]]:
+) -> Iterator[tuple[Shard, dict[ErasureMarkerName, bytes]]]:
     """Yield recovered shards with the erasures of earlier timelines that their stale ranges lack
     (`cluster.node.restore.catalog.overlaps`).
 
@@ -235,7 +237,7 @@ def _erased_in_stale_ranges(
         other = dataclasses.replace(layout.sources[shard], start=start, line=line)
         return not has_taken_over(archive, layout.pasts[shard], other)
 
-    def is_kept(shard: Shard, note: ErasedName) -> bool:
+    def is_kept(shard: Shard, note: ErasureMarkerName) -> bool:
         source, lineage = layout.sources[shard.shard], layout.pasts[shard.shard].lineage
         shipped = lines.get((note.shard, note.line))
         line = note.line if shipped is None else shipped.lineage.until(note.entry).line
@@ -260,7 +262,7 @@ def _pasts_by_source(layout: Layout) -> dict[ShardId, RestoreSource]:
     return {layout.sources[each.shard].shard: layout.pasts[each.shard] for each in reversed(layout.shards)}
 
 
-def _erased_before_split(archive: Archive, lines: LogLineages, layout: Layout, child: Shard) -> dict[ErasedName, bytes]:
+def _erased_before_split(archive: Archive, lines: LogLineages, layout: Layout, child: Shard) -> dict[ErasureMarkerName, bytes]:
     """Return the erasures of a child's possible ancestors after the state from which the child is restored.
 
     An ancestor's own source may include such an erasure, but no longer the document's range. Raises ArchiveDamaged.
@@ -272,7 +274,7 @@ def _erased_before_split(archive: Archive, lines: LogLineages, layout: Layout, c
     return lost_erasures(archive, lines, lambda note: (note.line, note.entry) <= end, ancestors)
 
 
-def inherited_erasures(lines: LogLineages, restored: Sequence[tuple[Shard, RestoreSource]]) -> dict[ErasedName, Erasure]:
+def inherited_erasures(lines: LogLineages, restored: Sequence[tuple[Shard, RestoreSource]]) -> dict[ErasureMarkerName, Erasure]:
     """Return the logged erasures whose documents are restored from a later base of a shard that was split off afterward.
 
     restored: shards in hash order.
@@ -297,8 +299,8 @@ def last_history_erasure(entries: Iterable[LogSegment]) -> LogIndex | None:
 
 
 def lost_erasures(
-    archive: Archive, lines: LogLineages, is_kept: Callable[[ErasedName], bool], shards: Set[ShardId] | None = None
-) -> dict[ErasedName, bytes]:
+    archive: Archive, lines: LogLineages, is_kept: Callable[[ErasureMarkerName], bool], shards: Set[ShardId] | None = None
+) -> dict[ErasureMarkerName, bytes]:
     """Return the archived erasures that are not kept, each with the hash of its document. Raises ArchiveDamaged.
 
     After a recovery, a shard ships entries again in its new timeline, possibly including its parent's. One erasure can
@@ -321,23 +323,25 @@ def lost_erasures(
     }
 
 
-def _original(lines: LogLineages, note: ErasedName) -> ErasedName:
+def _original(lines: LogLineages, note: ErasureMarkerName) -> ErasureMarkerName:
     """Return an erasure's name in the timeline that committed it. Unlike `_includes`, this needs only the marker."""
     return note._replace(line=lines.committed_in(note.shard, note.line, note.entry))
 
 
-def erased_key_hashes(lines: LogLineages) -> dict[ErasedName, int]:
+def erased_key_hashes(lines: LogLineages) -> dict[ErasureMarkerName, int]:
     """Return the key hash of the document of each erasure in the archived log."""
     return {note: key_hash(*erasure.document) for note, erasure in _logged(lines).items()}
 
 
-def _logged(lines: LogLineages) -> dict[ErasedName, Erasure]:
+def _logged(lines: LogLineages) -> dict[ErasureMarkerName, Erasure]:
     """Return the erasures in the archived log, keyed by the names of their markers."""
     segments = [segment for line in lines.values() for segment in line.segments]
-    return {ErasedName(part.shard, part.line, each.entry, each.offset): each for part in segments for each in part.erasures}
+    return {
+        ErasureMarkerName(part.shard, part.line, each.entry, each.offset): each for part in segments for each in part.erasures
+    }
 
 
-def _is_restored(erased: ErasedName, past: RestoreSource | None) -> bool:
+def _is_restored(erased: ErasureMarkerName, past: RestoreSource | None) -> bool:
     """Whether the entry that erased a document is included in its shard's restore source, as an entry or in the base.
 
     A base or entry of a later timeline counts, because it includes the shard's state at the recovery. An older entry that a

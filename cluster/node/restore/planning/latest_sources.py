@@ -34,7 +34,7 @@ from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.recovery.surveys import ArchivedHistory
 
 
-class Newest(NamedTuple):
+class LatestSource(NamedTuple):
     """A shard's newest complete source.
 
     end: the end of the hashes that the source covers, without those that may be stale
@@ -48,7 +48,7 @@ class Newest(NamedTuple):
     has_gap: bool
 
 
-def newest_sources(catalog: Catalog, system: SystemDocument, *, before_gaps: bool) -> list[Newest]:
+def newest_sources(catalog: Catalog, system: SystemDocument, *, before_gaps: bool) -> list[LatestSource]:
     """Return the newest source of each shard in hash order. Call this before any fallback has lowered the cuts."""
     pasts, missing = catalog.pasts()
     pasts |= based_before_gaps(catalog, missing) if before_gaps else {}
@@ -63,12 +63,12 @@ def newest_sources(catalog: Catalog, system: SystemDocument, *, before_gaps: boo
             end = ends[starts[shard]] if may_be_stale else history.end
             while end < history.end and youngest[end] is not None and supersedes(past, youngest[end]):
                 end = ends[end]
-            found.append(Newest(history, past, min(end, history.end), shard in missing))
+            found.append(LatestSource(history, past, min(end, history.end), shard in missing))
     return found
 
 
 def with_newest(
-    catalog: Catalog, system: SystemDocument, layout: Layout, newest: Sequence[Newest], stale: StaleCopies
+    catalog: Catalog, system: SystemDocument, layout: Layout, newest: Sequence[LatestSource], stale: StaleCopies
 ) -> Layout:
     """Return a layout in which newer sources replace fallbacks and stale copies. Raises ArchiveDamaged.
 
@@ -113,7 +113,7 @@ def with_newest(
     return Layout(map_of(decided, shards), pasts, sources)
 
 
-def update_gaps(catalog: Catalog, layout: Layout, newest: Sequence[Newest]) -> None:
+def update_gaps(catalog: Catalog, layout: Layout, newest: Sequence[LatestSource]) -> None:
     """Correct `before_gaps` for the shards to which `with_newest` has given their sources back."""
     by_shard = {each.history.shard: each for each in newest}
     for shard, source in layout.sources.items():

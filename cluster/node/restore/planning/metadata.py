@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import ArchiveDamaged
-from cluster.foundation.access import SecretsInForce
+from cluster.foundation.access import CurrentSecrets
 from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE, LogIndex, NodeId, ReplicaId, ShardId
 from cluster.node.restore.catalog.catalog import Archive, Catalog, sound
 from cluster.node.restore.catalog.forks import forks_by_shard
@@ -29,7 +29,7 @@ from cluster.shard.map.map import MapState
 from cluster.shard.map.nodes import PlacementSettings, RegisteredNode
 from cluster.shard.map.recoveries import Recovery
 from cluster.shard.messages.ready import ReadyBuilder
-from cluster.shard.model.cluster_metadata import EVERYTHING_HELD, ClusterMetadata, Isolated
+from cluster.shard.model.cluster_metadata import EVERYTHING_HELD, ClusterMetadata, IsolatedCommand
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.digest import AppliedDigest
 from cluster.shard.model.document import LiveDocument
@@ -41,7 +41,7 @@ from cluster.shard.persistence.budget import CacheBudget
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.storage.bundles import BundleStore, bundle_hash
-from cluster.shard.storage.checkpoints import RecordStore
+from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.storage.memory import MemoryEngine
 from cluster.shard.system.program import SYSTEM_CODE, SystemInstance, SystemProgram
@@ -55,7 +55,7 @@ _RESTORED_FROM = "restored from the archive of cluster "
 """The author of a restore's record, and its reason up to the cluster ID. Later restores recognize the record by them."""
 
 
-class _Unmarked:
+class _NoopMarker:
     """A no-op `RunningMarker`. The system document runs no user code, so there are no crashing commands to track."""
 
     def note(self, shard: int, index: int, offset: int, command: LogCommand) -> None:
@@ -120,7 +120,7 @@ class SystemDocument:
 def replay_metadata(archive: Archive, past: RestoreSource) -> SystemDocument:
     """Replay the system shard. Raises ArchiveDamaged if it is unreadable or ends before the cluster had a shard map."""
     engine, loader, turn = MemoryEngine(), BundleLoader(), ReadyBuilder()
-    records = RecordStore(engine, SYSTEM_SHARD)
+    records = CheckpointStore(engine, SYSTEM_SHARD)
     if past.base is not None:
         for _, pieces in sound(archive.records(past.base)):
             for name, body in pieces:
@@ -129,7 +129,9 @@ def replay_metadata(archive: Archive, past: RestoreSource) -> SystemDocument:
     bundles = BundleStore(engine)
     programs, usage = ProgramCache(bundles, loader, {SYSTEM_CODE: SystemProgram(loader, bundles)}), Usage()
     metadata = MetadataCache(SYSTEM_CODE, usage, programs.compilations)
-    shared = ApplierDependencies(metadata, programs, usage, RecentWork(), Scheduler(), Traces(NodeId("")), _Unmarked(), b"", {})
+    shared = ApplierDependencies(
+        metadata, programs, usage, RecentWork(), Scheduler(), Traces(NodeId("")), _NoopMarker(), b"", {}
+    )
     cache = DocumentCache(records, programs, Files(engine), 0, budget=CacheBudget(MEMORY_BYTES), checkpoints=True)
     cache.lineage = past.lineage.until(past.point)
     history = HistoryStore(engine, SYSTEM_SHARD)
@@ -181,7 +183,7 @@ def restored_metadata(
         after,
         nodes=(node,),
         placement=PlacementSettings(replication_factor=now.placement.replication_factor),
-        access=replace(now.access, nodes=(), invitations=(), secrets=SecretsInForce()),
+        access=replace(now.access, nodes=(), invitations=(), secrets=CurrentSecrets()),
         held_alarms=EVERYTHING_HELD,
         protocol=max(now.protocol, LINES_PROTOCOL_VERSION),
         origins=origins,
@@ -195,7 +197,7 @@ def restored_from(record: Recovery) -> str:
 
 def restored_isolations(
     catalog: Catalog, pasts: Mapping[ShardId, RestoreSource], then: ClusterMetadata, newest: ClusterMetadata | None
-) -> tuple[Isolated, ...]:
+) -> tuple[IsolatedCommand, ...]:
     """Return the isolated commands that the restored shards contain, under the IDs of those shards.
 
     then, newest: the metadata at the target time, and the latest if that differs. A recovery in between drops isolations.
@@ -213,7 +215,7 @@ def restored_isolations(
 
 def _isolated_in(
     catalog: Catalog, pasts: Mapping[ShardId, RestoreSource], metadata: ClusterMetadata
-) -> Iterator[tuple[ShardId, Isolated]]:
+) -> Iterator[tuple[ShardId, IsolatedCommand]]:
     """Yield each isolation with the shards whose sources have its entry, in the timeline that the recorded recoveries imply."""
     forks = forks_by_shard(catalog.lines, metadata.recoveries)
     inheritable = {0}.union(*forks.values())

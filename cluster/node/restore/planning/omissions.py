@@ -23,7 +23,13 @@ from cluster.node.restore.catalog.abandoned import is_same_entry
 from cluster.node.restore.catalog.catalog import Archive, Catalog
 from cluster.node.restore.catalog.source import Base, LogSegment, RestoreSource, last_unlogged
 from cluster.node.restore.catalog.timeline_order import abandoned_until_ms
-from cluster.node.restore.planning.consistency import Ending, LeftOut, commands_of, newest_restored_ms, restored_ms_at
+from cluster.node.restore.planning.consistency import (
+    OmittedEntries,
+    RestorePoint,
+    commands_of,
+    newest_restored_ms,
+    restored_ms_at,
+)
 from cluster.node.restore.planning.coverage import stale_ends
 from cluster.node.restore.planning.layout import Layout
 from cluster.node.restore.planning.ownership import ProvenRanges
@@ -34,7 +40,7 @@ from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.entries import decode_entry, entry_time_ms
 
 
-def audited(archive: Archive, catalog: Catalog, ending: Ending, metadata: ClusterMetadata) -> list[LeftOut]:
+def audited(archive: Archive, catalog: Catalog, ending: RestorePoint, metadata: ClusterMetadata) -> list[OmittedEntries]:
     """Return the omissions that a plan reports, together with those that the audit finds. Raises ArchiveDamaged."""
     audit, latest = [_Audit(archive, catalog, layout, metadata) for layout in (ending.layout, ending.latest)]
     rows = [*ending.left_out, *_unreported_commands(audit, catalog, ending)]
@@ -49,7 +55,7 @@ def audited(archive: Archive, catalog: Catalog, ending: Ending, metadata: Cluste
     return rows
 
 
-def early_ends(archive: Archive, catalog: Catalog, ending: Ending, metadata: ClusterMetadata) -> dict[ShardId, int]:
+def early_ends(archive: Archive, catalog: Catalog, ending: RestorePoint, metadata: ClusterMetadata) -> dict[ShardId, int]:
     """Return the shards that end before a gap, each with the time up to which it is complete. Raises ArchiveDamaged.
 
     A shard ends early if the plan has cut it, if it is restored from an ancestor's state before its split, if part of its range
@@ -80,7 +86,7 @@ def early_ends(archive: Archive, catalog: Catalog, ending: Ending, metadata: Clu
     return ends
 
 
-def _merge(rows: list[LeftOut], based: LeftOut) -> None:
+def _merge(rows: list[OmittedEntries], based: OmittedEntries) -> None:
     """Add the summary of a base to its shard's row, which may count the same entries."""
     for place, row in enumerate(rows):
         if (row.shard, row.in_latest) == (based.shard, based.in_latest):
@@ -90,7 +96,7 @@ def _merge(rows: list[LeftOut], based: LeftOut) -> None:
     rows.append(based)
 
 
-def _unreported_commands(audit: _Audit, catalog: Catalog, ending: Ending) -> Iterator[LeftOut]:
+def _unreported_commands(audit: _Audit, catalog: Catalog, ending: RestorePoint) -> Iterator[OmittedEntries]:
     """Summarize, by shard, the logged commands that a plan omits beyond those that it reports.
 
     A report covers no command from before the time that it states.
@@ -102,7 +108,7 @@ def _unreported_commands(audit: _Audit, catalog: Catalog, ending: Ending) -> Ite
         earlier = sum([count for time_ms, count in omitted if time_ms < since_ms])
         commands = max(earlier, sum([count for _, count in omitted]) - sum([row.commands for row in reported]))
         if commands:
-            yield LeftOut(shard, min(len(omitted), commands), commands, omitted[0][0], in_latest=False)
+            yield OmittedEntries(shard, min(len(omitted), commands), commands, omitted[0][0], in_latest=False)
 
 
 class _Range(NamedTuple):
@@ -139,14 +145,14 @@ class _Audit:
         self._recorded_ms = {row.last_index + 1: each.at_ms for each in metadata.recoveries for row in each.shards}
         """By fork, the time of the last recorded recovery."""
 
-    def only_in(self, base: Base) -> Iterator[LeftOut]:
+    def only_in(self, base: Base) -> Iterator[OmittedEntries]:
         """Yield a summary for each restored shard that lacks unlogged entries of a base. `omitted` covers logged ones."""
         if base.end.now_ms > self._catalog.at_ms:
             return
         for each in self._ranges_of(base):
             if (shared := self._lacks_after(base, each)) is not None:
                 since_ms = newest_restored_ms(self._archive, each.past) if shared == each.past.last else 0
-                yield LeftOut(base.name.shard, base.end.through - shared, 0, since_ms, more_in_base=True)
+                yield OmittedEntries(base.name.shard, base.end.through - shared, 0, since_ms, more_in_base=True)
 
     def short_of(self, base: Base) -> Iterator[tuple[ShardId, int]]:
         """Yield the shards that lack unlogged entries of a later base, unless their log continues beyond the target time.

@@ -12,8 +12,8 @@ from dataclasses import replace
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, ShardId, Term
 from cluster.node.restore.catalog.catalog import Catalog
 from cluster.node.restore.catalog.source import (
+    ArchivedSplit,
     Cuts,
-    Division,
     LogSegment,
     RestoreSource,
     complete_pasts,
@@ -38,7 +38,7 @@ class ArchivedRanges:
     def __init__(self, catalog: Catalog, known: Mapping[ShardId, Interval]) -> None:
         self._catalog = catalog
         self.newest = _newest_ranges(catalog, known)
-        self._splits: dict[tuple[ShardId, int], list[Division]] = {}
+        self._splits: dict[tuple[ShardId, int], list[ArchivedSplit]] = {}
         ends = [(shard, end) for shard, (_, end) in known.items()]
         ends += [(shard, base.end.end) for (shard, _), line in catalog.lines.items() for base in line.bases]
         for division in [each for divisions in catalog.divisions.values() for each in divisions]:

@@ -110,7 +110,7 @@ COME_BACK_MS: Final = 2_000
 _RANDOM: Final = random.Random()
 
 Headers = list[tuple[bytes, bytes]]
-Answer = tuple[int, Headers, bytes]
+HttpResponse = tuple[int, Headers, bytes]
 """An HTTP response: status, headers and body."""
 
 
@@ -153,7 +153,7 @@ def _next_of(failure: Failure) -> str:
     return _NEXT_BY_REASON.get(failure.reason, "wait, then retry" if failure.retryable else "")
 
 
-def error_answer(failure: Failure, accept: str = "") -> Answer:
+def error_answer(failure: Failure, accept: str = "") -> HttpResponse:
     """Build the HTTP response for a failure. `accept` is the request's Accept header."""
     status = status_of(failure)
     error = {
@@ -182,7 +182,7 @@ def error_answer(failure: Failure, accept: str = "") -> Answer:
     return status, headers, body
 
 
-def answer_to(asked: Iterable[tuple[bytes, bytes]], failure: Failure) -> Answer:
+def answer_to(asked: Iterable[tuple[bytes, bytes]], failure: Failure) -> HttpResponse:
     """Build the error response for a request with these headers.
 
     An `EventSource` reconnects only after status 200. For a transient error, it gets an empty stream with a retry delay.

@@ -9,12 +9,12 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from cluster.router.http.responses.errors import Answer, Headers
+from cluster.router.http.responses.errors import Headers, HttpResponse
 
 _ONE_RANGE: Final = re.compile(r"bytes=[ \t]*([0-9]{0,18})-([0-9]{0,18})[ \t]*", re.ASCII | re.IGNORECASE)
 
 
-def in_part(answer: Answer, asked: Mapping[str, str]) -> Answer:
+def in_part(answer: HttpResponse, asked: Mapping[str, str]) -> HttpResponse:
     """Apply the Range header in `asked` to a complete response. A response with a status other than 200 is unchanged."""
     status, headers, body = answer
     if status != 200:

@@ -7,8 +7,8 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from chaos.authored.code import versions_of
-from chaos.authored.live.actors import LiveSeat, Stage
-from chaos.authored.live.continuation import Afterwards
+from chaos.authored.live.actors import LiveActorDriver, SharedRunState
+from chaos.authored.live.continuation import SimulatedContinuation
 from chaos.authored.live.findings import Findings
 from chaos.authored.live.log import Log
 from cluster.chaos import Actor, Chaos, Run, invariant, rule, shown
@@ -21,10 +21,10 @@ from cluster.simulate import Simulation, simulate
 from tests.examples.test_auction import Sale
 
 
-def checked(test: type[Chaos], simulation: Simulation) -> tuple[Log, Stage]:
+def checked(test: type[Chaos], simulation: Simulation) -> tuple[Log, SharedRunState]:
     """The log of a simulation after all its commands were checked, and what was found."""
     declaration = read_declaration(test)
-    stage = Stage(test(), declaration, {}, Findings(), lambda who: [])
+    stage = SharedRunState(test(), declaration, {}, Findings(), lambda who: [])
     log = Log(DocumentId("any", "document"), stage.test, declaration, versions_of(declaration), stage.findings)
     for row in simulation.history()["commands"]:
         log.take(row)
@@ -82,8 +82,8 @@ def test_time_goes_on_after_the_run_where_the_log_ends() -> None:
             assert view["closed"] == (me.now >= began + timedelta(minutes=10))
 
     log, stage = checked(Punctual, simulate(Auction, by="ann@acme", now=began, parameters=dict(Sale.create)))
-    seats = [LiveSeat(stage, number, None, None) for number in range(2)]
-    Afterwards(stage, log, seats).go(timedelta(minutes=15), Run([seat.actor for seat in seats], []))
+    seats = [LiveActorDriver(stage, number, None, None) for number in range(2)]
+    SimulatedContinuation(stage, log, seats).go(timedelta(minutes=15), Run([seat.actor for seat in seats], []))
     assert stage.findings.violations == []
     assert (closed[0], closed[-1]) == (False, True)
 
@@ -92,14 +92,14 @@ def test_alarms_ring_and_workers_answer_after_the_run() -> None:
     simulation = simulate(Auction, by="ann@acme", parameters=dict(Sale.create))
     simulation.visitor("bob@acme").bid(cents=100)
     log, stage = checked(Sale, simulation)
-    seats = [LiveSeat(stage, number, None, None) for number in range(2)]
+    seats = [LiveActorDriver(stage, number, None, None) for number in range(2)]
     run = Run([seat.actor for seat in seats], [])
 
-    Afterwards(stage, log, seats).go(timedelta(minutes=5), run)
+    SimulatedContinuation(stage, log, seats).go(timedelta(minutes=5), run)
     assert [broken.check for broken in stage.findings.violations] == ["the_winner_has_paid"], "it lasts ten minutes"
 
     stage.findings.violations.clear()
-    Afterwards(stage, log, seats).go(timedelta(minutes=15), run)
+    SimulatedContinuation(stage, log, seats).go(timedelta(minutes=15), run)
     assert stage.findings.violations == []
     assert all(seat.view["closed"] for seat in seats)
 

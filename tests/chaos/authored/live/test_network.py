@@ -9,7 +9,7 @@ from random import Random
 
 import pytest
 
-from chaos.authored.live.links import Link, Pace, links_of, ways_of
+from chaos.authored.live.links import Link, TrafficShaper, links_of, ways_of
 from chaos.authored.live.network import HOST, Network
 from chaos.authored.live.schedule import PlannedFault
 from cluster.foundation.config import load
@@ -41,14 +41,14 @@ def test_faults_of_one_direction_add_up() -> None:
 
 
 def test_a_delay_postpones_everything_and_does_not_slow_it_down() -> None:
-    slow, pace = Link(delay_s=0.5), Pace()
+    slow, pace = Link(delay_s=0.5), TrafficShaper()
     assert pace.wait_s(slow, arrived_s=10.0, now_s=10.0) == 0.5
     pace.passed(slow, 1 << 20, now_s=10.5)
     assert pace.wait_s(slow, arrived_s=10.01, now_s=10.5) == pytest.approx(0.01)
 
 
 def test_a_slow_link_is_slow_for_all_together() -> None:
-    slow, pace = Link(bytes_per_s=1000), Pace()
+    slow, pace = Link(bytes_per_s=1000), TrafficShaper()
     assert pace.wait_s(slow, 10.0, 10.0) == 0
     pace.passed(slow, 500, 10.0)
     assert pace.wait_s(slow, 10.0, 10.0) == 0.5
@@ -56,7 +56,7 @@ def test_a_slow_link_is_slow_for_all_together() -> None:
 
 
 def test_nothing_passes_a_cut() -> None:
-    assert Pace().wait_s(Link(cut=True), 10.0, 99.0) == math.inf
+    assert TrafficShaper().wait_s(Link(cut=True), 10.0, 99.0) == math.inf
 
 
 async def test_a_cut_holds_one_direction_and_lets_the_other_through(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from chaos.authored.live.record import Fault, Lead, LiveCall, LiveRecord, Ran, Violated
+from chaos.authored.live.record import FailedCheck, Fault, HandlerRun, LeaderChange, LiveCall, LiveRecord
 from chaos.authored.live.report import page
 from chaos.authored.live.report.stats import longest_pause, rates
 from tests.tools.devserver.browser import CHROMIUM, browsing
@@ -32,9 +32,9 @@ def call(began_s: float, ended_s: float, outcome: str = "done", text: str = "hel
     )
 
 
-def violated(text: str = "hello", **changed: Any) -> Violated:
+def violated(text: str = "hello", **changed: Any) -> FailedCheck:
     known = {"check": text, "what": text, "at_s": 31.5, "position": text, "state": {text: text}, "before": [text]}
-    return Violated(**known | changed)
+    return FailedCheck(**known | changed)
 
 
 def record(text: str = "hello", **changed: Any) -> LiveRecord:
@@ -49,9 +49,9 @@ def record(text: str = "hello", **changed: Any) -> LiveRecord:
         "nodes": [text],
         "actors": [text, text],
         "faults": [Fault(what=text, nodes=[text], began_s=30, ended_s=45)],
-        "leads": [Lead(node=text, term=2, began_s=0)],
+        "leads": [LeaderChange(node=text, term=2, began_s=0)],
         "calls": [call(1, 2, text=text), call(2, 4, "unknown", text), call(3, 4, text, text, actor=1)],
-        "ran": [Ran(what=text, at_s=5)],
+        "ran": [HandlerRun(what=text, at_s=5)],
         "positions": 2,
         "violations": [],
     }

@@ -10,8 +10,8 @@ import pytest
 from chaos.authored.live import running_cluster
 from chaos.authored.live.running_cluster import FAULTS, RunningCluster
 from chaos.authored.live.schedule import PlannedFault
-from chaos.authored.live.tested_cluster import FaultOn
-from cluster.tools.rpc.calls import Way
+from chaos.authored.live.tested_cluster import ActiveFault
+from cluster.tools.rpc.calls import ClusterAccess
 
 
 async def test_it_is_not_healthy_before_its_faults_have_ended(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -30,14 +30,14 @@ async def test_it_is_not_healthy_before_its_faults_have_ended(monkeypatch: pytes
     async def looks_healthy(places: object) -> None:
         checked_at_s.append(now_s)
 
-    way = Way([], lambda who: {})
+    way = ClusterAccess([], lambda who: {})
     tested = RunningCluster(way, {name: way.at(name) for name in ("n1", "n2")})
     monkeypatch.setattr(tested, "ask", ask)
     monkeypatch.setattr(running_cluster, "until_healthy", looks_healthy)
     monkeypatch.setattr(running_cluster, "time", SimpleNamespace(monotonic=lambda: now_s))
     monkeypatch.setattr(running_cluster.asyncio, "sleep", sleep)
     cut = PlannedFault(at_s=0, for_s=0.2, cut="n1 > n2")
-    await tested.fail({0: FaultOn(cut, frozenset(), frozenset({("n1", "n2")}))})
+    await tested.fail({0: ActiveFault(cut, frozenset(), frozenset({("n1", "n2")}))})
     await tested.healthy()
     assert checked_at_s == [running_cluster.ANSWER_S + cut.for_s]
     assert asked == [("n1", {"fault": FAULTS["cut"], "duration_ms": 200, "peers": ["n2"], "delay_ms": 0})]

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.documents.deploy.checks.viewer_check import ChosenViewer, chosen_viewers
+from cluster.documents.deploy.checks.viewer_check import SpoofableViewer, chosen_viewers
 from tests.documents.conftest import loaded
 
 HEAD = "from cluster import Document, Principal, anyone, read\n\n\nclass Cards(Document):\n    gate = anyone\n\n"
 
 
-def found(signature: str) -> list[ChosenViewer]:
+def found(signature: str) -> list[SpoofableViewer]:
     view = f"    @read.view\n    def hand({signature}) -> int:\n        return 1\n"
     return chosen_viewers(loaded(HEAD + view, name="cards"))
 

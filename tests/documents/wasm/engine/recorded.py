@@ -25,7 +25,7 @@ import wasmtime
 
 from cluster.documents.wasm.engine.engine import compile_module
 from cluster.documents.wasm.engine.settings import RELEASE
-from cluster.documents.wasm.guest import Ended, Guest, Program
+from cluster.documents.wasm.guest import CallOutcome, Guest, Program
 from tests.documents.wasm.auctions import as_component
 
 SAMPLES = Path(__file__).with_name("samples")
@@ -112,7 +112,7 @@ def found() -> dict[str, str]:
     return {name: _digest(ends) for name, ends in _ends()}
 
 
-def _ends() -> Iterator[tuple[str, list[Ended]]]:
+def _ends() -> Iterator[tuple[str, list[CallOutcome]]]:
     for path in sorted(SAMPLES.glob("*.wasm")):
         guest = compile_module(path.read_bytes())
         yield path.stem, [guest.call(request, 100 * FUEL) for request in requests()]
@@ -136,7 +136,7 @@ def requests() -> Iterator[bytes]:
         yield json.dumps(request, separators=(",", ":"), ensure_ascii=False).encode()
 
 
-def _called_program() -> list[Ended]:
+def _called_program() -> list[CallOutcome]:
     """Call a program in JavaScript, which also reads rows."""
     program: Program = compile_module((SAMPLES / "program.js").read_bytes())
     draw, rows = random.Random(0), {f"r{number}": {"cents": number} for number in range(REQUESTS)}
@@ -153,7 +153,7 @@ def _called_program() -> list[Ended]:
     return ends
 
 
-def _called(text: str, taken: str) -> list[Ended]:
+def _called(text: str, taken: str) -> list[CallOutcome]:
     """Call a module with all pairs of operands of a type. Components are given and answer text."""
     guest: Guest = compile_module(bytes(wasmtime.wat2wasm(text)))
     if taken in ("i32", "i64", "text"):
@@ -179,7 +179,7 @@ def _stored(kind: str, value: str) -> str:
     return f"({kind}.store (i32.const 16) {value})"
 
 
-def _digest(ends: list[Ended]) -> str:
+def _digest(ends: list[CallOutcome]) -> str:
     """Where a trap was is left out: its text is for operators."""
     told = [[end.answer.hex(), end.trap.strip().rpartition("\n")[2].strip(), end.limit, end.fuel] for end in ends]
     return hashlib.blake2b(json.dumps(told).encode(), digest_size=8).hexdigest()

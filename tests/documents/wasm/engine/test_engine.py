@@ -15,12 +15,12 @@ pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 import wasmtime
 
 from cluster.documents.wasm.engine.engine import compile_module
-from cluster.documents.wasm.guest import Ended, Guest, UnfitModule
+from cluster.documents.wasm.guest import CallOutcome, Guest, UnfitModule
 from tests.documents.wasm.auctions import as_component, never_kept
 
 ROOT = Path(__file__).parents[4]
 FUEL = 1_000_000
-STEPS = Ended(limit="steps", fuel=FUEL)
+STEPS = CallOutcome(limit="steps", fuel=FUEL)
 
 
 def plain(module: str) -> str:
@@ -49,17 +49,17 @@ def module(
 
 @KINDS
 def test_a_call_is_answered_and_its_fuel_counted(kind: Callable[[str], str]) -> None:
-    assert module(kind=kind).call(b"request", FUEL) == Ended(b"done", fuel=4)
+    assert module(kind=kind).call(b"request", FUEL) == CallOutcome(b"done", fuel=4)
 
 
 @KINDS
 def test_nothing_is_remembered(kind: Callable[[str], str]) -> None:
     counting = "(i32.store8 (i32.const 16) (i32.add (i32.load8_u (i32.const 16)) (i32.const 1))) (i32.const 8)"
     counter = module(counting, kind=kind)
-    assert {counter.call(b"", FUEL) for _ in range(3)} == {Ended(b"eone", fuel=10)}
+    assert {counter.call(b"", FUEL) for _ in range(3)} == {CallOutcome(b"eone", fuel=10)}
 
 
-def growing() -> Ended:
+def growing() -> CallOutcome:
     """A call that asks for more memory than there is, page by page."""
     loop = "(loop $on (br_if $on (i32.lt_s (i32.add (memory.grow (i32.const 1)) (i32.load8_u (i32.const 0))) (i32.const 250))))"
     return module(f"{loop} (i32.const 8)").call(b"", FUEL)

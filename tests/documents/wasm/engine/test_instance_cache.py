@@ -18,9 +18,9 @@ import wasmtime
 
 from cluster.documents.wasm.engine import instance_cache
 from cluster.documents.wasm.engine.engine import compile_module
-from cluster.documents.wasm.engine.instance_cache import Instances
-from cluster.documents.wasm.engine.pages import PAGE, PAGES_MAX, Pages, TooManyPages, pages_are_known
-from cluster.documents.wasm.guest import Ended
+from cluster.documents.wasm.engine.instance_cache import InstanceCache
+from cluster.documents.wasm.engine.pages import PAGE, PAGES_MAX, DirtyPageTracker, TooManyPages, pages_are_known
+from cluster.documents.wasm.guest import CallOutcome
 from tests.documents.wasm import example
 from tests.documents.wasm.engine.test_engine import FUEL, module
 
@@ -31,8 +31,8 @@ IF_LONG = "(if (i32.gt_u (local.get 1) (i32.const 4)) (then {}))"
 pytestmark = pytest.mark.skipif(not pages_are_known(), reason="this kernel does not tell which pages were written")
 
 
-def instances(guest: Any) -> Instances:
-    found: Instances = guest.call.__self__
+def instances(guest: Any) -> InstanceCache:
+    found: InstanceCache = guest.call.__self__
     return found
 
 
@@ -40,7 +40,7 @@ def is_kept(guest: Any) -> bool:
     return bool(instances(guest)._kept)
 
 
-def fresh(guest: Any, request: bytes, fuel: int = FUEL) -> Ended:
+def fresh(guest: Any, request: bytes, fuel: int = FUEL) -> CallOutcome:
     return instances(guest)._call_fresh(request, fuel)
 
 
@@ -194,7 +194,7 @@ def test_a_kept_instance_that_ends_otherwise_is_found(
     monkeypatch.setattr(instance_cache, "COMPARED_EVERY", 4)
     guest = module(COUNTING)
     good = guest.call(b"", FUEL)
-    monkeypatch.setattr(Pages, "restore", lambda pages: None)
+    monkeypatch.setattr(DirtyPageTracker, "restore", lambda pages: None)
     assert [guest.call(b"", FUEL) == good for _ in range(4)] == [True, False, True, True]
     assert "diverged from a fresh one" in caplog.text
     assert not is_kept(guest)
@@ -205,7 +205,7 @@ def test_an_instance_that_was_compared_is_dropped_like_others(monkeypatch: pytes
     guest = module(COUNTING)
     good = guest.call(b"", FUEL)
     with monkeypatch.context() as patch:
-        patch.setattr(Pages, "restore", Mock(side_effect=TooManyPages))
+        patch.setattr(DirtyPageTracker, "restore", Mock(side_effect=TooManyPages))
         assert guest.call(b"", FUEL) == good
         assert not is_kept(guest)
     assert [guest.call(b"", FUEL) for _ in range(3)] == [good] * 3

@@ -17,7 +17,7 @@ from cluster.documents.wasm.engine.engine import compile_module, load_native, na
 from cluster.documents.wasm.engine.instance_cache import KEPT_MAX
 from cluster.documents.wasm.engine.interpreter import INTERPRETERS, START_STEPS_MAX, JavaScript, interpreter
 from cluster.documents.wasm.engine.pages import pages_are_known
-from cluster.documents.wasm.guest import Ended, ReadState, UnfitModule, Unreadable
+from cluster.documents.wasm.guest import CallOutcome, ReadState, UnfitModule, Unreadable
 from tests.documents.wasm.engine.recorded import SAMPLES
 
 FUEL = 10**8
@@ -38,7 +38,7 @@ def is_kept(guest: JavaScript) -> bool:
     return bool(guest._instances._kept)
 
 
-def fresh(guest: JavaScript, request: bytes, read: ReadState = nothing, fuel: int = FUEL) -> Ended:
+def fresh(guest: JavaScript, request: bytes, read: ReadState = nothing, fuel: int = FUEL) -> CallOutcome:
     """Call it in an instance of its own."""
     guest._reads.read = read
     return guest._instances._call_fresh(request, fuel)

@@ -6,7 +6,7 @@ import grpc
 import pytest
 from grpc import aio
 
-from cluster.foundation.http2.server.request_budget import Shares, Unfinished
+from cluster.foundation.http2.server.request_budget import ClientQuota, RequestBudget
 from tests.foundation.http2.test_grpc import serving, unary
 from tests.router.serving import eventually
 
@@ -14,7 +14,7 @@ ANN, BEN, EVE = ("10.0.0.1", 1), ("10.0.0.1", 2), ("10.0.0.2", 1)
 
 
 def test_neither_a_connection_nor_an_address_takes_everything() -> None:
-    shares = Shares(2, 3, 4)
+    shares = ClientQuota(2, 3, 4)
     taken = [shares.take(client, 1) for client in (ANN, ANN, ANN, BEN, BEN, EVE, EVE)]
     assert taken == [True, True, False, True, False, True, False]
     shares.give_back(ANN, 1)
@@ -25,7 +25,7 @@ def test_neither_a_connection_nor_an_address_takes_everything() -> None:
 
 
 def test_callers_with_an_account_are_bounded_by_memory_alone() -> None:
-    unfinished = Unfinished(bytes_max=1_000_000)
+    unfinished = RequestBudget(bytes_max=1_000_000)
     assert all(unfinished.enter(None) for _ in range(10_000))
     assert unfinished.hold(None, 1_000_001)
     assert not unfinished.hold(None, 1)
@@ -34,7 +34,7 @@ def test_callers_with_an_account_are_bounded_by_memory_alone() -> None:
 
 
 async def test_the_unfinished_messages_of_all_connections_have_one_bound() -> None:
-    unfinished = Unfinished(bytes_max=1_000_000)
+    unfinished = RequestBudget(bytes_max=1_000_000)
     async with serving(unfinished=unfinished) as (_, channel, _, _):
         unfinished.held_bytes += 1_000_001  # of other connections
         with pytest.raises(aio.AioRpcError) as raised:
@@ -47,7 +47,7 @@ async def test_the_unfinished_messages_of_all_connections_have_one_bound() -> No
 
 
 def test_a_grant_raises_only_the_limit_per_connection() -> None:
-    shares = Shares(2, 5, 7)
+    shares = ClientQuota(2, 5, 7)
     assert not shares.take(("a", 1), 3)
     assert not shares.take(("a", 1), 4, granted=3)
     clients = [("a", 1), ("a", 2), ("b", 1), ("c", 1)]

@@ -13,7 +13,7 @@ from cluster.ids import ShardId
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.leader_messages import MoveReplicaRequest, TransferLeaderRequest
 from cluster.node.admin.shards import moves
-from cluster.shard.map.nodes import Standing
+from cluster.shard.map.nodes import MembershipState
 from tests.node.core.moving import SHARD, followers, leader_of, started
 from tests.node.core.world import World
 
@@ -39,7 +39,7 @@ async def test_a_transfer_without_a_name_goes_to_no_node_that_should_not_lead(mo
     context = context_of(world)
     request = TransferLeaderRequest(SHARD, "")
 
-    world.tell_system("node", {"do": "standing", "node": drained, "standing": int(Standing.DRAINING)})
+    world.tell_system("node", {"do": "standing", "node": drained, "standing": int(MembershipState.DRAINING)})
     world.tell_system("placement", {"maintenance": other, "maintenance_until_ms": FOR_EVER_MS})
     world.run(1_000)
     with pytest.raises(InvalidMove):
@@ -54,7 +54,7 @@ async def test_a_leader_that_is_moved_hands_over_to_no_node_that_should_not_lead
     world = started(nodes=4, registry=True)
     leader, (drained, other) = leader_of(world), followers(world)
     (joining,) = {*world.nodes} - {leader.name, drained, other}
-    world.tell_system("node", {"do": "standing", "node": drained, "standing": int(Standing.DRAINING)})
+    world.tell_system("node", {"do": "standing", "node": drained, "standing": int(MembershipState.DRAINING)})
     world.run(1_000)
     request, stage = MoveReplicaRequest(SHARD, leader.name, joining), ""
     while stage != "MOVE_STAGE_HANDING_OVER":

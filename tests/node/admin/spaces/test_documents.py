@@ -11,7 +11,7 @@ import pytest
 from cluster.errors import InvalidPatch, InvalidRequest, TooLarge
 from cluster.foundation.session.operations import Kind
 from cluster.ids import ShardId
-from cluster.node.admin.context import AdminContext, EpochsRead
+from cluster.node.admin.context import AdminContext, EpochCache
 from cluster.node.admin.spaces import documents
 from cluster.shard.model.entries import decode_row
 from cluster.shard.storage.history import HistoryStore
@@ -29,7 +29,7 @@ async def test_a_patch_that_cannot_be_read_is_refused(patch: bytes) -> None:
 
 def context_of(node: SimulatedNode) -> AdminContext:
     code = SimpleNamespace(run_long=lambda work: asyncio.sleep(0, work()))
-    return cast(AdminContext, SimpleNamespace(core=node.core, engine=node.engine, code=code, histories=EpochsRead()))
+    return cast(AdminContext, SimpleNamespace(core=node.core, engine=node.engine, code=code, histories=EpochCache()))
 
 
 def request(epoch: int = 0, index: int = 0, limit: int = 0) -> dict[str, Any]:

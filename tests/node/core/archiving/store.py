@@ -79,11 +79,11 @@ class Store:
         return sorted(name for name in self.objects if name.startswith(prefix))
 
     def sizes(self, prefix: str) -> dict[str, int]:
-        """See `cluster.shard.archive.objects.Objects`."""
+        """See `cluster.shard.archive.objects.ObjectReader`."""
         return {name: len(self.objects[name]) for name in self.names(prefix)}
 
     def read(self, name: str) -> bytes:
-        """See `cluster.shard.archive.objects.Objects`."""
+        """See `cluster.shard.archive.objects.ObjectReader`."""
         if name not in self.objects:
             raise ObjectGone(f"{name} is not in the archive", object=name)
         return self.objects[name]

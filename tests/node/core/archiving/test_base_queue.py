@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from cluster.ids import LogIndex, ShardId
 from cluster.node.core.archiving.base_queue import BaseQueue
 from cluster.node.core.clocks import Clocks
-from cluster.shard.archive_progress import Archived, Backlog, LogHold
+from cluster.shard.archive_progress import ArchiveProgress, Backlog, LogHold
 
 DAY_MS = 86_400_000
 NOW_MS = 10 * DAY_MS
@@ -23,7 +23,7 @@ class Shards:
     def add(
         self, shard: int, *, base: int = 0, based_ms: int = NOW_MS, applied: int = 100, commands: int = 0, in_use: bool = False
     ):  # type: ignore[no-untyped-def]
-        archived = Archived(0, LogIndex(applied), LogIndex(base), based_ms)
+        archived = ArchiveProgress(0, LogIndex(applied), LogIndex(base), based_ms)
         replica = SimpleNamespace(id=ShardId(shard), serves=True, applied=applied, commands_run=commands)
         replica.cache, replica.archive = [shard] * in_use, LogHold(archived, Backlog())
         replica.time_at = lambda now_ms, wall_ms: wall_ms
@@ -60,7 +60,7 @@ def test_a_shard_is_due_a_day_after_its_base_if_it_has_changed() -> None:
     changed = shards.add(2, base=50)
     assert shards.queue.deadline_ms == NOW_MS + DAY_MS
     assert shards.take() is None
-    changed.archive.archived = Archived(0, LogIndex(100), LogIndex(90), NOW_MS + 5)
+    changed.archive.archived = ArchiveProgress(0, LogIndex(100), LogIndex(90), NOW_MS + 5)
     assert shards.take(NOW_MS + DAY_MS) is None, "another node has written one meanwhile"
     assert shards.take(NOW_MS + DAY_MS + 5) == 2
 

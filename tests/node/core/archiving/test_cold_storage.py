@@ -12,7 +12,7 @@ import pytest
 from cluster.errors import Unavailable
 from cluster.foundation.session.operations import Consistency, Kind
 from cluster.ids import DocumentId, LogIndex
-from cluster.node.admin.context import EpochsRead
+from cluster.node.admin.context import EpochCache
 from cluster.node.admin.spaces import documents
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.archiving.pack_fetcher import PATIENCE_MS
@@ -195,7 +195,7 @@ async def read(world: World, store: Store, key: str) -> tuple[list[int], int | N
     node = leader_of(world, shard_of(world))
     code = SimpleNamespace(run_long=at_once)
     context: Any = SimpleNamespace(
-        core=node.core, engine=node.engine, cluster_id="", code=code, read_archive=read_archive, histories=EpochsRead()
+        core=node.core, engine=node.engine, cluster_id="", code=code, read_archive=read_archive, histories=EpochCache()
     )
     named = {"space": "tally", "key": key}
     request = to_dict(admin_pb2.ReadHistoryRequest(document=named, with_record=True))

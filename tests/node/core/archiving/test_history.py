@@ -12,7 +12,7 @@ import pytest
 from cluster.errors import Unavailable
 from cluster.foundation.session.operations import Kind
 from cluster.ids import DocumentId
-from cluster.node.admin.context import EpochsRead
+from cluster.node.admin.context import EpochCache
 from cluster.node.admin.spaces import documents
 from cluster.node.core.archiving import history
 from cluster.node.core.archiving.config import ArchiveConfig
@@ -130,7 +130,7 @@ async def test_operators_read_on_where_the_disks_end_and_are_told_when_they_cann
     node = moving.leader_of(store.world)
     assert begins(node) == (1, 61)
     context: Any = SimpleNamespace(
-        core=node.core, engine=node.engine, cluster_id="", code=SimpleNamespace(run_long=at_once), histories=EpochsRead()
+        core=node.core, engine=node.engine, cluster_id="", code=SimpleNamespace(run_long=at_once), histories=EpochCache()
     )
 
     async def ask(method: str, **fields: Any) -> Any:

@@ -22,7 +22,7 @@ from cluster.raft.messages import Run
 from cluster.shard.archive.logs import LogPart, decode_log
 from cluster.shard.archive.names import CODE, DAY_MS, LOGS, day_of
 from cluster.shard.archive.objects import semantics_of
-from cluster.shard.archive_progress import Archived
+from cluster.shard.archive_progress import ArchiveProgress
 from cluster.shard.model.entries import SEMANTICS, Entry, encode_entry
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.keys import log_entry
@@ -77,7 +77,7 @@ def test_a_replica_that_was_not_told_how_far_the_archive_is_hears_it_later(monke
     assert len(known) == 1
     for hold in holds:
         if hold is not leader_of(world, shard).core.replicas[shard].archive:
-            hold.archived = Archived()
+            hold.archived = ArchiveProgress()
     store.run(20_500)
     assert {hold.archived for hold in holds} == known
 
@@ -124,7 +124,7 @@ def test_no_entry_comes_twice_however_busy_the_shards_are() -> None:
     shipper, later_ms = leader.core.archiver._logs, world.now_ms + 1_000
     shipper.deadline_ms = later_ms
     for replica in led:
-        replica.archive.archived = Archived()  # as if nothing had arrived yet
+        replica.archive.archived = ArchiveProgress()  # as if nothing had arrived yet
     while not leader.core.archiver.uploads.outgoing:
         for replica in led:
             shipper.look_at(replica, later_ms)
@@ -142,7 +142,7 @@ def test_a_part_ends_where_the_log_does_not_go_on(change: dict[str, object], shi
         configuration=SimpleNamespace(lineage=Lineage(), inherited=0),
         entries=lambda first, last, bytes_max: [Run(first, 1, [b""])],
     )
-    hold = SimpleNamespace(archived=Archived())
+    hold = SimpleNamespace(archived=ArchiveProgress())
     isolations = SimpleNamespace(for_archive=lambda run: run)
     replica = SimpleNamespace(id=SHARD, archive=hold, serves=True, settled=5, raft=raft, isolations=isolations)
     uploads, arrived = Uploads(), []

@@ -19,7 +19,7 @@ from cluster.node.core.config import CoreConfig
 from cluster.shard.map.hashing import HASH_SPACE, key_hash
 from cluster.shard.map.map import Shard
 from cluster.shard.reads import totals
-from cluster.shard.reads.changes import Cursor, NextChanges, cursor_of
+from cluster.shard.reads.changes import ChangePage, Cursor, cursor_of
 from tests.nesting import TOO_DEEP
 from tests.node.core.alarm_cluster import AnyLoader
 from tests.node.core.recoveries import recover
@@ -233,17 +233,17 @@ def test_a_node_that_does_not_know_of_a_split_yet_loses_no_cursor(monkeypatch: p
     parts = [first, Shard(ShardId(2), 10, 20, 2, ()), Shard(ShardId(3), 20, HASH_SPACE, 1, ())]
     after = ""
     for number, shard in enumerate(parts, 1):
-        after = page_of(after, parts, NextChanges(shard.end, Cursor(0, 100 - number), False, []))
-    after = page_of(after, [first, upper], NextChanges(first.end, Cursor(0, 200), False, []))
+        after = page_of(after, parts, ChangePage(shard.end, Cursor(0, 100 - number), False, []))
+    after = page_of(after, [first, upper], ChangePage(first.end, Cursor(0, 200), False, []))
     asked = []
     for shard in parts[1:]:
         merged = feeds.MergedChanges(b"", after, parts)
         asked += [(one.shard, cursor_of(cursor).index) for one, cursor in merged.asked]
-        after = page_of(after, parts, NextChanges(shard.end, Cursor(0, 300), False, []))
+        after = page_of(after, parts, ChangePage(shard.end, Cursor(0, 300), False, []))
     assert asked == [(2, 98), (3, 97)]
 
 
-def page_of(after: str, shards: list[Shard], part: NextChanges) -> str:
+def page_of(after: str, shards: list[Shard], part: ChangePage) -> str:
     """The token behind the next page, for which one shard is asked."""
     merged = feeds.MergedChanges(b"", after, shards)
     merged.absorb(msgspec.json.encode(part))

@@ -13,7 +13,7 @@ from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId
 from cluster.node.core.placement.confchange import REPLACING_MS
 from cluster.node.core.snapshot.history import PULLS_MAX, HistoryPuller
 from cluster.shard.messages.ready import ReadyBuilder
-from cluster.shard.persistence.snapshot import Lacking
+from cluster.shard.persistence.snapshot import MissingHistory
 from cluster.shard.proposals.asks import Asks
 from tests.node.core.alarm_cluster import with_clock
 from tests.node.core.clients.test_asks import Worker, asked
@@ -74,9 +74,9 @@ class Lacks:
     ahead_of_log = False
 
     @property
-    def lacking(self) -> Lacking:
+    def lacking(self) -> MissingHistory:
         Lacks.looked_at += 1
-        return Lacking(LogIndex(0), LogIndex(9), b"")
+        return MissingHistory(LogIndex(0), LogIndex(9), b"")
 
 
 def without_history(number: int) -> Any:

@@ -8,7 +8,7 @@ from cluster.documents.deploy.bundle import from_source
 from cluster.foundation.session.operations import Kind
 from cluster.shard.model.code import deployments
 from cluster.shard.model.code.deployments import Plan
-from cluster.shard.removed_fields import PIECE_BYTES, HeldValues
+from cluster.shard.removed_fields import PIECE_BYTES, FieldValueScan
 from tests.node.core.alarm_cluster import authored
 
 SOURCE = """
@@ -67,7 +67,7 @@ def held(*versions: tuple[str, str]) -> frozenset[str]:
     world.run(50)
     core = world.leader("a", "room").core
     replica = core.replicas[core.router.shard_of("room", "a")]
-    search = HeldValues(core.metadata.space("room"), frozenset(BOTH), Plan(), core.programs)
+    search = FieldValueScan(core.metadata.space("room"), frozenset(BOTH), Plan(), core.programs)
     while not search.complete:
         search.take(replica.cache, replica.stored.read(replica.cache.generation, search.after, PIECE_BYTES))
     while search.has_upgrades:

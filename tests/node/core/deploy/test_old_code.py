@@ -6,7 +6,7 @@ import pytest
 
 from cluster.foundation.session.operations import Kind
 from cluster.node.admin.drain import _empty_nodes
-from cluster.shard.map.nodes import Standing
+from cluster.shard.map.nodes import MembershipState
 from cluster.shard.model.code import deployments
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.system.program import bundle_hash
@@ -71,7 +71,7 @@ def _leaving() -> tuple[World, Client]:
     world.join("n4", client)
     for version in range(2, 30):
         client.deploy("tally", b"tally %d" % version)
-    assert client.decide("node", do="standing", node="n4", standing=Standing.DECOMMISSIONING).failure is None
+    assert client.decide("node", do="standing", node="n4", standing=MembershipState.DECOMMISSIONING).failure is None
     world.run(4_000)
     assert _empty_nodes(client.node.core) == ["n4"]
     return world, client

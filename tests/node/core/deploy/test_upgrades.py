@@ -20,7 +20,7 @@ from cluster.shard.messages.ready import CompiledItem, CompileRequest, ReadyBuil
 from cluster.shard.model.entries import CommandKind, decode_row
 from cluster.shard.persistence import cache
 from cluster.shard.persistence.cache import TOUCHED_AT_ONCE
-from cluster.shard.reads.reader import Reader, Unanswered
+from cluster.shard.reads.reader import DeferredReads, Reader
 from cluster.shard.request_tracker import RequestTracker
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.history import HistoryStore
@@ -174,7 +174,7 @@ def test_each_read_waits_for_the_upgrade_of_its_own_document_alone(monkeypatch: 
     run = Reader.run
 
     def count(
-        reader: Reader, stream: StreamKey, operation: Operation, turn: ReadyBuilder, now_ms: float, unanswered: Unanswered
+        reader: Reader, stream: StreamKey, operation: Operation, turn: ReadyBuilder, now_ms: float, unanswered: DeferredReads
     ) -> None:
         runs[operation.key] += 1
         run(reader, stream, operation, turn, now_ms, unanswered)

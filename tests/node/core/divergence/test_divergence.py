@@ -21,7 +21,7 @@ from cluster.shard.messages.divergence import (
     Divergence,
     DivergenceItem,
     EvidenceRequest,
-    Remedy,
+    Resolution,
     Side,
     VerdictItem,
 )
@@ -185,7 +185,7 @@ def test_without_a_majority_only_that_document_freezes() -> None:
     client = world.client(leader_of(world).name)
     assert client.insist(Kind.CREATE, "b", space="board").failure is None
     assert claim(client, 1, MARKER).failure is None
-    world.run_until(lambda: all(each and each[0].remedy is Remedy.FROZEN for each in reports(world).values()))
+    world.run_until(lambda: all(each and each[0].remedy is Resolution.FROZEN for each in reports(world).values()))
     report = reports(world)[leader_of(world).name][0]
     assert len(report.sides) == 3
     assert report.right == ()
@@ -227,7 +227,7 @@ def test_two_that_differ_wait_for_the_third_before_anybody_is_wrong() -> None:
     assert claim(client, 1, MARKER).failure is None
     leader = leader_of(world)
     world.run_until(lambda: bool(leader.core.divergences.reports.all()))
-    assert leader.core.divergences.reports.all()[0].remedy is Remedy.WAITING
+    assert leader.core.divergences.reports.all()[0].remedy is Resolution.WAITING
     failure = failure_of(client.call(Kind.SEND, "a", "count", {}, space="board"))
     assert failure.reason == "UNAVAILABLE", "nobody knows what the document is"
     third.boot()
@@ -368,7 +368,7 @@ def test_what_a_peer_can_not_mean_is_counted_and_changes_nothing() -> None:
     head = (mine.id, theirs.replica, mine.replica)
     side = Side(b"1" * 8, (follower.name,))
     report = Divergence(
-        mine.id, "board", "a", 1, 1, 1, 0, "", ("state",), "", (side,), (leader.name,), leader.name, False, Remedy.FROZEN, 1
+        mine.id, "board", "a", 1, 1, 1, 0, "", ("state",), "", (side,), (leader.name,), leader.name, False, Resolution.FROZEN, 1
     )
     before = world.records("a", "board")
     garbage: list[DivergenceItem] = [
@@ -410,7 +410,7 @@ def test_a_report_is_settled_when_the_replica_that_was_wrong_is_moved_away(repla
     world.run_until(lambda: not leader_of_shard(world, shard).core.divergences.reports.open, within_ms=40_000)
     for node in world.holders(shard):
         if node is not victim:
-            assert [report.remedy for report in node.core.divergences.reports.all()] in ([Remedy.HEALED], [])
+            assert [report.remedy for report in node.core.divergences.reports.all()] in ([Resolution.HEALED], [])
             assert not node.core.divergences.reports.open
     assert victim.core.divergences.reports.open, "it was told, and nobody heard that it is right now"
     world.reconnect()

@@ -17,7 +17,7 @@ from cluster.replay.verify import replay
 from cluster.shard import divergence
 from cluster.shard.apply import heals, thaws
 from cluster.shard.map.hashing import key_hash
-from cluster.shard.messages.divergence import Remedy
+from cluster.shard.messages.divergence import Resolution
 from cluster.shard.model import entries
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import decode_row
@@ -165,7 +165,7 @@ def test_reports_survive_restarts_without_the_keys_in_their_paths() -> None:
         node.crash(lose_unsynced=False)
     world.boot_all()
     for (report,) in reports(world).values():
-        assert (report.remedy, report.wrong, report.next_epoch, report.field) == (Remedy.HEALED, (victim.name,), 2, "board")
+        assert (report.remedy, report.wrong, report.next_epoch, report.field) == (Resolution.HEALED, (victim.name,), 2, "board")
 
 
 def test_a_document_that_is_too_large_to_send_gets_its_epoch_with_a_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -242,7 +242,7 @@ def test_with_older_nodes_the_document_freezes_until_an_operator_thaws_it() -> N
     world, wrong = led_by_one_that_differs()
     client = world.client(wrong.name)
     assert claim(client, 1, MARKER).failure is None
-    world.run_until(lambda: all(each and each[0].remedy is Remedy.FROZEN for each in reports(world).values()))
+    world.run_until(lambda: all(each and each[0].remedy is Resolution.FROZEN for each in reports(world).values()))
     (report,) = reports(world)[wrong.name]
     assert report.wrong == (wrong.name,), "the operator is told which replicas are the majority"
     assert failure_of(claim(client, 2, "ann")).reason == "DOCUMENT_FROZEN"
@@ -251,7 +251,7 @@ def test_with_older_nodes_the_document_freezes_until_an_operator_thaws_it() -> N
     assert thaw(client, order(world.nodes[report.right[0]], 2)).failure is None
     assert claim(client, 2, "ann").epoch == 2
     (thawed,) = listed(lambda name: replica_of(wrong))
-    assert (thawed.remedy, thawed.next_epoch) == (Remedy.HEALED, 2)
+    assert (thawed.remedy, thawed.next_epoch) == (Resolution.HEALED, 2)
 
 
 @pytest.mark.usefixtures("older_nodes")

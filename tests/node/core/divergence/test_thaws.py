@@ -11,7 +11,7 @@ from cluster.foundation.session.operations import Kind, Reply
 from cluster.ids import DocumentId, NodeId
 from cluster.shard.apply import thaws as thawing
 from cluster.shard.divergence import freeze
-from cluster.shard.messages.divergence import Remedy
+from cluster.shard.messages.divergence import Resolution
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE
 from cluster.shard.storage.engine import Family
@@ -37,7 +37,7 @@ def frozen_world() -> tuple[World, Client]:
     client = world.client(leader_of(world).name)
     session = session_id(5)
     assert claim(client, 1, MARKER, session=session, sequence=1).failure is None
-    world.run_until(lambda: all(each and each[0].remedy is Remedy.FROZEN for each in reports(world).values()))
+    world.run_until(lambda: all(each and each[0].remedy is Resolution.FROZEN for each in reports(world).values()))
     assert len(set(world.records("a", "board"))) == 3
     return world, client
 
@@ -148,7 +148,7 @@ def test_a_thaw_does_not_wait_for_a_voter_that_could_not_undo_the_freeze() -> No
     leader, (follower, away) = leader_of(world), followers_of(world)
     away.crash()
     detector = leader.core.divergences
-    detector.reports.keep(msgspec.structs.replace(detector.reports.all()[0], remedy=Remedy.WAITING, sides=()))
+    detector.reports.keep(msgspec.structs.replace(detector.reports.all()[0], remedy=Resolution.WAITING, sides=()))
     world.run(3_000)
     assert not detector.reports.open
     told = order(follower, 2)
@@ -231,7 +231,7 @@ def test_a_follower_that_froze_early_keeps_no_past_that_the_others_have_erased()
         client.operation(Kind.ERASE, "a", "", {"reason": "she asked", "history": True}, space="board", principal="root@acme"),
     ]
     client.submit_all(*last)
-    world.run_until(lambda: all(each and each[0].remedy is Remedy.FROZEN for each in reports(world).values()))
+    world.run_until(lambda: all(each and each[0].remedy is Resolution.FROZEN for each in reports(world).values()))
     assert [client.replies[each.id][0].failure for each in last] == [None, None]
     assert thaw(client, order(leader_of(world), 2)).failure is None
     world.run(500)

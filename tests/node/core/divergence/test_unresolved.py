@@ -12,7 +12,7 @@ from cluster.node.core.divergence.follower import FollowerComparer
 from cluster.node.core.peers.lanes import Lane
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.health import HealthEvent
-from cluster.shard.messages.divergence import Divergence, Remedy, Side
+from cluster.shard.messages.divergence import Divergence, Resolution, Side
 from tests.node.core.nondeterminism import (
     MARKER,
     claim,
@@ -53,7 +53,7 @@ def differing_without_the_third(seed: int = 1) -> tuple[World, SimulatedNode, Si
         assert beside(client, cell).failure is None
         world.run(30)
     assert claim(client, 1, MARKER).failure is None
-    world.run_until(lambda: any(report.remedy is Remedy.WAITING for report in leader.core.divergences.reports.all()))
+    world.run_until(lambda: any(report.remedy is Resolution.WAITING for report in leader.core.divergences.reports.all()))
     world.run(500)
     return world, leader, victim, third
 
@@ -77,8 +77,8 @@ def test_a_shard_goes_on_when_its_quorum_needs_the_snapshot_that_doubt_withholds
     number = client.submit(Kind.SEND, "b", "claim", {"cell": 99, "owner": "ann"}, space="board")
     world.run_until(lambda: number in client.replies, within_ms=5_000)
     assert client.replies[number][0].failure is None
-    assert report_on(leader).remedy is Remedy.WAITING, "a copy of the leader's state decides nothing"
-    world.run_until(lambda: report_on(leader).remedy is Remedy.FROZEN, within_ms=40_000)
+    assert report_on(leader).remedy is Resolution.WAITING, "a copy of the leader's state decides nothing"
+    world.run_until(lambda: report_on(leader).remedy is Resolution.FROZEN, within_ms=40_000)
     assert report_on(leader).right == ()
     assert replica_of(third).cache.get("board", "a").frozen
 
@@ -88,7 +88,7 @@ def test_a_voter_without_evidence_of_its_own_is_not_waited_for() -> None:
     world, leader, _, third = differing_without_the_third()
     assert replica_of(third).applied < replica_of(leader).raft.snapshot.index
     third.boot()
-    world.run_until(lambda: report_on(leader).remedy is Remedy.FROZEN, within_ms=4_000)
+    world.run_until(lambda: report_on(leader).remedy is Resolution.FROZEN, within_ms=4_000)
     assert report_on(leader).right == ()
     world.run_until(lambda: replica_of(third).applied == replica_of(leader).applied, within_ms=4_000)
     assert replica_of(third).cache.copied_through == 0, "nothing is in doubt any more when it is sent"
@@ -108,7 +108,7 @@ def test_a_voter_that_is_only_cut_off_is_waited_for_although_it_was_offered_a_sn
     world.run_until(lambda: bool(replica_of(leader).cache.doubted), within_ms=1_000)
     replica_of(leader).snapshots_wanted = [replica_of(third).replica]
     world.run(2_500)
-    assert report_on(leader).remedy is Remedy.WAITING
+    assert report_on(leader).remedy is Resolution.WAITING
     world.delay_ms = lambda sender, receiver, lane: 0.0
     world.run_until(lambda: healed(world), within_ms=10_000)
     assert report_on(leader).wrong == (victim.name,)
@@ -124,7 +124,7 @@ def test_a_suspected_difference_survives_the_leader_that_found_it() -> None:
     world.delay_ms = lambda sender, receiver, lane: 5_000.0 if lane is Lane.BULK and sender == third.name else 0.0
     assert claim(world.client(leader.name), 1, MARKER).failure is None
     world.run_until(lambda: bool(victim.core.divergences.reports.all()), within_ms=500)
-    assert report_on(victim).remedy is Remedy.WAITING, "it is told while the third is still being heard"
+    assert report_on(victim).remedy is Resolution.WAITING, "it is told while the third is still being heard"
     assert leader.core.divergences.reports.news == [], "and logged when it is known what follows"
     leader.crash(lose_unsynced=False)
     world.run_until(lambda: replica_of(victim).serves or replica_of(third).serves)
@@ -144,7 +144,7 @@ def test_the_next_leader_reports_that_the_last_ones_answers_were_wrong() -> None
     right, third = followers_of(world)
     third.crash(lose_unsynced=False)
     assert claim(world.client(wrong.name), 1, MARKER).failure is None
-    world.run_until(lambda: any(report.remedy is Remedy.WAITING for report in right.core.divergences.reports.all()))
+    world.run_until(lambda: any(report.remedy is Resolution.WAITING for report in right.core.divergences.reports.all()))
     lead(world, right)
     assert not report_on(right).misled, "nobody knows yet who is wrong"
     third.boot()
@@ -160,7 +160,7 @@ def test_a_voter_that_comes_back_is_asked_at_once() -> None:
     third = next(node for node in followers_of(world) if node is not victim)
     third.crash(lose_unsynced=False)
     assert claim(world.client(leader.name), 1, MARKER).failure is None
-    world.run_until(lambda: any(report.remedy is Remedy.WAITING for report in leader.core.divergences.reports.all()))
+    world.run_until(lambda: any(report.remedy is Resolution.WAITING for report in leader.core.divergences.reports.all()))
     world.run(1_300)
     third.boot()
     world.run_until(lambda: replica_of(third).applied == replica_of(leader).applied)
@@ -180,7 +180,7 @@ def test_a_copied_state_does_not_outvote_a_replica_that_ran_the_command() -> Non
     lead(world, third)
     leader.boot()
     world.run_until(lambda: all(known and known[0].settled for known in reports(world).values()), within_ms=40_000)
-    assert {known[0].remedy for known in reports(world).values()} == {Remedy.FROZEN}
+    assert {known[0].remedy for known in reports(world).values()} == {Resolution.FROZEN}
     assert report_on(third).right == ()
     assert state(victim)["board"][1]["owner"] == "its-own-host", "nobody was overruled"
     assert state(third)["board"][1]["owner"] == MARKER
@@ -205,7 +205,7 @@ def test_a_copy_has_no_vote_although_its_snapshot_was_ended_without_doubt() -> N
     assert tap.records[b"board\0a"] == 1, "it went on, and did not begin again"
     world.reconnect()
     world.run_until(lambda: report_on(victim).settled, within_ms=40_000)
-    assert report_on(victim).remedy is Remedy.FROZEN
+    assert report_on(victim).remedy is Resolution.FROZEN
     assert state(victim)["board"][1]["owner"] == "its-own-host", "nobody was overruled"
 
 
@@ -219,7 +219,7 @@ def test_a_report_may_stay_open_for_days(monkeypatch: pytest.MonkeyPatch) -> Non
     leader = leader_of(world)
     assert claim(world.client(leader.name), 1, MARKER).failure is None
     world.run(6_000)
-    assert report_on(leader).remedy is Remedy.HEALING
+    assert report_on(leader).remedy is Resolution.HEALING
 
 
 def test_a_document_is_examined_again_if_the_differing_replica_did_not_answer() -> None:
@@ -268,10 +268,10 @@ def test_a_majority_decides_while_the_wrong_replica_is_away() -> None:
     third = next(node for node in followers_of(world) if node is not victim)
     third.crash(lose_unsynced=False)
     assert claim(world.client(leader.name), 1, MARKER).failure is None
-    world.run_until(lambda: any(report.remedy is Remedy.WAITING for report in leader.core.divergences.reports.all()))
+    world.run_until(lambda: any(report.remedy is Resolution.WAITING for report in leader.core.divergences.reports.all()))
     victim.crash(lose_unsynced=False)
     third.boot()
-    world.run_until(lambda: report_on(leader).remedy is Remedy.HEALING, within_ms=20_000)
+    world.run_until(lambda: report_on(leader).remedy is Resolution.HEALING, within_ms=20_000)
     assert set(report_on(leader).right) == {leader.name, third.name}
     assert report_on(leader).wrong == (victim.name,)
     leaking.clear()
@@ -296,7 +296,7 @@ def test_a_leader_that_took_over_what_is_right_is_well_although_nobody_knows_who
     client = world.client(wrong.name)
     told = client.insist(Kind.SEND, "b", "claim", {"cell": 1, "owner": MARKER}, space="board")
     assert told.failure is None
-    world.run_until(lambda: ("b", Remedy.WAITING) in {(each.key, each.remedy) for each in reports(world)[wrong.name]})
+    world.run_until(lambda: ("b", Resolution.WAITING) in {(each.key, each.remedy) for each in reports(world)[wrong.name]})
     replica_of(others[0]).save_all(others[0].core._turn)  # or replay would make it right
     assert claim(client, 0, "ann").failure is None
     world.run(100)
@@ -369,7 +369,7 @@ def test_a_decision_stands_when_a_member_of_the_majority_is_away() -> None:
     world.run_until(lambda: replica_of(victim).serves or replica_of(third).serves)
     lead(world, third)
     world.run_until(lambda: state(victim)["board"][1]["owner"] == MARKER, within_ms=3_000)
-    assert report_on(third).remedy is Remedy.HEALING
+    assert report_on(third).remedy is Resolution.HEALING
     assert set(report_on(third).right) == {leader.name, third.name}
     leader.boot()
     world.run_until(lambda: healed(world), within_ms=20_000)
@@ -388,7 +388,7 @@ def test_a_leader_that_missed_the_decision_learns_it_from_a_follower(monkeypatch
     monkeypatch.undo()
     monkeypatch.setattr(leader.core.divergences._follower, "ask", lambda *given: None)  # as if it needed a snapshot
     stale = tuple(Side(bytes(len(side.chain)), side.nodes) for side in report_on(third).sides)
-    third.core.divergences.reports.keep(replace(report_on(third), remedy=Remedy.WAITING, right=(), sides=stale))
+    third.core.divergences.reports.keep(replace(report_on(third), remedy=Resolution.WAITING, right=(), sides=stale))
     lead(world, third)
     world.run_until(lambda: state(victim)["board"][1]["owner"] == MARKER, within_ms=5_000)
     assert set(report_on(third).right) >= {leader.name, third.name}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from cluster.documents.deploy.bundle import Bundle
 from cluster.foundation.session.operations import Kind
 from cluster.node.core.peers.lanes import Lane
-from cluster.shard.messages.divergence import Remedy
+from cluster.shard.messages.divergence import Resolution
 from tests.node.core.divergence.test_thaws import erase, frozen_world, order
 from tests.node.core.divergence.test_unresolved import report_on
 from tests.node.core.nondeterminism import (
@@ -60,7 +60,7 @@ def test_a_decision_stands_when_a_member_of_the_majority_has_become_a_copy() -> 
     lead(world, third)
     world.run(3_000)
     assert not replica_of(third).cache.held
-    assert report_on(third).remedy is Remedy.HEALING
+    assert report_on(third).remedy is Resolution.HEALING
 
 
 def test_a_report_that_is_open_since_an_earlier_epoch_repairs_the_present_history() -> None:

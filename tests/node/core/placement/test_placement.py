@@ -17,7 +17,7 @@ from cluster.node.core.peers.lanes import Lane
 from cluster.node.core.placement.confchange import BY_HAND_MS, DONE_BY_HAND_MS
 from cluster.node.core.placement.controller import ControllerRunner
 from cluster.raft.events import Transfer
-from cluster.shard.map.nodes import Standing
+from cluster.shard.map.nodes import MembershipState
 from cluster.shard.messages.placement import OrderedMove, OrderItem, ReportItem
 from cluster.shard.placement.move import Action
 from cluster.shard.placement.plan import Plan
@@ -108,7 +108,7 @@ def system_leader(world: World) -> SimulatedNode:
     return next(node for node in world.holders(SYSTEM_SHARD) if node.core.replicas[SYSTEM_SHARD].serves)
 
 
-def set_standing(world: World, node: str, standing: Standing) -> None:
+def set_standing(world: World, node: str, standing: MembershipState) -> None:
     world.tell_system("node", {"do": "standing", "node": node, "standing": int(standing)})
 
 
@@ -213,7 +213,7 @@ def test_a_node_that_comes_back_after_its_replicas_were_rebuilt_gets_some_again(
 def test_another_controller_goes_on_when_the_first_dies_in_the_middle_of_moves(seed: int) -> None:
     world = balanced(nodes=5, shards=6, seed=seed, compaction=SHORT_LOGS)
     leaving = next(node.name for node in world.nodes.values() if node is not system_leader(world))
-    set_standing(world, leaving, Standing.DECOMMISSIONING)
+    set_standing(world, leaving, MembershipState.DECOMMISSIONING)
     world.run_until(lambda: bool(plan(world) and plan(world).orders))  # type: ignore[union-attr]
     world.run(world.random.randrange(1_500))
     first = system_leader(world)
@@ -227,7 +227,7 @@ def test_another_controller_goes_on_when_the_first_dies_in_the_middle_of_moves(s
 def test_a_draining_node_leads_nothing_and_keeps_its_replicas() -> None:
     world = balanced()
     before = counts(world)
-    set_standing(world, "n2", Standing.DRAINING)
+    set_standing(world, "n2", MembershipState.DRAINING)
     world.run_until(lambda: leads(world)[NodeId("n2")] == 0, within_ms=10_000)
     world.run(20_000)
     assert counts(world) == before
@@ -236,7 +236,7 @@ def test_a_draining_node_leads_nothing_and_keeps_its_replicas() -> None:
 
 def test_all_replicas_leave_a_decommissioned_node() -> None:
     world = balanced(nodes=5, shards=5)
-    set_standing(world, "n2", Standing.DECOMMISSIONING)
+    set_standing(world, "n2", MembershipState.DECOMMISSIONING)
     world.run_until(lambda: settled(world) and counts(world)[NodeId("n2")] == 0, within_ms=120_000)
     assert all(len(nodes) == 3 for nodes in voters(world).values())
     world.run(2_000)
@@ -254,7 +254,7 @@ def test_replicas_are_spread_over_zones() -> None:
 def test_no_replica_moves_while_placement_is_frozen() -> None:
     world = balanced()
     world.tell_system("placement", {"frozen": True})
-    set_standing(world, "n2", Standing.DECOMMISSIONING)
+    set_standing(world, "n2", MembershipState.DECOMMISSIONING)
     before = counts(world)
     world.run(20_000)
     assert counts(world) == before
@@ -359,7 +359,7 @@ def test_a_lost_report_is_replaced_by_a_complete_one() -> None:
     other = next(node for node in world.nodes.values() if node is not system_leader(world) and leads(world)[node.name])
     found.on_report(other.name, ReportItem(10_000, 10_001, [], [], []), world.now_ms)
     world.loss = 0.3
-    set_standing(world, "n3", Standing.DRAINING)
+    set_standing(world, "n3", MembershipState.DRAINING)
     world.run(5_000)
     world.loss = 0.0
     world.mend()

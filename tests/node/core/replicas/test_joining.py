@@ -12,7 +12,7 @@ from cluster.foundation.session.operations import Kind
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.node.core.deploy.metadata import read_metadata
 from cluster.shard.map.map import MapState
-from cluster.shard.map.nodes import Standing
+from cluster.shard.map.nodes import MembershipState
 from cluster.shard.messages.ready import MetadataReply
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.placement.move import Action
@@ -101,7 +101,7 @@ def test_a_node_that_was_away_learns_what_was_decided_meanwhile() -> None:
     world, client, n4 = grown()
     n4.crash()
     decide(client, "deploy", space="later", bundle=base64.b64encode(b"tally 7").decode())
-    decide(client, "node", do="standing", node="n4", standing=Standing.DRAINING)
+    decide(client, "node", do="standing", node="n4", standing=MembershipState.DRAINING)
     n4.boot()
     world.run_until(lambda: knows_as_much(world, n4))
     n4.crash(lose_unsynced=False)
@@ -145,10 +145,10 @@ def test_every_node_follows_the_registry() -> None:
     first = world.nodes[NodeId("n2")]
     world.run_until(lambda: sorted(first.core.peers) == ["n1", "n3", "n4"])
     assert sorted(n4.core.peers) == ["n1", "n2", "n3"]
-    decide(client, "node", do="standing", node="n4", standing=Standing.DECOMMISSIONING)
-    decide(client, "node", do="standing", node="n4", standing=Standing.REMOVED)
+    decide(client, "node", do="standing", node="n4", standing=MembershipState.DECOMMISSIONING)
+    decide(client, "node", do="standing", node="n4", standing=MembershipState.REMOVED)
     world.run_until(lambda: sorted(first.core.peers) == ["n1", "n3"])
-    world.run_until(lambda: n4.core.metadata.current.nodes[-1].standing is Standing.REMOVED)
+    world.run_until(lambda: n4.core.metadata.current.nodes[-1].standing is MembershipState.REMOVED)
     with pytest.raises(InvalidRequest):
         leader_of(world).core.changes.move_step(SHARD, followers(world)[0], N4, world.now_ms)  # type: ignore[arg-type]
 
@@ -178,7 +178,7 @@ def test_invalid_decisions_of_a_peer_are_refused(encoded: bytes) -> None:
 def test_an_older_version_never_replaces_a_newer_one() -> None:
     world, client, n4 = grown()
     old = n4.core.metadata.encode()
-    decide(client, "node", do="standing", node="n4", standing=Standing.DRAINING)
+    decide(client, "node", do="standing", node="n4", standing=MembershipState.DRAINING)
     world.run_until(lambda: knows_as_much(world, n4))
     now = n4.core.metadata.current
     world.nodes[NodeId("n1")].core._turn.send_bulk(N4, MetadataReply(old))

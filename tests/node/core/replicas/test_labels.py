@@ -12,7 +12,7 @@ from cluster.shard.faults.salvage import Unsalvageable
 from cluster.shard.map.map import Shard, Split
 from cluster.shard.messages.copies import Label
 from cluster.shard.model.entries import SplitEntry
-from cluster.shard.persistence.snapshot import Lacking
+from cluster.shard.persistence.snapshot import MissingHistory
 from cluster.shard.persistence.split_data import NO_HEIR, SplitChild
 from cluster.shard.recovery.sources import TERMS_SKIPPED
 from cluster.shard.recovery.surveys import NO_GAP
@@ -30,7 +30,7 @@ def replica(terms=(1, 1, 2, 2, 2), committed=0, owns=(0, 100), fork=0, line=7, g
     known = {index: term for index, term in enumerate(terms, 1) if term is not GONE}
     lineage = Lineage((fork,), (line,)) if fork else UNFORKED
     raft = Stub(term_of=known.__getitem__, commit_index=committed, configuration=Stub(lineage=lineage))
-    stored = Stub(lacking=gap and Lacking(*gap, b""), names_file=names.__contains__)
+    stored = Stub(lacking=gap and MissingHistory(*gap, b""), names_file=names.__contains__)
     return Stub(id=1, raft=raft, applied=0, shard=Stub(start=owns[0]), cache=Stub(interval=owns), stored=stored)
 
 

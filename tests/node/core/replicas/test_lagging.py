@@ -9,7 +9,7 @@ from cluster.ids import NodeId, ShardId
 from cluster.node.core.node_core import CoreConfig
 from cluster.node.core.peers import frames
 from cluster.node.core.peers.lanes import Lane
-from cluster.node.core.replicas.lagging import LAGGING_AFTER_MS, Lagging
+from cluster.node.core.replicas.lagging import LAGGING_AFTER_MS, LaggingFollower
 from cluster.raft.core import Raft
 from cluster.raft.messages import AppendEntries
 from cluster.shard.messages.ready import RaftItem, RaftLaneItem
@@ -54,7 +54,7 @@ def write(world: World, leader: SimulatedNode) -> None:
     world.client(leader.name).submit(Kind.SEND, "a", "add", {"amount": 1})
 
 
-def lagging(leader: SimulatedNode) -> list[Lagging]:
+def lagging(leader: SimulatedNode) -> list[LaggingFollower]:
     return [each for each in leader.core.lagging.found(leader.world.now_ms) if each.shard == SHARD]
 
 

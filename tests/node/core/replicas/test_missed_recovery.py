@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.sim.bare_admin import BareWay, run_command
+from chaos.sim.bare_admin import BareClusterAccess, run_command
 from cluster.errors import LossIncomplete
 from cluster.ids import NodeId, ReplicaId, ShardId, Term
 from cluster.node.core.replicas.missed_recovery import follows_unknown_recovery
@@ -44,7 +44,7 @@ def test_a_silent_node_must_be_named_although_no_survivor_knows_a_replica_there(
 
 
 def test_a_node_that_only_another_survivor_lists_is_surveyed() -> None:
-    class Outdated(BareWay):
+    class Outdated(BareClusterAccess):
         async def _answer(self, node, method, request):
             answer = await super()._answer(node, method, request)
             if method == "ListNodes" and node.core.node == "n1":

@@ -33,11 +33,11 @@ from cluster.shard.compaction import CompactionConfig
 from cluster.shard.health import HealthEvent
 from cluster.shard.map.hashing import HASH_SPACE, key_hash
 from cluster.shard.map.map import Shard
-from cluster.shard.map.nodes import Standing, find
+from cluster.shard.map.nodes import MembershipState, find
 from cluster.shard.messages.ready import InviteItem, RaftItem
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
-from cluster.shard.persistence.split_data import SplitLeftovers
+from cluster.shard.persistence.split_data import SplitCleanup
 from cluster.shard.placement.rules import PlacementRules
 from cluster.shard.recovery.plan import Origin
 from cluster.shard.system.program import OPERATOR
@@ -201,7 +201,7 @@ def test_an_operator_who_dies_in_between_runs_the_same_again(steps: int) -> None
     first = world.nodes[NodeId("n1")]
     assert [shard for shard, each in sorted(first.core.replicas.items()) if each.serves] == [0, 1, 2]
     assert planned(world, "n2", "n3").done
-    assert all(find(first.core.metadata.current.nodes, name).standing is Standing.REMOVED for name in ("n2", "n3"))  # type: ignore[union-attr]
+    assert all(find(first.core.metadata.current.nodes, name).standing is MembershipState.REMOVED for name in ("n2", "n3"))  # type: ignore[union-attr]
     kept = first.core.metadata.current.recoveries
     assert {row.shard for each in kept for row in each.shards} == {0, 1, 2}
     assert first.core.metadata.current.version > EPOCHS_SKIPPED
@@ -258,7 +258,7 @@ def test_a_shard_that_is_recovered_right_after_a_split_can_be_split_again(monkey
     node = world.nodes[NodeId("n1")]
     start, end = node.core.replicas[SHARD].cache.interval
     with monkeypatch.context() as nothing_is_cleared:
-        nothing_is_cleared.setattr(SplitLeftovers, "step", lambda *_: False)
+        nothing_is_cleared.setattr(SplitCleanup, "step", lambda *_: False)
         world.tell_system("split", {"shard": SHARD, "at": (start + end) // 2})
         world.run_until(lambda: node.core.replicas[SHARD].stored.leaving is not None)
         world.run_until(lambda: not node.core.metadata.current.shard_map.splits)  # type: ignore[union-attr]

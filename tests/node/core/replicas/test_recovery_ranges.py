@@ -298,7 +298,7 @@ def test_the_plan_names_archived_entries_of_a_child_that_it_cannot_use() -> None
 
 def test_the_last_check_names_a_history_that_the_planner_has_overlooked(monkeypatch: pytest.MonkeyPatch) -> None:
     world, store = missed_split()
-    monkeypatch.setattr(ranges._Walk, "_until_newer", lambda walk, found, end: end)
+    monkeypatch.setattr(ranges._RangeSweep, "_until_newer", lambda walk, found, end: end)
     _, parent = run_command(command(world, "n2", "n3", store=store).plan(), store.run).shards
     last = max(store.entries(CHILD))
     assert parent.caution == f"the archive has entries of shard {CHILD} in this range, up to {last}: they are lost"

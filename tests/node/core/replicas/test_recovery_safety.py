@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.sim.bare_admin import BareWay, run_command
+from chaos.sim.bare_admin import BareClusterAccess, run_command
 from cluster.errors import NothingSurvives, OutcomeUnknown, StorageFull
 from cluster.tools.admin.recovery import RecoveryInterrupted
 from cluster.tools.admin.recovery_safety import SafetyCopyFailed, SafetyStep, SavedCopy
@@ -22,8 +22,8 @@ def test_nothing_is_fenced_while_one_survivor_cannot_save_and_retries_repeat_the
             tokens.append(request["token"])
         return await answer(way, node, method, request)
 
-    world, tokens, answer = without_majority(), [], BareWay._answer
-    monkeypatch.setattr(BareWay, "_answer", full_on_n4)
+    world, tokens, answer = without_majority(), [], BareClusterAccess._answer
+    monkeypatch.setattr(BareClusterAccess, "_answer", full_on_n4)
     for _ in range(2):
         with pytest.raises(SafetyCopyFailed, match=r"^n4 "):
             recover(world, *LOST)
@@ -68,8 +68,8 @@ def test_a_fence_whose_response_is_lost_counts_as_an_interruption(monkeypatch) -
             raise OutcomeUnknown("no response in time")
         return response
 
-    world, answer = without_majority(), BareWay._answer
-    monkeypatch.setattr(BareWay, "_answer", silent_after_fence)
+    world, answer = without_majority(), BareClusterAccess._answer
+    monkeypatch.setattr(BareClusterAccess, "_answer", silent_after_fence)
     with pytest.raises(RecoveryInterrupted) as stopped:
         recover(world, *LOST)
     assert "may have begun" in stopped.value.state

@@ -11,14 +11,14 @@ from cluster.errors import StorageDamaged
 from cluster.foundation.session.operations import Kind
 from cluster.ids import SYSTEM_SHARD, DocumentId, ReplicaId, ShardId, Term
 from cluster.node.core import node_metadata
-from cluster.node.core.node_metadata import Held
+from cluster.node.core.node_metadata import ReplicaRecord
 from cluster.node.core.peers.lanes import Lane
 from cluster.raft.events import Read
 from cluster.raft.messages import Configuration
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.messages.ready import InviteItem, MetadataReply, RaftItem, SnapshotOpening
 from cluster.shard.model.entries import is_cut
-from cluster.shard.persistence.history_truncation import OldHistory
+from cluster.shard.persistence.history_truncation import HistoryTruncator
 from cluster.shard.persistence.split_data import NO_HEIR
 from cluster.shard.split import narrow
 from cluster.shard.storage import keys
@@ -178,7 +178,9 @@ def test_a_split_creates_a_replica_that_was_recorded_as_lost_before() -> None:
     split(world)
     child = world.leader_of(CHILD).core.replicas[CHILD]
     batch = Batch()
-    record = Held(child.shard, ReplicaId(0), replica, Configuration(()), child.raft.term, lost=replica, why="all of it is lost")
+    record = ReplicaRecord(
+        child.shard, ReplicaId(0), replica, Configuration(()), child.raft.term, lost=replica, why="all of it is lost"
+    )
     node_metadata.remember_held(batch, record)
     late.engine.write(batch)
     late.engine.sync()
@@ -265,7 +267,7 @@ def test_history_is_handed_over_behind_a_beginning_that_came_from_a_peer() -> No
         node.core.save_records(None)
         node.turn()
         parent = node.core.replicas[PARENT]
-        OldHistory(parent.cache, parent.stored.history).cut(document, 1 << 50, node.core._turn.batch)
+        HistoryTruncator(parent.cache, parent.stored.history).cut(document, 1 << 50, node.core._turn.batch)
         node.core._transfers._sending._chunk_bytes = 1
     for _ in range(3):
         client.result(Kind.SEND, key, "add", {"amount": 1})

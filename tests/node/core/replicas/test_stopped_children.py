@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from cluster.foundation.session.operations import Kind
 from cluster.node.core import node_metadata
-from cluster.node.core.node_metadata import Aside, Phase
+from cluster.node.core.node_metadata import Phase, RelocatedCopyRecord
 from cluster.shard.map.map import Split
 from cluster.shard.split import prepare
 from cluster.shard.storage import keys, shard_copy
@@ -34,7 +34,9 @@ def behind_split() -> tuple[World, SimulatedNode]:
     own, batch = node.core.replicas[PARENT].replica, Batch()
     record = replace(leader.core._held.records[CHILD], replica=0, highest=own)
     node_metadata.remember_held(batch, record)
-    node_metadata.remember_aside(batch, Aside(replace(record, lost=own, reserve=True), Phase.ASIDE, keys.aside(CHILD)))
+    node_metadata.remember_aside(
+        batch, RelocatedCopyRecord(replace(record, lost=own, reserve=True), Phase.ASIDE, keys.aside(CHILD))
+    )
     node.engine.write(batch)
     node.engine.sync()
     node.crash(lose_unsynced=False)

@@ -6,14 +6,14 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.sim.bare_admin import BareWay, places_of, run_command
+from chaos.sim.bare_admin import BareClusterAccess, places_of, run_command
 from cluster.errors import InvalidRequest, NothingSurvives, QuorumStands, StaleConfiguration
 from cluster.foundation.session.operations import Kind
 from cluster.node.core.replicas import survivors
 from cluster.node.core.replicas.survivors import Survivors
 from cluster.raft.events import Receive
 from cluster.raft.messages import AppendEntries, Run
-from cluster.shard.archive_progress import Archived
+from cluster.shard.archive_progress import ArchiveProgress
 from cluster.shard.faults.salvage import Salvage
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.map.map import Split
@@ -162,7 +162,9 @@ def test_a_salvage_records_a_gap_if_it_truncates_unarchived_entries(through, bas
     """through, base: the archive's progress, relative to the corrupt entry."""
     world, node, survivor = bereft()
     survivor.checkpoint(node.core._turn)
-    survivor.stored.note_archived(Archived(0, survivor.applied + through, survivor.applied + base), node.core._turn.batch)
+    survivor.stored.note_archived(
+        ArchiveProgress(0, survivor.applied + through, survivor.applied + base), node.core._turn.batch
+    )
     world.run(20)
     rot_entry(node, survivor.applied)
     salvage, batch = Salvage(node.engine, SHARD, survivor.raft.configuration), Batch()
@@ -248,8 +250,8 @@ def test_a_survey_without_the_new_fields_is_taken_only_from_an_older_node(releas
         return row | {"GetStatus": {"version": release}, "SurveyReplicas": {"ceilings": None}}.get(method, {})
 
     world, _, _ = bereft()
-    answer = BareWay._answer
-    monkeypatch.setattr(BareWay, "_answer", as_told)
+    answer = BareClusterAccess._answer
+    monkeypatch.setattr(BareClusterAccess, "_answer", as_told)
     with pytest.raises(InvalidRequest, match="--address") if release == "0.4.0" else nullcontext():
         assert run_command(command(world, *LOST).plan(), world.run).shards
 

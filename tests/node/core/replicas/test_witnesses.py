@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from cluster.node.core.node_metadata import Held
+from cluster.node.core.node_metadata import ReplicaRecord
 from cluster.node.core.replicas.custody import Custody
 from cluster.node.core.replicas.witnesses import Witnesses
 from cluster.raft.messages import Configuration
@@ -39,7 +39,9 @@ class Node:
         self.context = context = Mock(node="own", replicas={}, connected={f"n{number}" for number in range(5)})
         context.router.map = ShardMap(MapState(1, 9, shards))
         context.metadata.current.placement.replication_factor = 3
-        record = Held(Shard(2, 100, HASH_SPACE, 1, ()), 0, 5, Configuration(()), 2, lost=5, reserve=True, labels=(label,))
+        record = ReplicaRecord(
+            Shard(2, 100, HASH_SPACE, 1, ()), 0, 5, Configuration(()), 2, lost=5, reserve=True, labels=(label,)
+        )
         self.aside = Mock(retired=lambda: [(2, record)], is_moving=lambda shard: is_moving, lacks_room=is_full)
         self.witnesses = Witnesses(context, Mock(), Mock(), Mock())
         self.custody = Custody(context, Mock(lost={}, narrowing={}), self.aside, self.witnesses, Mock())

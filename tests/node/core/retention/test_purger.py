@@ -15,7 +15,7 @@ from cluster.foundation.access import Grant, Role
 from cluster.foundation.session.identity import new_identity
 from cluster.foundation.session.operations import Kind
 from cluster.ids import DocumentId, LogIndex, ShardId
-from cluster.node.admin.context import EpochsRead
+from cluster.node.admin.context import EpochCache
 from cluster.node.admin.spaces import documents
 from cluster.node.core.config import CoreConfig
 from cluster.replay.verify import replay
@@ -27,7 +27,7 @@ from cluster.shard.faults.salvage import Unsalvageable, read_salvage
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.model.document import LiveDocument, decode_record
 from cluster.shard.model.entries import Isolation
-from cluster.shard.model.purge_summary import Floor, PurgeNote
+from cluster.shard.model.purge_summary import PurgeBounds, PurgeRecord
 from cluster.shard.model.usage import ACCOUNTS
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.keys import SHARD_PURGED
@@ -263,7 +263,7 @@ def test_the_isolation_of_a_purged_documents_command_discards_no_replica() -> No
 
 def test_an_isolated_creation_stores_an_epoch_above_the_floor() -> None:
     cached = LiveDocument(DocumentId("tally", KEY))
-    purges.start_from_floor(cached, {"tally": Floor(20_000)})
+    purges.start_from_floor(cached, {"tally": PurgeBounds(20_000)})
     aborts.isolate(cached, 10_001)
     assert LiveDocument.load(cached.id, cached.record(), None).next_epoch == cached.next_epoch == 20_002
 
@@ -293,7 +293,7 @@ def test_a_space_whose_deletion_was_lost_keeps_only_the_histories_of_its_documen
     client.create(KEY)
     replica, batch = client.node.core.replicas[SHARD], Batch()
     replica.cache.purge(DocumentId("tally", KEY), replica.applied, batch)
-    replica.cache.note_purged(PurgeNote({"tally": Floor(1, deleted=True)}, replica.applied, ("tally",)), batch)
+    replica.cache.note_purged(PurgeRecord({"tally": PurgeBounds(1, deleted=True)}, replica.applied, ("tally",)), batch)
     client.node.engine.write(batch)
     world.run_until(lambda: not replica.cache.purged.unswept)
     assert [replica.stored.history.epochs(DocumentId("tally", key)) for key in (KEY, "other")] == [[], [1]]
@@ -320,7 +320,7 @@ async def test_a_document_that_starts_above_a_floor_is_verified_by_replay(kind: 
     order = {"index": 7, "code": record.code_hash.hex(), "state": record.state} if kind is Kind.IMPORT else None
     assert client.insist(kind, KEY, "", order, space="note").epoch == 2
     code = SimpleNamespace(run_long=at_once)
-    context: Any = SimpleNamespace(core=node.core, engine=node.engine, code=code, histories=EpochsRead())
+    context: Any = SimpleNamespace(core=node.core, engine=node.engine, code=code, histories=EpochCache())
 
     async def ask(method: str, **fields: Any) -> Any:
         if method == "GetBundle":

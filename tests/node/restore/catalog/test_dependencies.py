@@ -11,7 +11,7 @@ from cluster.documents.execution.repairs import RepairOrder, WholeState
 from cluster.documents.runtime import RESTORE_CHANNEL
 from cluster.errors import ArchiveDamaged
 from cluster.foundation.session.operations import Kind
-from cluster.node.archive.base_checks import BaseChecks
+from cluster.node.archive.base_checks import BaseVerifier
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.restore.catalog.catalog import Archive
 from cluster.node.restore.restore import plan_restore
@@ -109,10 +109,10 @@ def test_a_pack_without_a_digest_counts_only_if_it_has_the_records_of_its_stubs(
     base = plan_restore(archive).pasts[shard_of(world)].base
     assert base is not None
     (name,) = base.end.packs
-    assert not any(damage for _, damage in BaseChecks(archive).read(*base))
+    assert not any(damage for _, damage in BaseVerifier(archive).read(*base))
     ((stored, _),) = decode_pack(name, store.objects[name], "").records
     store.objects[name] = encode_pack("", 2, name, Pack([(stored, earlier)], []))
-    assert [each for each, damage in BaseChecks(archive).read(*base) if damage] == [name]
+    assert [each for each, damage in BaseVerifier(archive).read(*base) if damage] == [name]
     plan = plan_restore(archive)
     assert "different history" in plan.catalog.problems[name]
     assert plan.pasts[shard_of(world)].base != base

@@ -18,7 +18,7 @@ from cluster.node.restore.planning.layout import Layout
 from cluster.node.restore.restore import plan_restore
 from cluster.node.restore.verify import verify, verify_with_plan
 from cluster.raft.lineage import Lineage
-from cluster.shard.archive.erasure_markers import ErasedName, encode_erased
+from cluster.shard.archive.erasure_markers import ErasureMarkerName, encode_erased
 from cluster.shard.archive.names import BASES, ERASED, LOGS
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.map.map import MapState, Shard
@@ -101,7 +101,7 @@ def test_what_was_erased_before_a_recovery_can_be_used_again(ends: tuple[int, in
     """The survivor ships again what it does not know to be in the archive, so the erasure is an entry of the new line, too."""
     line, last = ends
     bucket, a = Bucket(), DocumentId("tally", "a")
-    bucket.objects[str(ErasedName(ShardId(1), 0, LogIndex(5), 0))] = encode_erased(CLUSTER, a)
+    bucket.objects[str(ErasureMarkerName(ShardId(1), 0, LogIndex(5), 0))] = encode_erased(CLUSTER, a)
     entries = [
         LogSegment(LogIndex(1), LogIndex(3), "", ShardId(1), 0),
         LogSegment(LogIndex(4), LogIndex(last), "", ShardId(1), line),
@@ -112,7 +112,7 @@ def test_what_was_erased_before_a_recovery_can_be_used_again(ends: tuple[int, in
 
 def test_entries_that_were_shipped_again_do_not_stand_for_a_later_erasure() -> None:
     bucket, a = Bucket(), DocumentId("tally", "a")
-    bucket.objects[str(ErasedName(ShardId(1), 0, LogIndex(5), 0))] = encode_erased(CLUSTER, a)
+    bucket.objects[str(ErasureMarkerName(ShardId(1), 0, LogIndex(5), 0))] = encode_erased(CLUSTER, a)
     past = RestoreSource(None, [LogSegment(LogIndex(1), LogIndex(3), "", ShardId(1), 1)], Lineage(), LogIndex(3))
     assert a in erased_later(Archive(bucket, CLUSTER), LogLineages(), layout_of(past))
 
@@ -158,7 +158,7 @@ def test_the_source_of_a_document_decides_about_an_erasure_that_a_child_ships_ag
     again = lines.add(child, Lineage((7,), (20,)))
     segment = LogSegment(1, 6, "", child, 20, erasures=(Erasure(5, 0, document, history=True),))
     (again.stranded if stranded else again.segments).append(segment)
-    bucket.objects[str(ErasedName(child, 20, LogIndex(5), 0))] = encode_erased(CLUSTER, document)
+    bucket.objects[str(ErasureMarkerName(child, 20, LogIndex(5), 0))] = encode_erased(CLUSTER, document)
     lineage = Lineage(forks)
     name = SimpleNamespace(shard=parent, line=lineage.line, point=point)
     base = Base(name, SimpleNamespace(start=0, end=HASH_SPACE, lineage=lineage))
@@ -187,7 +187,7 @@ def test_a_plan_names_only_the_omitted_documents_that_still_exist() -> None:
 def test_another_erasure_at_the_same_place_of_a_later_line_counts() -> None:
     bucket, documents = Bucket(), [DocumentId("tally", key) for key in "ab"]
     for line, document in enumerate(documents):
-        bucket.objects[str(ErasedName(ShardId(1), line, LogIndex(5), 0))] = encode_erased(CLUSTER, document)
+        bucket.objects[str(ErasureMarkerName(ShardId(1), line, LogIndex(5), 0))] = encode_erased(CLUSTER, document)
     past = RestoreSource(None, [LogSegment(LogIndex(1), LogIndex(9), "", ShardId(1), 0)], Lineage(), LogIndex(9))
     erased = erased_later(Archive(bucket, CLUSTER), LogLineages(), layout_of(past))
     assert [document in erased for document in documents] == [False, True]

@@ -13,14 +13,14 @@ from cluster.node.restore.catalog.source import LogSegment, RestoreSource
 from cluster.node.restore.planning.metadata import restored_isolations, restored_metadata
 from cluster.raft.lineage import Lineage
 from cluster.shard.map.map import MapState, Placement, bootstrap
-from cluster.shard.map.nodes import PlacementSettings, RegisteredNode, Standing
+from cluster.shard.map.nodes import MembershipState, PlacementSettings, RegisteredNode
 from cluster.shard.map.recoveries import RecoveredShard, Recovery
-from cluster.shard.model.cluster_metadata import ClusterMetadata, Isolated
+from cluster.shard.model.cluster_metadata import ClusterMetadata, IsolatedCommand
 
 NODES = [NodeId(name) for name in ("n1", "n2", "n3")]
 
 
-def node(name: NodeId, standing: Standing = Standing.ACTIVE) -> RegisteredNode:
+def node(name: NodeId, standing: MembershipState = MembershipState.ACTIVE) -> RegisteredNode:
     return RegisteredNode(name, standing, name.encode() * 8, "10.0.0.1", 7401, 7402, 7400)
 
 
@@ -46,7 +46,7 @@ def decided(before: ClusterMetadata, shard_map: MapState) -> ClusterMetadata:
 def test_one_node_has_every_shard_and_nothing_else_moves() -> None:
     shard_map = bootstrap(NODES, 2, 3).state
     settings = PlacementSettings(frozen=True, replication_factor=5, maintenance="n2", maintenance_until_ms=1 << 60)
-    nodes = (node(NODES[0], Standing.REMOVED), node(NODES[1]), node(NODES[2], Standing.DRAINING))
+    nodes = (node(NODES[0], MembershipState.REMOVED), node(NODES[1]), node(NODES[2], MembershipState.DRAINING))
     after = decided(ClusterMetadata(7, shard_map, nodes=nodes, placement=settings), shard_map)
     assert after.nodes == (node(NodeId("n1")),), "under the name of a node that was removed"
     assert after.placement == PlacementSettings(replication_factor=5)
@@ -72,7 +72,7 @@ def test_users_keep_their_roles_and_no_old_node_its_key() -> None:
 def isolating(*places: tuple[int, int], recovered_at: int = 0) -> ClusterMetadata:
     """Metadata that isolates commands by shard and index, optionally after a recovery of shard 1."""
     row = RecoveredShard(ShardId(1), NODES[0], ReplicaId(1), LogIndex(recovered_at), LogIndex(recovered_at))
-    isolated = tuple([Isolated(shard, index, 0, "it ended nodes", "alice") for shard, index in places])
+    isolated = tuple([IsolatedCommand(shard, index, 0, "it ended nodes", "alice") for shard, index in places])
     return ClusterMetadata(isolated=isolated, recoveries=(Recovery(1, "", "", (), (row,)),) if recovered_at else ())
 
 

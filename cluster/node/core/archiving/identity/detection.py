@@ -37,7 +37,7 @@ class ArchiveIdentity:
 
     id: the id of the archive at `address`; empty while it is unknown.
     trouble: the error of the last read; empty if it succeeded.
-    admits: returns whether the node may write to the archive with a given id (`Ownership.admits`).
+    admits: returns whether the node may write to the archive with a given id (`OwnershipCheck.admits`).
     confirmed: called after each successful read of the id. The argument is whether the id was unknown before that read.
     """
 

@@ -62,7 +62,7 @@ def gather_evidence(
     """Collect this node's evidence about an archive.
 
     stopped: the retired copies and the replicas with a lost log, which the archive could replace too.
-    archive: the archive's id as stored in `Archived`; empty if it has none.
+    archive: the archive's id as stored in `ArchiveProgress`; empty if it has none.
     ends: the last archived index in each replica's timeline.
     """
     notes = [each.stored.archived() if each.archive is None else each.archive.archived for each in replicas.values()]

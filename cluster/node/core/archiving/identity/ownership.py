@@ -8,7 +8,7 @@ has the sampled entries or eventually receives them.
 The node also waits if its metadata does not account for a sampled shard. That is not proof of a different history, because the
 node's shard map may be stale.
 
-A proven mismatch is recorded in `Archived.foreign`, because the log that proves it is eventually truncated.
+A proven mismatch is recorded in `ArchiveProgress.foreign`, because the log that proves it is eventually truncated.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ OTHER_HISTORY: Final = (
 )
 
 
-class Ownership:
+class OwnershipCheck:
     """The check that keeps a node from writing to an archive that a diverged copy of its cluster has written.
 
     trouble: the error of the last attempt to sample the archive (`Survey`); empty if it succeeded.

@@ -10,7 +10,7 @@ from cluster.node.restore.restore import plan_restore
 from cluster.node.restore.verify import verify, verify_with_plan
 from cluster.shard.archive.names import BASES, CODE, ERASED, FILES, HINTS, IDENTITY, NODES, PACKS
 from cluster.shard.archive.objects import Upload
-from cluster.shard.archive_progress import Archived, Backlog, LogHold
+from cluster.shard.archive_progress import ArchiveProgress, Backlog, LogHold
 from cluster.tools.status.archive_findings import archive_findings
 from cluster.tools.status.status import _archive_row
 from cluster.v1.admin_pb2 import GetStatusResponse
@@ -166,7 +166,7 @@ def test_an_upload_is_not_retried_after_another_request_for_its_name_succeeds() 
 
 
 def test_a_released_log_is_not_cut_before_its_fork() -> None:
-    hold = LogHold(Archived(1), Backlog())
+    hold = LogHold(ArchiveProgress(1), Backlog())
     hold.fork = 25
     hold.release()
     assert (hold.floor(24), hold.floor(25)) == (0, 25)
