@@ -34,7 +34,7 @@ SEARCHES = (
     Search("disasters", 2, (*_RESTORE, *_RECOVERY, "node/core/archiving", "node/core/replicas", "shard/placement")),
     Search("composed", 0, _RESTORE),
     Search("fuzz", 3, ("client", "documents", "foundation/http2", "foundation/security", "node", "router"), "tests"),
-    Search("matrix", 0, _PRIVACY, "tests/chaos/privacy/test_matrix.py::test_all_pairs_keep_their_secrets"),
+    Search("matrix", 0, _PRIVACY, "tests/chaos/privacy/test_matrix.py::test_no_pair_leaks_hidden_values"),
     Search("prices", 0, ("documents/sandbox", "documents/state"), "tests/documents/prices"),
     Search("programs", 0, ("documents",), "tests/chaos/programs/test_programs.py::test_generated_programs_pass_every_check"),
     Search("privacy", 0, _PRIVACY),

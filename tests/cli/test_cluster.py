@@ -82,7 +82,7 @@ def commands_in_its_home(home: Path) -> Typed:
     return type_there
 
 
-def test_starting_it_again_starts_nothing_and_deploys_nothing(typed: Typed) -> None:
+def test_a_second_up_starts_and_deploys_nothing(typed: Typed) -> None:
     again = typed("up", "--detach", "--json").json
     assert (again["started"], again["deployed"]) == ([], [])
     assert typed("up", "--nodes", "5", "--detach").code == Exit.USAGE
@@ -188,7 +188,7 @@ def _only_n2_is_dead(status: Finished) -> bool:
     return alive == {"n1", "n3"} and status.json["nodes_alive"] == 2
 
 
-def test_killed_node_is_seen_and_comes_back(typed: Typed) -> None:
+def test_a_killed_node_is_detected_and_rejoins(typed: Typed) -> None:
     assert typed("kill", "2", "--json").json == {"node_id": "n2", "killed": True, "state": "stopped"}
     assert typed("kill", "n2").code == Exit.NO
     typed("doc", "create", "counter/while-down")
@@ -212,7 +212,7 @@ def test_killed_node_is_seen_and_comes_back(typed: Typed) -> None:
     assert typed("doc", "inspect", "counter/while-down").code == Exit.DONE
 
 
-def test_paused_node_goes_on_when_it_is_restarted(typed: Typed) -> None:
+def test_a_paused_node_resumes_when_restarted(typed: Typed) -> None:
     assert typed("pause", "3", "--json").json["state"] == "paused"
     typed("doc", "create", "counter/while-paused")
     assert typed("doc", "send", "counter/while-paused", "add").code == Exit.DONE
@@ -230,7 +230,7 @@ def test_where_and_shards_name_the_same_leader(typed: Typed) -> None:
     assert typed("shards", "list", "--halted").code == Exit.DONE
 
 
-def test_all_data_is_there_after_down_and_up(typed: Typed, home: Path) -> None:
+def test_all_data_survives_down_and_up(typed: Typed, home: Path) -> None:
     typed("doc", "create", "counter/kept")
     typed("doc", "send", "counter/kept", "add", '{"amount": 42}')
     before = LocalCluster.open(home / ".moot").nodes
@@ -247,7 +247,7 @@ def test_all_data_is_there_after_down_and_up(typed: Typed, home: Path) -> None:
     assert typed("doc", "read", "counter/kept", "--json").json["view"]["total"] == 42
 
 
-def test_a_cluster_whose_ports_another_one_has_starts_nothing_and_touches_nothing(home: Path, tmp_path: Path) -> None:
+def test_a_cluster_whose_ports_are_taken_starts_and_changes_nothing(home: Path, tmp_path: Path) -> None:
     """Both have the same ports and the same id, as clusters that `moot up` made one after the other."""
     other = LocalCluster.create(tmp_path / ".moot", 3, shards=2)
     for node, theirs in zip(other.nodes, LocalCluster.open(home / ".moot").nodes, strict=True):
@@ -280,7 +280,7 @@ def test_a_cluster_whose_ports_another_one_has_starts_nothing_and_touches_nothin
     ids=["Ctrl-C", "SIGTERM in a shell's background"],
 )
 @pytest.mark.extended
-def test_foreground_cluster_stops_its_nodes_when_it_is_told_to(tmp_path: Path, number: int, shell: list[str]) -> None:
+def test_a_foreground_cluster_stops_its_nodes_when_signalled(tmp_path: Path, number: int, shell: list[str]) -> None:
     local = LocalCluster.create(tmp_path / ".moot", 1, shards=1)
     command = [*shell, sys.executable, "-m", "cluster", "up", "--json"]
     with subprocess.Popen(command, cwd=tmp_path, env=environment(), stdout=subprocess.PIPE, text=True) as running:
@@ -312,7 +312,7 @@ def test_ctrl_c_stops_the_nodes_even_if_the_reader_of_the_output_ends_first(tmp_
     assert local.kill_all() == 0
 
 
-def test_taken_address_ends_a_node_with_its_exit_code(home: Path, tmp_path: Path) -> None:
+def test_a_node_whose_address_is_in_use_exits_with_its_exit_code(home: Path, tmp_path: Path) -> None:
     taken = LocalCluster.open(home / ".moot").nodes[0].client_port
     arguments = ("--node-id", "other", "--data-dir", str(tmp_path / "data"), *own_ports(), "--client-port", str(taken))
     ended = moot("node", "start", *arguments, "--init", "--replication-factor", "1", cwd=tmp_path)

@@ -57,7 +57,7 @@ def test_unknown_name_in_a_file_is_refused_with_the_nearest_one(tmp_path: Path) 
     assert "shard_count" in refused.err
 
 
-def test_table_for_people_has_every_setting(tmp_path: Path) -> None:
+def test_the_human_readable_table_has_every_setting(tmp_path: Path) -> None:
     shown = called("config", "show", cwd=tmp_path)
     assert shown.code == Exit.DONE
     for setting in config.settings():

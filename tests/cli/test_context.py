@@ -97,7 +97,7 @@ async def test_every_way_to_name_a_secure_cluster_works(tmp_path: Path) -> None:
         assert (await typed(tmp_path, "nodes", "--json", "--address", other.address)).json["nodes"][0]["node_id"] == "other"
 
 
-def test_a_local_cluster_in_the_working_directory_comes_before_the_context_in_use(
+def test_a_local_cluster_in_the_working_directory_overrides_the_current_context(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Who tries something at home must not reach production, because of a command of last week."""
@@ -119,7 +119,7 @@ def test_a_local_cluster_in_the_working_directory_comes_before_the_context_in_us
     assert found() == "test.example"
 
 
-async def test_a_cluster_that_refuses_is_not_called_unreachable(tmp_path: Path) -> None:
+async def test_a_rejection_is_not_reported_as_unreachable(tmp_path: Path) -> None:
     async with cluster() as gateway:
         expired = context_file(gateway, tmp_path, ttl_s=-60)
         for arguments, reason, told in (
@@ -134,7 +134,7 @@ async def test_a_cluster_that_refuses_is_not_called_unreachable(tmp_path: Path) 
         assert (await typed(tmp_path, "status", "--context", str(guest), "--json")).json["reason"] == "PERMISSION_DENIED"
 
 
-async def test_whoever_can_read_the_secrets_of_a_node_acts_as_that_node(tmp_path: Path) -> None:
+async def test_read_access_to_a_nodes_secrets_authenticates_as_that_node(tmp_path: Path) -> None:
     secrets, data = Secrets.create(), tmp_path / "data"
     async with cluster(secrets) as gateway:
         SecretsDirectory(data).store(secrets)
@@ -150,7 +150,7 @@ async def test_whoever_can_read_the_secrets_of_a_node_acts_as_that_node(tmp_path
         assert (refused.code, refused.json["error"]["reason"]) == (Exit.USAGE, "USAGE")
 
 
-async def test_the_token_says_who_acts(tmp_path: Path) -> None:
+async def test_the_token_determines_the_principal(tmp_path: Path) -> None:
     async with cluster() as gateway:
         file = str(context_file(gateway, tmp_path))
         refused = await typed(tmp_path, "doc", "list", "text", "--context", file, "--as", "bob@acme", "--json")

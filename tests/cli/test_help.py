@@ -83,7 +83,7 @@ def test_all_documented_commands_exist() -> None:
     }
 
 
-def test_every_function_that_is_a_command_can_be_typed() -> None:
+def test_every_command_function_is_registered() -> None:
     """app.py names them, and nothing else would notice one that it lacks."""
     declared = {
         (f"cluster.cli.{path.stem}", name)
@@ -93,7 +93,7 @@ def test_every_function_that_is_a_command_can_be_typed() -> None:
     assert declared == {(command_of(path).callback.__module__, command_of(path).callback.__name__) for path in ALL}
 
 
-def test_systemd_units_in_the_help_are_those_that_are_delivered() -> None:
+def test_systemd_units_in_the_help_are_the_shipped_ones() -> None:
     named = {unit for path in ALL for unit in re.findall(r"systemctl \w+ (\S+)", command_of(path).help or "")}
     delivered = {unit.name for unit in (terminal.ROOT / "deploy").glob("*.service")}
     assert named
@@ -126,7 +126,7 @@ def test_help_can_be_shown(path: tuple[str, ...]) -> None:
     assert "Usage:" in shown.output
 
 
-def test_the_list_of_commands_says_what_their_own_help_says() -> None:
+def test_the_command_list_matches_each_commands_help() -> None:
     """Their modules are not imported for it."""
     for name, listed in COMMANDS.items():
         assert listed.summary == (ROOT.commands[name].help or "").partition("\n\n")[0], name
@@ -153,7 +153,7 @@ def test_the_help_of_moot_lists_all_exit_codes() -> None:
         assert f"{int(code)} " in shown
 
 
-def test_people_who_look_for_an_archive_or_a_restore_find_them() -> None:
+def test_the_help_makes_archive_and_restore_discoverable() -> None:
     shown = {name: runner.invoke(app, [*name.split(), "--help"]) for name in ("archive", "backup", "restore", "backup restore")}
     assert {each.exit_code for each in shown.values()} == {0}
     for name, other in (("archive", "backup"), ("restore", "backup restore")):

@@ -19,7 +19,7 @@ COPY = ("-c", "import shutil, sys; shutil.copy(*sys.argv[1:])")
 """Stands for the compiler."""
 
 
-def test_a_component_of_another_form_stays_what_it_is(
+def test_a_component_with_an_unexpected_layout_is_left_unchanged(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     source, module = tmp_path / "a.js", tmp_path / "a.wasm"

@@ -37,7 +37,7 @@ def ended(child: Child) -> int:
     return until(child.poll, lambda code: code is not None)
 
 
-def test_a_copy_has_its_own_folder_files_variables_session_and_exit_code(one: Launcher, tmp_path: Path) -> None:
+def test_a_fork_has_its_own_directory_files_environment_session_and_exit_code(one: Launcher, tmp_path: Path) -> None:
     (tmp_path / "here.toml").write_text('node_id = "n7"\ndata_dir = "data"\n')
     shown = started(one, tmp_path, "config", "show", "--config", "here.toml", "--json", MOOT_CLIENT_PORT="7555")
     assert os.getsid(shown.pid) == shown.pid
@@ -66,7 +66,7 @@ def test_a_folder_that_does_not_exist_is_an_error(one: Launcher, tmp_path: Path)
     assert ended(started(one, tmp_path, "--version")) == 0
 
 
-def test_what_was_started_survives_the_launcher_process(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_child_processes_survive_the_launcher(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     one = Launcher()
     node = started(
         one, tmp_path, "node", "start", "--node-id", "n1", "--data-dir", "data", "--join", "127.0.0.1:9", *own_ports()

@@ -31,7 +31,7 @@ def asked(data: Any) -> list[str]:
     return sorted(row["node_id"] for row in data["replicas"])
 
 
-async def test_nodes_behind_nat_are_asked_through_the_one_that_is_reached(tmp_path: Path) -> None:
+async def test_nodes_behind_nat_are_queried_through_the_reachable_one(tmp_path: Path) -> None:
     async with scripted("n1", "n2", "n3") as nodes:
         announce(nodes, NOWHERE, NOWHERE, NOWHERE)
         inspected = await typed(nodes[0], tmp_path, "doc", "inspect", "chat/lobby", "--json")
@@ -41,7 +41,7 @@ async def test_nodes_behind_nat_are_asked_through_the_one_that_is_reached(tmp_pa
         assert (await typed(nodes[0], tmp_path, "doc", "log", "chat/lobby", "--json")).json["earliest"] == 1
 
 
-async def test_an_address_that_leads_to_another_node_is_not_believed(tmp_path: Path) -> None:
+async def test_an_address_that_leads_to_another_node_is_not_trusted(tmp_path: Path) -> None:
     """One load balancer stands in front of all nodes, or the address is that of another cluster here."""
     async with scripted("n1", "n2", "n3") as nodes, scripted("n2") as (stranger,):
         stranger.answers["GetStatus"] = [{"node_id": "n2", "cluster_id": "another"}]
@@ -51,7 +51,7 @@ async def test_an_address_that_leads_to_another_node_is_not_believed(tmp_path: P
         assert not stranger.asked("InspectDocument")
 
 
-async def test_inspect_says_whom_it_could_not_ask_and_why(tmp_path: Path) -> None:
+async def test_inspect_reports_which_nodes_it_could_not_query_and_why(tmp_path: Path) -> None:
     async with scripted("n1", "n2", "n3") as nodes:
         announce(nodes, nodes[0].address, nodes[1].address, NOWHERE)
         del nodes[0].peers["n3"]

@@ -29,7 +29,7 @@ def test_nodes_get_different_ports_and_legal_configurations(tmp_path: Path) -> N
         assert [str(each) for each in loaded.initial_nodes] == [str(each.initial()) for each in local.nodes]
 
 
-def test_of_many_nodes_the_first_begin_the_cluster_and_the_others_join_it(tmp_path: Path) -> None:
+def test_the_first_nodes_bootstrap_the_cluster_and_the_others_join(tmp_path: Path) -> None:
     local = LocalCluster.create(tmp_path / "a", NODES_MAX)
     for node in local.nodes:
         loaded = config.load(local.directory(node) / "moot.toml")
@@ -120,7 +120,7 @@ def test_a_process_id_that_was_reused_by_another_process_is_never_signalled(
             stranger.kill()
 
 
-def test_a_node_is_known_where_the_system_hides_when_it_was_started(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_is_recognized_when_the_os_hides_process_start_times(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """So does a /proc that was mounted with `subset=pid`."""
 
     def hidden(process: psutil.Process) -> float:
@@ -137,7 +137,7 @@ def test_a_node_is_known_where_the_system_hides_when_it_was_started(tmp_path: Pa
         started.kill_all()
 
 
-def test_a_node_is_still_known_after_the_clock_of_the_machine_was_set(tmp_path: Path) -> None:
+def test_a_node_is_still_recognized_after_a_clock_change(tmp_path: Path) -> None:
     started = LocalCluster.create(tmp_path / "a", 1)
     started.start(started.nodes[0])
     try:
@@ -198,7 +198,7 @@ def test_nothing_starts_while_another_program_holds_a_port_of_the_cluster(tmp_pa
     assert [node.pid for node in local.nodes] == [0, 0]
 
 
-def test_of_two_commands_that_make_a_cluster_in_one_folder_one_is_refused(
+def test_one_of_two_concurrent_cluster_creations_in_a_directory_is_rejected(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The other one begins after the first has looked, and ends before the first writes."""

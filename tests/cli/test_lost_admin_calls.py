@@ -28,7 +28,7 @@ async def test_a_refusal_inherits_the_outcome_of_an_earlier_attempt(module, firs
     assert refused.value.applied is first
 
 
-async def test_a_refused_connection_leaves_no_doubt():
+async def test_a_refused_connection_is_not_an_unknown_outcome():
     with socket.socket() as unlistening:
         unlistening.bind(("127.0.0.1", 0))
         with pytest.raises(Unavailable) as failed:

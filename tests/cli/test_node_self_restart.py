@@ -34,7 +34,7 @@ if sys.argv[2:] != ["again"]:
 """
 
 
-def test_an_invitation_that_stdin_had_is_not_lost(tmp_path: Path) -> None:
+def test_an_invitation_from_stdin_survives_a_restart(tmp_path: Path) -> None:
     program = tmp_path / "begins.py"
     program.write_text("import os\nexec_again = os.execv\n" + BEGINS)
     done = subprocess.run(
@@ -44,7 +44,7 @@ def test_an_invitation_that_stdin_had_is_not_lost(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("error", ["StorageFull", "Overloaded"])
-def test_a_node_that_was_told_to_stop_does_not_begin_again(error: str) -> None:
+def test_a_node_that_was_asked_to_stop_does_not_restart(error: str) -> None:
     code = f"""
 import asyncio
 from cluster.cli.node.process import _end

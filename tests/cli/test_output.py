@@ -62,13 +62,13 @@ def test_each_kind_of_error_has_its_exit_code(error: ClusterError, code: Exit) -
     assert failure_of(error).code is code
 
 
-def test_an_error_tells_whether_state_was_changed() -> None:
+def test_an_error_reports_whether_state_was_changed() -> None:
     assert failure_of(errors.OutcomeUnknown()).state == "it may or may not have been applied"
     assert failure_of(errors.KeyReused()).state == "nothing changed"
     assert "50 ms" in failure_of(errors.Overloaded(retry_after_ms=50)).next_step
 
 
-def test_progress_is_told_in_lines_where_there_is_no_terminal(
+def test_progress_is_printed_as_lines_without_a_terminal(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(output, "LINES_S", 0.0)
@@ -172,7 +172,7 @@ asyncio.run(ends())
         assert told in ended.stderr
 
 
-def test_a_number_has_the_noun_that_fits() -> None:
+def test_nouns_agree_with_their_number() -> None:
     assert [counted(count, "shard") for count in (0, 1, 2000)] == ["0 shards", "1 shard", "2,000 shards"]
     assert [counted(count, "entry", "entries") for count in (1, 2)] == ["1 entry", "2 entries"]
 
@@ -193,7 +193,7 @@ def test_no_command_writes_a_plural_after_a_number_that_may_be_one() -> None:
 
 
 @pytest.mark.parametrize(("columns", "whole"), [("", True), ("60", False)])
-def test_a_table_for_a_file_or_program_is_whole(
+def test_a_redirected_table_is_not_truncated(
     columns: str, whole: bool, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.delenv("COLUMNS", raising=False)
@@ -207,7 +207,7 @@ def test_a_table_for_a_file_or_program_is_whole(
     assert max(map(len, lines)) <= (400 if whole else 60)
 
 
-def test_a_node_without_a_usable_data_directory_says_so(tmp_path: Path) -> None:
+def test_a_node_without_a_usable_data_directory_reports_it(tmp_path: Path) -> None:
     file = tmp_path / "data"
     file.write_text("")
     failed = called("node", "start", "--node-id", "n1", "--data-dir", str(file), "--init", *own_ports(), cwd=tmp_path)
@@ -223,7 +223,7 @@ async def test_a_next_step_names_the_document_of_the_command(node: ScriptedNode,
     assert steps == ["create it: moot doc create board/a", "moot space show board lists the channels"]
 
 
-async def test_a_change_without_an_answer_says_how_to_see_whether_it_happened(node: ScriptedNode, tmp_path: Path) -> None:
+async def test_an_unanswered_change_explains_how_to_check_its_outcome(node: ScriptedNode, tmp_path: Path) -> None:
     (tmp_path / "orders.py").write_text("from cluster import Document, anyone\nclass Orders(Document):\n    gate = anyone\n")
     node.answers["GetSpace"] = [errors.UnknownSpace("no such space")]
     node.answers["DeploySpace"] = [{"space": {"name": "orders"}}, errors.OutcomeUnknown()]
@@ -235,7 +235,7 @@ async def test_a_change_without_an_answer_says_how_to_see_whether_it_happened(no
     assert granted.json["error"]["next"] == "check before you retry: moot access list"
 
 
-def test_commands_that_show_what_a_change_did_are_filled_with_its_parameters() -> None:
+def test_suggested_verification_commands_use_only_the_changes_parameters() -> None:
     checked = 0
     for path in (ROOT / "cluster" / "cli").glob("*.py"):
         for function in ast.parse(path.read_text()).body:
@@ -261,7 +261,7 @@ def test_a_refusal_is_shown_with_its_class(capsys: pytest.CaptureFixture[str]) -
     assert "error: Full\n" in capsys.readouterr().err
 
 
-def test_words_between_colons_do_not_become_pictures(capsys: pytest.CaptureFixture[str]) -> None:
+def test_words_between_colons_do_not_become_emoji(capsys: pytest.CaptureFixture[str]) -> None:
     """They come from documents and other people's files."""
     report(failure_of(errors.HandlerRefused("no :tea: left")), as_json=False)
     assert "no :tea: left" in capsys.readouterr().err
@@ -273,7 +273,7 @@ async def test_keys_in_brackets_are_shown_as_they_are(node: ScriptedNode, tmp_pa
         assert (said.code, "app/[id]/notes[/old]" in said.out) == (Exit.DONE, True), done
 
 
-def test_no_output_reads_markup(capsys: pytest.CaptureFixture[str]) -> None:
+def test_no_output_interprets_markup(capsys: pytest.CaptureFixture[str]) -> None:
     """So no command can forget to escape what documents and users say. What looks like markup would be printed."""
     text = "list[str] [bold]notes[/old]"
     say(text, "dim", hint=text)
@@ -283,7 +283,7 @@ def test_no_output_reads_markup(capsys: pytest.CaptureFixture[str]) -> None:
     assert [path.name for path in COMMAND_SOURCES if "[/" in path.read_text()] == []
 
 
-async def test_no_text_of_others_commands_the_terminal(node: ScriptedNode, tmp_path: Path) -> None:
+async def test_untrusted_text_cannot_control_the_terminal(node: ScriptedNode, tmp_path: Path) -> None:
     """A user chose it: it would clear the screen, hide lines, or turn a name around."""
     text = "a\x1b[2J\x9b1A\x7f\u202eb"
     shown = r"a\u001b[2J\u009b1A\u007f\u202eb"
@@ -307,7 +307,7 @@ def test_errors_tables_and_lines_show_control_characters(capsys: pytest.CaptureF
     assert [line for line in said.out.splitlines() if "8m" in line] == [r"\u001b[8m  \u009b8m"]
 
 
-def test_long_values_are_cut_so_that_their_difference_is_shown() -> None:
+def test_long_values_are_truncated_so_that_their_difference_shows() -> None:
     one, other = shortened_apart("x" * 100 + "1" + "y" * 100, "x" * 100 + "2" + "y" * 100, 48)
     assert (len(one), one[:1], one[-1:]) == (48, "…", "…")
     assert one.replace("1", "2") == other != one
@@ -335,7 +335,9 @@ def test_a_long_table_shows_control_characters_of_cells_with_styles(capsys: pyte
     assert set(capsys.readouterr().out.splitlines()[1:]) == {r"said: \u001b[2J"}
 
 
-def test_a_long_table_cuts_only_what_may_be_cut(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_long_table_truncates_only_truncatable_columns(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("COLUMNS", "60")
     made = table("document", "answer", "what")
     for _ in range(2 * LONG_ROWS):
@@ -368,7 +370,7 @@ def test_a_long_key_is_folded_in_its_column(capsys: pytest.CaptureFixture[str], 
     assert capsys.readouterr().out.split() == ["document", "position", "k" * 30, "1.1", "k" * 30]
 
 
-def test_a_column_that_is_not_folded_is_never_cut(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unwrapped_column_is_never_truncated(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     shown = table("=cluster", "=from (UTC)", ">shards")
     shown.add("c" * 32, "2023-11-14 22:13:20", "3")
     for columns in ("61", "50"):

@@ -46,7 +46,7 @@ def as_release_0_2_wrote_it(folder: Path) -> None:
         path.write_text(text.replace('data_dir = "data"', f'data_dir = "{path.parent}/data"'))
 
 
-def test_a_secure_cluster_is_used_like_a_plain_one(tmp_path: Path) -> None:
+def test_a_secure_cluster_is_used_like_an_insecure_one(tmp_path: Path) -> None:
     try:
         up = moot("up", "--secure", "--shards", "1", "--detach", "--json", cwd=tmp_path)
         assert up.code == Exit.DONE, up.out

@@ -30,7 +30,7 @@ def test_json_is_the_same_value_in_every_encoding(encoding: str) -> None:
 
 
 @pytest.mark.parametrize(("encoding", "shown"), [("latin-1", "*"), ("utf-8", "●")])
-def test_signs_are_in_the_encoding_of_the_output(encoding: str, shown: str) -> None:
+def test_symbols_match_the_output_encoding(encoding: str, shown: str) -> None:
     told = ran("from cluster.cli.output import say, sign; say(sign('●', '*'))", env=environment(PYTHONIOENCODING=encoding))
     assert told.stdout.decode(encoding) == f"{shown}\n"
 
@@ -39,7 +39,7 @@ def test_printed_lines_reach_a_pipe_at_once() -> None:
     assert ran("import os; print('charging'); os._exit(0)", env=environment(PYTHONUNBUFFERED="")).stdout == b"charging\n"
 
 
-def test_closed_files_are_not_taken_by_sockets() -> None:
+def test_sockets_do_not_reuse_closed_standard_descriptors() -> None:
     def closed() -> None:
         os.close(0)
         os.close(2)
@@ -65,7 +65,7 @@ def test_a_full_disk_is_named_without_a_traceback(tmp_path: Path, more: list[str
 
 
 @pytest.mark.parametrize("more", [[], ["--json"]])
-def test_a_reader_that_has_seen_enough_is_no_failure(tmp_path: Path, more: list[str]) -> None:
+def test_a_closed_pipe_is_not_a_failure(tmp_path: Path, more: list[str]) -> None:
     """As in `moot up --detach | head -1`."""
     theirs, ours = os.pipe()
     os.close(theirs)
@@ -96,7 +96,7 @@ os.write(result, b'ended')
 
 
 @pytest.mark.parametrize(("before", "told"), [("SIG_DFL", b"stopped ended"), ("SIG_IGN", b"ended")], ids=["shell", "nohup"])
-def test_a_closed_terminal_asks_once_for_the_end(before: str, told: bytes) -> None:
+def test_a_terminal_hangup_requests_shutdown_once(before: str, told: bytes) -> None:
     assert ran(f"exec({HUNG_UP.format(before=before)!r})").stdout == told
 
 
@@ -119,7 +119,7 @@ QUEUED = "from cluster import queued_output; queued_output.install(); queued_out
 
 
 @pytest.mark.parametrize("reader", ["stalled", "gone"])
-def test_a_service_works_and_exits_although_nobody_reads_its_log(reader: str) -> None:
+def test_a_service_works_and_exits_even_if_its_log_is_not_read(reader: str) -> None:
     theirs, ours = os.pipe()
     if reader == "gone":
         os.close(theirs)

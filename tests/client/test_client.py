@@ -58,7 +58,7 @@ async def test_create_send_read_and_delete_a_document() -> None:
         assert (await client.create("text", "a")).position.epoch == 2
 
 
-async def test_under_an_idempotency_key_a_message_runs_once_from_whatever_client_it_comes() -> None:
+async def test_an_idempotency_key_deduplicates_a_message_across_clients() -> None:
     async with gateways() as cluster:
         place = cluster.addresses[0]
         async with connect(place, principal=ALICE) as first, connect(place, principal=ALICE) as later:
@@ -121,7 +121,7 @@ def failing(monkeypatch: pytest.MonkeyPatch, *errors: ClusterError) -> list[Mess
         (LOST, HandlerFailed(), Applied.NO),
     ],
 )
-async def test_a_write_that_may_have_run_says_so_unless_its_document_has_answered(
+async def test_a_write_reports_an_unknown_outcome_unless_its_document_responded(
     monkeypatch: pytest.MonkeyPatch, first: ClusterError, later: ClusterError, applied: Applied
 ) -> None:
     """The error of the last attempt said that nothing had happened."""
@@ -133,7 +133,7 @@ async def test_a_write_that_may_have_run_says_so_unless_its_document_has_answere
 
 
 @pytest.mark.parametrize("later", [LOST, Unavailable("no gateway is connected")])
-async def test_a_write_in_doubt_is_not_repeated_when_its_key_may_be_forgotten(
+async def test_an_indeterminate_write_is_not_retried_if_its_key_may_have_expired(
     monkeypatch: pytest.MonkeyPatch, later: ClusterError
 ) -> None:
     """However long the caller would wait: the repeat would run a second time."""
@@ -158,7 +158,7 @@ async def test_a_write_in_doubt_is_not_repeated_when_its_key_may_be_forgotten(
     assert KEPT_MS - 10_000 < 1000 * max(ends_s[1:]) <= KEPT_MS + 1
 
 
-async def test_the_end_of_an_ask_is_repeated_under_one_key(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_finishing_an_ask_is_retried_with_the_same_idempotency_key(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without one, the repeat found the ask closed by the first attempt, and said that nothing had happened."""
     async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE) as client:
         requests = failing(monkeypatch, LOST, UnknownDocument())
@@ -168,7 +168,7 @@ async def test_the_end_of_an_ask_is_repeated_under_one_key(monkeypatch: pytest.M
         assert first.idempotency_key == second.idempotency_key != b""
 
 
-async def test_a_refusal_under_an_idempotency_key_is_that_of_the_author() -> None:
+async def test_a_refusal_under_an_idempotency_key_is_the_authors_error() -> None:
     class Closed(Exception):
         pass
 
@@ -202,7 +202,7 @@ async def test_a_closed_client_leaves_no_connection_to_the_garbage_collector() -
             gc.enable()
 
 
-async def test_a_watch_ends_when_nobody_holds_it_any_more() -> None:
+async def test_an_unreferenced_watch_ends() -> None:
     async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE) as client:
         document = client.document("text", "a")
         await document.create()
@@ -237,7 +237,7 @@ async def test_a_document_object_has_the_calls_of_the_client() -> None:
         await document.delete()
 
 
-async def test_operations_of_one_turn_are_sent_in_one_frame() -> None:
+async def test_operations_of_one_loop_iteration_are_sent_in_one_frame() -> None:
     """A frame has many operations, because a message on a stream costs a hundred times as much as an operation."""
     async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE) as client:
         await client.create("text", "a")
@@ -332,7 +332,7 @@ async def test_refusals_are_raised_as_the_clusters_own_classes() -> None:
         assert (await client.send("text", "a", "echo")).position.index == 2
 
 
-async def test_arguments_that_no_frame_can_carry_are_refused_and_the_client_goes_on() -> None:
+async def test_oversized_arguments_are_rejected_and_the_client_continues() -> None:
     """They broke the stream, and the next one, and then the client for good."""
     async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE) as client:
         document = client.document("text", "a")
@@ -400,7 +400,7 @@ async def test_a_read_sends_the_last_position_that_the_session_has_seen() -> Non
     ]
 
 
-async def test_an_operation_without_an_answer_says_what_may_have_happened() -> None:
+async def test_an_unanswered_operation_reports_its_possible_outcome() -> None:
     settings = Settings(operation_timeout_ms=150, reply_timeout_ms=10_000)
     async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE, settings=settings) as client:
         cluster.backend.mute = True
@@ -461,7 +461,7 @@ async def test_addresses_without_a_gateway_are_unavailable_in_time() -> None:
             pass
 
 
-async def test_a_mistake_in_the_client_is_told_to_all_who_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_internal_client_error_reaches_all_waiting_calls(monkeypatch: pytest.MonkeyPatch) -> None:
     """They waited until their time was up, and so did every later call."""
 
     async def converse(*_: object) -> None:
@@ -498,7 +498,7 @@ async def test_an_address_that_accepts_and_does_not_answer_is_skipped() -> None:
         assert relay.connections >= 2
 
 
-async def test_a_clock_that_is_set_does_not_move_the_times_of_sessions() -> None:
+async def test_a_clock_change_does_not_shift_session_times() -> None:
     """A session that a client began after its clock was set forward was refused for as long as the step was."""
     behind_ms = 60_000
     settings = Settings(documents_max=1)  # so each document gets a session of its own

@@ -12,7 +12,7 @@ DOCS = Path(__file__).parents[2] / "docs"
 PAGE, ERRORS = DOCS / "authoring" / "python-client.md", DOCS / "errors.md"
 
 
-def test_the_page_is_made_of_what_the_client_exports() -> None:
+def test_the_page_is_generated_from_the_client_exports() -> None:
     assert PAGE.read_text() == page(), "write it anew: python -m docs.generators.client > docs/authoring/python-client.md"
 
 

@@ -19,7 +19,7 @@ async def turns(count: int) -> None:
 
 
 @pytest.mark.parametrize("later", range(5))
-async def test_a_user_who_is_found_idle_while_the_stream_breaks_goes_on(later: int) -> None:
+async def test_a_user_that_goes_idle_while_its_stream_breaks_continues(later: int) -> None:
     async with shop() as (_, _, client):
         ann = client.acting_as("ann@acme")
         await ann.send("text", "a", "echo")

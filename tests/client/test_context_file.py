@@ -14,7 +14,7 @@ CA = AUTHORITY.certificate_pem.decode()
 TOKEN = "eyJ.planted-secret.x"
 
 
-def test_a_context_is_read_as_it_was_written():
+def test_a_context_round_trips():
     whole = Context(("10.0.0.1:7400", "[::1]:7400"), CA.strip(), TOKEN)
     assert Context.decode(whole.encode(), "f") == whole
     assert whole.secure
@@ -36,7 +36,7 @@ def test_a_context_is_read_as_it_was_written():
     ],
     ids=["bom", "crlf", "powershell", "later-release", "no-last-newline"],
 )
-def test_a_context_is_read_as_people_save_it(saved):
+def test_a_context_is_read_as_editors_save_it(saved):
     context = Context(("10.0.0.1:7400",), CA.strip(), TOKEN)
     assert Context.decode(saved(context.encode()), "f") == context
 
@@ -94,7 +94,7 @@ def test_a_saved_context_is_for_its_owner_only_and_replaces_the_old_one(tmp_path
         Context.load(tmp_path / "none.toml")
 
 
-def test_a_user_without_a_home_uses_files_and_is_told_why_nothing_is_saved(tmp_path, monkeypatch):
+def test_a_user_without_a_home_directory_uses_files_and_learns_why_saving_fails(tmp_path, monkeypatch):
     def unknown(uid):
         raise KeyError(uid)
 

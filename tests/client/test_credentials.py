@@ -151,7 +151,7 @@ async def test_a_guest_omits_tls_only_on_loopback_and_without_its_token(address:
     assert (plain and await plain.metadata()) == ((("moot-principal", guest_of(GUEST)),) if falls_back else None)
 
 
-async def test_a_refusal_counts_however_long_it_took(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_rejection_counts_however_late_it_arrives(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(driver, "STABLE_MS", 0)  # every answer takes longer than this
     async with secure_gateway() as gateway:
         error = await refusal(gateway.address, token=gateway.token(ttl_s=-10_800), ca=gateway.ca)
@@ -220,7 +220,7 @@ async def test_a_client_whose_tokens_expire_loses_and_repeats_nothing() -> None:
         assert gateway.backend.documents["text", "a"].count == 300
 
 
-async def test_a_client_whose_token_has_ended_says_so_instead_of_waiting() -> None:
+async def test_a_client_with_an_expired_token_fails_instead_of_waiting() -> None:
     async with (
         secure_gateway() as gateway,
         Relay(gateway.address) as relay,
@@ -241,7 +241,7 @@ async def test_a_client_whose_token_has_ended_says_so_instead_of_waiting() -> No
 @pytest.mark.parametrize(
     ("cause", "final"), [("expired", True), ("signature", True), ("authority", False), ("not_yet_valid", False)]
 )
-def test_a_client_does_not_give_up_for_what_passes(cause: str, final: bool) -> None:
+def test_a_client_does_not_give_up_on_transient_errors(cause: str, final: bool) -> None:
     assert Credentials(token="eyJ.x.y").is_final(Unauthenticated("refused", cause=cause)) is final
 
 
@@ -266,7 +266,7 @@ async def test_a_source_of_tokens_that_always_fails_is_named_in_the_error() -> N
         assert isinstance(raised.value.__cause__, RuntimeError)
 
 
-async def test_a_source_of_tokens_that_hangs_is_not_called_again_and_again(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_hung_token_source_is_not_called_repeatedly(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(credentials, "TOKEN_TIMEOUT_S", 0.01)
     answered, called = threading.Event(), []
 
@@ -297,19 +297,19 @@ async def test_no_log_shows_a_token(caplog: pytest.LogCaptureFixture) -> None:
         assert not [token for token in (valid, expired) if token.split(".")[2] in shown]
 
 
-def test_a_token_that_says_nothing_has_no_end() -> None:
+def test_an_opaque_token_has_no_expiry() -> None:
     assert claims_of("opaque") == claims_of("a.b.c") == claims_of("a.e30.c") == Claims()
     assert claims_of(TokenSigner(Secrets.create().token_key, "c1").create("alice@staff", 60, 1000)) == Claims(
         "alice", "staff", 1060
     )
 
 
-def test_a_token_that_is_nested_too_deep_says_nothing() -> None:
+def test_a_token_nested_too_deeply_has_no_claims() -> None:
     claims = base64.urlsafe_b64encode(b'{"a":' + b"[" * 100_000).decode()
     assert claims_of(f"a.{claims}.c") == Claims()
 
 
-async def test_streams_with_one_source_of_tokens_share_each_newer_one() -> None:
+async def test_streams_with_one_token_source_share_each_renewed_token() -> None:
     signer = TokenSigner(Secrets.create().token_key, "c1" * 16)
     made: list[str] = []
 

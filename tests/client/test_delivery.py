@@ -91,16 +91,16 @@ class Cluster:
 
 
 @pytest.mark.parametrize("error", [*map(BudgetExceeded.of, ("time", "memory", "recursion", "crash")), Poisoned()], ids=str)
-def test_an_aborted_answer_is_undone_after_its_question_has_ended(error):
+def test_an_aborted_answer_is_undone_after_its_ask_has_ended(error):
     assert Cluster(error).charge_once() == ["run", "refuse the answer could not be delivered", "undo r17"]
 
 
-def test_a_handler_that_exceeds_its_steps_has_used_up_the_question():
+def test_a_handler_that_exceeds_its_steps_consumes_the_ask():
     assert Cluster(BudgetExceeded.of("steps")).charge_once() == ["run", "undo r17"]
 
 
 @pytest.mark.parametrize("replies", [[FROZEN] * 8, [ABORTED, ABORTED, ABORTED, FROZEN, FROZEN], [RuntimeError("a bug")] * 4])
-def test_an_answer_is_held_until_the_document_takes_it(replies):
+def test_an_answer_is_held_until_the_document_accepts_it(replies):
     cluster = Cluster(*replies)
     assert cluster.charge_once(again_after=1) == ["run", 'answer "r17"']
     assert cluster.released == [HOLD.total_seconds()] * 2, "other documents get the leases meanwhile"
@@ -113,7 +113,7 @@ def test_a_held_answer_is_undone_at_the_deadline_and_not_before():
     assert "unfinished work for ask 7" in cluster.told[-1]
 
 
-def test_a_question_that_is_handed_out_again_during_an_outage_does_not_run_the_function_again():
+def test_an_ask_redispatched_during_an_outage_does_not_rerun_the_function():
     cluster = Cluster(*[Unavailable()] * 8)
     assert cluster.charge_once(again_after=1) == ["run", 'answer "r17"']
     assert cluster.released == [0]
@@ -151,7 +151,7 @@ async def test_a_hung_function_frees_its_slot_and_its_late_value_is_undone_unles
     assert any('accepted "r17" for ask 7' in text for text in cluster.told) != undone
 
 
-async def test_a_function_with_too_many_hung_threads_gets_no_more(monkeypatch):
+async def test_a_function_with_too_many_hung_threads_gets_no_more_asks(monkeypatch):
     monkeypatch.setattr(attempts, "ABANDONED_MAX", 2)
     cluster, go_on = Cluster(), threading.Event()
     cluster.serve(hanging(go_on))

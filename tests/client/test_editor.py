@@ -44,7 +44,7 @@ class Shown:
         yield changes()
 
 
-async def test_an_editor_follows_the_text_of_a_row_also_when_the_row_is_replaced() -> None:
+async def test_an_editor_follows_the_text_of_a_row_even_when_the_row_is_replaced() -> None:
     document, view = Shown(), FIRST
     document.changes.put_nowait(Change(Position(1, 1), view, None, 0, ()))
     async with TextEditor(document, ["cards", "a/b", "body"], AsyncMock(), {}, None) as editor:
@@ -55,7 +55,7 @@ async def test_an_editor_follows_the_text_of_a_row_also_when_the_row_is_replaced
             assert editor.text == text
 
 
-async def test_nobody_waits_for_an_editor_whose_client_was_closed() -> None:
+async def test_closing_the_client_releases_callers_waiting_on_an_editor() -> None:
     """Its watch ended without an error, and `reached` waited for ever."""
     async with gateways() as cluster:
         async with connect(cluster.addresses[0], principal="alice@acme") as client:
@@ -67,5 +67,5 @@ async def test_nobody_waits_for_an_editor_whose_client_was_closed() -> None:
         await editor.__aexit__(Unavailable, raised.value, None)
 
 
-def test_a_page_follows_it_too() -> None:
+def test_a_web_page_tracks_the_text_of_a_row_too() -> None:
     assert _told("row_text.mjs", json.dumps(FIRST), json.dumps([patch for patch, _ in STEPS])) == [text for _, text in STEPS]

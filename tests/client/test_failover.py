@@ -31,7 +31,7 @@ async def test_a_client_that_knows_one_address_survives_the_loss_of_that_node() 
             await client.send("text", "a", "echo")
 
 
-async def test_a_client_goes_on_with_what_it_was_given_if_it_does_not_reach_the_others() -> None:
+async def test_a_client_keeps_its_configured_gateways_if_discovered_ones_are_unreachable() -> None:
     async with gateways(1, "c1") as cluster, Relay(cluster.addresses[0]) as balancer:
         cluster.told = [f"{HOST}:1", f"{HOST}:2"]
         async with connect(balancer.address, principal=ALICE, settings=QUICK) as client:
@@ -51,7 +51,7 @@ async def test_a_client_goes_on_with_what_it_was_given_if_it_does_not_reach_the_
         ("DeploySpace", {"space": "text"}, False),
     ],
 )
-async def test_only_a_call_that_changes_nothing_is_repeated_when_its_connection_is_lost(
+async def test_only_a_read_only_call_is_retried_after_a_lost_connection(
     method: str, fields: dict[str, Any], repeated: bool
 ) -> None:
     async with gateways(1, "c1") as cluster, Relay(cluster.addresses[0]) as balancer:
@@ -80,7 +80,7 @@ async def test_only_a_call_that_changes_nothing_is_repeated_when_its_connection_
         assert len(calls) == 1 + repeated
 
 
-async def test_a_call_that_only_reads_never_says_that_something_may_have_changed() -> None:
+async def test_a_read_only_call_never_reports_an_unknown_outcome() -> None:
     async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE, call_timeout_ms=200) as client:
         cluster.backend.admin_answers["GetSpace"] = OutcomeUnknown("the node was asked, and has not answered")
         with pytest.raises(Unavailable, match="has not answered") as silent:
@@ -94,7 +94,7 @@ async def test_a_misspelt_address_does_not_keep_a_client_from_the_others(misspel
         assert client.address == cluster.addresses[0]
 
 
-async def test_an_address_that_leads_to_another_cluster_from_here_is_not_used() -> None:
+async def test_an_address_that_resolves_to_another_cluster_is_not_used() -> None:
     """The client is at the end of a tunnel, and at the address of the other node a cluster of this machine listens."""
     async with gateways(1, "c1") as cluster, gateways(1, "c2") as stranger, Relay(cluster.addresses[0]) as tunnel:
         cluster.told = list(stranger.addresses)
@@ -109,7 +109,7 @@ async def test_an_address_that_leads_to_another_cluster_from_here_is_not_used() 
             assert not pending.done()
 
 
-def test_given_addresses_come_first_and_spare_ones_are_bounded() -> None:
+def test_configured_addresses_come_first_and_discovered_ones_are_bounded() -> None:
     known = Gateways(["a:1", "b:1"], lambda: 0.5)
     known.learn(["b:1", "c:1", *(f"d{number}:1" for number in range(100))])
     assert [known.take() for _ in range(4)] == ["a:1", "b:1", "a:1", "b:1"]

@@ -32,7 +32,7 @@ def test_both_sides_notice_within_fifteen_seconds() -> None:
     assert limits.keepalive_ms + limits.keepalive_timeout_ms + 2 * server.TICK_S * 1000 < NOTICED_MS
 
 
-async def test_who_only_watches_notices_that_the_gateway_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_watch_only_client_detects_a_hung_gateway(monkeypatch: pytest.MonkeyPatch) -> None:
     pings = 0
     answer = Connection._on_ping
 
@@ -61,9 +61,7 @@ async def test_who_only_watches_notices_that_the_gateway_hangs(monkeypatch: pyte
 
 
 @pytest.mark.parametrize("last_words", ["none", "the end of its side", "a broken rule"])
-async def test_a_viewer_that_hangs_loses_its_place_although_much_waits_for_it(
-    monkeypatch: pytest.MonkeyPatch, last_words: str
-) -> None:
+async def test_a_hung_viewer_is_disconnected_despite_a_large_backlog(monkeypatch: pytest.MonkeyPatch, last_words: str) -> None:
     monkeypatch.setattr(server, "TICK_S", server.TICK_S / SHORTER)
     shipped = Http2Limits()
     limits = Http2Limits(

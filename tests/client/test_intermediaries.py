@@ -78,7 +78,7 @@ async def test_a_response_from_a_proxy_is_an_unknown_outcome(response: Response)
         assert (failure_of(unkeyed.value).code, len(backend.admin_calls)) == (Exit.UNKNOWN, 1)
 
 
-async def test_a_node_can_say_that_it_lacks_a_method() -> None:
+async def test_an_unimplemented_method_on_a_node_is_a_definite_rejection() -> None:
     async with proxied() as (_, _, client):
         with pytest.raises(RejectedError) as raised:
             await client.call(ADMIN_SERVICE, "Newer", wire.Document(), wire.Document)
@@ -117,7 +117,7 @@ async def test_a_watcher_leaves_a_dead_node_although_its_connection_is_busy(meth
         assert (await anext(watch)).view["count"] == 1
 
 
-async def test_a_worker_leaves_a_dead_node_but_ignores_a_cut_of_its_session() -> None:
+async def test_a_worker_leaves_a_dead_node_but_ignores_a_reset_of_its_session() -> None:
     async with proxied() as (backend, proxy, client), aclosing(aiter(client.asks("chat"))) as asks:
         ask = asyncio.ensure_future(anext(asks))
         await eventually(lambda: bool(backend.held))

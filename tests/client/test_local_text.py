@@ -194,7 +194,7 @@ def test_input_during_an_edit_in_flight_is_sent_with_the_next_edit() -> None:
     assert not editing.settled
 
 
-def test_others_edits_wait_until_the_own_edit_is_answered() -> None:
+def test_remote_edits_wait_until_the_local_edit_is_acknowledged() -> None:
     editing = LocalText("ab", 1)
     editing.splice(2, 0, "!")
     editing.take()
@@ -226,12 +226,12 @@ def test_a_splice_outside_the_text_is_an_error_and_changes_nothing(at: int, dele
 
 
 @given(old=st.text(alphabet="ab", max_size=12), new=st.text(alphabet="ab", max_size=12))
-def test_difference_leads_from_the_old_text_to_the_new(old: str, new: str) -> None:
+def test_the_diff_transforms_the_old_text_into_the_new(old: str, new: str) -> None:
     assert applied(old, difference(old, new)) == new
 
 
 @given(data=st.data())
-def test_adjusting_two_authors_edits_to_each_other_gives_one_text(data: st.DataObject) -> None:
+def test_transforming_two_authors_edits_converges(data: st.DataObject) -> None:
     text = "once upon a time"
 
     def typed(letters: str) -> list[Splice]:

@@ -79,7 +79,7 @@ async def test_a_client_refuses_to_be_used_from_a_thread_without_a_loop() -> Non
         assert (await document.send("echo", b"1")).position == (await anext(watch)).position
 
 
-async def test_an_answer_is_awaited_where_the_message_was_sent() -> None:
+async def test_a_response_is_awaited_in_the_loop_that_sent_the_message() -> None:
     async with (
         gateways() as cluster,
         Relay(cluster.addresses[0]) as relay,
@@ -99,7 +99,7 @@ async def test_an_answer_is_awaited_where_the_message_was_sent() -> None:
         assert (await pending).value == 1
 
 
-def test_a_client_may_be_used_between_two_turns_of_its_loop() -> None:
+def test_a_client_may_be_used_between_two_runs_of_its_loop() -> None:
     """So do notebooks and tests that run a loop by hand."""
     loop = asyncio.new_event_loop()
     serving = gateways()
@@ -118,7 +118,7 @@ def test_a_client_may_be_used_between_two_turns_of_its_loop() -> None:
     loop.close()
 
 
-async def test_a_client_that_is_not_opened_by_async_with_says_so() -> None:
+async def test_a_client_not_opened_with_async_with_raises_an_error() -> None:
     with pytest.raises(TypeError, match="write `async with connect"):
         await connect("127.0.0.1:1", principal=ALICE)
     with pytest.raises(TypeError, match="write `async with connect"), connect("127.0.0.1:1", principal=ALICE):
@@ -136,7 +136,7 @@ async def test_a_client_that_is_not_opened_by_async_with_says_so() -> None:
         ("localhost/chat", "localhost:PORT"),
     ],
 )
-def test_the_address_of_a_page_is_refused_with_the_one_to_write(address: str, wanted: str) -> None:
+def test_a_page_url_is_rejected_with_the_correct_address(address: str, wanted: str) -> None:
     with pytest.raises(ConfigurationInvalid, match="write") as raised:
         connect(address, principal=ALICE)
     assert repr(wanted) in raised.value.message
@@ -146,5 +146,5 @@ def test_the_address_of_a_page_is_refused_with_the_one_to_write(address: str, wa
 @pytest.mark.parametrize(
     "address", ["db.example:7400", "db.example", "[::1]:7400", "dns:///db.example:7400", "ipv4:10.0.0.1:7400"]
 )
-def test_every_address_that_grpc_understands_is_taken(address: str) -> None:
+def test_every_address_that_grpc_understands_is_accepted(address: str) -> None:
     connect(address, principal=ALICE)

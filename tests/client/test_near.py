@@ -48,7 +48,7 @@ async def test_an_unreachable_leader_does_not_disturb_the_session() -> None:
                 assert relay.connections == 1
 
 
-def test_the_same_leader_is_tried_less_and_less_often() -> None:
+def test_retries_of_the_same_leader_back_off() -> None:
     known = Gateways(["given"], lambda: 0.5)
     assert [second for second in range(60) if known.approach("one", "given", second * 1000)] == [0, 2, 6, 14, 30]
     assert known.approach("other", "given", 60_000)

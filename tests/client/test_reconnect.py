@@ -173,7 +173,7 @@ async def test_a_watch_whose_changes_are_no_longer_retained_starts_again_with_th
             assert watch.view == {"count": 200, "last": 199}
 
 
-async def test_an_application_that_does_not_read_gets_fewer_and_larger_steps() -> None:
+async def test_a_slow_consumer_gets_fewer_and_larger_updates() -> None:
     settings = Settings(watch_credit_bytes=4096)
     async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE, settings=settings) as client:
         await client.create("text", "a")
@@ -186,7 +186,7 @@ async def test_an_application_that_does_not_read_gets_fewer_and_larger_steps() -
             assert watch.view == {"count": 501, "last": 2}
 
 
-async def test_a_watch_that_asks_for_more_credit_than_gateways_give_goes_on() -> None:
+async def test_a_watch_continues_if_it_requests_more_credit_than_gateways_grant() -> None:
     """It collected half of what it had asked for before it gave any back, and so much never came."""
     settings = Settings(watch_credit_bytes=16 * 1024 * 1024)
     async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE, settings=settings) as client:
@@ -199,7 +199,7 @@ async def test_a_watch_that_asks_for_more_credit_than_gateways_give_goes_on() ->
                 await anext(watch)
 
 
-async def test_watches_that_were_closed_make_room_for_others_at_once() -> None:
+async def test_closed_watches_free_their_slots_immediately() -> None:
     """As when a program turns to the next page of a list. Together they are more than a session may have."""
     async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE) as client:
         await client.create("text", "a")

@@ -46,7 +46,7 @@ async def use(client: Client, key: str, done: asyncio.Event) -> int:
     return count
 
 
-async def test_the_clients_of_one_list_begin_at_all_of_its_gateways() -> None:
+async def test_clients_with_the_same_address_list_spread_over_all_gateways() -> None:
     """All were at the first one, which did the work of three."""
     async with gateways(3) as cluster, AsyncExitStack() as stack:
         for in_order, begin_at in ((False, set(cluster.addresses)), (True, {cluster.addresses[0]})):
@@ -74,7 +74,7 @@ async def test_clients_move_to_idle_gateways_while_they_write_and_watch() -> Non
         assert len({client.address for client in clients}) > 1
 
 
-async def test_whoever_works_for_documents_is_not_moved() -> None:
+async def test_workers_are_not_rebalanced() -> None:
     async with gateways(2) as cluster, AsyncExitStack() as stack:
         clients = [await stack.enter_async_context(connect(cluster.addresses[0], principal=ALICE)) for _ in range(4)]
         working = [asyncio.ensure_future(anext(aiter(client.asks("shop")))) for client in clients[:3]]
@@ -87,7 +87,7 @@ async def test_whoever_works_for_documents_is_not_moved() -> None:
             work.cancel()
 
 
-async def test_a_client_of_a_load_balancer_connects_there_again(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_client_of_a_load_balancer_reconnects_through_it(monkeypatch: pytest.MonkeyPatch) -> None:
     """All nodes have that address, and the next connection may lead to another one."""
     monkeypatch.setattr(session, "MOVING_S", 0.05)
     async with (

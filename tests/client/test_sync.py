@@ -49,13 +49,13 @@ def until(condition: Callable[[], bool]) -> None:
         time.sleep(0.005)
 
 
-def test_the_signatures_and_docstrings_are_those_of_the_client_for_asyncio() -> None:
+def test_signatures_and_docstrings_match_the_asyncio_client() -> None:
     made = make_sync.made()
     assert make_sync.MADE.read_text() == made, "write it anew: python -m cluster.client.make_sync"
     assert re.findall(r".*(?:async with|async for|await\b).*", made) == []
 
 
-def test_it_has_everything_that_the_client_for_asyncio_has() -> None:
+def test_the_sync_client_has_the_whole_api_of_the_asyncio_client() -> None:
     assert set(asynchronous.__all__) - set(sync.__all__) == {"Asks"}, "an iterator here"
     inside = {"additions", "begin_adding", "check_use", "issue_checked", "put", "refuse", "end"}
     for name in make_sync.BASES:
@@ -63,7 +63,7 @@ def test_it_has_everything_that_the_client_for_asyncio_has() -> None:
         assert wanted - inside <= set(dir(getattr(sync, name))), name
 
 
-def test_each_call_waits_and_returns_or_raises_what_it_does_with_asyncio(client: Client) -> None:
+def test_each_call_blocks_and_returns_or_raises_as_with_asyncio(client: Client) -> None:
     document = client.document("text", "a")
     assert document.send("echo", {"n": 1}).value == {"n": 1}
     pending = [document.send_nowait("echo", b"%d" % number) for number in range(20)]
@@ -102,7 +102,7 @@ def test_a_watch_is_an_iterator_that_can_have_a_time_limit(cluster: Gateways, cl
     until(lambda: not cluster.backend.documents["text", "a"].watchers)
 
 
-def test_a_time_limit_loses_no_step_of_a_watch(client: Client) -> None:
+def test_a_timeout_loses_no_update_of_a_watch(client: Client) -> None:
     """The step was taken in the thread of the client after the wait for it had ended."""
     with client.watch("text", "a") as watch:
         next(watch)
@@ -116,7 +116,7 @@ def test_a_time_limit_loses_no_step_of_a_watch(client: Client) -> None:
             assert change.view["last"] == number
 
 
-def test_what_is_left_early_ends(cluster: Gateways, client: Client) -> None:
+def test_an_abandoned_iterator_is_closed(cluster: Gateways, client: Client) -> None:
     for change in client.watch("text", "a"):
         assert change.reset
         break
@@ -128,7 +128,7 @@ def test_what_is_left_early_ends(cluster: Gateways, client: Client) -> None:
     until(lambda: not cluster.backend.documents["text", "a"].watchers)
 
 
-def test_a_client_is_closed_by_its_block_by_close_or_when_nobody_has_it(cluster: Gateways) -> None:
+def test_a_client_is_closed_by_its_with_block_by_close_or_when_unreferenced(cluster: Gateways) -> None:
     def sessions() -> int:
         return len(cluster.running[0].clients)
 
@@ -158,7 +158,7 @@ def test_a_client_is_closed_by_its_block_by_close_or_when_nobody_has_it(cluster:
     until(lambda: sessions() == 0)
 
 
-def test_a_function_that_the_client_calls_cannot_wait_for_it(client: Client) -> None:
+def test_a_callback_cannot_block_on_its_own_client(client: Client) -> None:
     """It would wait for ever."""
     with pytest.raises(WrongLoop, match="blocking call"):
         client._call(lambda: client.read("text", "a"))
@@ -233,7 +233,7 @@ ENDINGS = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("ending", ENDINGS)
-def test_a_process_ends_at_once_and_without_a_word(cluster: Gateways, ending: str) -> None:
+def test_a_process_exits_promptly_and_silently(cluster: Gateways, ending: str) -> None:
     script, output, code = ENDINGS[ending]
     strictly = ["-X", "dev", "-W", "error", "-W", "ignore::DeprecationWarning"]  # of forks beside threads, since Python 3.12
     command = [sys.executable, *strictly, "-u", "-c", BEGIN + script, cluster.addresses[0]]

@@ -14,7 +14,7 @@ from tests.client.cluster_of_gateways import gateways
 ALICE = "alice@acme"
 
 
-async def test_what_is_added_while_a_sum_is_on_its_way_becomes_the_next_sum() -> None:
+async def test_increments_during_an_in_flight_batch_form_the_next_batch() -> None:
     async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE) as client:
         await client.create("text", "a")
         cluster.backend.batches.clear()
@@ -27,7 +27,7 @@ async def test_what_is_added_while_a_sum_is_on_its_way_becomes_the_next_sum() ->
         assert (await client.document("text", "a").add("echo")).value == {"by": 1}, "and it begins anew"
 
 
-async def test_a_sum_that_no_message_can_carry_is_sent_in_parts() -> None:
+async def test_a_sum_too_large_for_one_message_is_split() -> None:
     async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE) as client:
         document = client.document("text", "a")
         await document.create()
@@ -35,7 +35,7 @@ async def test_a_sum_that_no_message_can_carry_is_sent_in_parts() -> None:
         assert amounts == [ADDED_MAX - 1] * 3
 
 
-async def test_a_failure_is_that_of_each_addition_in_the_sum() -> None:
+async def test_a_failed_batch_fails_each_of_its_increments() -> None:
     async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE) as client:
         document = client.document("text", "a")
         await document.create()
@@ -45,7 +45,7 @@ async def test_a_failure_is_that_of_each_addition_in_the_sum() -> None:
 
 
 @pytest.mark.parametrize("amount", [0, -1, ADDED_MAX + 1, 1.5, True, "3"])
-async def test_what_cannot_be_added_is_refused_at_once_and_spoils_no_sum(amount: object) -> None:
+async def test_an_invalid_increment_is_rejected_immediately_without_affecting_the_batch(amount: object) -> None:
     async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE) as client:
         document = client.document("text", "a")
         await document.create()

@@ -21,7 +21,7 @@ async def bytes_of(file: Any) -> bytes:
         return (await uploaded(send, source, DEFAULT_MEDIA_TYPE, None)).data
 
 
-async def test_pipes_and_buffers_are_files_too_but_texts_are_not() -> None:
+async def test_pipes_and_buffers_can_be_uploaded_but_strings_cannot() -> None:
     ours, theirs = os.pipe()
     os.write(theirs, b"film")
     os.close(theirs)
@@ -31,7 +31,7 @@ async def test_pipes_and_buffers_are_files_too_but_texts_are_not() -> None:
         await bytes_of(io.StringIO("film"))
 
 
-def test_browsers_show_and_play_files_from_a_system_without_a_list_of_types(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_media_types_are_detected_without_a_system_type_database(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(mimetypes, "guess_type", mimetypes.MimeTypes().guess_type)
     names = [
         "PHOTO.JPG",

@@ -16,7 +16,7 @@ async def test_a_watch_that_continues_without_a_view_gives_patches_until_the_vie
     assert steps[0].patch == [{"op": "add", "path": "/entries/ann", "value": 1}]
 
 
-async def test_a_watch_says_how_many_steps_it_is_behind() -> None:
+async def test_a_watch_reports_how_many_updates_it_is_behind() -> None:
     watch = Watch(lambda: None, lambda _: None, lambda *_: None, lambda _: None)
     for number in range(3):
         watch.arrivals.put(Delta(1, 1, 2 + number, 1, 3, reset=True, body=b'{"turn":%d}' % number))

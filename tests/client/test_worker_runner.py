@@ -66,7 +66,7 @@ class Forgetful:
         (DocumentDeleted("erased"), "", True),
     ],
 )
-async def test_a_question_that_is_open_still_is_answered_under_another_key(
+async def test_an_ask_that_is_still_open_is_answered_under_a_new_key(
     then: ClusterError | None, why: str, unknown: bool
 ) -> None:
     client = Forgetful(then)
@@ -74,7 +74,7 @@ async def test_a_question_that_is_open_still_is_answered_under_another_key(
     assert client.reasons == ([why] if why else [])
 
 
-async def test_a_forgotten_refusal_is_not_taken_for_the_end_of_the_question() -> None:
+async def test_a_forgotten_refusal_is_not_mistaken_for_a_closed_ask() -> None:
     """What the function did would be undone, though another answer may count."""
     client = Forgetful(None)
     assert await outcome(client, fails=True) == ([], False)
@@ -141,7 +141,7 @@ async def test_an_answer_to_a_deleted_document_is_undone() -> None:
     assert (undone, client.finished) == (["receipt"], [0])
 
 
-async def test_an_ask_of_a_deleted_document_makes_room_for_the_next() -> None:
+async def test_an_ask_of_a_deleted_document_frees_its_slot() -> None:
     client = Deleted()
     with pytest.raises(DocumentDeleted):
         await client.ask.answer("receipt")

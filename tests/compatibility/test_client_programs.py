@@ -178,7 +178,7 @@ def test_every_program_has_a_check() -> None:
 
 
 @pytest.mark.parametrize("programs", [case(each, in_ci=str(each) in IN_CI) for each in ALL])
-def test_scripts(programs: Programs, tmp_path: Path) -> None:
+def test_manual_scripts_still_work(programs: Programs, tmp_path: Path) -> None:
     folder = programs.unpack(tmp_path) / "manual/clients"
     with one_node(folder):
         check_all(SCRIPTS, folder, ".moot/context.toml")
@@ -186,7 +186,7 @@ def test_scripts(programs: Programs, tmp_path: Path) -> None:
 
 @pytest.mark.extended
 @pytest.mark.parametrize("programs", [each for each in ALL if BACKENDS.keys() & each.names("manual/clients")], ids=str)
-def test_backends(programs: Programs, tmp_path: Path) -> None:
+def test_manual_backend_recipes_still_work(programs: Programs, tmp_path: Path) -> None:
     folder = programs.unpack(tmp_path) / "manual/clients"
     with one_node(folder, "--secure"):
         command(folder, "authority add acme --cluster")

@@ -118,7 +118,7 @@ async def test_asks_without_refuse_are_delivered(call):
     answer.assert_awaited_once_with("chat", "talk", "first", "yes")
 
 
-async def test_a_watch_delivers_what_it_is_fed(call):
+async def test_a_watch_delivers_injected_updates(call):
     watch = Watch(lambda: None, lambda _: None, lambda *_: None, lambda _: None)
     call(watch.put, delta=Delta(1, 1, 2, 1, 3, reset=True, body=b'{"turn":1}'))
     call(watch.refuse, version=1, failure=failure_of(InvalidArguments("no such view")))

@@ -67,7 +67,7 @@ async def run(installed: Path, program: str) -> str:
     return told.decode()
 
 
-def test_it_has_the_files_and_the_version_of_the_whole_package(alone: zipfile.ZipFile, wheel: Path) -> None:
+def test_the_client_wheel_has_the_files_and_version_of_the_full_package(alone: zipfile.ZipFile, wheel: Path) -> None:
     files = [name for name in alone.namelist() if ".dist-info/" not in name]
     assert len(files) > 50
     with zipfile.ZipFile(wheel) as whole:
@@ -77,7 +77,7 @@ def test_it_has_the_files_and_the_version_of_the_whole_package(alone: zipfile.Zi
     assert needs < more
 
 
-def test_its_sdist_builds_the_same_wheel(alone: zipfile.ZipFile, tmp_path: Path) -> None:
+def test_the_sdist_builds_the_same_wheel(alone: zipfile.ZipFile, tmp_path: Path) -> None:
     build = [sys.executable, "-m", "hatchling", "build", "--directory", str(tmp_path), "-t"]
     subprocess.run([*build, "sdist"], cwd=ROOT / "deploy" / "moot-client", check=True, timeout=120)
     (sdist,) = tmp_path.glob("*.tar.gz")
@@ -88,7 +88,7 @@ def test_its_sdist_builds_the_same_wheel(alone: zipfile.ZipFile, tmp_path: Path)
         assert [name for name in alone.namelist() if alone.read(name) != rebuilt.read(name) and "RECORD" not in name] == []
 
 
-async def test_it_sends_and_reads(installed: Path) -> None:
+async def test_the_client_wheel_sends_and_reads(installed: Path) -> None:
     async with gateways() as cluster:
         told = await run(
             installed,
@@ -104,12 +104,12 @@ async def test_it_sends_and_reads(installed: Path) -> None:
     assert told == "2\n1\n"
 
 
-async def test_it_says_where_documents_are(installed: Path) -> None:
+async def test_importing_document_names_the_package_to_install(installed: Path) -> None:
     told = await run(installed, "try:\n    from moot import Document\nexcept ImportError as error:\n    print(error)")
     assert told == "Document is needed only to write documents and is not in `moot-client`: install `moot` instead\n"
 
 
-def test_it_runs_on_other_systems() -> None:
+def test_the_client_wheel_runs_on_other_systems() -> None:
     """Its modules import nothing that Windows or macOS lacks."""
     modules = frozenset(HOOK["modules_of"](ROOT))
     client = HOOK["needed"](["cluster.sync"], modules)

@@ -165,7 +165,7 @@ def test_router_pods_are_configured_as_routers_and_do_not_get_the_secrets() -> N
     assert manifest("Service", "moot-routers")["spec"]["selector"] == template["metadata"]["labels"]
 
 
-def test_pods_have_no_account_of_kubernetes() -> None:
+def test_pods_mount_no_service_account_token() -> None:
     assert pod()["automountServiceAccountToken"] is False
 
 
@@ -205,12 +205,12 @@ def test_image_exposes_the_ports_that_others_need() -> None:
     assert exposed == {f"{clients}/tcp", f"{peer}/tcp", f"{gossip}/udp", f"{gossip}/tcp"}
 
 
-def test_table_of_ports_is_the_defaults() -> None:
+def test_the_port_table_matches_the_defaults() -> None:
     rows = re.findall(r"^\| `\w+_port`, (\d{4}) ", (ROOT / "docs" / "security.md").read_text(), flags=re.MULTILINE)
     assert rows == [str(DEFAULTS[name]) for name in ("client_port", "peer_port", "gossip_port")]
 
 
-def test_git_leaves_out_the_secrets_that_the_manual_makes_in_the_checkout() -> None:
+def test_git_ignores_the_secrets_that_the_manual_creates_in_the_checkout() -> None:
     made = re.findall(r"secrets create > ([^\s)]+)", (DEPLOY / "README.md").read_text())
     ignored = (ROOT / ".gitignore").read_text().split()
     assert made == ["deploy/moot.secrets", "moot.secrets"]
@@ -225,7 +225,7 @@ def test_image_runs_as_an_ordinary_user_without_the_checkout() -> None:
     assert "COPY cluster" not in runtime
 
 
-def test_image_takes_its_base_and_its_packages_by_their_hashes() -> None:
+def test_the_image_pins_its_base_and_packages_by_hash() -> None:
     assert [each for each in instructions("ARG") if re.fullmatch(r"PYTHON=\S+@sha256:[0-9a-f]{64}", each)]
     assert {each.split()[0] for each in instructions("FROM")} == {"${PYTHON}"}
     assert any("--require-hashes -r requirements.lock" in each for each in instructions("RUN"))
@@ -271,7 +271,7 @@ def test_unit_configures_a_legal_node() -> None:
     assert node.data_dir == "/var/lib/" + unit()["Service"]["StateDirectory"].replace("%i", node.node_id)
 
 
-def test_unit_never_gives_a_node_up_and_does_not_start_it_in_a_tight_loop() -> None:
+def test_the_unit_always_restarts_a_node_but_not_in_a_tight_loop() -> None:
     parsed = unit()
     assert parsed["Service"]["Restart"] == "on-failure"
     assert parsed.getint("Unit", "StartLimitIntervalSec") == 0
@@ -279,7 +279,7 @@ def test_unit_never_gives_a_node_up_and_does_not_start_it_in_a_tight_loop() -> N
     assert parsed.getint("Service", "RestartSec") >= 5
 
 
-def test_stopping_is_given_the_same_time_everywhere() -> None:
+def test_the_stop_timeout_is_the_same_everywhere() -> None:
     seconds = unit()["Service"]["TimeoutStopSec"]
     assert {service["stop_grace_period"] for service in compose()["services"].values()} == {f"{seconds}s"}
     assert pod()["terminationGracePeriodSeconds"] == int(seconds)

@@ -67,7 +67,7 @@ def test_wheel_holds_every_module_and_file_of_the_packages(wheel: Path) -> None:
     assert "moot/py.typed" in names
 
 
-def test_wheel_holds_nothing_but_the_package_and_its_other_name(wheel: Path) -> None:
+def test_the_wheel_contains_only_the_package_and_its_alias(wheel: Path) -> None:
     roots = sorted({name.partition("/")[0] for name in wheel_names(wheel)})
     assert [root for root in roots if not root.endswith(".dist-info")] == ["cluster.py", "moot"]
     assert len(roots) == 3
@@ -156,7 +156,7 @@ def test_wheel_names_its_command_license_and_oldest_python(wheel: Path) -> None:
 
 
 @pytest.mark.extended
-def test_source_distribution_can_be_worked_on(tmp_path: Path) -> None:
+def test_the_source_distribution_supports_development(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "hatchling", "build", "-t", "sdist", "--directory", str(tmp_path)]
     subprocess.run(command, cwd=ROOT, check=True, capture_output=True, timeout=120)
     (sdist,) = tmp_path.glob("*.tar.gz")

@@ -48,7 +48,7 @@ NOT_TAKEN = {
 
 
 @pytest.mark.parametrize("name", NOT_TAKEN)
-def test_what_is_not_json_as_moot_takes_it_is_refused(name: str) -> None:
+def test_unsupported_json_is_rejected(name: str) -> None:
     with pytest.raises(InvalidPayload):
         parse(NOT_TAKEN[name])
 
@@ -73,7 +73,7 @@ SPELLINGS = [b'{ "a" : 1.0 }', b'{"a":1e0}', b'{"\\u0061":1.0}', b'{"a":0.1e1}',
 
 
 @pytest.mark.parametrize("spelling", SPELLINGS)
-def test_another_spelling_becomes_the_canonical_one(spelling: bytes) -> None:
+def test_noncanonical_json_is_canonicalized(spelling: bytes) -> None:
     assert canonical_json.encode(parse(spelling)) == b'{"a":1.0}'
 
 
@@ -144,7 +144,7 @@ def test_members_are_put_into_the_parameters_order(check: Callable[[str, bytes],
         b'{"b":1,"who":"@acme"}',
     ],
 )
-def test_what_does_not_fit_the_schema_is_refused(check: Callable[[str, bytes], bytes], given: bytes) -> None:
+def test_a_payload_that_violates_the_schema_is_rejected(check: Callable[[str, bytes], bytes], given: bytes) -> None:
     with pytest.raises(InvalidPayload):
         check("go", given)
 
@@ -154,7 +154,7 @@ def test_large_integers_travel_as_strings(check: Callable[[str, bytes], bytes]) 
     assert check("go", b'{"b":"12"}') == b'{"b":12}'
 
 
-def test_a_channel_that_is_not_there_is_unknown(check: Callable[[str, bytes], bytes]) -> None:
+def test_a_missing_channel_is_reported_as_unknown(check: Callable[[str, bytes], bytes]) -> None:
     for name in ("gone", "open", "gate", "_moot_root"):
         with pytest.raises(UnknownChannel):
             check(name, b"{}")

@@ -177,7 +177,7 @@ def test_an_export_is_guarded_even_within_a_command_that_must_finish(host):
         assert stage.instance.shown() == b"{}"
 
 
-def test_the_text_of_an_error_may_be_the_runaway(host):
+def test_the_str_of_an_error_may_be_the_runaway(host):
     stage = room("text")
     for _ in range(2):
         assert not READS["view"](stage, ANN)

@@ -17,7 +17,7 @@ SOURCES = [*Path(cluster.examples.__file__).parent.glob("*.py"), *(Path(__file__
 
 
 @pytest.mark.parametrize("path", sorted(SOURCES), ids=lambda path: path.stem)
-def test_the_nodes_of_a_tree_come_as_from_python_but_for_operators_and_contexts(path: Path) -> None:
+def test_tree_nodes_match_pythons_except_for_operators_and_contexts(path: Path) -> None:
     """What a handler costs depends on which nodes are found, so all nodes of a cluster must find the same ones."""
     tree = parsed(path.read_bytes())
     assert walk(tree) == [node for node in ast.walk(tree) if not isinstance(node, UNSEEN)]

@@ -22,7 +22,7 @@ from tests.end_to_end.clusters import run_moot
 FILM = hashlib.shake_128(b"film").digest(5 * 1024 * 1024)
 
 
-async def test_commands_reach_the_archive_wait_for_nothing_and_come_back(tmp_path: Path) -> None:
+async def test_commands_are_archived_without_blocking_and_can_be_restored(tmp_path: Path) -> None:
     folder, elsewhere = tmp_path / "disk", tmp_path / "not mounted"
     folder.mkdir()
     key_file = tmp_path / "archive.key"

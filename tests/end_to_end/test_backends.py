@@ -133,7 +133,7 @@ def asked(url: str, user: str, password: str, method: str = "GET") -> tuple[int,
             return refused.code, json.load(refused)
 
 
-def test_fastapi_acts_for_who_has_logged_in(shop: Path, client: Client) -> None:
+def test_fastapi_acts_for_the_logged_in_user(shop: Path, client: Client) -> None:
     (shop / "accounts.py").write_text(ACCOUNTS)
     command = ["-m", "uvicorn", "shop:app", "--workers", "2", "--port", "0"]
     with serving(shop, *command, ready="startup complete", times=2) as printed:
@@ -198,7 +198,7 @@ def test_tests_share_a_cluster_and_a_client(tmp_path: Path) -> None:
     assert "2 passed" in finished(tmp_path, "-m", "pytest", *options)
 
 
-def test_cells_of_a_notebook_run_one_after_the_other(shop: Path) -> None:
+def test_notebook_cells_run_in_sequence(shop: Path) -> None:
     (cell,) = [block for block in RECIPES if ast.get_docstring(ast.parse(block)) is None]
     waiting = """from moot.client import connect
 async with connect(context="shop.toml") as client:

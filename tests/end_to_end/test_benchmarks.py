@@ -68,7 +68,7 @@ def test_the_demo_kills_leaders_and_all_nodes_and_loses_nothing(tmp_path: Path, 
 
 
 @pytest.mark.extended
-def test_watch_measures_deltas_and_for_how_long_each_process_waited_for_a_processor(tmp_path: Path, run: Run) -> None:
+def test_watch_measures_deltas_and_the_cpu_wait_of_each_process(tmp_path: Path, run: Run) -> None:
     counts = ("--viewers", "20", "--documents", "2", "--rate", "400", "--nodes", "2")
     shown = run("bench", "watch", *counts, "--seconds", "3", "--repeat", "1", "--stuck", "0")
     assert shown.code == Exit.DONE, shown.err
@@ -81,7 +81,7 @@ def test_watch_measures_deltas_and_for_how_long_each_process_waited_for_a_proces
 
 
 @pytest.mark.extended
-def test_send_measures_the_cpu_of_every_process_in_a_plain_and_a_secure_cluster(tmp_path: Path, run: Run) -> None:
+def test_send_measures_the_cpu_of_every_process_in_an_insecure_and_a_secure_cluster(tmp_path: Path, run: Run) -> None:
     shown = run("bench", "send", "--tls", "--levels", "16", "--seconds", "0.2", "--repeat", "1", "--documents", "8")
     assert shown.code == Exit.DONE, shown.err
     (level,) = shown.json["levels"]
@@ -205,7 +205,7 @@ def test_percentile_is_the_nearest_rank(values: list[float], percent: float) -> 
     assert sum(value < found for value in ascending) < max(1.0, len(ascending) * percent / 100)
 
 
-async def test_a_run_that_is_shorter_than_a_pause_of_the_cluster_goes_on_until_an_answer(
+async def test_a_run_shorter_than_a_cluster_pause_continues_until_a_response(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     loop, waits = load._Loop(), iter([[], [], [], [0.5]])  # the warm-up, and three times the length of the run
@@ -230,7 +230,7 @@ def test_invalid_levels_are_refused(levels: str, tmp_path: Path) -> None:
     assert called("bench", "send", "--levels", levels, cwd=tmp_path).code == Exit.USAGE
 
 
-def test_links_pass_a_change_through_a_chain_and_a_ring_falls_silent(tmp_path: Path, run: Run) -> None:
+def test_links_propagate_a_change_through_a_chain_and_a_cycle_settles(tmp_path: Path, run: Run) -> None:
     shown = run("bench", "links", "--chain", "3", "--seconds", "0.2")
     assert shown.code == Exit.DONE, shown.err
     for where in ("one_node", "two_nodes"):

@@ -133,7 +133,7 @@ async def test_two_people_edit_the_text_of_a_row(live: LiveCluster) -> None:
         assert body == "b" * 100 + "|" + "a" * 100
 
 
-async def test_an_edit_whose_base_is_no_longer_kept_is_made_again_on_the_present_text(live: LiveCluster) -> None:
+async def test_an_edit_whose_base_is_no_longer_retained_is_redone_on_the_current_text(live: LiveCluster) -> None:
     await _text(live, "stale", "end")
     async with live.client() as client, live.client() as other:
         document = other.document("text", "stale")

@@ -134,7 +134,7 @@ def lose_power(live: LiveCluster) -> None:
         log.write_bytes(data)
 
 
-async def test_a_power_cut_of_all_nodes_costs_none_of_them_its_store(live: LiveCluster) -> None:
+async def test_no_node_loses_its_store_in_a_power_cut_of_all_nodes(live: LiveCluster) -> None:
     """A missing page before others that are there is no damage if it was never synced. This test comes before those that damage
     stores.
     """
@@ -178,7 +178,7 @@ async def test_a_node_with_a_damaged_store_gets_new_replicas(
 
 
 @pytest.mark.extended
-async def test_every_node_loses_its_store_one_after_the_other(live: LiveCluster) -> None:
+async def test_every_node_loses_its_store_in_turn(live: LiveCluster) -> None:
     totals = await begun(live, "lost", 5)
     for victim in live.nodes:
         before = await replicas_of(live, victim)
@@ -230,7 +230,7 @@ def hanging_disks(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.mark.parametrize("fsync_mode", ["thread", "inline"])
 @pytest.mark.extended
-async def test_a_leader_whose_disk_hangs_is_replaced_and_comes_back(
+async def test_a_leader_whose_disk_hangs_is_replaced_and_rejoins(
     folder: Path, hanging_disks: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest, fsync_mode: str
 ) -> None:
     """Trap 21. If fsync runs in a thread, the leader notices the hang and steps down. If it runs in the event loop,

@@ -11,7 +11,7 @@ from cluster.foundation.command_errors import Exit
 from tests.end_to_end.clusters import moot_prints
 
 
-async def test_a_document_loses_its_past_and_then_everything(live: LiveCluster) -> None:
+async def test_erasure_removes_a_documents_history_and_then_the_document(live: LiveCluster) -> None:
     key = "chat/erased"
     async with live.client(principal="ann@acme") as ann:
         room = ann.document("chat", "erased")

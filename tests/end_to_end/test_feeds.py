@@ -26,7 +26,7 @@ async def put(client: Client, key: str, number: int) -> None:
     await client.send("score", key, "put", {"number": number})
 
 
-async def test_a_feed_goes_on_after_a_leader_was_killed_and_a_command_where_it_has_ended(live: LiveCluster) -> None:
+async def test_a_feed_resumes_after_a_leader_is_killed_and_the_cli_resumes_from_a_token(live: LiveCluster) -> None:
     await live.deploy("score", Path(chaos.sim.documents.__file__).with_name("score.py"))
     async with live.client() as client:
         for number, key in enumerate(KEYS, 1):

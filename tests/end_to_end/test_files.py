@@ -110,7 +110,7 @@ def stored_on(live: LiveCluster, node: LocalNode) -> set[str] | None:
 
 
 @pytest.mark.extended
-async def test_files_leave_all_disks_an_hour_after_nothing_names_them(tmp_path: Path) -> None:
+async def test_files_are_deleted_from_all_disks_an_hour_after_their_last_reference(tmp_path: Path) -> None:
     """Here after ten seconds. What another document still names stays."""
     photo, film = content("photo", 5 * MIB), content("film", 20 * MIB)
     kept, gone = (hashlib.sha256(data).hexdigest() for data in (photo, film))
@@ -135,7 +135,7 @@ async def test_files_leave_all_disks_an_hour_after_nothing_names_them(tmp_path: 
             await until(partial(have, kept), "only what is named is left on the disks", 90)
 
 
-async def test_a_browser_posts_a_file_and_sends_what_it_was_answered(live: LiveCluster) -> None:
+async def test_a_browser_uploads_a_file_and_sends_the_returned_reference(live: LiveCluster) -> None:
     await live.deploy("album", example("album"))
     film = content("another", 3 * MIB)
     async with live.client(*live.nodes, principal="alice@acme", settings=PATIENT) as alice:
@@ -153,7 +153,7 @@ async def test_a_browser_posts_a_file_and_sends_what_it_was_answered(live: LiveC
 
 
 @pytest.mark.skipif(NODE is None, reason="Node.js runs the browser's client here, and is not installed")
-async def test_a_page_uploads_a_file_part_by_part(live: LiveCluster) -> None:
+async def test_a_page_uploads_a_file_in_chunks(live: LiveCluster) -> None:
     await live.deploy("album", example("album"))
     script, client = Path(client_of_pages.__file__).with_name("uploaded_file.mjs"), client_of_pages.STATIC / "moot" / "moot.js"
     process = await asyncio.create_subprocess_exec(

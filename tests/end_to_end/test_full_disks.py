@@ -40,7 +40,7 @@ def disks(live: LiveCluster) -> Iterator[list[SmallDisk]]:
         pytest.skip(str(refused))
 
 
-async def test_full_disks_stop_writes_alone_and_the_cluster_comes_back(live: LiveCluster, disks: list[SmallDisk]) -> None:
+async def test_full_disks_stop_only_writes_and_the_cluster_recovers(live: LiveCluster, disks: list[SmallDisk]) -> None:
     async def all_take_no_commands() -> bool:
         said = (await run_moot(live, "status")).json
         return sum(

@@ -33,7 +33,7 @@ HOT = {"space": "burn", "key": "hot"}
 
 
 @pytest.mark.extended
-async def test_status_names_who_makes_answers_slow_until_it_is_over(tmp_path: Path) -> None:
+async def test_status_names_the_senders_that_cause_high_latency_until_it_ends(tmp_path: Path) -> None:
     async with LiveCluster(tmp_path / "cluster", 1, shards=2) as live:
         await live.deploy_bundle("burn", from_source(BURN).encode())
         limits = ("--set", f"steps_max={STEPS_MAX}", "--reason", "so that a test can be quick")

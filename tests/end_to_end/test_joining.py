@@ -77,7 +77,7 @@ async def ends(live: LiveCluster, node: LocalNode) -> tuple[int, str]:
     return found[0], live.local.log_path(node).read_text()[-3_000:]
 
 
-async def test_three_become_five_and_three_again_and_nothing_is_lost(live: LiveCluster) -> None:
+async def test_scaling_from_three_nodes_to_five_and_back_loses_nothing(live: LiveCluster) -> None:
     """Two nodes are added, and then the first two are removed. The system shard moves too. Clients write all the time."""
     n1, n2, n3 = live.nodes
     keys = [f"grown-{number}" for number in range(3)]
@@ -240,7 +240,7 @@ async def test_a_node_of_another_cluster_is_refused_and_nothing_changes_on_eithe
         foreign.local.kill_all()
 
 
-async def test_a_decommission_moves_everything_by_itself(tmp_path: Path) -> None:
+async def test_a_decommission_moves_everything_automatically(tmp_path: Path) -> None:
     """One command decommissions a node that leads shards and has the system shard. The placement controller does the rest."""
     live = LiveCluster(tmp_path / "cluster", 3, shards=SHARDS, settings={"placement_warm_up_ms": 2_000})
     async with live:

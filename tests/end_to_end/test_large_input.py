@@ -18,7 +18,7 @@ from tests.documents.deploy.test_large_classes import document
 MEMBER = "ann@sim"
 
 
-async def test_a_stranger_is_refused_before_a_large_message_is_looked_at(live: LiveCluster) -> None:
+async def test_an_unauthorized_client_is_rejected_before_a_large_message_is_decoded(live: LiveCluster) -> None:
     await live.deploy("club", Path(club.__file__))
     unfit = {"number": [0] * 400_000}
     async with live.client(principal=MEMBER) as member, live.client(principal="eve@elsewhere") as stranger:
@@ -49,7 +49,7 @@ async def test_a_class_with_too_many_fields_is_refused_with_the_limit(live: Live
         await live.deploy_bundle("wide", from_source(document(1_001)).encode())
 
 
-async def test_who_reads_at_full_speed_gets_more_at_once_than_may_wait_for_a_slow_reader(live: LiveCluster) -> None:
+async def test_a_fast_reader_can_receive_a_burst_above_the_slow_reader_limit(live: LiveCluster) -> None:
     value = "v" * 1_000_000
     keys = [f"large{number}" for number in range(Limits().outgoing_bytes_max // len(value) + 2)]
     async with live.client() as client, AsyncExitStack() as stack:

@@ -18,7 +18,7 @@ async def links_when(live: LiveCluster, why: str) -> Finished:
     )
 
 
-async def test_a_viewer_sees_a_change_of_another_document_and_moot_says_what_is_missing(live: LiveCluster) -> None:
+async def test_a_viewer_sees_a_change_of_another_document_and_moot_reports_what_is_missing(live: LiveCluster) -> None:
     await live.deploy("mirror", Path(f"{chaos.sim.documents.mirror.__file__}:Mirror"))
     async with live.client(principal="ann@acme") as ann:
         one, other = ann.document("mirror", "one"), ann.document("mirror", "other")

@@ -197,7 +197,7 @@ async def test_the_leaders_replica_moves_and_leadership_is_transferred_under_loa
         await check_moved(live, load, written, leaving, joining)
 
 
-async def test_a_move_goes_on_when_the_leader_dies_before_the_learner_has_a_vote(live: LiveCluster) -> None:
+async def test_a_move_continues_when_the_leader_dies_before_the_learner_has_a_vote(live: LiveCluster) -> None:
     written = await documents(live, "learner")
     async with Load(live, written, clients=2) as load:
         shard = await shard_of(live)
@@ -224,7 +224,7 @@ async def test_a_move_goes_on_when_the_leader_dies_before_the_learner_has_a_vote
         await check_moved(live, load, written, leaving, joining)
 
 
-async def test_a_move_goes_on_when_the_leader_dies_inside_the_joint_configuration(live: LiveCluster) -> None:
+async def test_a_move_continues_when_the_leader_dies_inside_the_joint_configuration(live: LiveCluster) -> None:
     """Only the new voter gets the joint configuration. The old followers are paused, so it is not committed before the
     leader dies.
     """

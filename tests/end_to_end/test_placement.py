@@ -122,7 +122,7 @@ async def _holds_only(live: LiveCluster, name: str, shard: int) -> bool:
     return held == [shard]
 
 
-async def test_a_node_with_room_leads_when_the_disk_of_the_leader_is_full(tmp_path: Path) -> None:
+async def test_a_node_with_free_space_leads_when_the_disk_of_the_leader_is_full(tmp_path: Path) -> None:
     async with LiveCluster(tmp_path / "cluster", 3, shards=1) as live:
         await live.deploy("ledger", LEDGER)
         async with live.client(settings=Settings(operation_timeout_ms=60_000)) as client:

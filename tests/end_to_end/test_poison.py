@@ -37,7 +37,7 @@ EPOCH = 2 + UNSAFE_ISOLATION_EPOCHS
 SEND_TIMEOUT_MS = 3_000
 
 
-async def test_a_command_that_ends_every_node_is_aborted(folder: Path) -> None:
+async def test_a_command_that_crashes_every_node_is_aborted(folder: Path) -> None:
     async with LiveCluster(folder, shards=1, settings={"poison_hook": MARKER}) as live:
         await live.deploy("counter", example("counter"))
         deaths = Counter[str]()

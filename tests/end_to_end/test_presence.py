@@ -65,7 +65,7 @@ async def test_cursors_survive_the_leader_and_are_removed_with_their_connections
         await until(his, lambda view: cursors(view) == {"bob@acme": 5})
 
 
-async def test_events_reach_only_the_viewers_that_they_are_for(live: LiveCluster) -> None:
+async def test_events_reach_only_their_recipients(live: LiveCluster) -> None:
     await live.deploy("dice", example("dice"))
     async with live.client(principal="alice@acme") as alice, live.client(*live.nodes[1:], principal="bob@acme") as bob:
         table = alice.document("dice", "table")

@@ -42,7 +42,7 @@ def places(live):
     return [live.place(node) for node in live.nodes]
 
 
-async def test_runaways_end_no_node_and_halt_no_shard(folder, tmp_path):
+async def test_runaways_crash_no_node_and_halt_no_shard(folder, tmp_path):
     assert len(set(CASES)) == 50
     async with LiveCluster(folder, shards=1, settings=LOW_LIMITS | {"watchdog_ms": 60_000}) as live:
         await prepare(live)
@@ -98,7 +98,7 @@ async def a_frozen_document_is_named_and_thawed(live, tmp_path):
     assert (replay(history).chain, await advice()) == ("verified", [])
 
 
-async def test_the_cluster_is_whole_again_after_a_call_that_is_stuck_in_c(folder):
+async def test_the_cluster_recovers_from_a_call_that_is_stuck_in_c(folder):
     case = Case("stick_in_c", "handler")
     async with LiveCluster(folder, shards=1, settings=SETTINGS | {"watchdog_ms": 500}) as live:
         await prepare(live)
@@ -134,7 +134,7 @@ app.main()
 
 
 @pytest.mark.extended
-def test_moot_dev_names_the_line_of_a_runaway_and_comes_back_after_a_stuck_call(tmp_path):
+def test_moot_dev_names_the_line_of_a_runaway_and_recovers_after_a_stuck_call(tmp_path):
     (tmp_path / "runaway_document.py").write_text(SOURCE)
     command = [sys.executable, "-c", DEV_WITHOUT_CHARGES, "dev", "runaway_document.py", "--port", "0", "--json"]
     with subprocess.Popen(command, cwd=tmp_path, env=environment_of_children(), stdout=subprocess.PIPE, text=True) as dev:

@@ -21,7 +21,7 @@ def patiently(file: Path) -> connect:
     return connect(context=file, open_timeout_ms=20_000, call_timeout_ms=30_000)
 
 
-async def test_a_user_goes_on_after_a_rotation_and_needs_a_new_file_after_a_theft(tmp_path: Path) -> None:
+async def test_a_user_keeps_access_after_a_rotation_and_needs_a_new_file_after_a_theft(tmp_path: Path) -> None:
     acknowledged: list[int] = []
 
     async def moot(*arguments: str) -> Finished:

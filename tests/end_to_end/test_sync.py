@@ -43,7 +43,7 @@ def program(addresses: list[str], counter: Path) -> None:
         assert [turn["text"] for turn in talk.read().value["turns"]] == ["is it?", "It is."]
 
 
-async def test_a_program_without_asyncio_does_all_that_others_do(live: LiveCluster, tmp_path: Path) -> None:
+async def test_a_synchronous_program_can_do_all_that_an_asyncio_one_can(live: LiveCluster, tmp_path: Path) -> None:
     stub = tmp_path / "counter_client.py"
     stub.write_text(python_stub(schema_of(example("counter")), "counter", blocking=True))
     await asyncio.to_thread(program, live.addresses, stub)

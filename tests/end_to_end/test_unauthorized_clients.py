@@ -113,7 +113,7 @@ def refusal(call: Callable[[], object]) -> ClusterError | None:
         ("mallory@acme", {"open"}),
     ],
 )
-def test_keys_are_listed_for_whom_the_class_says(cluster: Path, who: str, spaces: set[str]) -> None:
+def test_keys_are_listed_only_for_principals_that_the_class_allows(cluster: Path, who: str, spaces: set[str]) -> None:
     with as_user(cluster, who) as client:
         refused = {space: refusal(lambda space=space: list(client.list(space))) for space in RULES}
         for space in spaces:
@@ -158,7 +158,7 @@ def outcomes(client: Client, key: str) -> dict[str, tuple[object, ...]]:
     return {name: (type(error), error and (error.message, error.details, error.applied)) for name, error in found.items()}
 
 
-def test_a_stranger_cannot_tell_a_closed_document_from_none(cluster: Path) -> None:
+def test_an_unauthorized_client_cannot_tell_a_private_document_from_a_missing_one(cluster: Path) -> None:
     with as_user(cluster, "ann@acme") as ann:
         ann.create("closed", "burnt")
         ann.delete("closed", "burnt")
@@ -182,7 +182,7 @@ def test_an_unknown_space_does_not_show_the_others(cluster: Path) -> None:
 @pytest.mark.parametrize(
     ("path", "status"), [("/-/live", 200), ("/-/ready", 200), ("/-/moot.js", 200), ("/-/metrics", 401), ("/open/ann/", 401)]
 )
-def test_without_a_token_pages_tell_only_whether_a_node_serves(cluster: Path, path: str, status: int) -> None:
+def test_without_a_token_pages_reveal_only_whether_a_node_serves(cluster: Path, path: str, status: int) -> None:
     assert opened(cluster, path)[0] == status
 
 
@@ -199,7 +199,7 @@ def opened(cluster: Path, path: str) -> tuple[int, dict[str, str], bytes]:
         connection.close()
 
 
-def test_a_page_for_everybody_shows_nothing_of_its_documents(cluster: Path) -> None:
+def test_a_public_page_reveals_nothing_about_its_documents(cluster: Path) -> None:
     """It may reach the provider where people log in, which nobody asks here: its keys are given."""
     (cluster / "board" / "static").mkdir(parents=True)
     (cluster / "board" / "__init__.py").write_text(
@@ -221,7 +221,7 @@ def test_a_page_for_everybody_shows_nothing_of_its_documents(cluster: Path) -> N
     assert json.loads(opened(cluster, "/-/login")[2])["providers"][0]["client_id"] == "board-web"
 
 
-def test_operators_and_owners_are_told_the_truth(cluster: Path) -> None:
+def test_operators_and_owners_get_the_real_error(cluster: Path) -> None:
     for who in ("olga@staff", "owen@acme"):
         with as_user(cluster, who) as client:
             assert type(refusal(lambda: client.read("closed", "ann"))) is PermissionDenied

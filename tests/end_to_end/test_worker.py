@@ -69,9 +69,7 @@ def working(live: LiveCluster, shop: Path, *options: str) -> Iterator[subprocess
         process.communicate()
 
 
-async def test_functions_answer_while_the_leader_is_killed_and_end_what_they_have_begun(
-    live: LiveCluster, tmp_path: Path
-) -> None:
+async def test_workers_answer_while_the_leader_is_killed_and_finish_started_work(live: LiveCluster, tmp_path: Path) -> None:
     shop = project(tmp_path)
     await live.deploy("shop", shop)
     async with live.client(principal="ann@acme") as ann:
@@ -108,7 +106,7 @@ async def test_functions_answer_while_the_leader_is_killed_and_end_what_they_hav
 
 
 @pytest.mark.extended
-def test_moot_up_runs_the_functions_of_its_project_and_says_what_keeps_them_from_answering(tmp_path: Path) -> None:
+def test_moot_up_runs_the_projects_workers_and_reports_why_they_cannot_answer(tmp_path: Path) -> None:
     project(tmp_path)
     (tmp_path / "pyproject.toml").write_text('[tool.moot]\ndocument = "shop"\n')
     local = LocalCluster.create(tmp_path / ".moot", 1, shards=1)

@@ -31,7 +31,7 @@ def test_no_reader_is_forgotten_or_counted_twice(chaos: RunChaos) -> None:
     chaos(Readers)
 
 
-def test_robots_may_look_and_not_like() -> None:
+def test_robots_may_view_but_not_like() -> None:
     article = Article.simulate(by=None)
     robot, ann = article.visitor("robot:crawler@acme"), article.visitor("ann@acme")
     assert robot.views() == 1
@@ -41,7 +41,7 @@ def test_robots_may_look_and_not_like() -> None:
     assert ann.view() == {"views": 1, "likes": 1_000, "popular": True}
 
 
-def test_a_crowd_is_one_message_of_the_history() -> None:
+def test_many_increments_are_one_message_in_the_history() -> None:
     article = Article.simulate(by="ann@acme")
     told: list[Reply] = []
     node, place = article.node, (article.space, article.key)

@@ -105,7 +105,7 @@ def test_viewers_receive_only_the_new_chunk(talk: Any) -> None:
     assert json.loads(patch) == [{"op": "splice", "path": "/turns/1/text", "at": 5, "delete": 0, "insert": "day"}]
 
 
-def test_nobody_else_writes_the_reply(talk: Any) -> None:
+def test_only_the_worker_writes_the_reply(talk: Any) -> None:
     talk.answer("say", "alice", text="hello")
     assert talk.run("stream", "alice", reply=1, at=0, text="x").code is Code.REFUSED
     assert lines(talk)[-1] == ("", False)
@@ -118,7 +118,7 @@ def test_a_second_worker_overwrites_the_partial_reply_of_the_first(talk: Any) ->
     assert lines(talk)[-1] == ("Good", False)
 
 
-def test_nobody_is_waited_for_longer_than_five_minutes(talk: Any) -> None:
+def test_a_question_times_out_after_five_minutes(talk: Any) -> None:
     ask = talk.answer("say", "alice", text="hello")
     assert fire(talk, ANSWER_CHANNEL, {"ask": ask}, "system:time@moot", timedelta(minutes=5)).code is Code.OK
     assert lines(talk)[-1] == ("(The assistant did not answer in time.)", True)

@@ -43,7 +43,7 @@ class Tea(Chaos[Room]):
 
 
 @pytest.mark.slow
-def test_a_room_loses_no_message_and_shows_none_to_others(chaos: RunChaos) -> None:
+def test_a_room_loses_no_message_and_shows_none_to_outsiders(chaos: RunChaos) -> None:
     chaos(Tea)
 
 

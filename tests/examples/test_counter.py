@@ -40,7 +40,7 @@ class Adders(Chaos[Counter]):
 
 
 @pytest.mark.slow
-def test_nothing_that_is_added_is_lost_or_counted_twice(chaos: RunChaos) -> None:
+def test_no_increment_is_lost_or_counted_twice(chaos: RunChaos) -> None:
     chaos(Adders)
 
 

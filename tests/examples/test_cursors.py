@@ -27,7 +27,7 @@ def test_no_letter_of_a_page_is_lost_or_doubled(chaos: RunChaos) -> None:
     chaos(PageWriters)
 
 
-def test_everybody_sees_all_cursors_and_their_owners() -> None:
+def test_every_viewer_sees_all_cursors_and_their_owners() -> None:
     page = Page.simulate(by=None)
     alice, bob = page.visitor("alice@acme"), page.visitor("bob@acme")
     hers, his = alice.watch(), bob.watch()

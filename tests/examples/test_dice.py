@@ -22,7 +22,7 @@ class Rollers(Chaos[Dice]):
             assert sixes <= sum(call.applied for call in run.calls("roll") if call.who == who)
 
 
-def test_nobody_has_more_sixes_than_rolls(chaos: RunChaos) -> None:
+def test_no_player_has_more_sixes_than_rolls(chaos: RunChaos) -> None:
     chaos(Rollers)
 
 

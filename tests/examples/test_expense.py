@@ -15,7 +15,7 @@ MANAGER, DEPUTY = "mia@acme", "dan@acme"
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("day", "says", "status"), [(3, True, f"approved by {MANAGER}"), (9, False, f"refused by {DEPUTY}")])
-def test_who_is_asked_decides_and_nobody_is_reminded_then(upset: Upset, day: int, says: bool, status: str) -> None:
+def test_the_approver_decides_and_reminders_stop(upset: Upset, day: int, says: bool, status: str) -> None:
     expense = Expense.simulate(by=None)
     expense.visitor("ann@acme").create(purpose="tea", euros=12, manager=MANAGER, deputy=DEPUTY)
     for _ in range(day):
@@ -29,7 +29,7 @@ def test_who_is_asked_decides_and_nobody_is_reminded_then(upset: Upset, day: int
     assert expense.replay().equal
 
 
-def test_nobody_decides() -> None:
+def test_an_expense_without_a_decision_times_out() -> None:
     expense = Expense.simulate(by=None)
     expense.visitor("ann@acme").create(purpose="tea", euros=12, manager=MANAGER, deputy=DEPUTY)
     expense.advance(30 * DAY)

@@ -21,7 +21,7 @@ def things(inventory: Simulation) -> list[str]:
     return things
 
 
-def test_a_thing_goes_to_another_inventory(ann: Simulation) -> None:
+def test_an_item_moves_to_another_inventory(ann: Simulation) -> None:
     bob = ann.beside(Inventory, key="bob", by="bob@acme")
     ann.visitor("ann@acme").give(thing="sword", to="bob")
     assert (things(ann), things(bob)) == (["bow"], ["sword"])
@@ -29,14 +29,14 @@ def test_a_thing_goes_to_another_inventory(ann: Simulation) -> None:
         ann.visitor("ann@acme").give(thing="sword", to="bob")
 
 
-def test_it_comes_back_if_there_is_no_room_or_nobody(ann: Simulation) -> None:
+def test_an_item_returns_if_the_target_is_full_or_missing(ann: Simulation) -> None:
     full = ann.beside(Inventory, key="full", by="bob@acme", things=["stone"] * ROOM)
     ann.visitor("ann@acme").give(thing="sword", to="full")
     ann.visitor("ann@acme").give(thing="bow", to="nobody")
     assert (things(ann), len(things(full))) == (["sword", "bow"], ROOM)
 
 
-def test_nobody_makes_things_or_gives_those_of_others(ann: Simulation) -> None:
+def test_players_cannot_create_items_or_give_away_those_of_others(ann: Simulation) -> None:
     for message in ({"thing": "crown"}, {"thing": "sword", "to": "eve"}):
         with pytest.raises(PermissionDenied):
             ann.visitor("eve@acme").send("give" if "to" in message else "take", message)

@@ -32,7 +32,7 @@ class Guests(Chaos[Lobby]):
 
 
 @pytest.mark.slow
-def test_who_watches_has_a_seat(chaos: RunChaos) -> None:
+def test_every_viewer_has_a_seat(chaos: RunChaos) -> None:
     chaos(Guests)
 
 

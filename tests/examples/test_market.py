@@ -14,7 +14,7 @@ def _keys(page: Found) -> list[str]:
     return [row["document"] for row in page.rows]
 
 
-def test_auctions_are_found_by_price_by_title_and_by_those_who_have_bid() -> None:
+def test_auctions_are_found_by_price_by_title_and_by_bidder() -> None:
     lamp = Auction.simulate(key="lamp", title="lamp", minutes=5)
     ladder = lamp.beside(Auction, key="ladder", title="ladder")
     table = lamp.beside(Auction, key="table", title="table")

@@ -23,7 +23,7 @@ EXAMPLES = [
 
 
 @pytest.mark.parametrize("path", EXAMPLES, ids=lambda path: path.name)
-def test_an_example_is_the_same_by_both_names(path: Path) -> None:
+def test_an_example_is_the_same_under_both_package_names(path: Path) -> None:
     bundle = from_path(path)
     files = tuple((name, content.replace(b"from moot import", b"from cluster import")) for name, content in bundle.files)
     assert files != bundle.files

@@ -47,11 +47,11 @@ class Talkers(Chaos[Room]):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("test", [Owners, Talkers])
-def test_names_and_lines_are_those_of_who_sent_them(chaos: RunChaos, test: type[Chaos[Any]]) -> None:
+def test_names_and_lines_belong_to_their_senders(chaos: RunChaos, test: type[Chaos[Any]]) -> None:
     chaos(test)
 
 
-def test_a_new_name_is_seen_by_those_who_watch() -> None:
+def test_viewers_see_a_name_change() -> None:
     room = Room.simulate(by="ann@acme")
     screen = room.visitor("bob@acme").watch()
     room.visitor("ann@acme").say(text="hello")
@@ -63,7 +63,7 @@ def test_a_new_name_is_seen_by_those_who_watch() -> None:
         profile.visitor("bob@acme").rename(name="Bob")
 
 
-def test_a_profile_that_somebody_else_created_does_not_count() -> None:
+def test_a_profile_created_by_another_user_is_ignored() -> None:
     room = Room.simulate(by="ann@acme")
     room.visitor("ann@acme").say(text="hello")
     forged = room.beside(Profile, key="ann@acme", by="eve@acme")

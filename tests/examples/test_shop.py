@@ -20,7 +20,7 @@ def test_an_order_takes_from_the_stock_and_appears_on_the_page_of_its_customer()
     assert other.view() == {}
 
 
-def test_only_orders_take_and_only_they_appear() -> None:
+def test_only_orders_can_take_stock_and_appear_on_a_page() -> None:
     tea = Stock.simulate(key="tea", by="shop@acme", left=3)
     page = tea.beside(Page, key="ann@acme", by="ann@acme")
     with pytest.raises(PermissionDenied):

@@ -50,7 +50,7 @@ def test_a_game_can_be_played_to_its_end(upset: Upset) -> None:
     assert game.replay().equal
 
 
-def test_who_does_not_answer_plays_the_lowest_card() -> None:
+def test_a_player_who_does_not_answer_plays_the_lowest_card() -> None:
     game, players = begun(restart)
     with pytest.raises(Full):
         players[0].sit()

@@ -63,7 +63,7 @@ def test_a_payment_is_tried_again_and_the_seat_is_taken(upset: Upset) -> None:
     assert ann.trip.replay().equal
 
 
-def test_the_money_comes_back_if_no_seat_is_left(upset: Upset) -> None:
+def test_the_payment_is_refunded_if_no_seat_is_left(upset: Upset) -> None:
     ann = Traveller(upset, seats=0)
     ann.pay("r17")
     ann.wait(timedelta(days=1))
@@ -73,7 +73,7 @@ def test_the_money_comes_back_if_no_seat_is_left(upset: Upset) -> None:
     assert ann.trip.replay().equal
 
 
-def test_a_traveller_may_call_it_off_and_gets_the_money_back(upset: Upset) -> None:
+def test_a_traveller_can_cancel_and_gets_a_refund(upset: Upset) -> None:
     ann = Traveller(upset)
     ann.pay("r17")
     assert ann.trip.visitor("eve@acme").call_off() is False
@@ -86,13 +86,13 @@ def test_a_traveller_may_call_it_off_and_gets_the_money_back(upset: Upset) -> No
     assert ann.trip.replay().equal
 
 
-def test_a_declined_card_ends_it() -> None:
+def test_a_declined_card_ends_the_booking() -> None:
     ann = Traveller(nothing)
     ann.pay("")
     assert ann.status == "not paid"
 
 
-def test_after_four_attempts_nobody_is_asked_any_more() -> None:
+def test_payment_stops_after_four_attempts() -> None:
     ann = Traveller(nothing)
     ann.wait(timedelta(days=1))
     assert (ann.status, ann.trip.state["attempts"]) == ("not paid", 4)

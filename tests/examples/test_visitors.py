@@ -47,7 +47,7 @@ class Guests(Chaos[Visitors]):
 
 
 @pytest.mark.slow
-def test_nothing_that_guests_write_is_lost_or_doubled(chaos: RunChaos) -> None:
+def test_no_guest_entry_is_lost_or_duplicated(chaos: RunChaos) -> None:
     chaos(Guests)
 
 

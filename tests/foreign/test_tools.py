@@ -70,7 +70,7 @@ async def test_every_request_of_a_load_generator_takes_effect(gateway: tuple[Ech
     assert backend.submitted == 5_001
 
 
-async def test_a_caller_without_our_files_learns_them_by_reflection(gateway: tuple[EchoBackend, int]) -> None:
+async def test_a_client_without_the_proto_files_discovers_them_by_reflection(gateway: tuple[EchoBackend, int]) -> None:
     """What grpcurl does: ask which services there are, fetch their description, and make a call from it."""
     async with grpc.aio.insecure_channel(f"127.0.0.1:{gateway[1]}") as channel:
         asking = channel.stream_stream("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", None, None)

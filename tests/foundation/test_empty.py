@@ -24,13 +24,13 @@ from cluster.foundation.empty import NO_ENTRIES, NO_ITEMS
         lambda: NO_ENTRIES.__ior__({1: 1}),
     ],
 )
-def test_nobody_puts_anything_into_what_all_share(put: Callable[[], object]) -> None:
+def test_shared_empty_containers_reject_writes(put: Callable[[], object]) -> None:
     with pytest.raises(TypeError):
         put()
     assert (NO_ITEMS, NO_ENTRIES) == ([], {})
 
 
-def test_what_is_shared_reads_and_clears_like_any_empty_container() -> None:
+def test_shared_containers_read_and_clear_like_any_empty_container() -> None:
     NO_ITEMS.clear()
     del NO_ITEMS[:0]
     NO_ENTRIES.clear()
@@ -38,7 +38,7 @@ def test_what_is_shared_reads_and_clears_like_any_empty_container() -> None:
     assert (NO_ENTRIES.get(1), NO_ENTRIES.pop(1, None), list(NO_ENTRIES.items())) == (None, None, [])
 
 
-def test_what_is_copied_from_the_shared_ones_can_be_filled() -> None:
+def test_copies_of_shared_containers_are_writable() -> None:
     items, entries = NO_ITEMS.copy(), NO_ENTRIES | {1: 2}
     items.append(1)
     items.append(2)

@@ -10,14 +10,14 @@ from cluster.gossip.messages import MESSAGES_MAX, encode_message
 from tests.gossip.cores import alive, dead, node, suspect
 
 
-def test_news_is_handed_out_a_bounded_number_of_times() -> None:
+def test_an_update_is_broadcast_a_bounded_number_of_times() -> None:
     queue = BroadcastQueue()
     queue.put(alive(1))
     assert [len(queue.take(1000, 3)) for _ in range(5)] == [1, 1, 1, 0, 0]
     assert len(queue) == 0
 
 
-def test_later_news_about_a_member_replaces_the_earlier() -> None:
+def test_a_later_update_about_a_member_replaces_the_earlier() -> None:
     queue = BroadcastQueue()
     queue.put(suspect(1, 2))
     queue.put(alive(1, incarnation=1))
@@ -34,7 +34,7 @@ def test_least_sent_goes_first_and_then_the_newest() -> None:
     assert queue.take(1000, 3) == [encode_message(dead(number)) for number in (3, 2, 1)]
 
 
-def test_what_does_not_fit_waits_while_smaller_news_passes() -> None:
+def test_an_update_that_does_not_fit_waits_while_smaller_ones_are_sent() -> None:
     queue = BroadcastQueue()
     small, large = dead(1), alive(2, zone="z" * 63)
     queue.put(small)
@@ -55,7 +55,7 @@ def test_a_packet_never_exceeds_its_bytes_or_its_count(numbers: list[int], room:
     assert len(taken) <= MESSAGES_MAX - 2
 
 
-def test_dropped_news_is_gone() -> None:
+def test_a_dropped_update_is_not_sent() -> None:
     queue = BroadcastQueue()
     queue.put(dead(1))
     queue.drop(node(1))

@@ -76,7 +76,7 @@ NO_HASHES = bytes(BUCKETS * BUCKET_HASH_BYTES)
 EVERY_BUCKET = (1 << BUCKETS) - 1
 
 
-def test_what_is_heard_is_passed_on_to_others_until_it_was_sent_often_enough() -> None:
+def test_received_updates_are_relayed_up_to_the_retransmit_limit() -> None:
     core = Core(3)
     core.pass_time(5_000)
     core.hear(1, alive(9))
@@ -84,7 +84,7 @@ def test_what_is_heard_is_passed_on_to_others_until_it_was_sent_often_enough() -
     assert len(told) == CONFIG.transmits_max(5)
 
 
-def test_without_news_nothing_but_probes_and_comparisons_is_sent() -> None:
+def test_without_updates_only_probes_and_syncs_are_sent() -> None:
     core = Core(0)
     core.pass_time(60_000)
     assert core.gossip.news_waiting == 1, "nobody to tell"
@@ -92,7 +92,7 @@ def test_without_news_nothing_but_probes_and_comparisons_is_sent() -> None:
     assert not [data for one in core.pass_time(60_000) for data in one.datagrams]
 
 
-def test_changes_are_reported_with_what_was_held_before() -> None:
+def test_changes_are_reported_with_the_previous_state() -> None:
     core = Core(2)
     seen = [(c.member.node, c.before, c.member.state) for c in core.hear(1, alive(9)).changes]
     seen += [(c.member.node, c.before, c.member.state) for c in core.hear(1, suspect(9, 1)).changes]
@@ -102,7 +102,7 @@ def test_changes_are_reported_with_what_was_held_before() -> None:
     assert seen == [(nine, None, ALIVE), (nine, ALIVE, SUSPECT), (nine, SUSPECT, DEAD), (nine, DEAD, ALIVE)]
 
 
-def test_alive_is_heard_before_what_speaks_against_it_in_one_packet() -> None:
+def test_alive_is_processed_before_accusations_in_the_same_packet() -> None:
     """Trap 18: stale news handled in order of arrival makes members flap."""
     core = Core(2)
     effects = core.hear(1, suspect(2, 1), alive(2, incarnation=1))
@@ -110,7 +110,7 @@ def test_alive_is_heard_before_what_speaks_against_it_in_one_packet() -> None:
     assert state_of(core, 2) is ALIVE
 
 
-def test_an_accusation_is_refuted_to_its_bearer_at_once() -> None:
+def test_an_accusation_is_refuted_to_its_sender_immediately() -> None:
     core = Core(2)
     effects = core.hear(1, suspect(0, 2))
     assert core.gossip.own.incarnation == 1
@@ -126,7 +126,7 @@ def test_an_old_accusation_is_answered_with_the_newer_record() -> None:
     assert core.gossip.own.incarnation == 1
 
 
-def test_a_member_held_dead_that_speaks_is_told_so_and_not_too_often() -> None:
+def test_a_member_believed_dead_that_sends_is_notified_at_a_limited_rate() -> None:
     """Traps 2 and 7: the record it must outbid is named, and two nodes that hold each other dead do not chatter."""
     core = Core(2)
     core.hear(2, dead(1, 2))
@@ -139,7 +139,7 @@ def test_a_member_held_dead_that_speaks_is_told_so_and_not_too_often() -> None:
     assert told == 3_000 // CONFIG.accusation_interval_ms
 
 
-def test_a_former_process_is_not_heard_and_is_told_of_its_successor() -> None:
+def test_a_former_process_is_ignored_and_notified_of_its_successor() -> None:
     core = Core(2)
     core.hear(1, alive(1, generation=2), generation=2)
     answer = core.hear(1, dead(2, 1), generation=1)
@@ -148,7 +148,7 @@ def test_a_former_process_is_not_heard_and_is_told_of_its_successor() -> None:
     assert core.gossip.refusals[RejectReason.STALE_SENDER] == 1
 
 
-def test_a_node_whose_name_was_taken_by_a_newer_process_is_told_and_goes_on() -> None:
+def test_a_node_whose_name_a_newer_process_took_is_notified_and_continues() -> None:
     """Trap 23: opinions never end a process."""
     core = Core(2)
     assert core.hear(1, alive(0, generation=5)).superseded_by == 5
@@ -157,7 +157,7 @@ def test_a_node_whose_name_was_taken_by_a_newer_process_is_told_and_goes_on() ->
     assert Ack(3, node(0), 1) in sent(core.hear(1, Ping(3, node(0), 1)))
 
 
-def test_removed_nodes_are_neither_heard_nor_contacted() -> None:
+def test_removed_nodes_are_ignored_and_not_contacted() -> None:
     """Traps 19 and 27: removed members came back, or went on being targets."""
     core = Core(3, seeds=(endpoint(1),))
     core.step(Removed([node(1)], 1))
@@ -184,7 +184,7 @@ def test_hints_and_load_reach_others_without_a_new_incarnation_and_oversize_ones
     assert told[Alive] == Alive(node(0), 1, 1, Address("new-host", 1), core.gossip.own.tags)
 
 
-def test_what_a_member_says_of_itself_is_passed_on_and_cannot_be_starved_by_records() -> None:
+def test_hints_and_load_are_relayed_and_not_starved_by_membership_records() -> None:
     """Trap 14: user broadcasts starved behind a thousand membership records."""
     core = Core(0)
     for number in range(1, 1001):
@@ -198,7 +198,7 @@ def test_what_a_member_says_of_itself_is_passed_on_and_cannot_be_starved_by_reco
     assert len(messages) > 10
 
 
-def test_leaving_is_said_and_taken_back() -> None:
+def test_leaving_is_announced_and_can_be_retracted() -> None:
     """Trap 5: leave and join again on one instance."""
     core = Core(2)
     core.step(Leave())
@@ -211,7 +211,7 @@ def test_leaving_is_said_and_taken_back() -> None:
     assert alive(0, incarnation=1).identity in [m.identity for m in sent(core.pass_time(500)) if isinstance(m, Alive)]
 
 
-def test_a_lonely_node_asks_its_seeds_again_and_again_but_never_itself() -> None:
+def test_an_isolated_node_keeps_retrying_its_seeds_but_never_itself() -> None:
     """Trap 6: whoever gives up on the unreachable stays apart until a restart."""
     core = Core(0, seeds=(endpoint(0), endpoint(1), endpoint(2)))
     targets = []
@@ -238,7 +238,7 @@ def test_the_dead_are_retried_for_as_long_as_they_are_remembered() -> None:
         core.tick()
 
 
-def test_the_dead_are_forgotten_in_the_end() -> None:
+def test_the_dead_are_forgotten_eventually() -> None:
     core = Core(2, config=GossipConfig(dead_retention_ms=300_000))
     core.hear(2, dead(1, 2))
     core.pass_time(200_000)
@@ -247,7 +247,7 @@ def test_the_dead_are_forgotten_in_the_end() -> None:
     assert state_of(core, 1) is None
 
 
-def test_remembered_members_are_there_without_news_and_without_those_that_were_removed() -> None:
+def test_remembered_members_are_restored_without_broadcasts_except_removed_ones() -> None:
     core = Core(0)
     core.step(Removed([node(3)], 1))
     core.step(SavedMembers([alive(0), alive(1), alive(2), alive(3)]))
@@ -255,7 +255,7 @@ def test_remembered_members_are_there_without_news_and_without_those_that_were_r
     assert core.gossip.news_waiting == 1
 
 
-def test_a_packet_of_another_version_is_named_to_the_owner() -> None:
+def test_a_packet_of_another_version_is_reported_to_the_owner() -> None:
     """Trap 25: releases that do not understand each other must say so, and change nothing."""
     core = Core(1)
     body = msgspec.msgpack.encode([VERSION_MAX + 1, VERSION_MAX, VERSION_MAX + 1, "anything"])
@@ -273,7 +273,7 @@ def test_stream_requests_have_a_bound() -> None:
     assert len([request for effects in core.pass_time(60_000) for request in effects.requests]) == 1
 
 
-def test_a_stream_that_makes_no_sense_is_closed() -> None:
+def test_a_malformed_stream_is_closed() -> None:
     core = Core(1)
     for data in (b"", b"garbage", packet(1, Nack(1)), packet(1, SyncRequest(alive(2), NO_HASHES, 0)), packet(1, cluster=b"x")):
         (reply,) = core.step(StreamRequested(3, data)).replies
@@ -283,7 +283,7 @@ def test_a_stream_that_makes_no_sense_is_closed() -> None:
 
 
 @pytest.mark.parametrize("reserved", [0, 200])
-def test_no_datagram_exceeds_a_packet_even_with_a_thousand_pieces_of_news(reserved: int) -> None:
+def test_no_datagram_exceeds_a_packet_even_with_a_thousand_updates(reserved: int) -> None:
     """Trap 15: compound packets that grew beyond their format were corrupt."""
     core = Core(0)
     core.gossip.reserve(reserved)
@@ -359,7 +359,7 @@ events = st.one_of(
 
 @settings(max_examples=60, deadline=None)
 @given(script=st.lists(st.tuples(events, st.integers(0, 3_000)), max_size=40), seed=st.integers(0, 99))
-def test_nothing_that_arrives_raises_and_the_next_deadline_is_always_ahead(script: list[tuple[Event, int]], seed: int) -> None:
+def test_no_input_raises_and_the_next_deadline_is_always_in_the_future(script: list[tuple[Event, int]], seed: int) -> None:
     core = Core(3, seeds=(endpoint(5),), seed=seed)
     for event, wait_ms in script:
         core.now_ms += wait_ms
@@ -370,7 +370,7 @@ def test_nothing_that_arrives_raises_and_the_next_deadline_is_always_ahead(scrip
         assert answered == ([event.stream] if isinstance(event, StreamRequested) else [])
 
 
-def test_accusers_of_the_living_are_named_to_the_node() -> None:
+def test_accusers_of_live_members_are_reported_to_the_node() -> None:
     """Trap 20: the victim's neighbours must be able to say who accused."""
     core = Core(5)
     (change,) = core.hear(2, suspect(1, 2, 3)).changes

@@ -34,7 +34,7 @@ LIGHT = settings(max_examples=12)
     zones=st.integers(1, 3),
     seed=st.integers(0, 10_000),
 )
-def test_the_dead_are_found_out_about_and_nobody_else_is_buried(
+def test_dead_nodes_are_detected_without_false_positives(
     nodes: int, loss: float, duplication: float, reordering: float, skew: float, zones: int, seed: int
 ) -> None:
     """Strong completeness and no false death: with loss, duplicates, disorder and clocks that run apart, one node that stands
@@ -48,7 +48,7 @@ def test_the_dead_are_found_out_about_and_nobody_else_is_buried(
 
 
 @pytest.mark.parametrize("nodes", [3, 5])
-def test_a_small_cluster_keeps_its_promises_over_seeds(nodes: int) -> None:
+def test_a_small_cluster_keeps_its_guarantees_over_seeds(nodes: int) -> None:
     """Trap 28: tests that say ten and run forty."""
     found = simulate(Plan(nodes=nodes, seconds=20.0, loss=0.1), seeds=3)
     assert found["nodes"] == nodes
@@ -57,7 +57,7 @@ def test_a_small_cluster_keeps_its_promises_over_seeds(nodes: int) -> None:
     assert found["met"]["peak_bytes"]
 
 
-def test_a_hundred_nodes_agree_within_a_second_of_the_first_who_knows_and_cost_little() -> None:
+def test_a_hundred_nodes_converge_within_a_second_of_first_detection_at_low_cost() -> None:
     """Trap 28: assert the size."""
     simulation = Simulation(Plan(nodes=100, seconds=4.0, loss=0.02, join=True))
     assert len(simulation.network.hosts) == 100
@@ -79,7 +79,9 @@ def test_a_member_takes_at_most_two_kilobytes() -> None:
 
 @LIGHT
 @given(seed=st.integers(0, 10_000), script=st.lists(st.tuples(st.integers(0, 8), st.integers(0, 4)), max_size=14))
-def test_identities_only_rise_removed_ids_stay_away_and_all_agree_again(seed: int, script: list[tuple[int, int]]) -> None:
+def test_identities_only_rise_removed_ids_stay_removed_and_all_nodes_reconverge(
+    seed: int, script: list[tuple[int, int]]
+) -> None:
     """Incarnations are monotone, nobody is resurrected (traps 19 and 21), queues are bounded, and after all that everybody sees
     everybody who is there.
     """
@@ -131,7 +133,7 @@ def test_identities_only_rise_removed_ids_stay_away_and_all_agree_again(seed: in
         assert all(host.core.member(node(5)) is None for host in present)
 
 
-def test_a_rack_that_lost_its_uplink_does_not_hurry_the_burial_of_the_others() -> None:
+def test_a_rack_that_lost_its_uplink_does_not_speed_up_declaring_others_dead() -> None:
     """Confirmations are counted by zone: many accusers behind one broken switch are one witness."""
     network = Network(12, 5, zones=3, met=True)
     network.run(3_000)

@@ -51,7 +51,7 @@ def after(*opinions: StateUpdate, members: int = 5) -> Member:
         (alive(1), suspect(1), ALIVE),
     ],
 )
-def test_an_opinion_is_worth_what_the_table_says(held: StateUpdate, heard: StateUpdate, state: State) -> None:
+def test_state_precedence_follows_the_table(held: StateUpdate, heard: StateUpdate, state: State) -> None:
     assert after(held, heard).state is state
 
 
@@ -73,7 +73,7 @@ def test_an_older_process_never_comes_back() -> None:
     assert after(alive(1, generation=2), dead(1, 2, generation=2), alive(1, generation=1, incarnation=9)).state is DEAD
 
 
-def test_a_suspicion_heard_from_others_runs_a_timer_here_too() -> None:
+def test_a_suspicion_from_others_also_starts_a_local_timer() -> None:
     """Trap 10: if only the accuser kept time, the suspect would linger when its accuser dies."""
     held = table(2)
     held.hear(suspect(1, 2, 3), 100)
@@ -99,14 +99,14 @@ def test_a_refuted_suspicion_can_not_kill_later(refutation: Alive) -> None:
     assert (member.state, member.suspicion) == (ALIVE, None)
 
 
-def test_a_fresh_suspicion_of_a_refuted_member_starts_its_time_anew() -> None:
+def test_a_new_suspicion_of_a_refuted_member_restarts_its_timer() -> None:
     held = table(2)
     held.hear(suspect(1, 2, 3), 100)
     held.hear(suspect(1, 2, 3, incarnation=1), 900)
     assert held.suspicion_deadline_ms() == 900 + GossipConfig().suspicion_min_ms(3)
 
 
-def test_confirmations_by_others_bring_the_verdict_forward_and_are_passed_on_once() -> None:
+def test_confirmations_shorten_the_suspicion_timeout_and_are_relayed_once() -> None:
     held = table(9)
     held.hear(suspect(1, 2), 100)
     lonely_ms = held.suspicion_deadline_ms()
@@ -128,7 +128,7 @@ def test_the_accusers_of_a_verdict_are_known() -> None:
     assert (death.before, death.member.state, death.member.accusers) == (SUSPECT, DEAD, (node(2), node(3)))
 
 
-def test_an_accusation_of_ourselves_is_refuted_one_above_it_and_costs_health() -> None:
+def test_a_node_refutes_an_accusation_with_the_next_incarnation_and_loses_health() -> None:
     held = table(2)
     held.hear(suspect(0, 1, incarnation=4), 100)
     assert held.own.incarnation == 5
@@ -140,7 +140,7 @@ def test_an_accusation_of_ourselves_is_refuted_one_above_it_and_costs_health() -
     assert held.refutations == 3
 
 
-def test_nobody_can_use_up_our_incarnations() -> None:
+def test_no_peer_can_exhaust_our_incarnation_numbers() -> None:
     """Trap 3: an accusation at the maximum made refuting overflow and evicted the node for good."""
     held = table(2)
     held.hear(suspect(0, 1, incarnation=INCARNATION_JUMP_MAX + 1), 100)
@@ -152,7 +152,7 @@ def test_nobody_can_use_up_our_incarnations() -> None:
     assert held.refusals[RejectReason.IMPLAUSIBLE_INCARNATION] == 3
 
 
-def test_accusations_are_accepted_while_leaving_and_a_return_is_heard() -> None:
+def test_accusations_are_accepted_while_leaving_and_a_rejoin_is_recognized() -> None:
     """Trap 5: leaving and joining again on one instance never rejoined."""
     held = table(2)
     held.leave()
@@ -164,7 +164,7 @@ def test_accusations_are_accepted_while_leaving_and_a_return_is_heard() -> None:
     assert after(left(1), alive(1, incarnation=1)).state is ALIVE
 
 
-def test_news_of_a_newer_process_under_our_name_is_reported_and_ends_nothing() -> None:
+def test_a_newer_process_under_our_name_is_reported_and_stops_nothing() -> None:
     """Trap 23: a peer's opinion never terminates a process."""
     held = table(2)
     held.hear(alive(0, generation=3), 100)
@@ -185,7 +185,7 @@ def test_removed_ids_never_come_back() -> None:
     assert held.size == 2
 
 
-def test_a_death_read_in_another_table_is_a_suspicion_first() -> None:
+def test_a_death_learned_by_sync_starts_as_a_suspicion() -> None:
     held = table(5)
     held.merge(SyncRecord(alive(1), DEAD, accusers(2, 3), 1000), node(4), 5000)
     member = held.get(node(1))
@@ -194,7 +194,7 @@ def test_a_death_read_in_another_table_is_a_suspicion_first() -> None:
     assert (member.state, list(member.suspicion.accusers)) == (SUSPECT, [node(4)])
 
 
-def test_a_stranger_that_died_before_we_came_is_remembered_with_its_age_and_is_no_news() -> None:
+def test_a_member_that_died_before_we_joined_is_recorded_with_its_age_and_not_broadcast() -> None:
     """Trap 21: the time of death must not be refreshed each time that it is told on."""
     held = table(0)
     held.merge(SyncRecord(alive(1), DEAD, accusers(2), 4000), node(3), 5000)
@@ -217,7 +217,7 @@ def test_a_later_death_of_a_dead_member_counts_from_its_own_time() -> None:
     assert held.get(node(1)) is None
 
 
-def test_a_full_table_gives_up_its_longest_dead_but_nobody_alive(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_table_evicts_the_longest_dead_member_but_no_live_one(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.gossip.members.MEMBERS_MAX", 3)
     held = table(3)
     held.hear(alive(4), 10)
@@ -245,7 +245,7 @@ def test_new_hints_are_reported_and_a_bare_refutation_is_not() -> None:
     assert busy.member.load.map_version == 4
 
 
-def test_a_restart_forgets_what_the_former_process_said_of_itself() -> None:
+def test_a_restart_clears_the_metadata_of_the_former_process() -> None:
     held = table(2)
     held.note(hints(1, b"leads 7", sequence=5))
     held.note(load(1))
@@ -297,7 +297,7 @@ def test_a_verdict_that_makes_another_one_due_is_followed_by_it() -> None:
     assert held.suspicion_deadline_ms() is None
 
 
-def test_a_cluster_is_small_up_to_five_and_stays_what_it_was_up_to_seven() -> None:
+def test_a_cluster_is_small_up_to_five_nodes_with_hysteresis_up_to_seven() -> None:
     held = table(4)
     assert held.profile.small
     for number in (5, 6):
@@ -312,7 +312,7 @@ def test_a_cluster_is_small_up_to_five_and_stays_what_it_was_up_to_seven() -> No
     assert held.profile.small
 
 
-def test_every_node_remembers_who_accused_a_member_when_and_by_which_ways() -> None:
+def test_every_node_records_who_accused_a_member_when_and_on_which_paths() -> None:
     """Trap 20: logs at the victim do not name the accuser."""
     held = table(5)
     held.teller = node(3)

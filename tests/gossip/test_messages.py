@@ -76,7 +76,7 @@ def with_checksum(body: bytes) -> bytes:
     return zlib.crc32(body).to_bytes(4, "little") + body
 
 
-def test_every_message_comes_back_as_it_was_sent() -> None:
+def test_every_message_round_trips() -> None:
     decoded = decode(packet(1, *EVERY_MESSAGE), TAG, STREAM_BYTES_MAX)
     assert isinstance(decoded, Packet)
     assert decoded.messages == EVERY_MESSAGE
@@ -137,7 +137,7 @@ def test_a_field_beyond_its_bound_is_refused(message: Message) -> None:
     assert decode(packet(1, message), TAG, STREAM_BYTES_MAX) is RejectReason.MALFORMED
 
 
-def test_another_cluster_and_a_later_version_are_told_apart() -> None:
+def test_another_cluster_and_a_later_version_are_distinguished() -> None:
     assert decode(packet(1, Nack(1), cluster=b"somebody"), TAG, 1400) is RejectReason.WRONG_CLUSTER
     later = VERSION_MAX + 1
     for packet_of_later in ([later, VERSION_MAX, later, TAG, "n1", 1, []], [later, VERSION_MAX, later, {"all": "new"}]):
@@ -159,7 +159,7 @@ def test_the_overhead_of_a_packet_is_not_underestimated() -> None:
     assert len(data) - sum(map(len, messages)) <= packet_overhead(sender)
 
 
-def test_the_largest_news_of_each_class_fits_its_share_and_all_of_them_a_datagram_beside_a_ping() -> None:
+def test_the_largest_update_of_each_class_fits_its_share_and_all_fit_a_datagram_with_a_ping() -> None:
     """Trap 14: a record too large for a packet would silently never be gossiped."""
     name, top = NodeId("n" * 63), 1 << 62
     address = Address("h" * 253, 65535, 65535, 65535)

@@ -35,7 +35,7 @@ def joined(count: int, seed: int, **faults: float) -> Network:
 
 @pytest.mark.parametrize("count", SIZES)
 @pytest.mark.extended
-def test_all_meet_in_time_and_a_crashed_node_is_dead_to_everybody_and_nobody_else_is(count: int) -> None:
+def test_all_nodes_converge_in_time_and_only_a_crashed_node_is_declared_dead(count: int) -> None:
     for seed in range(8 if count <= 10 else 1):
         network = joined(count, seed)
         network.run(137 * seed)
@@ -57,7 +57,7 @@ def test_several_crashes_at_once_are_all_detected_under_loss(count: int) -> None
 
 @pytest.mark.parametrize("count", share([3, 10, 5, 30], 2))
 @pytest.mark.parametrize("streams", [True, False], ids=["with streams", "datagrams only"])
-def test_nobody_dies_falsely_at_ten_percent_loss(count: int, streams: bool) -> None:
+def test_no_false_positives_at_ten_percent_loss(count: int, streams: bool) -> None:
     """Trap 24: probes without dissemination give false deaths although unit fixtures pass. Test on a lossy cluster."""
     network = joined(count, 2, loss=0.1)
     network.streams = streams
@@ -67,7 +67,7 @@ def test_nobody_dies_falsely_at_ten_percent_loss(count: int, streams: bool) -> N
     assert bool(suspicions) is not streams, "loss alone accuses nobody while streams work, and does when they do not"
 
 
-def test_a_frozen_node_accuses_nobody_when_it_thaws_and_refutes_at_once() -> None:
+def test_a_paused_node_accuses_no_peer_on_resuming_and_refutes_immediately() -> None:
     """Lifeguard, and trap 23: one starved node must not drag healthy ones down."""
     for count in (3, 10):
         network = joined(count, 4)
@@ -84,7 +84,7 @@ def test_a_frozen_node_accuses_nobody_when_it_thaws_and_refutes_at_once() -> Non
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_a_freeze_shorter_than_the_suspicion_kills_nobody(seed: int) -> None:
+def test_a_pause_shorter_than_the_suspicion_timeout_causes_no_false_positive(seed: int) -> None:
     network = joined(3, seed, loss=0.05)
     network.run(seed * 111)
     network.pause(seed % 3)
@@ -124,7 +124,7 @@ def test_a_restart_in_the_middle_of_a_suspicion_survives_it() -> None:
 
 
 @pytest.mark.parametrize(("count", "lasting_ms"), [(4, 20_000), (4, 600_000), (10, 120_000), (20, 20_000)])
-def test_the_halves_of_a_partition_come_together_after_it_heals(count: int, lasting_ms: int) -> None:
+def test_the_halves_of_a_partition_merge_after_it_heals(count: int, lasting_ms: int) -> None:
     """Trap 6: a dead node that is never contacted again keeps both halves apart until a restart."""
     network = joined(count, 3)
     halves = range(count // 2), range(count // 2, count)
@@ -142,7 +142,7 @@ def test_the_halves_of_a_partition_come_together_after_it_heals(count: int, last
     assert [death for death in network.deaths() if death[0] > at_ms] == []
 
 
-def test_a_node_that_is_not_heard_but_hears_is_detected_and_returns() -> None:
+def test_a_node_that_can_receive_but_not_send_is_detected_and_rejoins() -> None:
     network = joined(5, 8)
     network.partition([0], range(1, 5), one_way=True)
     assert network.run(15_000, lambda: network.everybody_holds(0, DEAD)) is not None
@@ -180,7 +180,7 @@ def test_a_removed_node_stays_removed_although_others_still_know_it() -> None:
             assert network[earlier].core.member(node(4)) is None
 
 
-def test_two_nodes_that_hold_each_other_dead_make_up_with_few_packets() -> None:
+def test_two_nodes_that_consider_each_other_dead_reconcile_with_few_packets() -> None:
     """Trap 7: two nodes that each held the other down answered each other forever."""
     network = joined(3, 12)
     network.run(20_000)
@@ -194,7 +194,7 @@ def test_two_nodes_that_hold_each_other_dead_make_up_with_few_packets() -> None:
     assert network[0].datagrams_sent + network[1].datagrams_sent - before < 2 * 12 * 10
 
 
-def test_a_second_process_under_one_name_silences_the_first_which_is_told() -> None:
+def test_a_second_process_under_one_name_supersedes_and_notifies_the_first() -> None:
     network = joined(3, 13)
     old = network[1].core
     network.restart(1, move=True)
@@ -208,7 +208,7 @@ def test_a_second_process_under_one_name_silences_the_first_which_is_told() -> N
 
 @pytest.mark.parametrize("count", [3, 10, 30])
 @pytest.mark.extended
-def test_a_quiet_cluster_sends_less_than_a_kilobyte_a_second_and_node(count: int) -> None:
+def test_an_idle_cluster_sends_less_than_a_kilobyte_per_second_per_node(count: int) -> None:
     network = joined(count, 14)
     network.run(60_000)
     before = sum(host.bytes_sent for host in network.hosts.values())
@@ -218,7 +218,7 @@ def test_a_quiet_cluster_sends_less_than_a_kilobyte_a_second_and_node(count: int
     assert all(host.core.news_waiting == 0 for host in network.hosts.values())
 
 
-def test_a_run_is_decided_by_its_seed() -> None:
+def test_a_run_is_determined_by_its_seed() -> None:
     def run(seed: int) -> list[object]:
         network = Network(6, seed, loss=0.2, boot_spread_ms=300)
         network.run(5_000)

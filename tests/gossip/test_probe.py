@@ -51,7 +51,7 @@ def test_every_member_is_probed_within_two_rounds(count: int, seed: int) -> None
     assert min(last.values()) >= 4 * count
 
 
-def test_those_that_are_gone_leave_the_schedule_and_joining_twice_counts_once() -> None:
+def test_departed_members_leave_the_schedule_and_joining_twice_counts_once() -> None:
     schedule = ProbeSchedule(random.Random(1))
     for number in (1, 2, 1):
         schedule.add(node(number))
@@ -61,7 +61,7 @@ def test_those_that_are_gone_leave_the_schedule_and_joining_twice_counts_once() 
     assert schedule.take(5, lambda _: True) == []
 
 
-def test_newcomers_enter_at_a_random_place() -> None:
+def test_new_members_enter_at_a_random_position() -> None:
     firsts = set()
     for seed in range(40):
         schedule = ProbeSchedule(random.Random(seed))
@@ -72,7 +72,7 @@ def test_newcomers_enter_at_a_random_place() -> None:
 
 
 @pytest.mark.parametrize(("others", "probed"), [(1, 1), (4, 4), (7, 1), (9, 1)])
-def test_in_a_small_cluster_everybody_is_probed_in_every_period_and_beyond_it_one(others: int, probed: int) -> None:
+def test_a_small_cluster_probes_all_members_per_period_and_a_larger_one_probes_one(others: int, probed: int) -> None:
     core = Core(others)
     for _ in range(3):
         pings: list[Ping] = []
@@ -124,7 +124,7 @@ def test_an_answer_through_a_helper_or_a_stream_saves_the_member() -> None:
         assert RejectReason.UNEXPECTED_ACK not in core.gossip.refusals
 
 
-def test_an_answer_counts_only_from_whom_was_asked_and_for_the_process_that_was_meant() -> None:
+def test_an_ack_counts_only_from_the_probed_peer_and_for_the_intended_process() -> None:
     """Trap 26: acks matched by their number alone can be forged, or be late ones of another process."""
     core = Core(2)
     ping = until_ping(core, 1)
@@ -149,7 +149,7 @@ def test_a_restart_in_the_middle_of_a_probe_leaves_its_new_process_unharmed() ->
     assert (member.state, member.generation) == (State.ALIVE, 2)
 
 
-def test_a_ping_is_answered_by_the_process_that_is_meant_and_by_no_other() -> None:
+def test_a_ping_is_answered_only_by_the_intended_process() -> None:
     core = Core(1, generation=3)
     source = ("somewhere", 9)
     effects = core.step(Datagram(source, packet(1, Ping(5, node(0), 3))))
@@ -163,7 +163,7 @@ def test_a_ping_is_answered_by_the_process_that_is_meant_and_by_no_other() -> No
     assert core.gossip.refusals[RejectReason.MISDIRECTED] == 2
 
 
-def test_a_helper_passes_an_answer_on_and_says_nack_without_one() -> None:
+def test_a_helper_relays_an_ack_and_sends_a_nack_without_one() -> None:
     core = Core(2)
     request = PingRequest(77, node(2), 1, Address(*endpoint(2)), 90)
     (relayed,) = [m for m in sent(core.hear(1, request), 2) if isinstance(m, Ping)]
@@ -183,7 +183,7 @@ def test_a_helper_asked_about_itself_answers_for_its_process_only() -> None:
     assert not [message for message in former if isinstance(message, Ack)]
 
 
-def test_a_helper_has_a_bound_and_says_nack_beyond_it() -> None:
+def test_a_helper_sends_a_nack_beyond_its_limit() -> None:
     core = Core(2)
     for number in range(RELAYS_MAX):
         core.hear(1, PingRequest(number, node(2), 1, Address(*endpoint(2)), 90))
@@ -191,7 +191,7 @@ def test_a_helper_has_a_bound_and_says_nack_beyond_it() -> None:
     assert core.gossip.refusals[RejectReason.TOO_MANY_RELAYS] == 1
 
 
-def test_health_suffers_when_helpers_are_silent_and_not_when_they_say_nack() -> None:
+def test_health_suffers_when_helpers_are_silent_and_not_when_they_send_a_nack() -> None:
     """Trap 1 and Lifeguard: a truly dead target must not cost the prober its health, deaf helpers must."""
     scores = {}
     for nacks in (True, False):
@@ -210,7 +210,7 @@ def test_health_suffers_when_helpers_are_silent_and_not_when_they_say_nack() -> 
     assert scores == {True: 0, False: 3}
 
 
-def test_a_sick_node_probes_more_slowly() -> None:
+def test_an_unhealthy_node_probes_more_slowly() -> None:
     core = Core(6)
     core.pass_time(20_000)
     assert core.gossip.health == 8
@@ -218,7 +218,7 @@ def test_a_sick_node_probes_more_slowly() -> None:
     assert len(pinged) <= 2
 
 
-def test_the_suspect_is_told_first_and_again_until_it_is_concluded() -> None:
+def test_the_suspect_is_notified_first_and_repeatedly_until_the_verdict() -> None:
     """Lifeguard's buddy system; one lost packet must not cost a life."""
     core = Core(3)
     until_ping(core, 1)
@@ -246,7 +246,7 @@ def test_a_ping_carries_the_accusation_of_others_to_its_suspect() -> None:
     raise AssertionError("never pinged")
 
 
-def test_a_process_that_stood_still_reads_its_mail_before_it_judges() -> None:
+def test_a_stalled_process_drains_its_inbox_before_accusing() -> None:
     """Lifeguard, fed by the process's own lag: after a stall the answers are waiting unread."""
     core = Core(1)
     ping = until_ping(core, 1)
@@ -258,7 +258,7 @@ def test_a_process_that_stood_still_reads_its_mail_before_it_judges() -> None:
     assert core.gossip.failed_probes == 0
 
 
-def test_who_stood_still_while_it_probed_accuses_nobody_of_silence() -> None:
+def test_a_node_that_stalled_during_a_probe_accuses_no_peer() -> None:
     """Trap 23 and Lifeguard: a frozen node must not drag others down, whether its loop or a late timer tells of the freeze."""
     for told in (True, False):
         core = Core(9)
@@ -273,7 +273,7 @@ def test_who_stood_still_while_it_probed_accuses_nobody_of_silence() -> None:
         assert core.gossip.member(node(1)).state is State.ALIVE  # type: ignore[union-attr]
 
 
-def test_the_time_for_an_answer_follows_the_round_trips_of_each_peer() -> None:
+def test_the_ack_timeout_follows_the_rtt_of_each_peer() -> None:
     for rtt_ms, timeout_ms in ((1, CONFIG.probe_timeout_ms // 2), (180, CONFIG.probe_interval_ms // 2)):
         core = Core(1)
         for _ in range(20):
@@ -287,7 +287,7 @@ def test_the_time_for_an_answer_follows_the_round_trips_of_each_peer() -> None:
         assert core.now_ms - began_ms == timeout_ms
 
 
-def test_a_data_path_that_works_saves_a_member_and_one_that_does_not_is_told_apart() -> None:
+def test_a_working_data_path_saves_a_member_and_a_broken_one_is_distinguished() -> None:
     for works in (True, False):
         core = Core(9)
         ping = until_ping(core, 1)
@@ -342,7 +342,7 @@ def test_a_node_that_wakes_for_other_reasons_probes_then_and_not_more_often() ->
     assert {after - before for before, after in pairwise(began_ms)} <= {400, 500, 600}
 
 
-def test_who_is_heard_on_the_data_path_is_probed_less_until_that_ends_or_somebody_doubts_it() -> None:
+def test_a_peer_active_on_the_data_path_is_probed_less_until_it_is_silent_or_suspected() -> None:
     def pings(core: Core, duration_ms: int) -> int:
         return sum(isinstance(each, Ping) for each in answered(core, duration_ms))
 

@@ -51,7 +51,7 @@ def settled(*numbers: int) -> Filtered:
     return made
 
 
-def test_a_rack_that_fails_is_one_cut() -> None:
+def test_a_rack_failure_is_published_as_one_cut() -> None:
     one = settled(1, 2, 3, 4)
     for number in (1, 2, 3):
         one.hear(number, SUSPECT)
@@ -62,7 +62,7 @@ def test_a_rack_that_fails_is_one_cut() -> None:
     assert ({view.node for view in cut.down}, cut.up, cut.left, cut.number) == ({node(1), node(2), node(3)}, (), (), 2)
 
 
-def test_a_cut_is_not_put_off_for_ever() -> None:
+def test_a_cut_is_not_postponed_indefinitely() -> None:
     one = settled(*range(1, 40))
     cuts: list[tuple[int, Cut]] = []
     for number in range(1, 40):
@@ -72,7 +72,7 @@ def test_a_cut_is_not_put_off_for_ever() -> None:
     assert all(len(cut.down) <= BATCH_MS_MAX // (QUIET_MS // 2) + 1 for _, cut in cuts)
 
 
-def test_what_is_taken_back_in_time_is_never_published_and_a_suspect_is_still_up() -> None:
+def test_a_change_reverted_in_time_is_never_published_and_a_suspect_is_still_up() -> None:
     one = settled(1)
     one.hear(1, SUSPECT)
     assert one.after(1_000) == []
@@ -83,7 +83,7 @@ def test_what_is_taken_back_in_time_is_never_published_and_a_suspect_is_still_up
     assert one.filter.published[node(1)] is ALIVE
 
 
-def test_who_flaps_is_held_down_longer_each_time_and_deaths_are_never_delayed() -> None:
+def test_a_flapping_member_is_held_down_longer_each_time_and_deaths_are_never_delayed() -> None:
     one = settled(1)
     waits = []
     for _ in range(12):
@@ -102,7 +102,7 @@ def test_who_flaps_is_held_down_longer_each_time_and_deaths_are_never_delayed() 
     assert sorted(waits[:8]) == waits[:8]
 
 
-def test_a_hold_down_is_forgiven() -> None:
+def test_a_hold_down_penalty_decays() -> None:
     one = settled(1)
     for _ in range(4):
         one.hear(1, DEAD)
@@ -117,7 +117,7 @@ def test_a_hold_down_is_forgiven() -> None:
     assert up_ms == QUIET_MS
 
 
-def test_who_dies_again_while_held_down_stays_down_without_a_word() -> None:
+def test_a_member_that_dies_again_while_held_down_stays_down_without_an_event() -> None:
     one = settled(1)
     for _ in range(3):
         one.hear(1, DEAD)
@@ -132,7 +132,7 @@ def test_who_dies_again_while_held_down_stays_down_without_a_word() -> None:
     assert [view.node for view in cut.left] == [node(1)]
 
 
-def test_who_is_forgotten_leaves_nothing_behind() -> None:
+def test_a_forgotten_member_leaves_no_state() -> None:
     one = settled(1)
     one.hear(1, DEAD)
     one.filter.forget(node(1))

@@ -28,7 +28,7 @@ def weigh(one: Suspicion, *, zones: int = 1, expected: int = 2, agreement: int =
     return one.deadline_ms - 1000
 
 
-def test_a_lonely_accuser_waits_longest_and_confirmations_shrink_the_wait_to_the_minimum() -> None:
+def test_a_sole_accuser_waits_longest_and_confirmations_shrink_the_wait_to_the_minimum() -> None:
     one = suspicion(1)
     waits = [weigh(one)]
     for confirming in (2, 3):
@@ -49,7 +49,7 @@ def test_the_same_accuser_does_not_confirm_itself() -> None:
     assert list(one.accusers) == [node(1), node(2)]
 
 
-def test_confirmations_beyond_the_expected_are_no_news_and_take_no_room() -> None:
+def test_excess_confirmations_are_neither_broadcast_nor_stored() -> None:
     one = suspicion(1, 2, 3)
     assert not one.confirm(zoned(4), 1000)
     many = Suspicion(zoned(*range(20)), now_ms=0, min_ms=1, max_ms=1, expected=50)
@@ -57,7 +57,7 @@ def test_confirmations_beyond_the_expected_are_no_news_and_take_no_room() -> Non
     assert not many.confirm(zoned(30), 1000)
 
 
-def test_without_anybody_to_confirm_the_shortest_wait_applies() -> None:
+def test_without_possible_confirmers_the_minimum_timeout_applies() -> None:
     assert weigh(suspicion(1, expected=0), expected=0) == 100
 
 
@@ -92,7 +92,7 @@ def test_a_probe_waits_longer_for_far_peers_and_never_beyond_half_its_period(rtt
     assert config.probe_timeout_at_rtt_ms(rtt_ms) == timeout_ms
 
 
-def test_one_zone_is_one_witness_while_others_could_speak() -> None:
+def test_one_zone_counts_as_one_witness_while_other_zones_could_confirm() -> None:
     """A rack that lost its uplink has many accusers of everybody else, and all of them say one thing."""
     one = suspicion(1)
     assert one.confirm(zoned(2, 3), 1000)

@@ -40,7 +40,7 @@ NO_HASHES = bytes(BUCKETS * BUCKET_HASH_BYTES)
 EVERY_BUCKET = (1 << BUCKETS) - 1
 
 
-def test_a_comparison_brings_each_side_what_the_other_knows_better() -> None:
+def test_a_sync_gives_each_side_the_newer_records_of_the_other() -> None:
     core = Core(3)
     core.hear(1, suspect(1, 2))
     (reply,) = core.asked(9, SyncRequest(alive(9), NO_HASHES, 5))
@@ -61,7 +61,7 @@ def test_a_comparison_brings_each_side_what_the_other_knows_better() -> None:
     assert core.gossip.member(node(2)).generation == 2  # type: ignore[union-attr]
 
 
-def test_who_knows_nobody_is_told_of_everybody_at_once() -> None:
+def test_a_node_without_peers_gets_all_members_at_once() -> None:
     core = Core(3)
     core.hear(2, hints(2, b"leads 7"), load(2))
     (reply,) = core.asked(9, SyncRequest(alive(9), NO_HASHES, 0))
@@ -77,7 +77,7 @@ def test_who_knows_nobody_is_told_of_everybody_at_once() -> None:
     assert (member.hints, member.load) == (b"leads 7", load(2))
 
 
-def test_equal_tables_cost_a_comparison_nothing_and_one_change_one_bucket() -> None:
+def test_a_sync_of_equal_tables_sends_nothing_and_one_change_sends_one_bucket() -> None:
     """Trap 16: comparisons that carry whole tables stall nodes and networks."""
     one, other = table(200), table(199)
     request = open_comparison(one)
@@ -88,7 +88,7 @@ def test_equal_tables_cost_a_comparison_nothing_and_one_change_one_bucket() -> N
     assert [record.alive.node for record in compare(one, reply, 0).records] == [node(200)]
 
 
-def test_a_change_of_membership_brings_comparisons_forward_and_calm_spreads_them_out() -> None:
+def test_membership_changes_speed_up_syncs_and_stability_slows_them_down() -> None:
     """Trap 16 and its opposite: comparisons are few in calm, but news that ran out early must not wait for half a minute."""
 
     def comparisons(core: Core, duration_ms: int) -> int:
@@ -115,7 +115,7 @@ def asked_to_compare(core: Core) -> int:
     return request.request
 
 
-def test_an_accusation_found_in_a_comparison_is_refuted_in_its_answer() -> None:
+def test_an_accusation_found_in_a_sync_is_refuted_in_the_reply() -> None:
     core = Core(0, seeds=(endpoint(1),))
     reply = SyncReply(EVERY_BUCKET, [DigestEntry(node(0), 1, 3, DEAD)], [], False)
     effects = core.step(StreamReplied(asked_to_compare(core), packet(1, reply)))
@@ -128,7 +128,7 @@ def test_an_accusation_found_in_a_comparison_is_refuted_in_its_answer() -> None:
     assert alive(0, incarnation=1).identity in [record.alive.identity for record in records.records]
 
 
-def test_the_answer_to_our_comparison_is_taken_and_what_differs_is_sent_and_asked_for() -> None:
+def test_a_sync_reply_is_merged_and_differences_are_pushed_and_pulled() -> None:
     core = Core(0, seeds=(endpoint(1),))
     request = asked_to_compare(core)
     core.hear(3, alive(3), alive(4))
@@ -143,14 +143,14 @@ def test_the_answer_to_our_comparison_is_taken_and_what_differs_is_sent_and_aske
     assert core.gossip.member(node(4)).incarnation == 1  # type: ignore[union-attr]
 
 
-def test_what_does_not_fit_one_answer_is_asked_for_at_once() -> None:
+def test_records_that_do_not_fit_one_reply_are_requested_immediately() -> None:
     core = Core(0, seeds=(endpoint(1),))
     reply = SyncReply(0, [], [SyncRecord(alive(1), ALIVE, (), 0)], True)
     effects = core.step(StreamReplied(asked_to_compare(core), packet(1, reply)))
     assert any(isinstance(read(request.data).messages[0], SyncRequest) for request in effects.requests)
 
 
-def test_what_a_dead_member_said_of_itself_is_kept_and_told_on() -> None:
+def test_the_metadata_of_a_dead_member_is_kept_and_relayed() -> None:
     """Trap 22: dropping what the dead had said breaks every reader that had not heard it yet."""
     core = Core(2)
     core.hear(1, hints(1, b"leads 7"))
@@ -163,7 +163,7 @@ def test_what_a_dead_member_said_of_itself_is_kept_and_told_on() -> None:
     assert [record.hints for record in reply.records if record.alive.node == node(1)] == [hints(1, b"leads 7")]
 
 
-def test_the_crowd_of_a_first_comparison_is_no_news_for_others() -> None:
+def test_members_learned_in_the_first_sync_are_not_broadcast() -> None:
     """Trap 16: who joins a thousand would tell a thousand what they know."""
     core = Core(0, seeds=(endpoint(1),))
     records = [SyncRecord(alive(number), ALIVE, (), 0) for number in range(1, 101)]
@@ -172,7 +172,7 @@ def test_the_crowd_of_a_first_comparison_is_no_news_for_others() -> None:
     assert core.gossip.news_waiting == 1, "itself"
 
 
-def test_old_deaths_are_not_taught_to_others() -> None:
+def test_old_deaths_are_not_propagated_to_others() -> None:
     """Trap 21: two nodes that forget at different times would teach each other the same dead forever."""
     core = Core(2, config=GossipConfig(dead_retention_ms=600_000))
     core.hear(2, dead(1, 2))

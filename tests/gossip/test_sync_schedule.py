@@ -13,7 +13,7 @@ from tests.gossip.cores import Core, alive, dead, endpoint, read
 CONFIG = GossipConfig()
 
 
-def test_each_of_the_missing_is_tried_with_growing_waits_up_to_a_bound() -> None:
+def test_each_missing_member_is_retried_with_bounded_backoff() -> None:
     missing = Reconnects(CONFIG)
     tried = [now_ms for now_ms in range(0, 200_000, 50) if missing.take([endpoint(1)], now_ms) is not None]
     waits = [after - before for before, after in pairwise(tried)]
@@ -34,7 +34,7 @@ def test_one_is_tried_at_a_time_and_all_get_their_turn() -> None:
     assert missing.wait_ms(10) == CONFIG.reconnect_interval_ms
 
 
-def test_who_comes_back_is_compared_with_at_once_and_a_crowd_only_once_a_second() -> None:
+def test_a_returning_member_is_synced_immediately_but_many_only_once_a_second() -> None:
     """Trap 6 and its opposite, trap 16: halves that heal bring each other up to date, without a storm."""
     core = Core(30)
     for number in range(1, 21):

@@ -163,7 +163,7 @@ def shape(line: str) -> str:
     return re.sub(r"(--\w+ #)(?: \1)+", r"\1", line)
 
 
-def test_what_differs_from_run_to_run_is_no_difference() -> None:
+def test_output_that_varies_between_runs_is_ignored() -> None:
     page = ["node  state    disk free  up", "n4    stopped          ?  2 min", "...", "2 shards left on n4: 1, 3"]
     output = "node  state    disk free  up\nn5    stopped   72.0 GiB   4 s\nmore\n1 shard left on n1: 2\n"
     assert missing(page, output) == ""
@@ -172,7 +172,7 @@ def test_what_differs_from_run_to_run_is_no_difference() -> None:
     assert missing(["n1  dead  healthy"], "n1  dead  health 0 of 8 (0 is best), stalled 5 times") == ""
 
 
-def test_only_commands_of_the_manual_are_said_not_to_run() -> None:
+def test_the_skip_list_names_only_commands_of_the_manual() -> None:
     typed = [each for found in TYPED.values() for each in found]
     for table in (stages.CANNOT_RUN, stages.OTHER_OUTPUT):
         unused = [beginning for beginning in table if not any(entry({beginning: True}, each) for each in typed)]

@@ -63,9 +63,7 @@ async def check_a_removed_authority_lets_nobody_in(operator: Client, address: st
         await operator.admin("AddAuthority", name="staff", anonymous=True, spaces=["counter"])
 
 
-async def test_roles_count_from_the_moment_they_are_decided_and_secrets_stay_where_they_are(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_roles_apply_once_committed_and_secrets_are_not_exposed(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG)
     async with a_cluster(tmp_path, init="secure") as (node, _):
         found = load_credentials(tmp_path / "n1")

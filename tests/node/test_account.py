@@ -36,7 +36,7 @@ class Account:
         return drawn
 
 
-def test_questions_that_are_repeated_or_late_take_nothing_twice() -> None:
+def test_repeated_or_late_requests_never_debit_twice() -> None:
     account = Account()
     assert account.draw("a", 1, 0, 10_000) == [50, 9_950]
     assert account.draw("a", 1, 0, 10_000) == [50, 9_950]
@@ -60,7 +60,7 @@ def test_a_node_of_a_restored_cluster_may_have_the_name_of_an_earlier_one() -> N
     assert account.draw("another directory", 1, 0, 10_000) == [50, 9_900]
 
 
-def test_a_quota_fills_the_balance_up_once_a_day() -> None:
+def test_a_quota_refills_the_balance_once_a_day() -> None:
     account = Account()
     assert account.draw("a", 1, 900, 0, daily=1_000) == [901, 99]
     assert account.draw("a", 1, 1_000, 0, daily=1_000) == [1_000, 0]
@@ -68,7 +68,7 @@ def test_a_quota_fills_the_balance_up_once_a_day() -> None:
     assert account.draw("a", 1, 1_000, 0, daily=1_000) == [1_010, 990]
 
 
-def test_only_nodes_draw() -> None:
+def test_only_nodes_can_debit() -> None:
     account = Account()
     asked = {"node": "a", "process": 1, "used": 0, "paid": 1 << 50, "daily": 0, "wanted": 1}
     for who in ("document:chat/x@moot", "ann@acme"):

@@ -20,7 +20,7 @@ def status(name: str, clients: int | None = 0, state: State = State.ALIVE) -> No
     return NodeStatus(node, Address(name, 7402, 7401, 7400), Tags(), state, 1, load=Load(node, 1, 1, clients=clients))
 
 
-def test_clients_are_sent_to_nodes_that_live_stay_and_say_how_many_they_have() -> None:
+def test_clients_are_sent_to_live_staying_nodes_that_report_their_client_count() -> None:
     """A node of an older release does not say it, nor does one that does not reach all leaders."""
     nodes = [
         status("n1", 900),
@@ -34,7 +34,7 @@ def test_clients_are_sent_to_nodes_that_live_stay_and_say_how_many_they_have() -
     assert other_gateways(nodes, NodeId("n1"), {NodeId("n6")}) == [("n2:7400", 5), ("n7:7400", 0)]
 
 
-def test_nobody_is_sent_away_while_the_cluster_has_other_worries() -> None:
+def test_no_client_is_redirected_while_the_cluster_is_unsettled() -> None:
     """Half a minute after a node came, and five after one went: by then others have its replicas."""
     nodes = [status("n1"), status("n2"), status("n3", state=State.DEAD)]
     came, went = (NodeId("n2"), (Liveness.ALIVE, 300_000.0)), (NodeId("n3"), (Liveness.DEAD, 0.0))
@@ -45,7 +45,7 @@ def test_nobody_is_sent_away_while_the_cluster_has_other_worries() -> None:
 
 
 @pytest.mark.parametrize(("forwarded", "clients", "rounds"), [(0, 10, 0), (1, 10, 3), (0, 100, 3)])
-async def test_pages_are_examined_only_while_the_node_forwards_or_is_crowded(
+async def test_pages_are_examined_only_while_the_node_forwards_or_is_overloaded(
     monkeypatch: pytest.MonkeyPatch, forwarded: int, clients: int, rounds: int
 ) -> None:
     monkeypatch.setattr(client_spread, "LOOK_EVERY_S", 0)

@@ -90,7 +90,7 @@ async def test_the_certificate_of_an_issuer_may_have_comments_in_any_language() 
         assert await fetch_keys(provider.issuer, f"# F\u0151tan\xfas\xedtv\xe1ny\n{issuer.ca}")
 
 
-async def test_the_node_that_meets_a_new_key_brings_it_to_all() -> None:
+async def test_the_node_that_sees_a_new_key_distributes_it() -> None:
     async with local_issuer() as issuer:
         provider, node = keycloak(issuer.base), Node()
         issuer.pages = dict(provider.pages)
@@ -109,7 +109,7 @@ async def test_the_node_that_meets_a_new_key_brings_it_to_all() -> None:
             assert each.caller(new).principal == f"{provider.agent}@acme"
 
 
-async def test_a_stream_goes_on_while_the_key_of_its_newer_token_is_fetched() -> None:
+async def test_a_stream_continues_while_the_key_of_its_newer_token_is_fetched() -> None:
     async with local_issuer() as issuer:
         provider, node = keycloak(issuer.base), Node()
         issuer.pages = dict(provider.pages)
@@ -149,7 +149,7 @@ async def test_an_issuer_is_asked_once_a_minute_and_confirmed_once_an_hour() -> 
         assert len(issuer.asked) == 4
 
 
-async def test_while_an_issuer_does_not_answer_its_old_keys_count_and_new_ones_may_come(caplog: Any) -> None:
+async def test_while_an_issuer_is_down_its_old_keys_stay_valid_and_new_ones_can_be_added(caplog: Any) -> None:
     async with local_issuer() as issuer:
         provider, node = auth0(issuer.base), Node()
         issuer.pages = provider.pages
@@ -165,7 +165,7 @@ async def test_while_an_issuer_does_not_answer_its_old_keys_count_and_new_ones_m
         gateway.keys.stop()
 
 
-async def test_given_keys_are_not_fetched() -> None:
+async def test_configured_keys_are_not_fetched() -> None:
     async with local_issuer() as issuer:
         provider, node = firebase(issuer.base), Node()
         await add(node, provider, keys=published(provider))
@@ -181,7 +181,7 @@ def published(provider: Provider) -> bytes:
     return json.dumps(provider.key_set).encode()
 
 
-async def test_users_are_heard_in_the_spaces_of_their_authority_only() -> None:
+async def test_users_are_accepted_in_the_spaces_of_their_authority_only() -> None:
     async with local_issuer() as issuer:
         provider, node = firebase(issuer.base), Node()
         await add(node, provider, keys=published(provider), spaces=["chat", "cards"])
@@ -211,7 +211,7 @@ async def test_a_name_never_goes_to_another_issuer() -> None:
     assert [each.name for each in node.cluster.access.authorities] == ["acme", "staff"]
 
 
-async def test_wrong_issuers_are_refused_by_their_cause_and_change_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_invalid_issuers_are_rejected_with_the_cause_and_change_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     node = Node()
     async with local_issuer() as issuer, local_issuer() as elsewhere:
         found = {"issuer": f"{issuer.base}/", "jwks_uri": f"{issuer.base}/keys"}
@@ -245,7 +245,7 @@ async def test_wrong_issuers_are_refused_by_their_cause_and_change_nothing(monke
     assert node.cluster.access.authorities == ()
 
 
-async def test_keys_that_are_decided_late_do_not_bring_a_withdrawn_one_back() -> None:
+async def test_keys_committed_late_do_not_restore_a_withdrawn_key() -> None:
     node = Node()
     first, withdrawn, newest = [(SigningKey(name, "RS256", b"key"),) for name in ("k1", "k2", "k3")]
     issuer = {"name": "acme", "url": "https://login.example"}

@@ -83,7 +83,7 @@ async def test_clients_get_their_answers_before_the_next_turn() -> None:
     assert happened == ["turn", "answer", "turn"]
 
 
-async def test_a_frame_that_is_too_large_is_lost_and_the_node_goes_on() -> None:
+async def test_an_oversized_frame_is_dropped_and_the_node_continues() -> None:
     over, failed = asyncio.Event(), MagicMock()
     failed.side_effect = lambda _error: over.set()
     core = quiet_core()
@@ -127,7 +127,7 @@ async def test_a_node_that_stops_waits_for_a_store_that_stalls(tmp_path: Path, m
     RocksEngine.open(tmp_path / "d" / "store").close()
 
 
-async def test_the_core_knows_at_once_that_a_write_has_filled_the_disk() -> None:
+async def test_the_core_knows_immediately_that_a_write_has_filled_the_disk() -> None:
     """Before the next turn, frames may bring as much again."""
     left, over = [LOOK_EVERY_BYTES], asyncio.Event()
     disk = DiskSpace(NodeId("n1"), lambda _: left[-1], LOOK_EVERY_BYTES)
@@ -185,7 +185,7 @@ async def test_a_sync_in_the_thread_is_measured_too(monkeypatch: pytest.MonkeyPa
     assert loop.sync_times.percentile(0.5, now_ms[-1]) == (1, 256.0)
 
 
-async def test_no_frame_of_an_output_passes_one_that_its_lane_has_refused() -> None:
+async def test_no_frame_of_an_output_overtakes_one_that_its_lane_rejected() -> None:
     """Large deltas did not fit, and the small answer behind them did. It came before the peer was told of the loss."""
     n2, n3 = NodeId("n2"), NodeId("n3")
     others = [(n2, Lane.BULK, b"chunk"), (n3, Lane.RAFT, b"entries")]
@@ -200,7 +200,7 @@ async def test_no_frame_of_an_output_passes_one_that_its_lane_has_refused() -> N
     assert [call.args[:2] for call in core.on_frame_lost.call_args_list] == [(n2, Lane.RAFT)]
 
 
-async def test_decisions_are_followed_although_the_first_turn_ran_while_gossip_started(
+async def test_metadata_is_followed_even_if_the_first_turn_ran_while_gossip_started(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The transport runs by then, and a refused dial causes a turn. Gossip never heard which nodes were removed."""

@@ -105,7 +105,7 @@ async def test_native_code_is_kept_and_damaged_files_are_not_used(tmp_path: Path
     assert [await loads(), await loads()] == [3, 4], "without room on the disk it is compiled each time"
 
 
-async def test_the_compiler_is_ours_whatever_lies_in_the_working_directory(
+async def test_the_compiler_is_not_shadowed_by_files_in_the_working_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "cluster.py").write_text("raise SystemExit('a program of the user')\n")
@@ -114,7 +114,7 @@ async def test_the_compiler_is_ours_whatever_lies_in_the_working_directory(
     native_code.engine().load_native(module, await native_code._compile(module, FORMAT))
 
 
-async def test_a_machine_without_room_for_the_compiler_tries_again(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_machine_without_capacity_for_the_compiler_tries_again(monkeypatch: pytest.MonkeyPatch) -> None:
     ended = [-signal.SIGKILL, OSError(12, "Cannot allocate memory"), 0]
 
     async def start(*given: object, **more: object) -> Mock:

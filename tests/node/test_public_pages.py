@@ -40,7 +40,7 @@ def may_have(*deployments: Deployment, bundle_format: int = 3) -> bool:
         ((Deployment(b"open", 2, "", 0), Deployment(b"unknown", 3, "", 0)), True),
     ],
 )
-def test_only_code_that_documents_get_counts(newer: tuple[Deployment, ...], found: bool) -> None:
+def test_only_code_that_documents_can_run_counts(newer: tuple[Deployment, ...], found: bool) -> None:
     assert may_have(ONE, *newer) is found
 
 

@@ -13,7 +13,7 @@ from cluster.node.system_document import send_until_answered
 
 @pytest.mark.parametrize("later", [Unavailable, NotLeader])
 @pytest.mark.parametrize("first", [Applied.NO, Applied.UNKNOWN])
-async def test_a_command_that_was_on_its_way_once_is_not_said_to_have_changed_nothing(
+async def test_a_command_that_was_once_in_flight_is_not_reported_as_not_applied(
     first: Applied, later: type[ClusterError], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Only the last attempt counted. So clients repeated a payment, a rollback or a repair, and it ran twice."""

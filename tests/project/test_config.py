@@ -39,7 +39,7 @@ def test_name_and_data_directory_suffice() -> None:
     assert node.divergence_hook == ""
 
 
-def test_later_source_wins_and_each_value_names_its_own(tmp_path: Path) -> None:
+def test_the_later_source_wins_and_each_value_records_its_source(tmp_path: Path) -> None:
     path = write(tmp_path, 'node_id = "n1"\ndata_dir = "from-file"\nclient_port = 8000\nlog_level = "error"\n')
     node = load(path, {"MOOT_CLIENT_PORT": "8001", "MOOT_LOG_LEVEL": "debug"}, {"log_level": "warning", "host": None})
     assert (node.data_dir, node.client_port, node.log_level) == ("from-file", 8001, "warning")
@@ -58,7 +58,7 @@ def test_sources_cover_every_setting() -> None:
     assert list(make().sources()) == [setting.name for setting in config.settings()]
 
 
-def test_every_setting_says_what_is_legal_and_why_its_default() -> None:
+def test_every_setting_documents_its_legal_values_and_default() -> None:
     for setting in config.settings():
         assert setting.legal, setting.name
         assert setting.why, setting.name
@@ -135,7 +135,7 @@ def test_lease_leaves_room_for_the_heartbeat_that_renews_it() -> None:
         make(lease_reads="on", lease_drift_ms=551)
 
 
-def test_documents_can_leave_the_disks_only_for_an_archive() -> None:
+def test_cold_storage_requires_an_archive() -> None:
     with pytest.raises(ConfigurationInvalid, match="cold_after_days = 30 is not valid; allowed values: 0, unless `archive`"):
         make(cold_after_days=30)
     assert make(cold_after_days=30, archive="/backup").cold_after_days == 30
@@ -151,7 +151,7 @@ def test_initial_nodes_must_be_enough_for_the_replication_factor() -> None:
         make(initial_nodes=tuple(map(InitialNode.parse, THREE[:2])))
 
 
-def test_a_node_must_listen_on_its_ports_in_the_list_of_first_nodes() -> None:
+def test_a_node_must_listen_on_its_ports_in_the_list_of_initial_nodes() -> None:
     """A list copied to the wrong machine would otherwise show up as a peer that never answers."""
     with pytest.raises(ConfigurationInvalid, match="itself listens on"):
         make(client_port=7499, initial_nodes=tuple(map(InitialNode.parse, THREE)))
@@ -276,7 +276,7 @@ def test_configuration_survives_being_written_and_loaded(node: NodeConfig, tmp_p
     assert load(path) == node
 
 
-def test_list_of_first_nodes_survives_being_written_and_loaded(tmp_path: Path) -> None:
+def test_list_of_initial_nodes_survives_being_written_and_loaded(tmp_path: Path) -> None:
     node = make(initial_nodes=tuple(map(InitialNode.parse, THREE)), labels={"zone": "z1"})
     assert load(write(tmp_path, node.to_toml())) == node
 

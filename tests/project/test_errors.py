@@ -51,7 +51,7 @@ def attached_details() -> dict[str, set[str]]:
     return found
 
 
-def test_page_of_errors_is_what_the_code_says() -> None:
+def test_the_errors_page_matches_the_code() -> None:
     assert PAGE.read_text() == errors_page.page(), "write it anew: python -m cluster.cli.errors_page > docs/errors.md"
 
 
@@ -105,7 +105,7 @@ def test_unknown_outcome_is_neither_retryable_nor_decided() -> None:
     assert (error.retryable, error.applied) == (False, Applied.UNKNOWN)
 
 
-def test_one_unavailable_does_not_change_what_the_next_says() -> None:
+def test_one_unavailable_error_does_not_affect_the_next() -> None:
     assert Unavailable("sent", applied=Applied.UNKNOWN).applied is Applied.UNKNOWN
     assert Unavailable("not sent").applied is Applied.NO
 

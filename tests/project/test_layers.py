@@ -113,7 +113,7 @@ def test_a_client_that_needs_more_packages_is_found(skeleton: Path) -> None:
     assert "The client needs few packages BROKEN" in run.stdout
 
 
-def test_every_pure_layer_that_reaches_for_the_world_is_found(skeleton: Path) -> None:
+def test_every_pure_layer_that_does_io_is_found(skeleton: Path) -> None:
     planted = {
         "raft.core": "asyncio",
         "gossip.core": "time",

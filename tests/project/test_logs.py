@@ -62,7 +62,7 @@ def test_every_line_names_its_event():
     assert len(found) > 60, "this test sees the lines"
 
 
-def test_a_line_for_programs_has_what_its_event_is_about(begin):
+def test_a_json_line_has_the_fields_of_its_event(begin):
     stream = begin("json")
     logging.getLogger("some.part").warning("lost %(peer)s", log_event("peer_lost", peer="n2", shard=3))
     row = json.loads(stream.getvalue())
@@ -78,7 +78,7 @@ def test_a_line_for_programs_has_what_its_event_is_about(begin):
     }
 
 
-def test_a_line_for_people_has_a_time_with_its_zone(begin):
+def test_a_text_line_has_a_time_with_its_zone(begin):
     stream = begin("text")
     logging.getLogger("some.part").warning("lost %(peer)s", log_event("peer_lost", peer="n2"))
     time, text = stream.getvalue().split(" ", 1)
@@ -86,7 +86,7 @@ def test_a_line_for_people_has_a_time_with_its_zone(begin):
     assert text == "WARNING  some.part: lost n2\n"
 
 
-def test_what_is_remembered_does_not_quote_unexpected_errors(begin):
+def test_buffered_log_lines_do_not_quote_unexpected_errors(begin):
     begin("text")
     log = logging.getLogger("some.part")
     try:
@@ -105,7 +105,7 @@ def test_what_is_remembered_does_not_quote_unexpected_errors(begin):
     assert "secret" not in str(rows)
 
 
-def test_many_lines_of_little_importance_do_not_replace_a_warning(begin):
+def test_many_low_priority_lines_do_not_evict_a_warning(begin):
     begin("text")
     log = logging.getLogger("some.part")
     log.warning("a warning", log_event("warned"))

@@ -94,7 +94,7 @@ def test_every_section_of_the_paper_has_a_row() -> None:
 
 
 @pytest.mark.parametrize(("section", "shown"), claims())
-def test_what_shows_a_claim_exists_and_names_its_section(section: str, shown: list[str]) -> None:
+def test_the_evidence_for_a_claim_exists_and_names_its_section(section: str, shown: list[str]) -> None:
     assert shown, f"nothing shows this claim of {section}"
     silent = [one for one in shown if not names(said_by(one), section)]
     assert not silent, f"these do not name {section}"

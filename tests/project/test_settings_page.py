@@ -49,7 +49,7 @@ def variables_of(source: Path) -> Iterator[str]:
                 yield value
 
 
-def test_the_page_is_made_of_the_settings() -> None:
+def test_the_page_is_generated_from_the_settings() -> None:
     assert PAGE.read_text() == page(), "write it anew: python -m docs.generators.settings > docs/settings.md"
 
 

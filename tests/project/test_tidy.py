@@ -106,7 +106,7 @@ def test_no_leftovers() -> None:
     assert found == []
 
 
-def test_no_file_speaks_of_a_particular_machine() -> None:
+def test_no_file_mentions_a_particular_machine() -> None:
     """Absolute paths of somebody's home or checkout mean nothing to a stranger."""
     paths = re.compile(r"(?<![\w.])/(?:" + "|".join(("work", "root", "home/[a-z]", "Users")) + r")/[\w.]")
     found = [
@@ -123,7 +123,7 @@ def test_modules_are_named_after_nouns_of_the_field() -> None:
     assert [name_of(path) for path in PYTHON if vague & set(re.split(r"[_/.]", name_of(path)))] == []
 
 
-def test_pure_layers_ask_the_operating_system_nothing() -> None:
+def test_pure_layers_make_no_os_calls() -> None:
     """Imports cannot tell os.path from os.urandom; calls can."""
     found = [
         f"{name_of(path)}:{node.lineno}: {ast.unparse(node.func)}"
@@ -219,7 +219,7 @@ def lock(path: Path = LOCKS[0]) -> dict[str, Version]:
 
 
 @pytest.mark.parametrize("path", LOCKS, ids=lambda path: path.parent.name)
-def test_lock_names_versions_and_no_place_to_get_them_from(path: Path) -> None:
+def test_the_lock_file_has_versions_and_no_index_urls(path: Path) -> None:
     assert not re.search(r"://|--(?!hash)|@|\.(com|org|net)\b", path.read_text())
     assert len(lock(path)) > 20
 

@@ -52,7 +52,7 @@ def test_restart_reads_the_newest_configuration_from_the_log() -> None:
     assert [again.configuration_at(LogIndex(index)).learners for index in range(5)] == [(), (), ids(4), ids(4), ids(3)]
 
 
-def test_restart_with_a_configuration_missing_from_its_place_is_damage() -> None:
+def test_restart_with_a_configuration_missing_from_its_place_is_corruption() -> None:
     solo = Solo(term=1, log=[1, 1])
     solo.disk.visible.hard_state = HardState(Term(1), ReplicaId(0), (LogIndex(2),))
     with pytest.raises(StorageDamaged):
@@ -89,7 +89,7 @@ def test_installed_snapshot_brings_its_configuration_and_ends_those_of_the_old_l
     assert restarted(solo).configuration == meta.configuration
 
 
-def test_index_left_over_by_a_replaced_log_is_forgotten_before_it_can_mean_another_entry() -> None:
+def test_a_stale_configuration_index_of_a_replaced_log_is_dropped_before_it_is_reused() -> None:
     solo = Solo(term=1, log=[1, 1])
     solo.disk.visible.hard_state = HardState(Term(1), ReplicaId(0), (LogIndex(3),))
     solo.core = restarted(solo)
@@ -105,7 +105,7 @@ def test_owner_sees_a_configuration_as_an_entry_without_content() -> None:
     assert decode(solo.disk.visible.entries[1][1]).learners == ids(4), "the log has all of it"
 
 
-def test_what_was_stored_before_configurations_could_change_is_still_read() -> None:
+def test_logs_from_before_membership_changes_are_still_readable() -> None:
     """Hard state, configurations and snapshot positions have only grown at their ends."""
     encode = msgspec.msgpack.encode
     assert msgspec.msgpack.decode(encode([3, 2]), type=HardState) == HardState(Term(3), ReplicaId(2))

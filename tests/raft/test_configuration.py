@@ -178,13 +178,13 @@ def test_entry_survives_its_encoding(voters: tuple[ReplicaId, ...], learners: tu
 
 @pytest.mark.slow
 @given(st.recursive(st.none() | st.integers(-(1 << 63), (1 << 64) - 1) | st.binary() | st.text() | st.floats(), st.lists))
-def test_no_msgpack_value_is_taken_for_a_configuration(value: object) -> None:
+def test_no_msgpack_value_is_mistaken_for_a_configuration(value: object) -> None:
     """What owners propose are msgpack values; the tag is the one byte that the format leaves unused."""
     assert not is_reserved([msgspec.msgpack.encode(value)])
 
 
 @given(st.binary() | st.builds(encode, st.builds(Configuration, SOME, SOME, SOME)).map(lambda payload: payload[1:]))
-def test_bytes_are_a_sound_configuration_or_refused(body: bytes) -> None:
+def test_bytes_decode_to_a_valid_configuration_or_are_rejected(body: bytes) -> None:
     with pytest.raises(InvalidRequest):
         decode(b"\x93" + body)
     try:

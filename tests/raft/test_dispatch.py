@@ -75,7 +75,7 @@ def test_malformed_append_is_refused_before_anything_changes() -> None:
     assert solo.receive(2, append(1, (0, 0), run(1, 1, b"good"))).persist is not None
 
 
-def test_second_leader_in_one_term_is_reported_as_damage() -> None:
+def test_second_leader_in_one_term_is_reported_as_corruption() -> None:
     """Election safety (paper 5.2) can break only if somebody forgot a vote."""
     solo = following()
     with pytest.raises(StorageDamaged):
@@ -85,7 +85,7 @@ def test_second_leader_in_one_term_is_reported_as_damage() -> None:
         leader.receive(2, append(leader.core.term, (0, 0)))
 
 
-def test_contradiction_of_a_committed_entry_is_reported_as_damage() -> None:
+def test_contradiction_of_a_committed_entry_is_reported_as_corruption() -> None:
     """Trap 25: a conflict at or below the commit index is fatal, not repaired."""
     solo = Solo()
     solo.receive(2, append(1, (0, 0), run(1, 1, b"a"), commit=1))

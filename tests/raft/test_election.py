@@ -97,7 +97,7 @@ def test_candidate_with_a_majority_leads_and_appends_its_no_op() -> None:
     assert effects.send_now, "appends do not wait for the leader's own disk"
 
 
-def test_candidate_that_hears_a_leader_of_its_term_follows_it() -> None:
+def test_candidate_that_hears_from_a_leader_of_its_term_follows_it() -> None:
     """Paper figure 2, candidates; paper 5.2."""
     solo = campaigning()
     solo.receive(2, append(1, (0, 0)))
@@ -115,7 +115,7 @@ def test_split_vote_ends_in_another_campaign_after_a_random_timeout() -> None:
     assert solo.core.role is Role.PRE_CANDIDATE
 
 
-def test_candidate_that_can_not_win_any_more_steps_back() -> None:
+def test_candidate_that_can_no_longer_win_steps_down() -> None:
     solo = campaigning()
     solo.receive(2, vote_reply(1, False))
     solo.receive(3, vote_reply(1, False))
@@ -146,7 +146,7 @@ def test_lone_voter_elects_itself_and_commits_once_each_write_is_durable() -> No
 # Voting
 
 
-def test_vote_is_durable_before_the_reply_leaves() -> None:
+def test_vote_is_durable_before_the_reply_is_sent() -> None:
     """Paper figure 2, persistent state; trap 1."""
     solo = Solo()
     effects = solo.receive(2, vote_request(1, (0, 0)))
@@ -192,7 +192,7 @@ def test_replica_votes_once_in_a_term_even_across_a_restart() -> None:
     assert reborn.receive(3, vote_request(1, (0, 0))).send_after_persist == [(3, vote_reply(1, False))]
 
 
-def test_vote_survives_stepping_back_within_its_term() -> None:
+def test_vote_survives_stepping_down_within_its_term() -> None:
     """Trap 3: cleared only when the term rises."""
     solo = campaigning()
     solo.receive(2, append(1, (0, 0)))
@@ -263,7 +263,7 @@ def test_pre_vote_changes_nothing_at_the_voter() -> None:
     assert (solo.core.term, solo.core.vote) == (1, 3)
 
 
-def test_pre_vote_is_granted_with_its_own_term_and_refused_with_the_voters() -> None:
+def test_pre_vote_is_granted_with_the_requested_term_and_rejected_with_the_voters_term() -> None:
     """Trap 17: a grant in the voter's lower term would be dropped as stale."""
     solo = Solo(term=6, log=[6])
     assert solo.receive(2, vote_request(7, (1, 6), pre=True)).send_now == [(2, vote_reply(7, True, pre=True))]
@@ -303,7 +303,7 @@ def test_late_answers_to_an_earlier_campaign_are_not_counted() -> None:
     assert solo.core.role is not Role.LEADER
 
 
-def test_replica_that_was_cut_off_does_not_depose_the_leader() -> None:
+def test_partitioned_replica_does_not_depose_the_leader() -> None:
     """Thesis 9.6: its pre-votes are refused, so its term has not run away when it comes back."""
     cluster = led_cluster(seed=3)
     term = cluster.node(1).core.term
@@ -316,7 +316,7 @@ def test_replica_that_was_cut_off_does_not_depose_the_leader() -> None:
     assert cluster.node(1).core.term == cluster.node(3).core.term == term
 
 
-def test_a_leader_that_its_node_lists_may_be_another_replica_than_this_one_knows() -> None:
+def test_the_leader_that_a_node_lists_may_be_a_different_replica_than_the_known_one() -> None:
     """The node has left the group and joined it again, and this replica lacks the entries about that. The new replica's first
     message was taken for a second leader of the term, and this one took part in nothing more."""
     solo = Solo(term=4, log=[1])

@@ -28,7 +28,7 @@ from tests.raft.solo import (
 
 
 @pytest.mark.parametrize("pre", [True, False])
-def test_voter_that_hears_its_leader_refuses_and_keeps_its_term(pre: bool) -> None:
+def test_voter_in_contact_with_its_leader_rejects_votes_and_keeps_its_term(pre: bool) -> None:
     """Thesis 4.2.3."""
     solo = following()
     effects = solo.receive(3, vote_request(5, (0, 0), pre=pre))
@@ -36,7 +36,7 @@ def test_voter_that_hears_its_leader_refuses_and_keeps_its_term(pre: bool) -> No
     assert (solo.core.term, solo.core.leader) == (1, 2)
 
 
-def test_liveness_of_the_leader_in_this_term_is_hearing_it() -> None:
+def test_leader_liveness_in_this_term_counts_as_contact() -> None:
     """Trap 53: only a listing of this group at this term suppresses elections."""
     solo = following()
     solo.now_ms += 5_000
@@ -46,7 +46,7 @@ def test_liveness_of_the_leader_in_this_term_is_hearing_it() -> None:
     assert to(solo.receive(3, vote_request(2, (0, 0), pre=True)), 3) == [vote_reply(2, True, pre=True)]
 
 
-def test_follower_sleeps_on_while_liveness_hears_its_leader() -> None:
+def test_follower_stays_quiescent_while_liveness_reports_its_leader() -> None:
     """Paper 5.2: it stays a follower while it hears its leader. Trap 52: real time and pulled evidence, no counted
     ticks. An entry is on its way, or it had no deadline."""
     solo = Solo()
@@ -61,7 +61,7 @@ def test_follower_sleeps_on_while_liveness_hears_its_leader() -> None:
     assert solo.core.role is Role.PRE_CANDIDATE
 
 
-def test_appends_count_as_hearing_without_moving_the_deadline() -> None:
+def test_appends_count_as_contact_without_moving_the_deadline() -> None:
     """Performance: the owner's timer wheel is not touched by every append."""
     solo = following()
     deadline_ms = solo.core.deadline_ms
@@ -119,7 +119,7 @@ def test_leader_lost_is_ignored_by_leaders() -> None:
     assert not effects.role_changed
 
 
-def test_refused_candidate_of_a_lost_leader_retries_soon_but_not_for_ever() -> None:
+def test_rejected_candidate_of_a_lost_leader_retries_soon_but_not_indefinitely() -> None:
     """Evidence reaches voters at different times; a majority that is gone must not cause a storm."""
     solo = following(replica=3)
     solo.step(LeaderLost())
@@ -173,7 +173,7 @@ def test_replica_that_could_not_serve_yet_lets_the_others_campaign_first(why: st
 
 
 @pytest.mark.parametrize("replica", [3, 4])
-def test_leader_that_was_lost_from_sight_only_is_believed_again(replica: int) -> None:
+def test_leader_that_was_only_unreachable_is_trusted_again(replica: int) -> None:
     """A broken connection is not a death: a fresh listing of the group at this term restores belief. Learners too."""
     solo = following(replica=replica, learners=1)
     solo.step(LeaderLost())
@@ -248,7 +248,7 @@ def test_write_that_takes_an_election_timeout_ends_leadership_at_that_moment(pau
     assert solo.resign(acked=[2, 3]) == TEST_CONFIG.election_timeout_ms_min
 
 
-def test_leader_that_stops_because_of_its_disk_calls_who_has_the_whole_log() -> None:
+def test_leader_that_steps_down_for_its_disk_transfers_to_an_up_to_date_follower() -> None:
     """Trap 21: the network is well, so nobody needs to wait until this leader is missed."""
     solo = leading()
     solo.propose(b"never durable here")
@@ -259,7 +259,7 @@ def test_leader_that_stops_because_of_its_disk_calls_who_has_the_whole_log() -> 
     assert effects.send_now == [(3, timeout_now(1, 2))]
 
 
-def test_leader_calls_the_one_that_was_heard_last_of_those_that_have_everything() -> None:
+def test_leader_transfers_to_the_most_recently_heard_up_to_date_follower() -> None:
     """Replica 2 acknowledged everything, and died."""
     solo = leading()
     solo.propose(b"never durable here")
@@ -271,7 +271,7 @@ def test_leader_calls_the_one_that_was_heard_last_of_those_that_have_everything(
     assert effects.send_now == [(3, timeout_now(1, 2))]
 
 
-def test_lone_voter_leads_on_however_long_its_disk_takes() -> None:
+def test_sole_voter_stays_leader_however_slow_its_disk_is() -> None:
     """Trap 21 is about others that wait: here nobody could do better, and an election would need the disk too."""
     solo = campaigning(voters=1, learners=1)
     solo.persist()
@@ -283,7 +283,7 @@ def test_lone_voter_leads_on_however_long_its_disk_takes() -> None:
     assert solo.persist().committed == 2
 
 
-def test_leader_that_stops_for_want_of_a_quorum_calls_nobody() -> None:
+def test_leader_that_steps_down_without_a_quorum_picks_no_successor() -> None:
     solo = leading()
     while solo.core.role is Role.LEADER:
         effects = solo.at_deadline()
@@ -329,7 +329,7 @@ def test_group_replaces_a_leader_whose_disk_hangs(seed: int) -> None:
     assert old.machine == cluster.node(2).machine
 
 
-def test_writes_that_take_less_do_not() -> None:
+def test_writes_shorter_than_an_election_timeout_do_not_end_leadership() -> None:
     solo = leading()
     for _ in range(20):
         solo.propose(b"slow")
@@ -342,7 +342,7 @@ def test_writes_that_take_less_do_not() -> None:
         assert solo.core.role is Role.LEADER
 
 
-def test_leader_answers_who_asks_for_votes_with_an_append() -> None:
+def test_leader_answers_a_vote_request_with_an_append() -> None:
     """A restarted replica of an idle group knows no leader, and the leader has nothing to send: its question tells."""
     solo = leading()
     effects = solo.receive(3, vote_request(2, (1, 1), pre=True))
@@ -399,7 +399,7 @@ def test_peer_acknowledgement_counts_as_contact() -> None:
 # Why a leader is given up
 
 
-def test_a_replica_can_say_why_its_leader_is_another_one() -> None:
+def test_a_replica_reports_why_its_leader_changed() -> None:
     """For the log: an operator tells a planned change from a failure."""
     solo = following()
     assert solo.core.loss is LeaderLossReason.NONE
@@ -414,7 +414,7 @@ def test_a_replica_can_say_why_its_leader_is_another_one() -> None:
     assert (solo.core.leader, solo.core.loss) == (3, LeaderLossReason.LATER_TERM)
 
 
-def test_a_leader_can_say_why_it_stopped() -> None:
+def test_a_leader_reports_why_it_stepped_down() -> None:
     solo = leading()
     solo.now_ms = solo.core.deadline_ms + 10 * TEST_CONFIG.election_timeout_ms_max
     solo.at_deadline()

@@ -57,7 +57,7 @@ def grants(solo: Solo, *, pre: bool) -> bool:
     return reply.granted
 
 
-def test_leases_are_off_unless_asked_for() -> None:
+def test_leases_are_off_by_default() -> None:
     """Trap 37."""
     solo = leader(config=TEST_CONFIG)
     acked(solo, solo.now_ms, 2, 3)
@@ -115,7 +115,7 @@ def test_lease_is_as_long_as_the_quorum_promised() -> None:
     assert not answered(solo)
 
 
-def test_lease_is_looked_at_again_on_a_later_clock() -> None:
+def test_lease_is_rechecked_against_a_later_clock_reading() -> None:
     """Design section 3: whoever computes the answer may have been stopped since it was admitted."""
     solo = leader()
     acked(solo, solo.now_ms, 2)
@@ -155,7 +155,7 @@ def test_lease_ends_when_a_transfer_starts() -> None:
     assert not answered(solo)
 
 
-def test_lease_comes_back_when_a_transfer_is_given_up_before_anybody_was_told() -> None:
+def test_lease_returns_if_a_transfer_is_aborted_before_timeout_now_is_sent() -> None:
     """Nobody can campaign for it, ever."""
     solo = leader()
     solo.propose(b"a")
@@ -229,7 +229,7 @@ def test_restarted_voter_that_is_in_the_candidates_term_keeps_it_too() -> None:
     assert grants(solo, pre=False)
 
 
-def test_voter_promises_to_a_leader_that_only_its_node_has_heard() -> None:
+def test_voter_promises_to_a_leader_known_only_through_node_liveness() -> None:
     """The node acknowledges rounds before this replica gets its first append of the term."""
     solo = Solo(term=1, log=[1], config=LEASES)
     solo.now_ms += TIMEOUT_MS
@@ -239,7 +239,7 @@ def test_voter_promises_to_a_leader_that_only_its_node_has_heard() -> None:
 
 
 @pytest.mark.parametrize("pre", [True, False])
-def test_voter_keeps_its_promise_to_a_leader_that_liveness_hears_no_more(pre: bool) -> None:
+def test_voter_keeps_its_promise_to_a_leader_that_liveness_no_longer_reports(pre: bool) -> None:
     """Trap 39: a refused connection or a list that got lost takes back what liveness believes, not what was said."""
     solo = follower()
     solo.promised = solo.heard
@@ -251,7 +251,7 @@ def test_voter_keeps_its_promise_to_a_leader_that_liveness_hears_no_more(pre: bo
 
 
 @pytest.mark.parametrize("heard", [4, 5])
-def test_hearsay_of_a_higher_term_does_not_end_a_promise(heard: int) -> None:
+def test_a_higher_term_learned_indirectly_does_not_end_a_promise(heard: int) -> None:
     """Trap 39: not even of the very term that the candidate, of term 5, is in."""
     solo = follower()
     solo.receive(3, vote_reply(heard, False))
@@ -263,7 +263,7 @@ def test_hearsay_of_a_higher_term_does_not_end_a_promise(heard: int) -> None:
 
 
 @pytest.mark.parametrize("config", [LEASES, TEST_CONFIG])
-def test_voter_that_gave_its_leader_up_follows_it_again_although_that_sleeps(config: RaftConfig) -> None:
+def test_voter_that_gave_up_on_its_leader_follows_it_again_even_if_it_is_quiescent(config: RaftConfig) -> None:
     """Its node acknowledges the leader's and promises with that, so it may not campaign; and a leader whose followers have
     everything says nothing. Both would have gone on for ever, and nobody could have used the group from here.
     """
@@ -288,7 +288,7 @@ def test_campaign_of_an_operator_waits_for_the_promise() -> None:
     assert solo.core.role is Role.PRE_CANDIDATE
 
 
-def test_candidate_that_hears_a_leader_during_its_pre_vote_gives_up() -> None:
+def test_candidate_that_hears_from_a_leader_during_its_pre_vote_gives_up() -> None:
     """The vote that counts is the one after the pre-vote."""
     solo = Solo(term=1, log=[1], config=LEASES)
     solo.now_ms += 2 * TIMEOUT_MS
@@ -322,7 +322,7 @@ def elect(cluster: Cluster, replica: int) -> None:
 
 
 @pytest.mark.parametrize("lost", [(1,), (1, 2)])
-def test_old_leader_stops_answering_before_the_next_is_elected(lost: Sequence[int]) -> None:
+def test_old_leader_stops_serving_reads_before_the_next_is_elected(lost: Sequence[int]) -> None:
     """The one thing that a lease must never get wrong (thesis 6.4.1): cut off, with LeaderLost told to everybody at once."""
     cluster = Cluster(5, seed=3, config=LEASES)
     elect(cluster, 1)

@@ -12,7 +12,7 @@ from cluster.shard.model.epochs import EPOCHS_SKIPPED
 NOW = 1_780_000_000
 
 
-def test_forks_without_numbers_count_on() -> None:
+def test_forks_without_timeline_numbers_are_numbered_consecutively() -> None:
     old = decode(b"\xc1" + msgspec.msgpack.encode([[1], [], [], 1, [], [10, 20]])).lineage
     assert (old.line, old.numbers, old) == (2, (1, 2), UNFORKED.forked(10).forked(20))
     mixed = old.forked(30, NOW).forked(40)
@@ -32,18 +32,18 @@ def test_later_configurations_keep_the_lineage() -> None:
 
 
 @pytest.mark.parametrize("line", [NOW, NOW - 1, LINE_MAX + 1])
-def test_a_new_line_is_later_and_bounded(line: int) -> None:
+def test_a_new_timeline_is_later_and_bounded(line: int) -> None:
     with pytest.raises(InvalidRequest, match=f"not {line}"):
         UNFORKED.forked(10, NOW).forked(20, line)
 
 
 @pytest.mark.parametrize(("forks", "lines"), [((), (5,)), ((1, 2), (7, 7)), ((1,), (0,)), ((1,), (LINE_MAX + 1,))])
-def test_inconsistent_line_numbers_are_refused(forks: tuple[int, ...], lines: tuple[int, ...]) -> None:
+def test_inconsistent_timeline_numbers_are_refused(forks: tuple[int, ...], lines: tuple[int, ...]) -> None:
     with pytest.raises(InvalidRequest, match="timeline number"):
         decode(encode(Configuration((1,), recovered=forks, lines=lines)))
 
 
-def test_lines_follow_the_clock_and_never_go_back() -> None:
+def test_timelines_follow_the_clock_and_never_go_back() -> None:
     wall_ms = NOW * 1000 + 999
     assert (next_line(0, wall_ms), next_line(NOW + 50, wall_ms)) == (NOW, NOW + 51)
     assert [restored_line(0, wall_ms, number) for number in (1, 2)] == [NOW + 1, NOW + 2]

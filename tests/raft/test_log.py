@@ -139,7 +139,7 @@ TestLog = LogMachine.TestCase
 
 
 @given(st.lists(payload_lists, max_size=4), st.integers(0, 25))
-def test_runs_after_keeps_exactly_the_entries_behind_an_index(batches: list[list[bytes]], index: int) -> None:
+def test_runs_after_keeps_exactly_the_entries_after_an_index(batches: list[list[bytes]], index: int) -> None:
     runs, first = [], 3
     for term, payloads in enumerate(batches):
         runs.append(Run(LogIndex(first), Term(term), payloads))

@@ -62,7 +62,7 @@ def test_configuration_counts_as_soon_as_it_is_in_the_log() -> None:
     assert solo.propose(b"a").configuration is None
 
 
-def test_voters_change_through_a_joint_configuration_that_the_leader_leaves_by_itself() -> None:
+def test_voters_change_through_a_joint_configuration_that_the_leader_leaves_automatically() -> None:
     """Thesis 4.3; trap 46: nobody has to come back for the second step."""
     solo = leading(learners=1)
     acknowledge(solo, 4)
@@ -165,7 +165,7 @@ def test_new_leader_leaves_a_joint_configuration_only_once_it_has_committed_it()
     assert solo.core.last_index == 4
 
 
-def test_new_leader_that_knows_the_joint_configuration_to_be_committed_waits_all_the_same() -> None:
+def test_new_leader_that_knows_the_joint_configuration_to_be_committed_waits_anyway() -> None:
     """Trap 43: one rule, committed in this leadership, however much the leader happens to know."""
     solo = Solo(term=1, log=[1])
     solo.receive(2, append(2, (1, 1), run(2, 2, entry([1, 2, 4], [3], [1, 2, 3])), commit=2))
@@ -183,7 +183,7 @@ def test_new_leader_that_knows_the_joint_configuration_to_be_committed_waits_all
     assert configured(solo.core) == ([1, 2, 4], [3], [])
 
 
-def test_follower_that_becomes_a_voter_watches_over_its_leader() -> None:
+def test_follower_that_becomes_a_voter_monitors_its_leader() -> None:
     """A learner has no election timer; one that votes must have."""
     solo = Solo(replica=4, learners=1)
     solo.receive(1, append(1, (0, 0), run(1, 1, b"a")))
@@ -241,7 +241,7 @@ def test_one_change_at_a_time() -> None:
     assert change(solo, [1, 2, 3, 4], [5, 6]).ticket is not None
 
 
-def test_learner_becomes_a_voter_only_when_it_is_close() -> None:
+def test_learner_becomes_a_voter_only_when_it_is_nearly_caught_up() -> None:
     """Thesis 4.2.1; trap 44: a voter that lacks the log, or is not there at all, holds up every commit."""
     solo = elected(learners=1, config=replace(TEST_CONFIG, promotion_lag_entries=1))
     acknowledge(solo, 2, 3)
@@ -275,14 +275,14 @@ def test_only_a_leader_that_is_not_handing_over_changes_the_configuration() -> N
     assert isinstance(change(leader, [1, 2, 3], [4]).refusal, Transferring)
 
 
-def test_proposal_that_would_be_taken_for_a_configuration_is_refused() -> None:
+def test_proposal_that_would_be_mistaken_for_a_configuration_is_refused() -> None:
     solo = leading()
     for payload in (bytes([TAG]), entry([1])):
         assert isinstance(solo.propose(b"a", payload).refusal, InvalidRequest)
     assert solo.core.last_index == 1
 
 
-def test_append_with_a_configuration_that_is_not_sound_is_refused_before_anything_changes() -> None:
+def test_append_with_an_invalid_configuration_is_rejected_before_anything_changes() -> None:
     solo = Solo(term=1)
     sound = entry([1])
     too_deep = bytes([TAG, sound[1] + 1]) + sound[2:] + b"\x91" * TOO_DEEP + b"\xc0"
@@ -329,7 +329,7 @@ def test_leader_without_a_vote_takes_no_change_after_its_transfer_has_ended(goal
     assert solo.core.role is Role.FOLLOWER
 
 
-def test_leader_without_a_vote_stops_even_if_nobody_takes_over() -> None:
+def test_leader_without_a_vote_steps_down_even_without_a_successor() -> None:
     """Trap 45: step down always."""
     solo = leading()
     change(solo, [2, 3], [1])
@@ -411,7 +411,7 @@ def test_learner_that_must_campaign_does_so_again_if_its_requests_are_lost(lost:
     assert (solo.core.role, solo.core.deadline_ms) == (Role.FOLLOWER, math.inf), "once refused, it waits to be asked again"
 
 
-def test_replica_that_loses_its_vote_stands_behind_all_voters_when_the_leader_is_lost() -> None:
+def test_replica_that_loses_its_vote_campaigns_after_all_voters_when_the_leader_is_lost() -> None:
     """Thesis 4.2.2 again: it may be needed, so it takes a turn, but only after those who have a vote."""
     solo = Solo(term=1, log=[1])
     solo.receive(3, append(2, (1, 1), run(2, 2, entry([2, 3], [1]))))
@@ -485,7 +485,7 @@ def test_interrupted_change_is_finished_by_the_next_leader() -> None:
     assert (leader.core.configuration.voters, leader.core.configuration.outgoing) == (ids(1, 2, 4), ())
 
 
-def test_log_of_a_learner_that_parts_is_repaired_like_a_voters() -> None:
+def test_divergent_log_of_a_learner_is_repaired_like_that_of_a_voter() -> None:
     solo = leading()
     change(solo, [1, 2, 3], [4])
     effects = solo.receive(4, reject(1, 1, (0, 0)))

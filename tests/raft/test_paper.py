@@ -64,7 +64,7 @@ REPEATED: list[Callable[[], Message]] = [
 
 
 @pytest.mark.parametrize("message", REPEATED)
-def test_message_that_comes_twice_changes_nothing_the_second_time(message: Callable[[], Message]) -> None:
+def test_duplicate_message_changes_nothing(message: Callable[[], Message]) -> None:
     """Paper 5.1 and 5.5: Raft's messages are idempotent, so their sender may repeat what was not answered."""
     solo = Solo(term=2, log=[1, 1, 2], voters=3)
     solo.now_ms += 3 * TEST_CONFIG.election_timeout_ms_max
@@ -76,7 +76,7 @@ def test_message_that_comes_twice_changes_nothing_the_second_time(message: Calla
     assert (core.term, core.vote, core.role, core.leader, core.last_index, core.commit_index, solo.terms) == once
 
 
-def test_group_works_when_everything_is_said_twice() -> None:
+def test_group_works_when_every_message_is_duplicated() -> None:
     """Paper 5.5: repeated and reordered messages do no harm."""
     cluster = Cluster(3, seed=4, faults=Faults(duplication=1.0, delay_ms=(0.5, 30.0)))
     leader = cluster.elect(1)
@@ -92,7 +92,7 @@ def test_group_works_when_everything_is_said_twice() -> None:
 # 5.2, elections
 
 
-def test_follower_says_nothing_on_its_own() -> None:
+def test_follower_sends_nothing_unprompted() -> None:
     """Paper 5.1: followers are passive, they issue no requests but respond to those of others. While the leader is heard, that
     is: for as long as it likes."""
     solo = Solo()
@@ -107,7 +107,7 @@ def test_follower_says_nothing_on_its_own() -> None:
         assert not effects.send_now + effects.send_after_persist
 
 
-def test_candidate_rejects_a_leader_of_an_older_term_and_goes_on() -> None:
+def test_candidate_rejects_a_leader_of_an_older_term_and_keeps_campaigning() -> None:
     """Paper 5.2: if the term in the message is smaller than the candidate's, it rejects it and continues in candidate state."""
     solo = campaigning(term=4)
     assert to(solo.receive(2, append(4, (0, 0), run(1, 4, b""))), 2) == [reject(5, 0, (0, 5))]
@@ -135,7 +135,7 @@ def test_refusing_a_vote_does_not_restart_the_election_timer() -> None:
     assert solo.core.deadline_ms == before_ms
 
 
-def test_new_leader_tells_everybody_at_once() -> None:
+def test_new_leader_contacts_all_peers_immediately() -> None:
     """Paper figure 2, leaders; Paper 5.2: it sends to all other servers to establish its authority and prevent new elections;
     learners too."""
     solo = campaigning(voters=3, learners=1)
@@ -148,7 +148,7 @@ def test_new_leader_tells_everybody_at_once() -> None:
 # 5.3, replication
 
 
-def test_entry_is_sent_until_every_follower_has_it_however_long_it_is_committed() -> None:
+def test_entry_is_resent_until_every_follower_has_it_even_after_commit() -> None:
     """Paper 5.3: the leader retries indefinitely, even after it has responded to the client."""
     cluster = led_cluster(3, seed=1)
     cluster.isolate(3)
@@ -224,7 +224,7 @@ def role(solo: Solo) -> Role:
     return solo.core.role
 
 
-def test_entries_go_to_everybody_of_both_configurations() -> None:
+def test_entries_go_to_all_members_of_both_configurations() -> None:
     """Paper 6: log entries are replicated to all servers in both configurations."""
     solo = leading(voters=3, learners=2, config=replace(TEST_CONFIG, promotion_lag_entries=10))
     solo.acked = {(peer, 1): solo.now_ms for peer in range(2, 6)}
@@ -267,7 +267,7 @@ def test_new_configuration_decides_nothing_alone_before_the_joint_one_is_committ
 # Thesis 3.10 to 10
 
 
-def test_candidate_that_the_leader_called_is_elected_although_everybody_hears_the_leader() -> None:
+def test_transfer_target_is_elected_although_all_voters_are_in_contact_with_the_leader() -> None:
     """Thesis 3.10 and 4.2.3 together: the flag of the request sets stickiness aside, for this one election."""
     solo = Solo(voters=3)
     solo.receive(2, append(1, (0, 0), run(1, 1, b"")))
@@ -292,7 +292,7 @@ def test_writes_to_the_leaders_disk_and_to_followers_go_in_parallel() -> None:
     assert solo.core.persisted_index == 1
 
 
-def test_appends_follow_each_other_without_waiting_for_answers() -> None:
+def test_appends_are_pipelined_without_waiting_for_replies() -> None:
     """Thesis 10.2.2: pipelining, up to the window."""
     solo = leading(config=replace(TEST_CONFIG, window_appends=3))
     sent: list[AppendEntries] = []

@@ -15,7 +15,7 @@ from tests.raft.solo import Solo, accept, append, appends, elected, leading, rej
 # Pipelining
 
 
-def test_leader_sends_ahead_up_to_its_window_and_gathers_what_does_not_fit() -> None:
+def test_leader_sends_ahead_up_to_its_window_and_batches_what_does_not_fit() -> None:
     """Reference R5: shallow pipeline, deep batch."""
     solo = leading(config=replace(TEST_CONFIG, window_appends=2))
     sent = [len(appends(solo.propose(b"p%d" % number), 2)) for number in range(6)]
@@ -96,7 +96,7 @@ def test_follower_with_nothing_in_flight_is_never_starved_by_the_others() -> Non
     assert [len(appends(effects, peer)) for peer in (2, 3, 4, 5)] == [0, 0, 0, 0]
 
 
-def test_full_window_of_lost_appends_never_blocks_for_ever() -> None:
+def test_full_window_of_lost_appends_never_blocks_permanently() -> None:
     """Trap 30: after a round trip timeout an empty probe at the end of what was sent asks how much arrived."""
     solo = leading(config=replace(TEST_CONFIG, window_appends=2))
     solo.propose(b"a")
@@ -109,7 +109,7 @@ def test_full_window_of_lost_appends_never_blocks_for_ever() -> None:
     assert [piece.first_index for piece in again.runs] == [2, 3, 4]
 
 
-def test_silent_peer_is_asked_again_rarely_and_without_payload() -> None:
+def test_silent_peer_is_retried_rarely_and_without_payload() -> None:
     """Paper 5.3: the leader goes on asking. It may be gone: one empty probe about every election timeout, no matter how much
     waits for it."""
     solo = leading()
@@ -249,7 +249,7 @@ def test_leader_gives_old_entries_to_a_follower_from_the_stable_log() -> None:
     assert cluster.node(3).machine == cluster.node(1).machine
 
 
-def test_trim_gives_back_memory_of_what_is_durable_and_applied() -> None:
+def test_trim_frees_the_memory_of_durable_and_applied_entries() -> None:
     cluster = led_cluster(seed=9)
     cluster.propose(*[b"x" * 100] * 10)
     cluster.settle()
@@ -268,6 +268,6 @@ def test_what_is_not_applied_or_not_durable_stays_in_memory() -> None:
     assert solo.core.entries(LogIndex(2), LogIndex(2), 100) == [run(2, 1, b"a")]
 
 
-def test_reply_tells_the_followers_commit_index() -> None:
+def test_reply_carries_the_followers_commit_index() -> None:
     reply = to(Solo(term=1, log=[1, 1]).receive(2, append(1, (0, 0), run(1, 1, b"old 0"), commit=1)), 2)
     assert reply == [AppendEntriesReply(Term(1), LogIndex(1), False, LogIndex(1), Term(1))]

@@ -60,14 +60,14 @@ def test_an_idle_group_has_no_deadline_anywhere() -> None:
     assert (len(cluster.delivered), [node.core.term for node in cluster.nodes.values()]) == (sent, terms)
 
 
-def test_a_deadline_event_does_not_wake_a_sleeper() -> None:
+def test_a_deadline_event_does_not_wake_a_quiescent_replica() -> None:
     for solo in (sleeping_follower(), sleeping_leader()):
         solo.now_ms += 1_000_000
         assert not solo.step(Deadline()).role_changed
         assert asleep(solo.core)
 
 
-def test_a_follower_does_not_sleep_on_an_append_alone() -> None:
+def test_a_follower_does_not_quiesce_on_an_append_alone() -> None:
     """Trap 53: an append tells that the leader lived; only its node, which lists the group, tells when it no longer does."""
     solo = Solo(term=1)
     solo.receive(2, append(1, (0, 0), run(1, 1, b""), commit=1))
@@ -82,7 +82,7 @@ def test_a_follower_does_not_sleep_on_an_append_alone() -> None:
 
 
 @pytest.mark.parametrize("lacks", ["durability", "commit", "apply"])
-def test_a_follower_with_something_under_way_does_not_sleep(lacks: str) -> None:
+def test_a_follower_with_work_in_flight_does_not_quiesce(lacks: str) -> None:
     solo = Solo(term=1)
     solo.receive(2, append(1, (0, 0), run(1, 1, b""), commit=0 if lacks == "commit" else 1))
     if lacks != "durability":
@@ -94,7 +94,7 @@ def test_a_follower_with_something_under_way_does_not_sleep(lacks: str) -> None:
     assert not asleep(solo.core)
 
 
-def test_a_leader_sleeps_only_when_everybody_who_is_there_has_everything_and_knows_it() -> None:
+def test_a_leader_quiesces_only_when_all_live_followers_are_caught_up_and_know_it() -> None:
     """Trap 51."""
     solo = leading()
     solo.core.applied_to(solo.core.last_index)
@@ -117,7 +117,7 @@ def test_a_leader_sleeps_only_when_everybody_who_is_there_has_everything_and_kno
     assert asleep(solo.core)
 
 
-def test_a_leader_sleeps_beside_a_follower_that_is_away_and_asks_it_when_it_is_back() -> None:
+def test_a_leader_quiesces_despite_a_down_follower_and_probes_it_when_it_returns() -> None:
     """Trap 51: otherwise one dead node keeps every group awake that has a replica there."""
     solo = elected()
     solo.persist()
@@ -143,7 +143,7 @@ def test_a_leader_sleeps_beside_a_follower_that_is_away_and_asks_it_when_it_is_b
     assert not asleep(solo.core)
 
 
-def test_a_leader_does_not_sleep_while_a_follower_that_is_there_lacks_something() -> None:
+def test_a_leader_does_not_quiesce_while_a_live_follower_lags() -> None:
     solo = elected()
     solo.persist()
     solo.receive(2, accept(1, 1, 1))
@@ -154,7 +154,7 @@ def test_a_leader_does_not_sleep_while_a_follower_that_is_there_lacks_something(
         assert not asleep(solo.core), "3's node is heard, whatever it says of this group"
 
 
-def test_a_leader_that_owes_a_read_does_not_sleep() -> None:
+def test_a_leader_with_a_pending_read_does_not_quiesce() -> None:
     solo = sleeping_leader()
     hear(solo)
     solo.step(Read(1))
@@ -164,7 +164,7 @@ def test_a_leader_that_owes_a_read_does_not_sleep() -> None:
         assert not asleep(solo.core)
 
 
-def test_a_leader_that_hands_over_does_not_sleep_before_it_gives_up() -> None:
+def test_a_leader_does_not_quiesce_until_its_transfer_is_aborted() -> None:
     solo = sleeping_leader()
     hear(solo)
     solo.step(Transfer(ReplicaId(2)))
@@ -175,7 +175,7 @@ def test_a_leader_that_hands_over_does_not_sleep_before_it_gives_up() -> None:
 
 
 @pytest.mark.parametrize("event", [Propose([b"a"]), Read(1), PeerUnreachable(ReplicaId(2)), LivenessChanged()], ids=str)
-def test_a_leader_that_wakes_without_its_quorum_stops_before_it_hears_what_woke_it(event: object) -> None:
+def test_a_leader_that_wakes_without_a_quorum_steps_down_before_handling_the_event(event: object) -> None:
     """Traps 20 and 50: it may have been deposed long ago."""
     solo = sleeping_leader()
     solo.now_ms += 10 * TIMEOUT_MS
@@ -186,7 +186,7 @@ def test_a_leader_that_wakes_without_its_quorum_stops_before_it_hears_what_woke_
     assert not asleep(solo.core) or isinstance(event, LivenessChanged)
 
 
-def test_a_sleeping_leader_grants_a_vote_once_its_quorum_is_gone() -> None:
+def test_a_quiescent_leader_grants_a_vote_once_its_quorum_is_gone() -> None:
     """Stickiness is for leaders who have a quorum (trap 16)."""
     solo = sleeping_leader()
     solo.now_ms += 10 * TIMEOUT_MS
@@ -206,7 +206,7 @@ def test_acknowledgements_of_rounds_do_not_wake_a_leader() -> None:
 
 
 @pytest.mark.parametrize("pre", [True, False])
-def test_a_sleeping_follower_answers_for_votes_by_what_liveness_says_now(pre: bool) -> None:
+def test_a_quiescent_follower_decides_votes_by_current_liveness(pre: bool) -> None:
     """Trap 50: vote refused by a sleeping voter."""
     solo = sleeping_follower()
     refused = solo.receive(3, vote_request(2, (1, 1), pre=pre))
@@ -218,7 +218,7 @@ def test_a_sleeping_follower_answers_for_votes_by_what_liveness_says_now(pre: bo
     assert [reply for reply in to(granted, 3) if reply.granted]  # type: ignore[union-attr]
 
 
-def test_a_follower_that_learns_of_a_term_in_its_sleep_looks_out_for_the_leader() -> None:
+def test_a_quiescent_follower_that_learns_of_a_new_term_starts_its_election_timer() -> None:
     """It knows nobody then, and nobody else may be awake."""
     solo = sleeping_follower()
     solo.receive(3, append(3, (7, 2)))
@@ -231,7 +231,7 @@ def test_a_follower_that_learns_of_a_term_in_its_sleep_looks_out_for_the_leader(
     assert solo.core.deadline_ms < math.inf
 
 
-def test_who_is_told_of_a_change_that_does_not_concern_it_sleeps_on() -> None:
+def test_a_replica_stays_quiescent_on_an_unrelated_change() -> None:
     solo = sleeping_follower()
     solo.heard[2, 1] = solo.now_ms
     effects = solo.step(LivenessChanged())
@@ -243,7 +243,7 @@ def test_who_is_told_of_a_change_that_does_not_concern_it_sleeps_on() -> None:
     assert asleep(leader.core)
 
 
-def test_followers_that_wake_without_their_leader_stand_in_turn() -> None:
+def test_followers_that_wake_without_their_leader_campaign_in_rank_order() -> None:
     """All sleepers of a dead node wake at about the same time; each group's ranks keep its candidates apart."""
     ranks = []
     for replica in (2, 3):
@@ -260,7 +260,7 @@ def test_followers_that_wake_without_their_leader_stand_in_turn() -> None:
     assert sorted(ranks) == [0, TEST_CONFIG.stagger_ms]
 
 
-def test_a_leader_that_was_only_out_of_sight_is_followed_again() -> None:
+def test_a_leader_that_was_only_unreachable_is_followed_again() -> None:
     solo = sleeping_follower()
     solo.now_ms += 2 * TIMEOUT_MS
     solo.silent = {2}
@@ -278,7 +278,7 @@ def test_a_leader_that_was_only_out_of_sight_is_followed_again() -> None:
     assert solo.core.leader == 2
 
 
-def test_who_can_not_win_asks_nobody_and_sleeps() -> None:
+def test_a_replica_that_cannot_win_requests_no_votes_and_quiesces() -> None:
     """A node that is cut off with thousands of groups would otherwise campaign for all of them, for ever."""
     solo = Solo(term=1, log=[1])
     solo.silent = {2, 3}
@@ -293,7 +293,7 @@ def test_who_can_not_win_asks_nobody_and_sleeps() -> None:
 
 
 @pytest.mark.parametrize("leases", [False, True])
-def test_a_follower_that_is_cut_off_gives_its_leader_up_and_sleeps_until_that_is_heard_again(leases: bool) -> None:
+def test_a_partitioned_follower_drops_its_leader_and_quiesces_until_contact_resumes(leases: bool) -> None:
     solo = sleeping_follower(config=replace(TEST_CONFIG, lease_reads=leases))
     solo.now_ms += TIMEOUT_MS
     solo.silent = {2, 3}
@@ -318,7 +318,7 @@ def test_a_candidate_whose_voters_vanish_gives_up_for_now() -> None:
     assert asleep(solo.core)
 
 
-def test_a_lone_voter_sleeps_and_needs_nobody() -> None:
+def test_a_sole_voter_quiesces_without_peers() -> None:
     solo = Solo(voters=1)
     solo.step(Deadline())
     while solo.core.role is not Role.LEADER:
@@ -336,7 +336,7 @@ def settled(cluster: Cluster, *away: int) -> None:
 
 
 @pytest.mark.parametrize("leases", [False, True])
-def test_sleepers_replace_a_leader_that_dies_in_silence(leases: bool) -> None:
+def test_quiescent_followers_replace_a_leader_that_dies_silently(leases: bool) -> None:
     """Within the time in which they would if they were awake. With leases its promises are waited out (trap 39)."""
     cluster = led_cluster(seed=5, config=replace(TEST_CONFIG, lease_reads=leases))
     settled(cluster)
@@ -346,7 +346,7 @@ def test_sleepers_replace_a_leader_that_dies_in_silence(leases: bool) -> None:
     assert TIMEOUT_MS <= cluster.now_ms - died_ms + cluster.heartbeat_ms <= TIMEOUT_MS + 500
 
 
-def test_a_sleeping_leader_that_is_cut_off_answers_no_read_and_is_replaced() -> None:
+def test_a_partitioned_quiescent_leader_serves_no_read_and_is_replaced() -> None:
     cluster = led_cluster(seed=6)
     settled(cluster)
     cluster.isolate(1)
@@ -362,7 +362,7 @@ def test_a_sleeping_leader_that_is_cut_off_answers_no_read_and_is_replaced() -> 
     assert cluster.node(1).core.leader == cluster.leader.replica  # type: ignore[union-attr]
 
 
-def test_a_follower_that_restarts_while_all_sleep_is_told_what_it_forgot() -> None:
+def test_a_follower_that_restarts_in_a_quiescent_group_relearns_what_it_lost() -> None:
     """Its commit index is gone, and nobody has anything new to say (trap 50, the replica that is not ready after a restart)."""
     cluster = led_cluster(seed=7)
     cluster.propose(b"a")
@@ -375,7 +375,7 @@ def test_a_follower_that_restarts_while_all_sleep_is_told_what_it_forgot() -> No
     assert [cluster.node(one).core.commit_index for one in (1, 2, 3)] == [2, 2, 2]
 
 
-def test_a_group_with_a_dead_follower_sleeps_and_wakes_for_its_return() -> None:
+def test_a_group_with_a_dead_follower_quiesces_and_wakes_for_its_return() -> None:
     cluster = led_cluster(seed=8)
     cluster.crash(3)
     cluster.propose(b"a")

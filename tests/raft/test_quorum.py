@@ -28,7 +28,7 @@ def test_reached_is_the_highest_value_that_some_whole_quorum_has(values: list[in
 
 
 @given(st.integers(1, 7), st.data())
-def test_tally_says_won_or_lost_exactly_when_no_further_vote_can_change_it(count: int, data: st.DataObject) -> None:
+def test_tally_reports_won_or_lost_exactly_when_no_further_vote_can_change_it(count: int, data: st.DataObject) -> None:
     """Trap 15: strangers' votes do not count, and a vote counts once."""
     voters = [ReplicaId(number) for number in range(1, count + 1)]
     strangers = [ReplicaId(number) for number in range(101, 104)]
@@ -63,7 +63,9 @@ def test_agreed_is_the_highest_value_that_some_whole_joint_quorum_has(joint: Con
 
 @pytest.mark.slow
 @given(CONFIGURATIONS, st.data())
-def test_elected_says_won_or_lost_exactly_when_no_further_vote_can_change_it(joint: Configuration, data: st.DataObject) -> None:
+def test_elected_reports_won_or_lost_exactly_when_no_further_vote_can_change_it(
+    joint: Configuration, data: st.DataObject
+) -> None:
     """Traps 15 and 23: whoever votes in both halves is one vote in each, the candidate too."""
     voters = voters_of(joint)
     votes = data.draw(st.dictionaries(st.sampled_from([*voters, ReplicaId(99)]), st.booleans()))

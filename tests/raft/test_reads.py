@@ -71,7 +71,7 @@ def test_read_is_at_the_commit_index_when_that_is_later() -> None:
     assert acked(solo, 3, solo.now_ms).reads_ready == [(1, 2)]
 
 
-def test_acknowledgements_of_learners_strangers_and_other_terms_do_not_count() -> None:
+def test_acknowledgements_of_learners_non_members_and_other_terms_do_not_count() -> None:
     """Trap 36: the quorum of reads is that of commits."""
     solo = leading(learners=2)
     solo.step(Read(1))
@@ -80,7 +80,7 @@ def test_acknowledgements_of_learners_strangers_and_other_terms_do_not_count() -
     assert acked(solo, 2, solo.now_ms).reads_ready == [(1, 1)]
 
 
-def test_lone_voter_answers_at_once() -> None:
+def test_sole_voter_serves_reads_immediately() -> None:
     solo = leading(voters=1)
     effects = solo.step(Read(3))
     assert effects.reads_ready == [(3, 1)]

@@ -31,7 +31,7 @@ def test_proposal_is_one_run_sent_before_the_fsync() -> None:
     ]
 
 
-def test_followers_at_the_same_place_share_one_append() -> None:
+def test_followers_at_the_same_index_share_one_append() -> None:
     """Performance: the transport may encode it once."""
     solo = leading()
     effects = solo.propose(b"a")
@@ -39,7 +39,7 @@ def test_followers_at_the_same_place_share_one_append() -> None:
 
 
 @pytest.mark.parametrize("role", [Role.FOLLOWER, Role.PRE_CANDIDATE, Role.CANDIDATE])
-def test_proposal_to_anybody_but_the_leader_is_refused_with_a_hint(role: Role) -> None:
+def test_proposal_to_a_non_leader_is_rejected_with_a_hint(role: Role) -> None:
     """Paper 8: followers redirect to the most recent leader they have heard from."""
     solo = Solo()
     if role is Role.FOLLOWER:
@@ -98,7 +98,7 @@ def test_follower_acknowledges_only_after_its_entries_are_durable() -> None:
     assert effects.send_after_persist == [(2, accept(1, 1))]
 
 
-def test_repeated_append_is_acknowledged_behind_the_writes_it_depends_on() -> None:
+def test_repeated_append_is_acknowledged_after_the_writes_it_depends_on() -> None:
     """Trap 5: nothing new to write, but the first write may still be in flight."""
     solo = Solo()
     solo.receive(2, append(1, (0, 0), run(1, 1, b"a")))
@@ -165,7 +165,7 @@ def test_commit_index_rises_no_further_than_what_the_message_verified() -> None:
     assert solo.core.commit_index == 2
 
 
-def test_commit_notice_is_not_answered_but_a_probe_and_a_vain_notice_are() -> None:
+def test_commit_notice_is_not_answered_but_a_probe_and_a_redundant_notice_are() -> None:
     """At one write in flight a notice costs no second round trip; a lost one is still found out."""
     solo = Solo()
     solo.receive(2, append(1, (0, 0), run(1, 1, b"a")))
@@ -175,7 +175,7 @@ def test_commit_notice_is_not_answered_but_a_probe_and_a_vain_notice_are() -> No
     assert to(solo.receive(2, append(1, (1, 1))), 2) == [accept(1, 1, 1)]
 
 
-def test_completion_of_a_write_does_not_vouch_for_what_replaced_it() -> None:
+def test_completion_of_a_write_does_not_mark_its_replacement_durable() -> None:
     """Trap 6, the ABA case: write 1 completes while the write that overwrote its entries is in flight."""
     solo = Solo()
     solo.receive(2, append(1, (0, 0), run(1, 1, b"a", b"b", b"c")))
@@ -187,7 +187,7 @@ def test_completion_of_a_write_does_not_vouch_for_what_replaced_it() -> None:
     assert solo.core.persisted_index == 3
 
 
-def test_writes_are_numbered_one_by_one_whatever_the_term() -> None:
+def test_writes_are_numbered_consecutively_across_terms() -> None:
     solo = Solo()
     numbers = []
     for term in (1, 1, 4, 9):
@@ -250,7 +250,7 @@ def test_acknowledgement_of_another_term_is_dropped() -> None:
     assert solo.core.commit_index == last - 1
 
 
-def test_unbelievable_acknowledgements_are_ignored() -> None:
+def test_implausible_acknowledgements_are_ignored() -> None:
     """Trap 29: beyond the log, falling, or from nobody."""
     solo = leading()
     solo.propose(b"a", b"b")
@@ -264,7 +264,7 @@ def test_unbelievable_acknowledgements_are_ignored() -> None:
     assert appends(solo.propose(b"c"), 2) == [append(1, (3, 1), run(4, 1, b"c"), commit=1)]
 
 
-def test_commit_notice_leaves_at_once_when_nothing_else_does() -> None:
+def test_commit_notice_is_sent_immediately_when_nothing_else_is() -> None:
     """One empty append for each follower that has nothing in flight, at most one a step."""
     solo = leading()
     solo.propose(b"a")
@@ -275,7 +275,7 @@ def test_commit_notice_leaves_at_once_when_nothing_else_does() -> None:
     assert effects.send_now == [(3, append(1, (2, 1), commit=2))]
 
 
-def test_commit_index_rides_on_appends_under_load() -> None:
+def test_commit_index_is_piggybacked_on_appends_under_load() -> None:
     """Paper 5.3: later messages tell what is committed. With appends in flight nobody gets a notice."""
     solo = leading()
     solo.propose(b"a")

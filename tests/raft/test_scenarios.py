@@ -32,7 +32,7 @@ def test_scenarios_are_found_and_use_every_command() -> None:
     assert used == set(COMMANDS)
 
 
-def test_what_happens_otherwise_than_written_is_noticed() -> None:
+def test_deviation_from_the_written_scenario_is_detected() -> None:
     text = "# A lone voter.\n> add-replicas 1\n> campaign 1\n  1: follower in term 0\n"
     assert play(text) == "# A lone voter.\n> add-replicas 1\n> campaign 1\n  1: candidate in term 1\n"
 

@@ -216,7 +216,7 @@ def disturb(cluster: Cluster, chance: random.Random) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, LEASE_SEEDS, SEEDS_PER_TEST))
-def test_leases_never_answer_stale_however_processes_stop(first: int) -> None:
+def test_leases_never_serve_stale_reads_however_processes_stall(first: int) -> None:
     """Thesis 6.4.1, traps 37, 38 and 39. Every answer by lease is compared with what anybody has committed, at the
     moment at which the clock was read after it was computed."""
     answered = thrown_away = leaders = 0

@@ -49,7 +49,7 @@ def test_compaction_is_persisted_with_the_configuration_of_its_index() -> None:
         solo.core.term_of(LogIndex(1))
 
 
-def test_a_newcomer_cuts_nothing_in_front_of_the_first_configuration_that_it_knows() -> None:
+def test_a_new_replica_compacts_nothing_before_its_first_known_configuration() -> None:
     """It got the log from its first entry on, so nobody told it what counted there, and no snapshot could bring that."""
     solo = Solo(replica=4, voters=0)
     solo.receive(1, append(1, (0, 0), run(1, 1, b"a", b"b", entry([1, 2, 3], [4]), b"c"), commit=4))
@@ -72,7 +72,7 @@ def test_follower_behind_the_log_is_offered_a_snapshot_once() -> None:
     assert not to(again, 3), "paused until the transfer ends"
 
 
-def test_only_who_was_heard_to_lack_what_is_compacted_is_known_to_need_a_snapshot() -> None:
+def test_a_follower_needs_a_snapshot_only_once_it_is_known_to_lack_compacted_entries() -> None:
     """Who was not heard in this term may have everything: a document in doubt waits for its word, and not for the other's."""
     solo = compacted_leader()
     assert not any(solo.core.only_snapshot_helps(ReplicaId(peer)) for peer in (1, 2, 3))
@@ -83,7 +83,7 @@ def test_only_who_was_heard_to_lack_what_is_compacted_is_known_to_need_a_snapsho
 
 
 @pytest.mark.parametrize("index", [6, 9, 11])
-def test_any_acknowledgement_that_connects_ends_the_wait(index: int) -> None:
+def test_any_acknowledgement_that_connects_to_the_log_ends_the_snapshot_wait(index: int) -> None:
     """Trap 31: the snapshot that arrived need not be the one that was offered."""
     solo = compacted_leader()
     offered(solo)
@@ -155,7 +155,7 @@ def test_entries_that_are_not_durable_here_are_not_compacted() -> None:
     assert solo.core.snapshot.index == 1
 
 
-def test_offer_of_what_is_here_is_acknowledged_and_commits() -> None:
+def test_offer_of_a_snapshot_already_in_the_log_is_acknowledged_and_commits() -> None:
     solo = Solo(term=1, log=[1, 1, 1])
     meta = SnapshotMeta(LogIndex(2), Term(1), solo.configuration)
     effects = solo.receive(2, SnapshotOffer(Term(1), meta))
@@ -164,7 +164,7 @@ def test_offer_of_what_is_here_is_acknowledged_and_commits() -> None:
     assert solo.core.last_index == 3
 
 
-def test_offer_of_what_is_missing_is_left_to_the_owner() -> None:
+def test_offer_of_a_missing_snapshot_is_left_to_the_owner() -> None:
     solo = Solo(term=1, log=[1])
     effects = solo.receive(2, SnapshotOffer(Term(1), SnapshotMeta(LogIndex(5), Term(1), solo.configuration)))
     assert not effects.send_now + effects.send_after_persist
@@ -210,7 +210,7 @@ def test_replica_that_knows_its_leader_only_from_a_snapshot_finds_it_by_liveness
     assert solo.core.leader == 2
 
 
-def test_snapshot_whose_last_entry_is_here_is_not_needed() -> None:
+def test_snapshot_whose_last_entry_is_in_the_log_is_not_needed() -> None:
     """Paper 7, trap 48: installing it would drop acknowledged entries behind it."""
     solo = Solo(term=1, log=[1, 1, 1, 1])
     assert not solo.core.needs_snapshot(SnapshotMeta(LogIndex(2), Term(1), solo.configuration))
@@ -228,14 +228,14 @@ def test_stale_installation_is_only_acknowledged() -> None:
     assert solo.core.snapshot.index == 0
 
 
-def test_leader_that_would_need_a_snapshot_is_reported_as_damage() -> None:
+def test_leader_that_would_need_a_snapshot_is_reported_as_corruption() -> None:
     """Leader completeness (paper 5.4.3): a leader has every committed entry."""
     solo = leading()
     with pytest.raises(StorageDamaged):
         solo.step(SnapshotInstalled(ReplicaId(2), SnapshotMeta(LogIndex(9), Term(1), solo.configuration)))
 
 
-def test_append_that_begins_inside_the_snapshot_is_taken_from_behind_it() -> None:
+def test_append_that_begins_inside_the_snapshot_is_accepted_after_it() -> None:
     """What the snapshot covers is committed and needs no comparing."""
     solo = Solo(term=2, snapshot=(5, 2), log=[2], applied=5)
     effects = solo.receive(2, append(2, (3, 1), run(4, 1, b"4"), run(5, 2, b"5", b"old 0", b"7"), commit=7))
@@ -246,7 +246,7 @@ def test_append_that_begins_inside_the_snapshot_is_taken_from_behind_it() -> Non
     assert to(late, 2) == [accept(2, 5, 7)]
 
 
-def test_append_that_contradicts_the_snapshots_last_entry_is_reported_as_damage() -> None:
+def test_append_that_contradicts_the_snapshots_last_entry_is_reported_as_corruption() -> None:
     """Trap 25: what a snapshot covers is committed. Its last term is the only one that is still known."""
     solo = Solo(term=3, snapshot=(4, 2), log=[2], applied=4)
     with pytest.raises(StorageDamaged, match="entry 4 with term 1"):

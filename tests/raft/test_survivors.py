@@ -42,7 +42,7 @@ def takes(cluster: Cluster, write: bytes) -> bool:
 
 
 @pytest.mark.parametrize("dead", MEMBERS)
-def test_survivors_elect_a_leader_whatever_their_logs_say_of_who_votes(dead: int) -> None:
+def test_survivors_elect_a_leader_whichever_voters_their_logs_list(dead: int) -> None:
     """Two of three voters are left, before the change and after it. Whose log is the longest may know of no vote of its own,
     while another's counts on that vote (thesis 4.2.2)."""
     left = [replica for replica in MEMBERS if replica != dead]

@@ -74,7 +74,7 @@ def test_transfer_that_does_not_succeed_is_given_up_after_an_election_timeout() 
     assert told(solo.receive(2, accept(1, 2)), 2) == [], "an aborted transfer does not come back"
 
 
-def test_successor_that_was_away_is_asked_at_once() -> None:
+def test_successor_that_was_unreachable_is_probed_immediately() -> None:
     """The pause between probes had grown to an election timeout, and the group took no proposals until the next one."""
     solo = leading()
     solo.propose(b"a")
@@ -132,7 +132,7 @@ def test_only_a_leader_hands_over() -> None:
     assert refusal.details == {"leader": "3"}
 
 
-def test_successor_campaigns_without_asking_first() -> None:
+def test_successor_campaigns_without_a_pre_vote() -> None:
     """Thesis 4.2.3: no pre-vote, which everybody who hears the leader would refuse."""
     solo = Solo()
     solo.receive(2, append(1, (0, 0), run(1, 1, b"a")))
@@ -161,7 +161,7 @@ def test_learner_that_is_told_to_campaign_does_not() -> None:
     assert solo.core.role is Role.FOLLOWER
 
 
-def test_voters_that_hear_the_leader_vote_for_its_successor() -> None:
+def test_voters_in_contact_with_the_leader_vote_for_its_successor() -> None:
     """Thesis 4.2.3: the leader's own wish is no disruption. Without the flag the same request is refused."""
     for transfer in (False, True):
         solo = Solo()
@@ -203,7 +203,7 @@ def test_group_is_handed_over_within_a_few_round_trips(successor: int) -> None:
     assert cluster.node(1).core.leader == successor
 
 
-def test_group_goes_on_when_the_successor_dies_meanwhile() -> None:
+def test_group_continues_when_the_successor_dies_meanwhile() -> None:
     """Trap 40."""
     cluster = led_cluster(seed=4)
     cluster.crash(2)
@@ -232,7 +232,7 @@ def test_successor_that_waits_for_code_declines() -> None:
     assert solo.core.role is Role.CANDIDATE
 
 
-def test_leader_goes_on_soon_if_its_successor_declines() -> None:
+def test_leader_resumes_soon_if_its_successor_declines() -> None:
     solo = leading()
     hand_over(solo, 2)
     solo.receive(3, vote_reply(1, False))

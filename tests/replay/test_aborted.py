@@ -98,7 +98,7 @@ def test_a_history_with_an_abort_verifies(tmp_path, monkeypatch, raises_epoch):
     assert [(each.what, each.before, each.after) for each in found.differences] == [("effect", "2", "20")]
 
 
-def test_a_thawed_document_gets_the_fixed_code_before_its_alarm_rings_again(tmp_path):
+def test_a_thawed_document_gets_the_fixed_code_before_its_alarm_fires_again(tmp_path):
     bell = Node(tmp_path)
     bell.runs_away = lambda command: command.kind == CommandKind.ALARM and bell.node.document(BELL).code_hash == bell.first
     bell.send("wind")

@@ -13,7 +13,7 @@ from cluster.replay.cursor import Cursor
 from cluster.replay.timeline import steps
 
 
-def test_a_cursor_shows_what_each_step_showed_wherever_it_comes_from(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_cursor_shows_the_same_state_at_each_step_from_any_direction(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cursor, "RECORD_EVERY", 4)
     room = Room.simulate(by="ann@acme", title="tea")
     ann = room.visitor("ann@acme")

@@ -187,7 +187,7 @@ def a_tab_that_was_used() -> Lived:
     return lived
 
 
-def test_code_that_does_the_same_shows_nothing(lived: Lived) -> None:
+def test_equivalent_code_shows_no_differences(lived: Lived) -> None:
     found = lived.under(second("left -= cents", "left = self.left - cents"))
     assert (found.commands, told(found)) == (4, [])
     assert set(found.steps) == {"create", "pay"}
@@ -241,7 +241,7 @@ def test_the_state_is_what_the_document_will_have_though_the_new_code_refuses_it
     ]
 
 
-def test_commands_after_an_upgrade_begin_with_what_it_made() -> None:
+def test_commands_after_an_upgrade_start_from_the_upgraded_state() -> None:
     lived = Lived(TILL)
     lived._run("send", "add", {"cents": 250}, ALICE)
     lived.upgrade(TILL_IN_EUROS)
@@ -301,7 +301,7 @@ def test_a_difference_in_every_command_hides_no_other_one() -> None:
     assert {each.what for each in found.differences} == set(found.counts)
 
 
-def test_what_an_earlier_upgrade_changed_is_no_news(lived: Lived) -> None:
+def test_changes_from_an_earlier_upgrade_are_not_reported(lived: Lived) -> None:
     """Else `moot space deploy --check` finds differences for code that is deployed already."""
     newer = second("return self.left\n", "return cents\n").replace("cents: int", "amount: int").replace("cents", "amount")
     lived.upgrade(newer)
@@ -343,7 +343,7 @@ def test_the_document_is_not_changed(lived: Lived) -> None:
     assert lived.history[-1].code == Code.OK.name
 
 
-def test_alarms_run_with_both_codes() -> None:
+def test_alarms_run_with_both_code_versions() -> None:
     lived = Lived(BELL)
     lived.wind(seconds=5)
     lived.pass_time(7_000)
@@ -368,7 +368,7 @@ def test_code_that_sends_nothing_any_more_refuses_no_message() -> None:
     assert found == [("1.3", "effect", "a message to another document", "was sent", "is not sent")]
 
 
-def test_both_codes_decide_about_a_deletion_which_ends_the_comparison() -> None:
+def test_both_code_versions_evaluate_a_deletion_which_ends_the_comparison() -> None:
     lived = Lived(BELL)
     lived.keep("delete", "", b"{}", ALICE, 1_000)
     lived.wind(seconds=5)
@@ -398,7 +398,7 @@ class Door(Document, version=1):
 """
 
 
-def test_moot_itself_is_no_viewer() -> None:
+def test_the_system_principal_is_not_a_viewer() -> None:
     lived = Lived(BELL)
     lived.wind(60)
     lived.pass_time(70_000)
@@ -406,7 +406,7 @@ def test_moot_itself_is_no_viewer() -> None:
     assert [row[2] for row in found if row[1] == "view"] == ["rung for alice@acme"]
 
 
-def test_connections_are_replayed_with_both_codes() -> None:
+def test_connections_are_replayed_with_both_code_versions() -> None:
     lived = Lived(DOOR)
     for kind, connection in (("connect", "bob@acme#1"), ("connect", "bob@acme#2"), ("disconnect", "bob@acme#1")):
         lived.keep(kind, f"-{kind}", connection_payload(connection), BOB, 1_000)

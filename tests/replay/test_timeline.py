@@ -59,7 +59,7 @@ def test_an_unknown_command_kind_is_refused(game: Simulation, tmp_path: Path) ->
         read_export(file)
 
 
-def test_a_file_that_is_no_history_is_refused_with_its_name_and_the_cause(game: Simulation, tmp_path: Path) -> None:
+def test_an_invalid_history_file_is_rejected_with_its_name_and_the_cause(game: Simulation, tmp_path: Path) -> None:
     exported = game.history()
     row = {name: value for name, value in exported["commands"][0].items() if name != "answer"}
     file = tmp_path / "game.json"
@@ -133,13 +133,13 @@ def test_a_history_without_its_beginning_shows_the_same_from_there_on(game: Simu
         at(left, 2)
 
 
-def test_what_a_principal_saw_does_not_have_the_record_with_which_a_history_begins(game: Simulation) -> None:
+def test_the_history_of_a_principal_omits_the_initial_checkpoint(game: Simulation) -> None:
     """The file is for people who may not see the whole document, and it had the record with all private fields."""
     history = game.history()
     assert seen_by(without_beginning(history, 3), BEN) == seen_by(history, BEN)
 
 
-def test_a_document_whose_commands_are_all_deleted_is_as_it_is(game: Simulation) -> None:
+def test_a_document_whose_commands_are_all_deleted_shows_its_current_state(game: Simulation) -> None:
     history = game.history()
     left = without_beginning(history, len(history["commands"]))
     assert left["commands"] == []
@@ -221,7 +221,7 @@ def test_the_end_of_an_epoch_has_nothing_of_the_epoch_after_a_recovery() -> None
     assert at(history, 0)[1].state()["total"] == 3
 
 
-def test_a_deletion_that_nobody_may_order_is_part_of_the_past() -> None:
+def test_a_denied_deletion_is_part_of_the_history() -> None:
     """A class without @on.delete denies it, and the command stays in the history."""
     counter = Counter.simulate(by="ann@acme")
     ann = counter.visitor("ann@acme")
@@ -320,7 +320,7 @@ def hung_bell(define: Define) -> Simulation:
     return bell
 
 
-def test_in_an_audit_alarms_ring_if_they_are_set_then(bell: Simulation) -> None:
+def test_in_an_audit_alarms_fire_if_they_are_set_at_that_time(bell: Simulation) -> None:
     ann = bell.visitor("ann@acme")
     ann.guess(word="tea")
     bell.advance(timedelta(seconds=3))
@@ -330,7 +330,7 @@ def test_in_an_audit_alarms_ring_if_they_are_set_then(bell: Simulation) -> None:
     assert (found.differing, found.unmatched) == (4, 3)
 
 
-def test_in_an_audit_alarms_ring_that_were_not_set_before(bell: Simulation) -> None:
+def test_in_an_audit_alarms_fire_that_were_not_set_before(bell: Simulation) -> None:
     ann = bell.visitor("ann@acme")
     ann.guess(word="pie")
     bell.advance(timedelta(seconds=3))
@@ -377,7 +377,7 @@ class Room(Document):
 """
 
 
-def test_an_audit_goes_on_when_nobody_is_asked_or_connected_or_the_document_is_not_created(bell: Simulation) -> None:
+def test_an_audit_continues_despite_a_missing_ask_connection_or_document(bell: Simulation) -> None:
     ann = bell.visitor("ann@acme")
     ann.ask()
     ann.watch()
@@ -482,14 +482,14 @@ class Notice(Document):
     [{"text": text} for text in ("4711", "секрет", "秘密", "👍", "?!")] + [{"sizes": {"tea": 1e300}}, {"closed": True}],
     ids=str,
 )
-def test_an_audit_never_calls_hidden_what_everybody_sees(define: Define, public: dict[str, Any]) -> None:
+def test_an_audit_never_reports_public_data_as_hidden(define: Define, public: dict[str, Any]) -> None:
     notice = define(NOTICE).Notice.simulate(by="ann@acme")
     notice.visitor("ann@acme").send("pin", {"cents": 5, **public})
     assert not audit(notice.history(), BEN, 2, None).hidden
 
 
 @pytest.mark.parametrize("text", ["the 2nd plan", "секрет", "秘密", "👍", "?!"])
-def test_an_audit_gives_a_text_as_many_bytes_as_it_had(text: str) -> None:
+def test_an_audit_preserves_the_byte_length_of_a_string(text: str) -> None:
     other = another(text)
     assert other != text
     assert len(other.encode()) == len(text.encode())

@@ -32,7 +32,7 @@ def deploy(browser: Browser) -> None:
     browser.backend.deploy("song", SONG)
 
 
-async def test_a_page_adds_with_a_post_and_gets_the_value() -> None:
+async def test_a_post_increments_a_tally_and_returns_the_value() -> None:
     async with browsing() as browser:
         deploy(browser)
         assert (await browser.post("/song/a/-add/plays")).json == 1
@@ -55,7 +55,7 @@ async def test_a_page_adds_with_a_post_and_gets_the_value() -> None:
         ("bob", "no%20name", 404, "NOT_FOUND"),
     ],
 )
-async def test_what_cannot_be_added_changes_nothing(who: str, path: str, status: int, reason: str) -> None:
+async def test_an_invalid_increment_changes_nothing(who: str, path: str, status: int, reason: str) -> None:
     async with browsing() as browser:
         deploy(browser)
         await browser.post("/song/a/-add/plays")
@@ -67,7 +67,7 @@ async def test_what_cannot_be_added_changes_nothing(who: str, path: str, status:
 
 
 @pytest.mark.parametrize("error", [Unavailable("the leader was lost", applied=Applied.UNKNOWN), Overloaded("too many")])
-async def test_the_gateway_never_repeats_an_addition(error: Any) -> None:
+async def test_the_gateway_never_retries_an_increment(error: Any) -> None:
     async with browsing() as browser:
         deploy(browser)
         browser.backend.failing = [error]
@@ -75,14 +75,14 @@ async def test_the_gateway_never_repeats_an_addition(error: Any) -> None:
         assert (await browser.post("/song/a/-add/plays")).json == 1
 
 
-async def test_a_promise_that_an_addition_cannot_keep_is_refused() -> None:
+async def test_an_increment_with_an_idempotency_key_is_rejected() -> None:
     async with browsing() as browser:
         deploy(browser)
         assert (await browser.post("/song/a/-add/plays", headers={"idempotency-key": "1"})).reason == "INVALID_REQUEST"
         assert (await browser.post("/song/a/-add/plays")).json == 1
 
 
-async def test_a_session_adds_without_a_sequence() -> None:
+async def test_a_session_increments_without_a_sequence_number() -> None:
     async with browsing() as browser:
         deploy(browser)
         first = {**HELLO, "open": {"session": new_identity(1, bytes(10)).hex()}}

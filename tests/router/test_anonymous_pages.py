@@ -36,7 +36,7 @@ def secure(known: Access, **options: Any) -> Any:
 
 
 @pytest.mark.parametrize("metadata", [{}, {"moot-principal": ""}], ids=["today's client", "that of 0.2.0"])
-async def test_a_page_without_a_proof_uses_the_spaces_that_are_open(metadata: dict[str, str]) -> None:
+async def test_an_unauthenticated_page_can_use_open_spaces(metadata: dict[str, str]) -> None:
     first = HELLO | {"metadata": metadata}
     async with secure(opened_to("pages")) as caller, socket(caller.port, tls=TRUSTING, first=first) as page:
         assert (await page.message())["opened"]["principal"] == "anyone@public"
@@ -46,7 +46,7 @@ async def test_a_page_without_a_proof_uses_the_spaces_that_are_open(metadata: di
         assert (await page.reply(2))["error"]["details"]["spaces"] == "pages"
 
 
-async def test_a_page_that_finds_out_that_it_needs_a_login_is_no_failed_proof(caplog: pytest.LogCaptureFixture) -> None:
+async def test_discovering_that_login_is_required_is_not_an_authentication_failure(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO, "cluster.audit")
     async with secure(ACCESS) as caller:
         for proof, lines in (({}, 0), ({"authorization": "Bearer x"}, 1)):
@@ -86,7 +86,7 @@ async def test_a_plain_cluster_reads_a_name_without_an_authority_as_moot_dev_doe
         assert (await browser.post("/pages/a/-token", headers=by_its_page)).body == b"plain:bob@local"
 
 
-async def test_pages_are_told_where_people_log_in() -> None:
+async def test_pages_get_the_login_providers() -> None:
     around = Dependencies(logins=providers(KNOWN, [LOGIN, Login("staff", "none"), Login("gone", "none")]))
     async with secure(KNOWN, dependencies=lambda: around, origins=["https://app.example"]) as caller:
         browser = SecureBrowser(caller.port)
@@ -106,13 +106,13 @@ async def test_pages_are_told_where_people_log_in() -> None:
 @pytest.mark.parametrize(
     "path", ["//evil.example/", "/\\evil.example/", "/\t/evil.example/", "/%2F/evil.example", "/\\/\\/e.example"]
 )
-def test_nobody_is_led_to_another_site(path: str) -> None:
+def test_there_is_no_open_redirect(path: str) -> None:
     place = page_of(urlencode({"state": f"x{path}"}).encode()).decode()
     assert urlsplit(urljoin("https://moot.example/-/login", place.replace("\\", "/"))).netloc == "moot.example"
     assert not {"\t", "\n", "\\"} & set(place)
 
 
-def test_the_policy_of_a_page_names_the_providers_of_its_space() -> None:
+def test_the_csp_of_a_page_names_the_providers_of_its_space() -> None:
     known = providers(KNOWN, [LOGIN])
     origins = "https://login.example https://api.login.example"
     nodes = ["wss://n2.example:7400"]

@@ -462,7 +462,7 @@ def test_a_message_whose_answer_was_lost_is_shown_once() -> None:
     assert _told("lost_answer.mjs") == {"shown": [[], ["tea"], ["tea"], ["tea"]], "index": 2}
 
 
-def test_numbers_of_refused_writes_that_have_lost_copies_are_not_given_again() -> None:
+def test_numbers_of_rejected_writes_with_lost_copies_are_not_reused() -> None:
     """The next write filled the gap, so those copies ran, and the write behind it was told KEY_REUSED."""
     refused = [["old", 1, "tea"], ["old", 2, "milk"]]
     written = _told("lost_copies.mjs", client=STATIC / "moot" / "session.js")
@@ -491,7 +491,7 @@ def test_a_page_sends_no_frame_that_gateways_refuse_for_its_size() -> None:
     assert max(told["sizes"]) <= limits_of_browsers(Limits()).frame_bytes_max
 
 
-def test_a_page_goes_on_when_its_listeners_throw() -> None:
+def test_a_page_continues_when_its_listeners_throw() -> None:
     """The answer behind the event was lost, and so were later changes."""
     assert _told("throwing_listeners.mjs") == {
         "answer": 6,
@@ -523,7 +523,7 @@ def test_a_page_reads_what_a_refusal_carries_by_name_and_in_order(refusal: Refus
     assert _told("refusal.mjs", frame) == [type(refusal).__name__, arguments, fields]
 
 
-def test_an_addition_that_went_with_a_refused_opening_is_sent_again() -> None:
+def test_an_increment_sent_with_a_rejected_open_is_resent() -> None:
     assert _told("added_at_refusal.mjs") == 1
 
 
@@ -531,7 +531,7 @@ def test_a_refused_connection_says_nothing_about_a_write_on_an_earlier_one() -> 
     assert _told("refused_after_loss.mjs") == ["unknown", "no"]
 
 
-def test_an_addition_whose_answer_was_lost_is_not_repeated() -> None:
+def test_an_increment_whose_response_was_lost_is_not_retried() -> None:
     assert _told("added_once.mjs") == {
         "ended": "OUTCOME_UNKNOWN unknown",
         "wrong": ["RangeError"] * 5,
@@ -558,12 +558,12 @@ def test_a_slow_answer_is_no_dead_connection_and_a_hidden_page_notices_one() -> 
     assert 1_000 <= told["left"] <= 4_000
 
 
-def test_a_page_asks_for_another_token_whenever_one_is_refused_or_does_not_come() -> None:
+def test_a_page_requests_a_new_token_whenever_one_is_rejected_or_does_not_arrive() -> None:
     stands = ["connecting", "connected", "reconnecting", "connected"]
     assert _told("second_token.mjs") == {"stands": stands, "asked": 5}
 
 
-def test_a_page_waits_while_its_token_does_not_count_yet() -> None:
+def test_a_page_waits_while_its_token_is_not_yet_valid() -> None:
     assert _told("late_token.mjs") == {"stands": ["connecting"] * 4 + ["connected"], "sent": {"by": 1}}
 
 
@@ -591,12 +591,12 @@ def test_a_page_turns_the_pages_of_a_table_like_a_program() -> None:
     assert asked[4] == [{"latest": 5, "before": [*"abcdefgh"]}, {"first": 5, "after": [*"jihgfedc"]}]
 
 
-def test_what_was_typed_last_is_sent_when_a_page_stops_to_edit() -> None:
+def test_the_last_input_is_sent_when_a_page_stops_editing() -> None:
     edits = [[{"at": 0, "delete": 0, "insert": "té"}], [{"at": 2, "delete": 0, "insert": " and tea"}]]
     assert _told("last_words.mjs") == {"edits": edits, "settled": "té and tea"}
 
 
-def test_a_message_leaves_although_the_client_is_closed_right_after_it() -> None:
+def test_a_message_is_sent_even_if_the_client_closes_right_after() -> None:
     assert _told("last_message.mjs") == {"ended": "OUTCOME_UNKNOWN", "sent": {"text": "bye"}, "status": "refused"}
 
 
@@ -604,11 +604,11 @@ def test_a_page_does_not_show_what_a_message_would_do_that_was_never_sent() -> N
     assert _told("refused_guess.mjs") == {"ends": ["AbortError", "TypeError"], "view": {"count": 1}}
 
 
-def test_a_page_that_deletes_its_document_is_told_that_it_is_deleted() -> None:
+def test_a_page_that_deletes_its_document_is_notified() -> None:
     assert _told("own_deletion.mjs") == {"reason": "DOCUMENT_DELETED"}
 
 
-def test_what_no_gateway_could_read_is_refused_in_the_page() -> None:
+def test_input_that_no_gateway_could_parse_is_rejected_in_the_page() -> None:
     """The gateway ended the connection, and the page sent the same again, for ever."""
     ends = ["TypeError"] * 4 + ["TOO_LARGE"] * 3
     assert _told("unreadable.mjs") == {
@@ -620,7 +620,7 @@ def test_what_no_gateway_could_read_is_refused_in_the_page() -> None:
     }
 
 
-def test_listeners_of_a_hidden_page_hear_of_changes() -> None:
+def test_listeners_of_a_hidden_page_are_notified_of_changes() -> None:
     """They waited for a picture that browsers do not draw."""
     assert _told("hidden_page.mjs") == {"before": 0, "after": [1], "heard": [1, 2]}
 
@@ -666,7 +666,7 @@ def test_a_page_leaves_a_router_that_names_no_gateway() -> None:
     assert _told("partitioned_router.mjs") == ["ws://routers.example/-/session"] * 2
 
 
-def test_a_page_is_told_why_a_login_has_failed_and_can_try_again() -> None:
+def test_a_page_learns_why_a_login_failed_and_can_retry() -> None:
     told = _told("failed_logins.mjs", client=STATIC / "moot" / "moot.js")  # only nodes serve login.js beside the built client
     causes = {
         "no discovery": "https://id.example/.well-known/openid-configuration returned HTTP 404",

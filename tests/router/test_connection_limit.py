@@ -34,7 +34,7 @@ async def ending(caller: Caller) -> grpc.StatusCode:
     return grpc.StatusCode.OK
 
 
-async def test_one_too_many_is_told_so_and_served_when_there_is_room(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_client_over_the_limit_is_rejected_and_served_once_there_is_capacity(monkeypatch: pytest.MonkeyPatch) -> None:
     async with serving(limits=Limits(connections_max=1)) as caller:
         reader, writer = await asyncio.open_connection("127.0.0.1", caller.port)
         writer.write(b"GET /-/live HTTP/1.1\r\nhost: 127.0.0.1:%d\r\n\r\n" % caller.port)

@@ -26,7 +26,7 @@ def test_events_cross_a_session_as_they_were_emitted() -> None:
         ]
 
 
-def test_a_unary_watch_has_them_too_and_a_delta_without_any_says_nothing() -> None:
+def test_a_unary_watch_has_events_too_and_a_delta_without_events_omits_them() -> None:
     response = watch_response(Delta(1, 1, 1, 1, 3, emitted=EVENTS))
     assert [(event.name, event.position.index) for event in response.events] == [("Rolled", 2), ("Bell", 3)]
     assert not watch_response(Delta(1, 1, 1, 1, 3)).events

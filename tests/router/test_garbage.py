@@ -105,7 +105,7 @@ async def ask_over_http(caller: Caller) -> None:
         ask_over_http,
     ],
 )
-async def test_who_has_left_leaves_no_garbage(visit: Callable[[Caller], Awaitable[None]]) -> None:
+async def test_a_disconnected_client_leaves_no_garbage(visit: Callable[[Caller], Awaitable[None]]) -> None:
     async with serving(limits=Limits(grace_ms=10)) as caller:
         await caller.unary("Create", wire.CreateRequest(document=A), wire.CreateResponse)
         server = caller.gateway._server

@@ -65,7 +65,7 @@ def test_only_errors_that_promise_it_are_unavailable() -> None:
         (False, "unknown", StatusCode.UNKNOWN),
     ],
 )
-def test_a_reason_of_a_newer_release_falls_back_to_what_the_caller_may_do(
+def test_an_unknown_reason_from_a_newer_release_falls_back_to_its_error_category(
     retryable: bool, applied: str, code: StatusCode
 ) -> None:
     assert code_of(Failure("FROM_THE_FUTURE", "", retryable, applied)) is code
@@ -102,7 +102,7 @@ async def test_the_text_of_an_unexpected_exception_stays_in_the_log(caplog: pyte
     assert "the secret" in caplog.text
 
 
-async def test_details_that_would_not_fit_into_trailers_are_cut() -> None:
+async def test_details_that_exceed_the_trailers_are_truncated() -> None:
     backend = EchoBackend()
     backend.admin_answers["GetStatus"] = errors.InvalidBundle("x" * 50_000, found="y" * 50_000)
     async with serving(backend) as caller:
@@ -128,7 +128,7 @@ CHINESE = "这条消息被拒绝了因为它太长" * 200
 
 
 @pytest.mark.parametrize("text", [CHINESE, "x" * 50_000, "%" * 5000, "é\n" * 4000])
-async def test_a_long_refusal_in_any_language_reaches_the_caller_as_what_it_is(text: str) -> None:
+async def test_a_long_refusal_in_any_language_reaches_the_caller_as_a_refusal(text: str) -> None:
     backend = EchoBackend()
     backend.admin_answers["GetStatus"] = errors.HandlerRefused(text, name=text, arguments=text, more=text)
     async with serving(backend) as caller:
@@ -166,7 +166,7 @@ def test_generic_clients_find_googles_details() -> None:
         (CallFailed(StatusCode.DEADLINE_EXCEEDED, "over"), "OUTCOME_UNKNOWN", "false"),
     ],
 )
-def test_calls_that_the_server_ends_say_why(failed: CallFailed, reason: str, retryable: str) -> None:
+def test_calls_ended_by_the_server_carry_a_reason(failed: CallFailed, reason: str, retryable: str) -> None:
     ((name, value),) = explained(failed)
     assert name == "grpc-status-details-bin"
     status = status_pb2.Status.FromString(value)

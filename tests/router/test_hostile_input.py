@@ -78,7 +78,7 @@ def no_fault_of_ours(log: pytest.LogCaptureFixture) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("method", CAPTURES)
-async def test_a_mutated_call_is_answered_and_typed(method: str, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_mutated_call_gets_a_typed_response(method: str, caplog: pytest.LogCaptureFixture) -> None:
     randomness = random.Random(method)
     data = CAPTURES[method].SerializeToString()
     async with serving() as caller:
@@ -144,7 +144,7 @@ async def test_random_bytes_open_nothing(caplog: pytest.LogCaptureFixture) -> No
         no_fault_of_ours(caplog)
 
 
-async def test_deep_nesting_in_unknown_fields_ends_no_gateway() -> None:
+async def test_deep_nesting_in_unknown_fields_does_not_crash_the_gateway() -> None:
     """CVE-2025-4565: unbounded recursion of a parser. Nesting is cut off by the compiled one."""
     nested = b""
     for _ in range(5000):

@@ -51,7 +51,7 @@ async def test_a_page_finds_documents_by_an_index() -> None:
             assert (refused.status, refused.reason) == (400, "INVALID_REQUEST")
 
 
-async def test_the_gate_of_the_aggregate_is_asked() -> None:
+async def test_the_gate_of_the_aggregate_is_checked() -> None:
     async with browsing() as browser:
         gated = GAMES.replace("    gate = anyone\n\n    games =", GATED + "\n    games =")
         assert gated != GAMES

@@ -38,7 +38,7 @@ async def got(browser: Browser, hash: str, who: str = "alice@acme", **headers: s
     return await browser.get(f"/album/wall/-blob/{hash}", {name.replace("_", "-"): value for name, value in headers.items()})
 
 
-async def test_a_picture_is_given_to_whom_it_is_shown_and_is_nothing_to_everybody_else() -> None:
+async def test_an_image_is_served_to_its_viewers_and_not_found_for_others() -> None:
     async with browsing() as browser:
         browser.backend.deploy("album", ALBUM)
         browser.backend.create("album", "wall", "alice@acme")
@@ -60,7 +60,7 @@ async def test_a_picture_is_given_to_whom_it_is_shown_and_is_nothing_to_everybod
         assert (await browser.request("HEAD", f"/album/wall/-blob/{PICTURE.hash}")).headers["content-length"] == "256000"
 
 
-async def test_a_file_that_a_browser_could_run_is_saved_instead() -> None:
+async def test_a_file_that_a_browser_could_execute_is_served_as_a_download() -> None:
     async with browsing() as browser:
         browser.backend.deploy("album", ALBUM)
         browser.backend.create("album", "wall", "alice@acme")
@@ -74,7 +74,7 @@ async def test_a_file_that_a_browser_could_run_is_saved_instead() -> None:
             send(browser, "take_down", {"hash": script.hash})
 
 
-async def test_what_can_not_be_a_hash_is_a_path_like_any_other() -> None:
+async def test_an_invalid_hash_is_treated_as_an_ordinary_path() -> None:
     async with browsing() as browser:
         browser.backend.deploy("album", ALBUM)
         browser.backend.create("album", "wall", "alice@acme")
@@ -83,7 +83,7 @@ async def test_what_can_not_be_a_hash_is_a_path_like_any_other() -> None:
         assert (await browser.post(f"/album/wall/-blob/{PICTURE.hash}")).status == 404
 
 
-async def test_a_file_whose_rest_cannot_be_read_is_cut_off() -> None:
+async def test_a_download_is_aborted_if_the_rest_of_the_file_is_unreadable() -> None:
     """The error was sent as a second response. Over HTTP/2 its text went on the stream of the file, which then ended."""
     outcomes = [Reply(1, payload=b'{"size":5000000,"media_type":"video/mp4"}'), Reply(2, payload=bytes(PART_BYTES))]
     sent: list[Message] = []

@@ -95,18 +95,18 @@ async def test_one_port_speaks_grpc_http1_and_http2(browser: Browser) -> None:
         assert (await read(request, metadata=(("moot-principal", "bob@acme"),))).view == b'{"count":1}'
 
 
-async def test_over_http2_too_a_body_may_wait_until_it_is_wanted(browser: Browser) -> None:
+async def test_over_http2_a_body_may_also_be_deferred_until_needed(browser: Browser) -> None:
     said = {"expect": "100-continue", "moot_principal": "bob@acme"}
     assert await over_http2(browser.port, "/pages/a/add", b"{}", **said) == ("200", b"1")
     assert (await over_http2(browser.port, "/pages/a/", **said))[0] == "200"
 
 
-async def test_parts_of_files_are_sent_over_http2_too(browser: Browser) -> None:
+async def test_range_requests_also_work_over_http2(browser: Browser) -> None:
     part = await over_http2(browser.port, "/pages/a/", moot_principal="bob@acme", range="bytes=0-2")
     assert part == ("206", b"bob")
 
 
-async def test_grpc_web_is_no_grpc(browser: Browser) -> None:
+async def test_grpc_web_is_not_treated_as_grpc(browser: Browser) -> None:
     """Its clients read no trailers, and would wait for their answer in the body."""
     path, kind = "/cluster.v1.DocumentService/Read", "application/grpc-web+proto"
     refused = await browser.post(path, b"\0\0\0\0\0", {"content-type": kind})
@@ -116,7 +116,7 @@ async def test_grpc_web_is_no_grpc(browser: Browser) -> None:
     assert (await over_http2(browser.port, path, b"\0\0\0\0\0", **expecting))[0] == "400"
 
 
-async def test_a_page_may_go_on_at_other_nodes_also_when_the_browser_has_it_already(browser: Browser) -> None:
+async def test_the_csp_allows_other_nodes_even_for_a_cached_page(browser: Browser) -> None:
     first = await browser.get("/pages/a/page")
     again = await browser.get("/pages/a/page", {"if-none-match": first.headers["etag"]})
     assert (first.status, again.status) == (200, 304)
@@ -124,7 +124,7 @@ async def test_a_page_may_go_on_at_other_nodes_also_when_the_browser_has_it_alre
         assert "connect-src 'self' blob: data: ws://10.0.0.2:7400" in answer.headers["content-security-policy"]
 
 
-async def test_other_sites_are_kept_out_in_both_versions(browser: Browser) -> None:
+async def test_other_sites_are_rejected_in_both_http_versions(browser: Browser) -> None:
     """A foreign name that resolves to this machine (DNS rebinding), and a foreign page."""
     assert (await browser.get("/pages/a/", {"host": "evil.example"})).reason == "PERMISSION_DENIED"
     assert (await browser.get("/pages/a/", {"origin": "http://evil.example"})).reason == "PERMISSION_DENIED"
@@ -132,7 +132,7 @@ async def test_other_sites_are_kept_out_in_both_versions(browser: Browser) -> No
     assert (await over_http2(browser.port, "/pages/a/", origin="http://evil.example", moot_principal="a@b"))[0] == "403"
 
 
-async def test_those_who_came_first_are_told_when_the_gateway_stops() -> None:
+async def test_the_first_connections_are_closed_when_the_gateway_stops() -> None:
     """They come together, while HTTP is being loaded."""
     backend = MemoryBackend()
     backend.deploy("pages", SOURCE)
@@ -152,19 +152,19 @@ async def test_those_who_came_first_are_told_when_the_gateway_stops() -> None:
         await stopping
 
 
-async def test_a_port_that_is_taken_is_an_error_with_its_address_and_the_reason(browser: Browser) -> None:
+async def test_a_port_in_use_is_an_error_with_the_address_and_reason(browser: Browser) -> None:
     with pytest.raises(Unavailable, match=f"127.0.0.1:{browser.port}: .*address already in use"):
         await Gateway(browser.backend, port=browser.port).start()
 
 
-async def test_a_program_that_asks_for_the_server_of_grpcio_is_served() -> None:
+async def test_a_program_can_choose_the_grpcio_server() -> None:
     async with serving(grpc_server="grpcio") as caller:
         call = caller.stream()
         await call.write(wire.SessionRequest(open=wire.Open(session=SESSION)))
         assert (await call.read()).HasField("opened")
 
 
-async def test_a_gateway_is_where_clients_are_sent_and_where_they_always_came(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_gateway_listens_on_its_main_and_additional_addresses(caplog: pytest.LogCaptureFixture) -> None:
     backend = MemoryBackend()
     gateway = Gateway(backend, also=("127.0.0.2",), clock_ms=lambda: NOW_MS)
     port = await gateway.start()

@@ -51,7 +51,7 @@ async def test_single_calls_reach_the_spaces_of_their_token_and_no_others() -> N
         assert [each.space for each in caller.backend.seen] == ["text"]
 
 
-async def test_it_administers_nothing_whatever_the_roles_of_its_user() -> None:
+async def test_a_limited_token_has_no_admin_rights_whatever_the_roles_of_its_user() -> None:
     async with serving_securely() as caller:
         await refused(caller, "GetStatus", b"", service=ADMIN)
         request = admin_pb2.CreateTokenRequest(principal="olga@staff", duration_ms=60_000)
@@ -59,7 +59,7 @@ async def test_it_administers_nothing_whatever_the_roles_of_its_user() -> None:
         assert caller.backend.admin_calls == []
 
 
-async def test_a_session_goes_on_after_what_its_token_is_not_for() -> None:
+async def test_a_session_continues_after_an_operation_outside_its_token_scope() -> None:
     async with serving_securely() as caller:
         call = caller.stream(metadata=given())
         await call.write(wire.SessionRequest(open=wire.Open(session=SESSION)))
@@ -124,7 +124,7 @@ async def test_pages_get_a_token_for_their_own_space_that_does_not_outlive_the_g
             assert (await browser.get(f"/pages/a/-token{query}", method="POST", content_length="0")).status == status
 
 
-def test_the_token_of_a_page_is_revoked_with_the_one_for_which_it_was_given() -> None:
+def test_a_page_token_is_revoked_with_the_token_it_was_derived_from() -> None:
     """Also by a node that hears of the revocation only after it gave it."""
     known: Access = ACCESS
     began_s = 1_800_000_000

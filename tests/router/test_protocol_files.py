@@ -81,13 +81,13 @@ def test_every_method_has_a_request_and_a_response_of_its_own(described: dict[st
         assert method.output_type == f".cluster.v1.{method.name}Response"
 
 
-def test_the_messages_of_a_session_keep_cheap_numbers_free(described: dict[str, FileDescriptorProto]) -> None:
+def test_session_messages_keep_one_byte_field_numbers_free(described: dict[str, FileDescriptorProto]) -> None:
     """Numbers up to 15 take one byte; the messages that travel most must still have some when they grow."""
     messages = {message.name: message for message in described["cluster/v1/documents.proto"].message_type}
     for name in ("SessionRequest", "SessionResponse", "Operation", "Event", "Reply", "Delta", "Error"):
         assert messages[name].reserved_range, f"{name} reserves no room"
 
 
-def test_the_committed_code_is_what_the_compiler_makes() -> None:
+def test_the_committed_code_matches_the_compiler_output() -> None:
     run = subprocess.run([*GENERATE, "--check"], capture_output=True, text=True, timeout=60, check=False)
     assert (run.returncode, run.stderr) == (0, "")

@@ -66,7 +66,7 @@ def without_time(headers: Iterable[tuple[str, str]]) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("path", ["", "/", "/static/page.js", "/static/none.js", "/feed", "/-watch", f"/-blob/{PICTURE.hash}"])
-async def test_the_answer_is_the_same_whether_there_is_a_document(stranger: SecureBrowser, path: str) -> None:
+async def test_the_response_does_not_reveal_whether_the_document_exists(stranger: SecureBrowser, path: str) -> None:
     ours, none = [await stranger.get(f"/album/{key}{path}") for key in ("ours", "none")]
     assert (ours.status, ours.body) == (none.status, none.body)
     assert without_time(ours.headers.items()) == without_time(
@@ -74,7 +74,7 @@ async def test_the_answer_is_the_same_whether_there_is_a_document(stranger: Secu
     )
 
 
-def test_those_who_ask_for_a_file_together_share_its_bytes() -> None:
+def test_concurrent_requests_for_a_file_share_its_bytes() -> None:
     node, replies = MemoryBackend(), []
     node.deploy("album", album())
     asked = payload_of(Request("GET", "/static/page.js", {}))
@@ -84,7 +84,7 @@ def test_those_who_ask_for_a_file_together_share_its_bytes() -> None:
     assert replies[0].payload is replies[1].payload
 
 
-async def test_only_files_of_the_code_are_for_everybody(stranger: SecureBrowser) -> None:
+async def test_only_files_of_the_bundle_are_public(stranger: SecureBrowser) -> None:
     assert (await stranger.get("/album/ours/")).body == PAGE
     assert (await stranger.get("/album/ours/static/page.js")).body == b"let album;"
     for path in (f"-blob/{PICTURE.hash}", "feed", "-watch", "-aggregate/Albums", "static/none.js", "static/../feed"):
@@ -96,7 +96,7 @@ async def test_only_files_of_the_code_are_for_everybody(stranger: SecureBrowser)
     assert (await stranger.get("/album/ours/")).body == PAGE
 
 
-async def test_a_large_file_for_everybody_is_sent_whatever_token_comes_with_the_request() -> None:
+async def test_a_large_public_file_is_served_regardless_of_the_token() -> None:
     """The token is first looked at when the answer is written. A time in it that fits no float ended the node there."""
     script, backend = b" " * 100_000, MemoryBackend()
     backend.deploy("album", Bundle("album", tuple(sorted((dict(album().files) | {"album/static/page.js": script}).items()))))
@@ -112,7 +112,7 @@ async def test_a_large_file_for_everybody_is_sent_whatever_token_comes_with_the_
                 assert await reader.readexactly(len(script)) == script
 
 
-async def test_a_page_tells_its_script_what_made_it(stranger: SecureBrowser) -> None:
+async def test_a_page_exposes_its_code_hash_in_server_timing(stranger: SecureBrowser) -> None:
     code = bundle.code_hash(album().encode()).hex()[:8]
     page = await stranger.get("/album/none/")
     assert page.headers["server-timing"] == f'moot;desc="{code}"'
@@ -128,6 +128,6 @@ async def test_a_page_tells_its_script_what_made_it(stranger: SecureBrowser) -> 
         (SOURCE.replace('"/feed"', '"/"'), "page= conflicts with"),
     ],
 )
-def test_a_page_that_is_none_is_refused_with_its_place(source: str, said: str) -> None:
+def test_an_invalid_page_is_rejected_with_its_location(source: str, said: str) -> None:
     with pytest.raises(InvalidBundle, match=f"album/__init__.py:4: http-route: .*{said}"):
         SimulatedNode(0, 0, None).deploy("album", album(source).encode())

@@ -71,7 +71,7 @@ async def lose(caller: Caller, page: Socket) -> None:
 
 
 @pytest.mark.parametrize("known", [True, False], ids=["the gateway knows", "nobody knows"])
-async def test_a_lost_socket_leaves_everything_open_for_a_moment(known: bool) -> None:
+async def test_a_lost_socket_keeps_its_session_open_for_a_grace_period(known: bool) -> None:
     """A network that is gone closes no connection: mostly the client is back before the gateway misses it."""
     async with (
         serving(limits=GRACE) as caller,
@@ -97,7 +97,7 @@ async def test_a_lost_socket_leaves_everything_open_for_a_moment(known: bool) ->
     assert watches_begun(caller) == [(2, -1), (2, 1)]
 
 
-async def test_what_the_lost_socket_had_asked_for_is_not_told_to_the_next_one() -> None:
+async def test_responses_for_a_lost_socket_are_not_sent_to_its_successor() -> None:
     """Answers, deltas before the watch is opened again, and the end of a watch that is not."""
     async with serving(limits=GRACE) as caller, socket(caller.port, first=COMES_BACK) as page:
         await looking(page)
@@ -127,7 +127,7 @@ async def test_what_the_lost_socket_had_asked_for_is_not_told_to_the_next_one() 
 
 
 @pytest.mark.parametrize(("code", "left"), [(1001, 1), (4001, 2)])
-async def test_a_goodbye_ends_everything_at_once_unless_it_says_that_the_page_comes_back(code: int, left: int) -> None:
+async def test_a_goodbye_ends_the_session_immediately_unless_it_announces_a_reconnect(code: int, left: int) -> None:
     async with serving(limits=GRACE) as caller:
         async with socket(caller.port, first=COMES_BACK) as page:
             await looking(page)
@@ -137,7 +137,7 @@ async def test_a_goodbye_ends_everything_at_once_unless_it_says_that_the_page_co
         assert len(caller.backend.streams) == left
 
 
-async def test_whoever_does_not_come_back_in_time_is_gone_and_held_a_place_till_then() -> None:
+async def test_a_client_holds_its_slot_until_the_grace_period_expires() -> None:
     async with serving(limits=Limits(grace_ms=60_000, principal_streams_max=1)) as caller:
         async with socket(caller.port, first=COMES_BACK) as page:
             await looking(page)
@@ -154,7 +154,7 @@ async def test_whoever_does_not_come_back_in_time_is_gone_and_held_a_place_till_
             assert "opened" in await stranger.message()
 
 
-async def test_the_time_to_come_back_and_the_time_to_open_watches_again_pass() -> None:
+async def test_the_grace_periods_for_reconnecting_and_reopening_watches_expire() -> None:
     async with serving(limits=Limits(grace_ms=50)) as caller, socket(caller.port, first=COMES_BACK) as page:
         await looking(page)
         async with socket(caller.port, first=COMES_BACK) as again:
@@ -165,7 +165,7 @@ async def test_the_time_to_come_back_and_the_time_to_open_watches_again_pass() -
             await eventually(lambda: len(caller.backend.streams) == 1)
 
 
-async def test_somebody_else_who_knows_the_session_is_refused_and_changes_nothing() -> None:
+async def test_another_principal_with_the_session_id_is_rejected_and_changes_nothing() -> None:
     async with serving(limits=GRACE) as caller, socket(caller.port, first=COMES_BACK) as page:
         await looking(page)
         streams = set(caller.backend.streams)
@@ -182,7 +182,7 @@ async def test_somebody_else_who_knows_the_session_is_refused_and_changes_nothin
             assert (await again.reply(2))["payload"] == "alice@acme#2"
 
 
-async def test_a_page_whose_token_expires_comes_back_with_a_newer_one(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_page_whose_token_expires_reconnects_with_a_newer_one(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(TokenIdentity, "seconds_left", lambda *_: 60.0)
     first = {**COMES_BACK, "metadata": {"authorization": f"Bearer {token_of('ann@staff')}"}}
     async with serving_securely() as caller:
@@ -200,7 +200,7 @@ async def test_a_page_whose_token_expires_comes_back_with_a_newer_one(monkeypatc
             assert set(caller.backend.streams) == streams
 
 
-async def test_a_page_goes_on_in_a_new_session_when_its_user_is_let_into_other_spaces() -> None:
+async def test_a_page_continues_in_a_new_session_when_its_user_gains_access_to_other_spaces() -> None:
     known = ACCESS
     checking = identity(lambda: known)
     first = {**COMES_BACK, "metadata": {"authorization": f"Bearer {token_of('ann@staff')}"}}
@@ -216,7 +216,7 @@ async def test_a_page_goes_on_in_a_new_session_when_its_user_is_let_into_other_s
             assert "opened" in await page.message()
 
 
-async def test_after_each_loss_a_page_has_all_the_time_to_open_its_watches_again() -> None:
+async def test_each_disconnect_restarts_the_grace_period_for_reopening_watches() -> None:
     backend = EchoBackend()
     session = Session(backend, Limits(), Proven("alice@acme"), lambda: NOW_MS)
 
@@ -251,7 +251,7 @@ async def test_a_gateway_that_stops_keeps_the_watches_of_a_page_that_moves_to_an
         assert [list(stream.watches) for stream in caller.backend.streams] == [[2]]
 
 
-async def test_a_gateway_that_stops_waits_for_nobody() -> None:
+async def test_a_stopping_gateway_does_not_wait_for_reconnects() -> None:
     async with serving(limits=GRACE) as caller:
         async with socket(caller.port, first=COMES_BACK) as lost, socket(caller.port) as page:
             await looking(lost)
@@ -267,7 +267,7 @@ async def test_a_gateway_that_stops_waits_for_nobody() -> None:
         assert not caller.backend.streams
 
 
-async def test_a_dead_socket_is_found_out_by_pings_and_gets_no_more_time() -> None:
+async def test_a_dead_socket_is_detected_by_pings_and_gets_no_grace_period() -> None:
     async with serving(limits=GRACE) as caller, socket(caller.port, first=COMES_BACK) as page:
         await looking(page)
         (connection,) = kept(caller)
@@ -277,7 +277,7 @@ async def test_a_dead_socket_is_found_out_by_pings_and_gets_no_more_time() -> No
         assert len(caller.backend.streams) == 1
 
 
-async def test_a_watch_that_cannot_be_opened_again_as_it_was_ends() -> None:
+async def test_a_watch_that_cannot_be_reopened_unchanged_ends() -> None:
     async with serving(limits=GRACE) as caller, socket(caller.port, first=COMES_BACK) as page:
         await looking(page)
         elsewhere = {"operations": [{"id": 2, "document": {"space": "text", "key": "b"}, "watch": {}}]}
@@ -286,7 +286,7 @@ async def test_a_watch_that_cannot_be_opened_again_as_it_was_ends() -> None:
             assert not any(stream.watches for stream in caller.backend.streams)
 
 
-async def test_a_socket_that_does_not_answer_its_close_ends_though_its_page_is_back(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_socket_that_ignores_its_close_frame_ends_even_if_its_page_reconnected(monkeypatch: pytest.MonkeyPatch) -> None:
     """The return cancelled the end of the old socket, which then stayed open without pings."""
     monkeypatch.setattr(websocket_sessions, "MOVING_S", 0.0)
     monkeypatch.setattr(websocket_sessions, "CLOSING_S", 0.5)

@@ -180,7 +180,7 @@ TestReloadedPages = ReloadedPages.TestCase
 TestReloadedPages.settings = settings(max_examples=60 // stride(2), stateful_step_count=50, deadline=None)
 
 
-def test_a_page_that_gives_new_numbers_after_a_reload_is_found() -> None:
+def test_a_mutant_that_renumbers_writes_after_a_reload_is_detected() -> None:
     search = settings(max_examples=500, stateful_step_count=50, deadline=None, derandomize=True, phases=[Phase.generate])
     with pytest.raises(AssertionError, match="a write ran twice"):
         run_state_machine_as_test(NewNumbers, settings=search)
@@ -203,7 +203,7 @@ def test_a_message_whose_answer_was_lost_runs_once_after_a_reload() -> None:
     assert [reply.failure for reply in page.answers.values()] == [None] * 4
 
 
-def test_what_a_document_has_forgotten_is_never_sent_again() -> None:
+def test_a_write_that_the_document_has_forgotten_is_never_resent() -> None:
     page = ReloadedPages()
     page.begin()
     page.connect()

@@ -61,7 +61,7 @@ async def refusal(caller: Caller, metadata: Any, method: str = "Create", **optio
     return str(info.metadata["cause"])
 
 
-async def test_a_token_lets_its_principal_in_by_every_way() -> None:
+async def test_a_token_authenticates_its_principal_at_every_entry_point() -> None:
     async with serving_securely() as caller:
         await caller.unary("Create", CREATE, wire.CreateResponse, metadata=bearer("alice@staff"))
         assert caller.backend.seen[0].principal == "alice@staff"
@@ -98,7 +98,7 @@ ATTACKS: dict[str, tuple[Any, str]] = {
 }
 
 
-async def test_what_proves_nothing_is_refused_by_every_way() -> None:
+async def test_invalid_credentials_are_rejected_at_every_entry_point() -> None:
     """From loopback too: proxies and sidecars call from there."""
     async with serving_securely() as caller:
         for name, (metadata, cause) in ATTACKS.items():
@@ -147,7 +147,7 @@ async def test_streams_are_renewed_by_the_same_principal_only() -> None:
 
 
 @pytest.mark.parametrize(("ahead_ms", "left_ms"), [(0, 600_000), (700, 599_300), (7_200_000, 600_000)])
-async def test_a_client_can_tell_what_is_left_of_its_token(ahead_ms: int, left_ms: int) -> None:
+async def test_a_client_can_determine_the_remaining_lifetime_of_its_token(ahead_ms: int, left_ms: int) -> None:
     """If a clock had ever been ahead, every token looked expired, and each client got a new one every second."""
     now_s = int(time.time())
     token = (("authorization", f"Bearer {SIGNER.create('alice@staff', 600, now_s)}"),)
@@ -207,7 +207,7 @@ class Deaf:
         self.written.append(frame)
 
 
-async def test_a_stream_that_needs_a_while_to_end_keeps_no_other_one_open() -> None:
+async def test_a_stream_that_is_slow_to_close_does_not_delay_closing_others() -> None:
     known = ACCESS
     checking = identity(lambda: known)
     ending, ended = asyncio.Event(), asyncio.Event()
@@ -231,7 +231,7 @@ async def test_a_stream_that_needs_a_while_to_end_keeps_no_other_one_open() -> N
         await serving_alice
 
 
-async def test_newer_tokens_that_came_together_have_one_answer() -> None:
+async def test_token_renewals_that_arrive_together_get_one_response() -> None:
     """Otherwise the answers would pile up for a client that does not read them."""
     newer = wire.SessionRequest(token=token_of("alice@staff", 3_600))
     call: Any = Deaf("alice@staff", wire.SessionRequest(open=wire.Open(session=SESSION)), *[newer] * 100)
@@ -245,7 +245,7 @@ async def test_newer_tokens_that_came_together_have_one_answer() -> None:
     proof.close()
 
 
-async def test_what_strangers_send_is_not_decoded() -> None:
+async def test_unauthenticated_input_is_not_decoded() -> None:
     """They learn of the missing token, not of what is wrong with their bytes."""
     async with serving_securely() as caller:
         for method, service in (("Create", "cluster.v1.DocumentService"), ("DeploySpace", ADMIN)):
@@ -277,7 +277,7 @@ async def test_tokens_and_payloads_are_in_no_log(caplog: pytest.LogCaptureFixtur
         assert token.rpartition(".")[2] not in caplog.text
 
 
-def test_a_flood_of_failed_proofs_does_not_fill_the_log(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_flood_of_failed_authentications_does_not_fill_the_log(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     budget = audit.AuditRateLimit()
     assert [budget.admits(5.0) for _ in range(100)] == [True] * 20 + [False] * 80
@@ -288,7 +288,7 @@ def test_a_flood_of_failed_proofs_does_not_fill_the_log(caplog: pytest.LogCaptur
 # -- who does not speak TLS ----------------------------------------------------------------------------------------------
 
 
-async def test_a_grpc_client_without_tls_is_told_so() -> None:
+async def test_a_grpc_client_without_tls_gets_an_explanation() -> None:
     async with serving_securely() as caller, aio.insecure_channel(f"127.0.0.1:{caller.port}") as channel:
         plain = Caller(channel, caller.backend, caller.gateway, caller.port)
         assert await refusal(plain, ALICE) == "plain_text"
@@ -307,7 +307,7 @@ async def exchange(port: int, data: bytes) -> bytes:
 
 
 @pytest.mark.parametrize("request_", [b"GET / HTTP/1.1\r\nhost: x\r\n\r\n", b"hello\n"])
-async def test_a_browser_without_tls_is_told_so(request_: bytes) -> None:
+async def test_a_browser_without_tls_gets_an_explanation(request_: bytes) -> None:
     async with serving_securely() as caller:
         answer = await exchange(caller.port, request_)
         assert await over_http2(caller.port, "/") == ("400", b"this port requires TLS: use https://\n")
@@ -336,7 +336,7 @@ async def test_a_certificate_of_another_cluster_is_not_trusted() -> None:
 # -- connections that lead nowhere ---------------------------------------------------------------------------------------
 
 
-async def test_connections_that_say_nothing_or_nonsense_end(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_silent_or_garbage_connections_are_closed(monkeypatch: pytest.MonkeyPatch) -> None:
     """Before the handshake, in the middle of it, and after it."""
     monkeypatch.setattr("cluster.foundation.http2.server.server.Http2Limits", lambda: Http2Limits(handshake_ms=50))
     monkeypatch.setattr("cluster.foundation.http2.server.server.TICK_S", 0.02)
@@ -355,7 +355,7 @@ async def test_connections_that_say_nothing_or_nonsense_end(monkeypatch: pytest.
         await caller.unary("Create", CREATE, wire.CreateResponse, metadata=bearer("alice@staff"))
 
 
-def test_the_same_on_the_event_loop_of_nodes() -> None:
+def test_a_secure_gateway_also_works_on_the_event_loop_of_nodes() -> None:
     async def check() -> None:
         async with serving_securely() as caller:
             await caller.unary("Create", CREATE, wire.CreateResponse, metadata=bearer("alice@staff"))
@@ -373,7 +373,7 @@ def test_the_same_on_the_event_loop_of_nodes() -> None:
 # -- starting ------------------------------------------------------------------------------------------------------------
 
 
-async def test_a_taken_address_is_said_so() -> None:
+async def test_an_address_in_use_is_reported() -> None:
     async with serving_securely() as caller:
         tls = gateway_context(AUTHORITY.sign_gateway(CLUSTER, "n1", NAMES))
         with pytest.raises(Unavailable, match=f"127.0.0.1:{caller.port}"):

@@ -50,7 +50,7 @@ async def test_a_single_call_has_its_trace_in_the_metadata(followed: list[Any], 
     assert followed == [{1: PARENT}, [1], [2]]
 
 
-async def test_callers_without_an_account_do_not_decide_what_is_traced(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_anonymous_callers_do_not_control_tracing(monkeypatch: pytest.MonkeyPatch) -> None:
     told: list[str] = []
     monkeypatch.setattr(MemoryStream, "follow", lambda stream, parents: told.extend(parents.values()))
     backend, known = MemoryBackend(), opened_to("album")

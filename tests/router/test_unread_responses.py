@@ -87,7 +87,7 @@ async def stalled(served: Served) -> None:
             served.untaken.look()
 
 
-async def test_a_session_is_given_views_as_it_takes_them() -> None:
+async def test_a_session_is_sent_views_only_as_fast_as_it_reads() -> None:
     async with serving() as served, socket(served.port, tls=TRUSTING, host="localhost") as page:
         stop_reading(page.writer)
         page.send({"open": {"session": SESSION.hex()}, "operations": READS})
@@ -110,7 +110,7 @@ async def test_the_session_of_a_user_is_not_counted() -> None:
 
 
 @pytest.mark.parametrize("path", ["/", "/-watch"])
-async def test_what_waits_over_http1_counts_until_its_connection_ends(path: str) -> None:
+async def test_unread_http1_responses_count_until_the_connection_ends(path: str) -> None:
     async with serving() as served:
         _, writer = await asyncio.open_connection("localhost", served.port, ssl=TRUSTING)
         stop_reading(writer)
@@ -121,7 +121,7 @@ async def test_what_waits_over_http1_counts_until_its_connection_ends(path: str)
         await eventually(lambda: served.untaken.bytes == 0)
 
 
-async def test_a_visitor_gets_all_answers_over_http1_before_the_connection_closes() -> None:
+async def test_an_anonymous_client_gets_all_http1_responses_before_the_connection_closes() -> None:
     async with serving() as served:
         reader, writer = await asyncio.open_connection("localhost", served.port, ssl=TRUSTING)
         asked = b"GET /pages/a/ HTTP/1.1\r\nhost: localhost\r\n"
@@ -130,7 +130,7 @@ async def test_a_visitor_gets_all_answers_over_http1_before_the_connection_close
         writer.close()
 
 
-async def test_event_streams_begin_as_their_views_are_taken() -> None:
+async def test_event_streams_start_as_their_views_are_read() -> None:
     async with serving() as served:
         stranger = await stranger_at(served.port)
         stranger.stop_reading()
@@ -150,7 +150,7 @@ async def test_event_streams_begin_as_their_views_are_taken() -> None:
     ],
     ids=["Read", "Watch", "Session"],
 )
-async def test_the_token_that_everybody_gets_is_no_way_around_over_grpc(method: str, message: Message, calls: int) -> None:
+async def test_the_public_token_does_not_bypass_the_limit_over_grpc(method: str, message: Message, calls: int) -> None:
     headers = literal(b"content-type", b"application/grpc") + literal(b"authorization", bearer("anyone@public")[0][1].encode())
     async with serving() as served:
         stranger = await stranger_at(served.port)
@@ -163,7 +163,7 @@ async def test_the_token_that_everybody_gets_is_no_way_around_over_grpc(method: 
         await eventually(lambda: served.untaken.bytes == 0)
 
 
-async def test_a_visitor_over_grpc_gets_all_answers_in_their_order() -> None:
+async def test_an_anonymous_grpc_client_gets_all_responses_in_order() -> None:
     proof = bearer("anyone@public")
     numbers = [json.dumps({"number": each}).encode() for each in range(40)]
     run = wire.SendRun(document=DOCUMENT, channel="echo", first_id=1 + ASKED, first_sequence=1, payloads=numbers)
@@ -180,7 +180,7 @@ async def test_a_visitor_over_grpc_gets_all_answers_in_their_order() -> None:
         assert [int(reply.payload) for reply in replies[ASKED:]] == list(range(40))
 
 
-async def test_callers_without_an_account_share_no_stream() -> None:
+async def test_anonymous_callers_cannot_share_a_stream() -> None:
     async with serving() as served:
         shared = served.channel.stream_stream(
             f"{SERVICE}Sessions", wire.SessionsRequest.SerializeToString, wire.SessionsResponse.FromString

@@ -12,7 +12,7 @@ INDEX = st.integers(1, 1_000).map(LogIndex)
 
 
 @given(INDEX, st.none() | INDEX, st.lists(INDEX, max_size=6), st.lists(INDEX, max_size=4), st.integers(0, 300))
-def test_a_log_is_cut_exactly_up_to_what_is_still_needed(
+def test_a_log_is_truncated_exactly_up_to_what_is_still_needed(
     wanted: LogIndex, unsaved: LogIndex | None, followers: list[LogIndex], snapshots: list[LogIndex], lagging: int
 ) -> None:
     """Trap 49: everything that still needs the log is asked before it is cut."""

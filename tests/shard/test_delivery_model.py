@@ -256,12 +256,12 @@ def breaks(rules: frozenset[str] = ALL, seeds: int = 3_000) -> str:
     return ""
 
 
-def test_every_item_runs_once_and_its_sender_hears_the_truth() -> None:
+def test_every_item_runs_once_and_its_sender_gets_the_true_outcome() -> None:
     assert breaks(seeds=400) == ""
 
 
 @pytest.mark.parametrize("rule", sorted(ALL))
-def test_without_a_rule_of_the_shards_something_breaks(rule: str) -> None:
+def test_removing_any_shard_rule_breaks_the_model(rule: str) -> None:
     assert breaks(ALL - {rule})
 
 
@@ -334,7 +334,7 @@ def sent_again_after_a_cut(patch: pytest.MonkeyPatch) -> None:
         sent_again_after_a_cut,
     ],
 )
-def test_without_a_rule_of_the_documents_something_breaks(
+def test_removing_any_document_rule_breaks_the_model(
     leave_out: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     leave_out(monkeypatch)

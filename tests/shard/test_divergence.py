@@ -83,7 +83,9 @@ def test_every_node_is_on_one_side_and_the_largest_comes_first(chains: dict[Repl
     trimmed=st.integers(0, 20),
     data=st.data(),
 )
-def test_replicas_part_where_the_first_mark_differs(marks: list[bytes], first: int, trimmed: int, data: st.DataObject) -> None:
+def test_replicas_diverge_where_the_first_mark_differs(
+    marks: list[bytes], first: int, trimmed: int, data: st.DataObject
+) -> None:
     """Unless one of them no longer has the commands before: then it is older than what is kept, and 0."""
     parts_at = data.draw(st.integers(first, first + len(marks)))
     own = {first + place: mark if first + place < parts_at else b"other" for place, mark in enumerate(marks)}
@@ -136,11 +138,11 @@ def test_the_first_field_that_differs_is_named(one: Any, other: Any, path: str) 
     assert first_difference(msgspec.msgpack.encode(one), msgspec.msgpack.encode(other)) == path
 
 
-def test_bytes_that_are_no_state_have_no_path() -> None:
+def test_an_invalid_state_has_no_path() -> None:
     assert first_difference(b"\xc1", msgspec.msgpack.encode({})) == ""
 
 
-def test_what_differs_in_records_is_named() -> None:
+def test_differences_between_checkpoints_are_named() -> None:
     one, other = Parts(), Parts()
     for parts, amount in ((one, 1), (other, 2)):
         parts.apply(parts.create("a"))

@@ -20,7 +20,7 @@ def abilities(health: Health) -> set[Ability]:
     return {ability for ability, allowed in may.items() if allowed}
 
 
-def test_a_well_replica_may_do_everything() -> None:
+def test_a_healthy_replica_may_do_everything() -> None:
     assert abilities(WELL) == set(Ability)
     assert WELL.cause == ""
 
@@ -37,13 +37,13 @@ def test_a_well_replica_may_do_everything() -> None:
         (HealthEvent.LOG_CONTRADICTED, {Ability.READ}),
     ],
 )
-def test_what_a_replica_may_still_do(event: HealthEvent, allowed: set[Ability]) -> None:
+def test_each_condition_limits_what_a_replica_may_do(event: HealthEvent, allowed: set[Ability]) -> None:
     health = WELL.after(event, "why")
     assert abilities(health) == allowed
     assert health.cause == "why"
 
 
-def test_a_full_disk_is_nothing_that_is_wrong_with_a_replica() -> None:
+def test_a_full_disk_is_not_a_replica_fault() -> None:
     health = WELL.after(HealthEvent.ROOM_GONE, "full")
     assert abilities(health) == set(Ability) - {Ability.PROPOSE}
     assert (health.no_room, health.cause) == ("full", "")
@@ -59,7 +59,7 @@ def test_a_full_disk_is_nothing_that_is_wrong_with_a_replica() -> None:
         (HealthEvent.SNAPSHOT_INSTALLED, {Condition.STALLED, Condition.HALTED, Condition.DIVERGED, Condition.DAMAGED}),
     ],
 )
-def test_what_ends_a_condition(event: HealthEvent, ended: set[Condition]) -> None:
+def test_each_condition_ends_on_its_own_events(event: HealthEvent, ended: set[Condition]) -> None:
     everything = Health({condition: condition.name for condition in Condition})
     left = everything.after(event)
     told = {
@@ -81,14 +81,14 @@ def test_every_condition_and_event_is_in_the_tables() -> None:
     assert {condition for transition in TRANSITIONS.values() for condition in transition.begins} == set(Condition)
 
 
-def test_conditions_add_up_and_the_gravest_is_the_cause() -> None:
+def test_conditions_accumulate_and_the_most_severe_is_the_cause() -> None:
     health = WELL.after(HealthEvent.CODE_MISSING, "no code").after(HealthEvent.DIVERGENCE_FOUND, "differs")
     assert abilities(health) == {Ability.VOTE, Ability.COMPARE}
     assert health.cause == "differs"
     assert health.after(HealthEvent.DIVERGENCE_HEALED).cause == "no code"
 
 
-def test_a_later_reason_replaces_the_first_only_where_it_says_more() -> None:
+def test_a_later_reason_replaces_the_first_only_where_it_is_more_specific() -> None:
     unreadable = WELL.after(HealthEvent.STATE_UNREADABLE, "first")
     assert unreadable.after(HealthEvent.STATE_UNREADABLE, "second").damaged == "second"
     assert unreadable.after(HealthEvent.STATE_WRONG, "second").damaged == "first"
@@ -117,5 +117,5 @@ def test_a_silent_replica_has_the_reason_of_its_silence() -> None:
     assert (silent.cause, abilities(silent)) == ("two leaders", {Ability.READ})
 
 
-def test_replicas_that_are_well_again_share_one_value() -> None:
+def test_replicas_that_have_recovered_share_one_value() -> None:
     assert WELL.after(HealthEvent.CODE_MISSING, "no code").after(HealthEvent.RETRY) is WELL

@@ -67,7 +67,7 @@ def followed(links: Links) -> int:
     return kinds.count(Kind.WATCH) - kinds.count(Kind.UNWATCH)
 
 
-def test_a_document_that_freezes_while_two_updates_are_on_their_way_is_followed_for_no_more() -> None:
+def test_a_document_that_freezes_with_two_updates_in_flight_stops_following_its_sources() -> None:
     memory: Any = Memory()
     links = Links(memory)
     room = memory.add("a", ".card/b", ".card/c")
@@ -82,7 +82,7 @@ def test_a_document_that_freezes_while_two_updates_are_on_their_way_is_followed_
     assert followed(links) == 0
 
 
-def test_documents_that_left_memory_are_forgotten_while_others_come() -> None:
+def test_evicted_documents_are_forgotten_while_others_are_loaded() -> None:
     memory: Any = Memory()
     links = Links(memory)
     for number in range(1_000):
@@ -92,7 +92,7 @@ def test_documents_that_left_memory_are_forgotten_while_others_come() -> None:
     assert len(memory) <= followed(links) <= 3 * len(memory)
 
 
-def test_an_update_that_came_round_a_ring_waits_also_if_an_earlier_one_is_applied_meanwhile() -> None:
+def test_an_update_that_went_around_a_cycle_waits_even_if_an_earlier_one_is_applied_meanwhile() -> None:
     memory: Any = Memory()
     links = Links(memory)
     links.changed(memory.add("a", ".card/b"))
@@ -107,7 +107,7 @@ def test_an_update_that_came_round_a_ring_waits_also_if_an_earlier_one_is_applie
     assert len(links.take(PAUSE_MS)) == 1
 
 
-def test_a_source_that_is_followed_anew_waits_for_the_update_that_is_on_its_way() -> None:
+def test_a_source_that_is_followed_again_waits_for_the_update_in_flight() -> None:
     """Its value went back to the one that the document still had. That was dropped, and the older update stayed."""
     memory: Any = Memory()
     links = Links(memory)
@@ -202,7 +202,7 @@ def test_a_document_that_links_to_nothing_takes_no_memory() -> None:
     assert not links.urgent
 
 
-def test_a_source_is_followed_anew_if_its_value_was_dropped_while_the_link_was_gone_for_a_part_of_an_entry() -> None:
+def test_a_source_is_followed_again_if_its_value_was_dropped_while_the_link_was_briefly_gone() -> None:
     """The update of another source cleared it away. The leader saw the same links, so the source did not send it again."""
     memory: Any = Memory()
     links, room, live = Links(memory), Linked("Room", source=SOURCE.replace("next = link", "# ")), memory.add("a")

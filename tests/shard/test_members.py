@@ -18,7 +18,7 @@ def configuration(*places: tuple[int, NodeId]) -> Configuration:
     return Configuration(tuple(number for number, _ in sorted_places), places=sorted_places)
 
 
-def test_a_configuration_that_is_rolled_back_takes_its_places_with_it() -> None:
+def test_a_rolled_back_configuration_removes_its_replica_locations() -> None:
     before, after = configuration((1, A), (2, B)), configuration((1, A), (2, B), (3, C))
     members = Members(before)
     assert members.adopt(after) == {}
@@ -45,7 +45,7 @@ def test_messages_of_a_member_are_accepted_only_from_its_node() -> None:
     assert not members.names(replica(7), C)
 
 
-def test_a_stranger_is_answered_at_the_node_of_its_last_message() -> None:
+def test_a_non_member_is_answered_at_the_node_of_its_last_message() -> None:
     members = Members(Configuration(()))
     members.heard(replica(7), C)
     members.heard(replica(7), D)
@@ -54,7 +54,7 @@ def test_a_stranger_is_answered_at_the_node_of_its_last_message() -> None:
     assert members.node_of(replica(7)) == A, "the configuration knows better"
 
 
-def test_strangers_are_bounded_and_the_oldest_is_forgotten() -> None:
+def test_non_members_are_bounded_and_the_oldest_is_forgotten() -> None:
     members = Members(Configuration(()))
     for number in range(1, STRANGERS_MAX + 2):
         members.heard(replica(number), C)

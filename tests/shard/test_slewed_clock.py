@@ -12,13 +12,13 @@ NOON_MS = 1_700_000_000_000
 HOUR_MS = 3_600_000
 
 
-def test_it_is_the_wall_clock_while_that_is_not_behind() -> None:
+def test_the_clock_equals_the_wall_clock_unless_that_is_behind() -> None:
     clock = SlewedClock(NOON_MS, 0.0)
     assert clock.keep(1_000.0, NOON_MS + 1_000) == NOON_MS + 1_000
     assert clock.keep(2_000.0, NOON_MS + 9_000) == NOON_MS + 9_000
 
 
-def test_it_meets_a_wall_clock_that_was_set_back_by_two_hours_within_a_day() -> None:
+def test_the_clock_converges_within_a_day_on_a_wall_clock_set_back_by_two_hours() -> None:
     clock = SlewedClock(NOON_MS + 2 * HOUR_MS, 0.0)
     ahead = [clock.keep(hour * HOUR_MS, NOON_MS + hour * HOUR_MS) - NOON_MS - hour * HOUR_MS for hour in range(25)]
     assert ahead == sorted(ahead, reverse=True)
@@ -33,14 +33,14 @@ def test_fractions_of_milliseconds_are_not_lost_by_reading_often() -> None:
     assert clock.last_ms == pytest.approx(NOON_MS + 1_000 * SLEWED, abs=1)
 
 
-def test_a_turn_that_began_before_the_last_one_does_not_turn_it_back() -> None:
+def test_an_out_of_order_turn_does_not_move_the_clock_back() -> None:
     clock = SlewedClock(NOON_MS, 0.0)
     at_ms = clock.keep(1_000.0, 0)
     assert clock.keep(500.0, 0) == at_ms
     assert clock.read(1_000.0, 0) == at_ms
 
 
-def test_an_operator_makes_it_right_sooner_and_it_never_goes_back() -> None:
+def test_an_operator_can_speed_up_the_correction_and_the_clock_never_goes_back() -> None:
     clock = SlewedClock(NOON_MS + 2 * HOUR_MS, 0.0)
     before = clock.read(HOUR_MS, NOON_MS + HOUR_MS)
     clock.slow_down(0.5, HOUR_MS)
@@ -52,7 +52,7 @@ def test_an_operator_makes_it_right_sooner_and_it_never_goes_back() -> None:
 
 
 @given(st.lists(st.tuples(st.integers(1, HOUR_MS), st.integers(-2 * HOUR_MS, 2 * HOUR_MS), st.booleans()), max_size=30))
-def test_it_passes_at_least_at_the_slewed_speed(steps: list[tuple[int, int, bool]]) -> None:
+def test_the_clock_advances_at_least_at_the_slewed_rate(steps: list[tuple[int, int, bool]]) -> None:
     """Each step: how long it takes, how far the wall clock is ahead after it, and whether an entry has that time too."""
     clock, now_ms = SlewedClock(NOON_MS, 0.0), 0.0
     for takes_ms, ahead_ms, entry in steps:

@@ -117,7 +117,7 @@ def test_an_aggregate_follows_every_document_of_its_space(define: Define) -> Non
     assert one.aggregate("Board", by="ann@acme").value["points"] == 6
 
 
-def test_people_are_not_shown_private_fields_of_exported_records(define: Define) -> None:
+def test_users_are_not_shown_private_fields_of_exported_records(define: Define) -> None:
     by_ratio = '    by_ratio = measure.top(1, by="ratio", disclose=True)\n'
     code = define(HIDDEN + BOARD + by_ratio + '    all = measure.index("points")\n')
     game = played(code.Game.simulate(by="ann@acme", key="one"), 5)
@@ -127,7 +127,7 @@ def test_people_are_not_shown_private_fields_of_exported_records(define: Define)
     assert game.find("Board.all", start=2, by="ann@acme").rows == [row]
 
 
-def test_people_are_not_shown_what_was_private_before_new_code_dropped_it(define: Define) -> None:
+def test_users_are_not_shown_what_was_private_before_new_code_dropped_it(define: Define) -> None:
     after = (
         GAMES.replace("    ratio: float\n", "")
         .replace(", 10 / self.points", "")
@@ -173,7 +173,7 @@ def test_a_document_whose_export_fails_is_left_out_until_it_works(define: Define
     assert found.value["points"] == 2
 
 
-def test_pages_say_that_a_document_is_too_large_for_them_and_operators_are_told_which(define: Define) -> None:
+def test_pages_report_an_oversized_document_and_operators_learn_which(define: Define) -> None:
     code = define('# moot: edition = "0.4"' + TITLES)
     small = code.Book.simulate(by="ann@acme", key="small")
     large = small.beside(code.Book, by="ann@acme", key="large")
@@ -186,7 +186,7 @@ def test_pages_say_that_a_document_is_too_large_for_them_and_operators_are_told_
     assert "at most 4096 bytes" in told
 
 
-def test_operators_are_told_of_an_export_that_fails_if_nobody_asks_for_it(define: Define) -> None:
+def test_operators_are_notified_of_a_failing_export_even_if_it_is_never_queried(define: Define) -> None:
     game = define(GAMES + BOARD).Game.simulate(by="ann@acme")
     game.visitor("ann@acme").end()  # its ratio would be 10 / 0
     game.advance(timedelta(minutes=10))
@@ -194,7 +194,7 @@ def test_operators_are_told_of_an_export_that_fails_if_nobody_asks_for_it(define
     assert "division by zero" in told
 
 
-def test_the_gate_of_the_aggregate_decides_who_may_ask(define: Define) -> None:
+def test_the_gate_of_the_aggregate_decides_who_may_query(define: Define) -> None:
     code = define(GAMES + BOARD)
     game = code.Game.simulate(by="ann@acme")
     with pytest.raises(PermissionDenied):
@@ -203,9 +203,7 @@ def test_the_gate_of_the_aggregate_decides_who_may_ask(define: Define) -> None:
         game.aggregate(code.Game, by="ann@acme")
 
 
-def test_an_answer_has_all_changes_however_few_are_looked_at_in_one_turn(
-    define: Define, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_result_has_all_changes_however_few_are_processed_per_turn(define: Define, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(totals, "CHANGED_AT_ONCE", 1)
     code = define(GAMES + BOARD)
     games = [first := code.Game.simulate(by="ann@acme", key="0")]
@@ -217,7 +215,7 @@ def test_an_answer_has_all_changes_however_few_are_looked_at_in_one_turn(
     assert first.aggregate(code.Board, by="ann@acme").value["points"] == 27
 
 
-def test_documents_are_not_counted_for_ever_after_one_question(define: Define, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_documents_are_not_counted_indefinitely_after_one_query(define: Define, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(totals, "FORGOTTEN_AFTER", 3)
     code = define(GAMES + BOARD)
     game = code.Game.simulate(by="ann@acme")
@@ -238,7 +236,7 @@ def test_documents_are_not_counted_for_ever_after_one_question(define: Define, m
     assert game.aggregate(code.Board, by="ann@acme").value["points"] == 8
 
 
-def test_documents_that_nobody_uses_get_the_code_of_a_new_aggregate(define: Define, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_idle_documents_get_the_code_of_a_new_aggregate(define: Define, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(totals, "UPGRADED_AT_ONCE", 2)
     monkeypatch.setattr(totals, "OUTDATED_MAX", 3)
     monkeypatch.setattr(totals, "SLICE_BYTES", 1)

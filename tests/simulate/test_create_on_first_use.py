@@ -60,14 +60,14 @@ def kinds(book: Simulation) -> list[tuple[str, str, str]]:
     return [(row["kind"], row["sender"], row["code"]) for row in book.history()["commands"]]
 
 
-def test_a_read_creates_by_whoever_reads(book: Simulation) -> None:
+def test_a_read_creates_the_document_as_the_reader(book: Simulation) -> None:
     assert book.visitor("alice@acme").view() == {"owner": "alice@acme", "pages": 1}
     assert book.visitor("bob@acme").view()["owner"] == "alice@acme"
     assert kinds(book) == [("create", "alice@acme", "OK")]
     assert book.replay().equal
 
 
-def test_a_watch_creates_and_goes_on(book: Simulation) -> None:
+def test_a_watch_creates_the_document_and_continues(book: Simulation) -> None:
     alice, bob = book.visitor("alice@acme"), book.visitor("bob@acme")
     screens = [alice.watch(), bob.watch()]
     bob.write()
@@ -75,7 +75,7 @@ def test_a_watch_creates_and_goes_on(book: Simulation) -> None:
     assert [kind for kind, _, _ in kinds(book)] == ["create", "send"]
 
 
-def test_a_message_creates_and_runs_in_one_go(book: Simulation) -> None:
+def test_a_message_creates_the_document_and_runs_in_one_step(book: Simulation) -> None:
     assert book.visitor("bob@acme").write(pages=3) == 4
     assert kinds(book) == [("create", "bob@acme", "OK"), ("send", "bob@acme", "OK")]
     book.restart()
@@ -109,7 +109,7 @@ def test_an_invalid_message_creates_nothing(book: Simulation) -> None:
     assert book.visitor("bob@acme").view()["owner"] == "bob@acme"
 
 
-def test_what_was_deleted_stays_deleted_until_somebody_creates_it(book: Simulation) -> None:
+def test_a_deleted_document_stays_deleted_until_explicitly_created(book: Simulation) -> None:
     alice = book.visitor("alice@acme")
     alice.write()
     alice.delete()

@@ -131,7 +131,7 @@ def test_last_messages_outlast_a_restart_and_the_retention(code: ModuleType, roo
     assert room.node.document(room.document).epoch == 0
 
 
-def test_messages_restart_the_period_but_alarms_reads_and_strangers_do_not(room: Simulation) -> None:
+def test_messages_restart_the_period_but_alarms_reads_and_denied_callers_do_not(room: Simulation) -> None:
     room.advance(HOUR / 2)
     room.visitor("ann@acme").cheer()
     room.advance(HOUR / 2)

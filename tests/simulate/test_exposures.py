@@ -99,7 +99,7 @@ def test_every_page_of_an_index_is_read(monkeypatch: pytest.MonkeyPatch) -> None
     assert "rows of Entries.mine" in report(scenario)
 
 
-def test_a_seed_deals_the_same_as_outside_a_comparison() -> None:
+def test_a_seed_gives_the_same_random_values_as_outside_a_comparison() -> None:
     def deal(seed: int) -> tuple[int, list[str]]:
         vault = looked_at(seed)
         vault.visitor(ANN).deal(place="nowhere")

@@ -84,7 +84,7 @@ def file(tmp_path: Path) -> Path:
         ("presence", "may_see_seats", ""),
     ],
 )
-def test_the_line_is_among_the_errors(file: Path, what: str, policy: str, denied: str) -> None:
+def test_the_failing_line_appears_in_the_errors(file: Path, what: str, policy: str, denied: str) -> None:
     stage = load(file).simulate(by="ann@acme")
     ann = stage.visitor("ann@acme")
     screen = ann.watch()
@@ -101,7 +101,7 @@ def test_the_line_is_among_the_errors(file: Path, what: str, policy: str, denied
     assert all(f"in {policy}\n" in error and f"KeyError: '{what}'" in error for error in stage.errors)
 
 
-def test_the_line_is_told_once_for_a_crowd_that_adds(file: Path) -> None:
+def test_the_failing_line_is_reported_once_for_coalesced_increments(file: Path) -> None:
     cls = load(file)
     program = BundleLoader().load(files_of(cls)[0].encode())
     stage = program.new(DocumentId("stage", "main"))
@@ -118,7 +118,7 @@ def test_the_line_is_told_once_for_a_crowd_that_adds(file: Path) -> None:
             assert (outcome.code, outcome.error) == (Code.OK, "")
 
 
-def test_a_policy_that_says_no_is_no_error(tmp_path: Path, file: Path) -> None:
+def test_a_policy_that_denies_is_not_an_error(tmp_path: Path, file: Path) -> None:
     (tmp_path / "strict.py").write_text(SOURCE.replace('return self.check("allow")', "return False"))
     stage = load(tmp_path / "strict.py").simulate(by="ann@acme")
     with pytest.raises(PermissionDenied, match="`allow` policy denied"):
@@ -126,7 +126,7 @@ def test_a_policy_that_says_no_is_no_error(tmp_path: Path, file: Path) -> None:
     assert stage.errors == []
 
 
-def test_moot_dev_prints_it(file: Path) -> None:
+def test_moot_dev_prints_the_failing_line(file: Path) -> None:
     printed: list[str] = []
     node = DevelopmentNode(file, lambda: 1_800_000_000_000, 1, printed.append)
     node.look_at_files()

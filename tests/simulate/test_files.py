@@ -16,7 +16,7 @@ FILM = hashlib.shake_128(b"film").digest(20 * 1024 * 1024 + 5)
 
 
 @pytest.mark.slow
-def test_a_film_is_hung_and_seen_by_whoever_sees_the_picture() -> None:
+def test_a_large_file_is_readable_by_viewers_of_the_field_that_holds_it() -> None:
     album = Album.simulate(by="alice@acme")
     alice, bob = album.visitor("alice@acme"), album.visitor("bob@acme")
     film = alice.upload(FILM, "video/mp4")
@@ -50,7 +50,7 @@ def test_small_files_go_with_the_message_and_too_large_ones_are_refused() -> Non
         alice.upload(bytes(25 * 1024 * 1024 + 1))
 
 
-def test_a_message_that_is_called_upload_is_still_meant() -> None:
+def test_a_message_named_upload_takes_precedence_over_the_visitor_method() -> None:
     """Tests of older releases know no method of this name."""
     alice = Locker.simulate(by="alice@acme").visitor("alice@acme")
     assert alice.upload(text="mine") == "mine"

@@ -84,7 +84,7 @@ def test_a_secret_does_not_affect_the_file_of_a_principal_who_cannot_see_it() ->
     assert files[0] == files[1]
 
 
-def test_a_test_goes_on_from_what_somebody_saw(game: Simulation, tmp_path: Path) -> None:
+def test_a_test_continues_from_the_view_of_a_principal(game: Simulation, tmp_path: Path) -> None:
     past, _ = seen_by(game.history(), BEN)
     file = tmp_path / "seen.json"
     file.write_text(json.dumps(past))
@@ -132,7 +132,7 @@ def test_a_fork_has_the_blobs_of_its_source() -> None:
     assert album.visitor("ann@acme").blob(name).data == tea.data
 
 
-def test_a_fork_has_nothing_armed_and_calls_nobody_a_second_time() -> None:
+def test_a_fork_has_no_armed_alarms_and_repeats_no_asks() -> None:
     auction = Auction.simulate(by="seller@acme", title="A vase", minutes=10)
     auction.visitor("ann@acme").bid(cents=100)
     history = auction.history()
@@ -213,7 +213,7 @@ def test_a_record_of_which_only_a_part_was_shown_is_left_out_and_named(define: D
     assert left_out == [f"/letters/{hidden}"]
 
 
-def test_a_history_continues_at_its_end_and_its_alarms_ring_in_time(tmp_path: Path) -> None:
+def test_a_history_continues_at_its_end_and_its_alarms_fire_on_time(tmp_path: Path) -> None:
     began = datetime(2026, 5, 4, tzinfo=UTC)
     auction = Auction.simulate(by="seller@acme", title="A vase", minutes=10, now=began)
     (tmp_path / "auction.json").write_text(json.dumps(auction.history()))

@@ -86,12 +86,12 @@ def test_an_answer_has_the_headers_that_a_browser_gets(ann_box: Simulation) -> N
     assert posted.headers == {"cache-control": "no-store", "content-type": "application/json", "content-length": "1"}
 
 
-def test_what_a_request_changed_is_told_by_its_cause(ann_box: Simulation) -> None:
+def test_a_change_by_a_request_is_attributed_to_its_cause(ann_box: Simulation) -> None:
     (cause,) = [cause for cause in causes(ann_box.history(), "/sizes") if cause.after == [11, 11]]
     assert (cause.row["sender"], cause.row["channel"]) == (BEN, "-http")
 
 
-def test_an_audit_changes_what_a_request_brings_and_names_the_pages_that_see_everything(ann_box: Simulation) -> None:
+def test_an_audit_varies_the_request_data_and_names_the_pages_that_see_everything(ann_box: Simulation) -> None:
     for index, was, became in ((2, "open sesame", "bcra frfnzr"), (3, "words=abracadabra", "words=noenpnqnoen")):
         found = audit(ann_box.history(), Principal("eve", "acme"), index, None)
         assert was in found.was
@@ -103,7 +103,7 @@ def test_an_audit_changes_what_a_request_brings_and_names_the_pages_that_see_eve
     assert not audit(ann_box.history(), Principal("eve", "acme"), 2, longer).hidden
 
 
-def test_other_code_takes_requests_at_once_and_what_it_does_not_take_is_unknown(ann_box: Simulation, tmp_path: Path) -> None:
+def test_new_code_serves_requests_immediately_and_its_removed_routes_are_unknown(ann_box: Simulation, tmp_path: Path) -> None:
     ann = ann_box.visitor(ANN)
     ann_box.deploy(box(SECOND, tmp_path))
     assert ann.http.post("/secrets", json={"words": "x"}).json == 103
@@ -205,7 +205,7 @@ def test_each_method_of_http_has_a_method_of_its_own(tmp_path: Path) -> None:
     assert ann.get("/text").text == ""
 
 
-def test_whom_the_gate_admits_and_a_policy_refuses_is_told_which_of_them_it_was(tmp_path: Path) -> None:
+def test_a_caller_that_passes_the_gate_but_fails_a_policy_learns_which_denied_it(tmp_path: Path) -> None:
     made = box(GUARDED, tmp_path).simulate(by=ANN)
     ben = made.visitor(BEN)
     for ask in (lambda: ben.http.get("/text"), lambda: ben.http.put("/text", body=b"x"), ben.lock):

@@ -45,7 +45,7 @@ def test_each_class_of_a_file_can_be_simulated(game: Path) -> None:
     assert table.simulate().visitor("ann@acme").word(number=1) == "bee"
 
 
-def test_one_of_several_classes_is_not_chosen_without_a_word(game: Path) -> None:
+def test_one_of_several_classes_is_not_chosen_silently(game: Path) -> None:
     with pytest.raises(InvalidBundle, match=f"deploy {game}:Lobby or {game}:Table$"):
         load(game)
 

@@ -29,7 +29,7 @@ def ask(kit: TestKit, do: str, **request: Any) -> dict[str, Any]:
     return answer
 
 
-def test_answers_bring_what_has_changed_on_screens(auction: TestKit) -> None:
+def test_responses_carry_the_changes_of_screens(auction: TestKit) -> None:
     of = ask(auction, "simulate", who=SELLER, args={"title": "A vase"})["ok"]
     opened = ask(auction, "watch", of=of, who=BOB)
     number = str(opened["ok"])
@@ -49,7 +49,7 @@ def test_answers_bring_what_has_changed_on_screens(auction: TestKit) -> None:
     assert ask(auction, "replay", of=of) == {"ok": True}
 
 
-def test_refusals_come_as_pages_get_them(auction: TestKit) -> None:
+def test_refusals_have_the_form_that_pages_get(auction: TestKit) -> None:
     of = ask(auction, "simulate", who=SELLER, args={"title": "A vase", "minutes": 0})["ok"]
     ask(auction, "advance", of=of, ms=1)
     refused = ask(auction, "send", of=of, who=BOB, name="bid", args={"cents": 5})["error"]
@@ -67,7 +67,7 @@ def test_a_screen_shows_something_until_it_is_closed() -> None:
     assert ask(page, "close", of=of, screen=ann)["screens"][str(bob)]["view"]["cursors"] == {}
 
 
-def test_a_screen_is_told_that_the_gate_has_closed(tmp_path: Path) -> None:
+def test_a_screen_is_notified_that_the_gate_has_closed(tmp_path: Path) -> None:
     (tmp_path / "door.py").write_text(
         "from moot import Command, Document, Principal, on, read\nclass Door(Document):\n shut: bool = False\n"
         " @read.gate\n def enter(self, who: Principal) -> bool:\n  return not self.shut\n"
@@ -79,7 +79,7 @@ def test_a_screen_is_told_that_the_gate_has_closed(tmp_path: Path) -> None:
     assert ask(door, "send", of=of, who=ANN, name="close")["screens"]["0"]["ended"]["reason"] == "PERMISSION_DENIED"
 
 
-def test_documents_beside_another_one_have_its_clock(auction: TestKit) -> None:
+def test_documents_simulated_together_share_a_clock(auction: TestKit) -> None:
     of = ask(auction, "simulate", path=str(example("counter")))["ok"]
     other = ask(auction, "beside", of=of, key="vase", args={"title": "A vase"})["ok"]
     assert "title" not in ask(auction, "state", of=of)["ok"]
@@ -121,7 +121,7 @@ def test_http_requests_are_sent_and_answered() -> None:
 
 
 @pytest.mark.parametrize("line", [b"", b"[]", b'{"do": "dance"}', b'{"do": "send", "of": 99}'])
-def test_a_line_that_makes_no_sense_is_answered_with_an_error(auction: TestKit, line: bytes) -> None:
+def test_a_malformed_line_gets_an_error(auction: TestKit, line: bytes) -> None:
     ask(auction, "simulate", args={"title": ""})
     assert json.loads(auction.answer(line))["error"]["message"]
 

@@ -14,7 +14,7 @@ from tests.simulate.mutual import Buyer, Stall
 from tests.simulate.scales import Display, Lettered, Scales
 
 
-def test_nothing_passes_between_documents_that_are_apart_until_they_are_joined() -> None:
+def test_nothing_passes_between_partitioned_documents_until_the_partition_heals() -> None:
     echo = Echo.simulate()
     mirror = echo.beside(Mirror)
     screen, writer = echo.visitor("ann@acme").watch(), mirror.visitor("ann@acme")
@@ -32,7 +32,7 @@ def test_nothing_passes_between_documents_that_are_apart_until_they_are_joined()
     assert screen.view["heard"] == 4
 
 
-def test_a_link_that_begins_while_they_are_apart_has_nothing_yet() -> None:
+def test_a_link_that_starts_during_a_partition_is_empty() -> None:
     echo = Echo.simulate()
     mirror = echo.beside(Mirror)
     echo.beside(Mirror, key="other")

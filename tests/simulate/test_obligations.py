@@ -104,7 +104,7 @@ def test_a_message_delays_expiry_without_restarting_the_period(define: Define) -
 
 
 @pytest.mark.parametrize("debt", DEBTS)
-def test_a_planted_bug_that_forgets_debts_is_found(define: Define, debt: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_mutant_that_forgets_debts_is_found(define: Define, debt: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(instance, "debts_of", lambda root: [])
     assert not exists(at_end_of_period(define, debt))
 

@@ -28,7 +28,7 @@ def heard(ear: Simulation) -> list[str]:
     return found
 
 
-def test_one_command_tells_a_crowd() -> None:
+def test_one_command_sends_to_many_documents() -> None:
     made, ear = crier()
     made.visitor("eve@acme").cry(text=WORD, times=600, ears=60)
     made.advance(timedelta(seconds=1))
@@ -36,7 +36,7 @@ def test_one_command_tells_a_crowd() -> None:
     assert made.errors == []
 
 
-def test_what_is_on_its_way_is_limited_in_bytes_and_what_does_not_fit_leaves_nothing_behind() -> None:
+def test_messages_in_flight_are_limited_in_bytes_and_an_overflow_leaves_no_trace() -> None:
     made, ear = crier(ROOM)
     eve = made.visitor("eve@acme")
     made.part(ear)
@@ -50,7 +50,7 @@ def test_what_is_on_its_way_is_limited_in_bytes_and_what_does_not_fit_leaves_not
     assert heard(ear) == [WORD] * 3 + ["again"] * 3
 
 
-def test_an_alarm_waits_until_there_is_room_for_its_messages() -> None:
+def test_an_alarm_waits_until_the_outbox_has_capacity_for_its_messages() -> None:
     made, ear = crier()
     made.part(ear)
     long, longer = "wake up! " * 50_000, "breakfast! " * 50_000
@@ -65,7 +65,7 @@ def test_an_alarm_waits_until_there_is_room_for_its_messages() -> None:
     assert made.replay().equal
 
 
-def test_an_alarm_with_more_messages_than_there_is_ever_room_for_fails_once() -> None:
+def test_an_alarm_with_more_messages_than_the_outbox_can_ever_hold_fails_once() -> None:
     made, ear = crier(ROOM)
     made.visitor("eve@acme").cry_later(text=WORD, times=4)
     made.advance(timedelta(minutes=1))
@@ -74,7 +74,7 @@ def test_an_alarm_with_more_messages_than_there_is_ever_room_for_fails_once() ->
     assert error.endswith(f"BudgetExceeded: the outbox limit was reached: {ROOM.outbox_bytes_max}")
 
 
-def test_documents_of_another_class_of_the_bundle_hear_it_though_the_test_creates_none() -> None:
+def test_documents_of_another_class_in_the_bundle_receive_messages_though_the_test_creates_none() -> None:
     made = Crier.simulate()
     made.visitor("eve@acme").cry(text=WORD)
     ear = made.beside(Ear, key="0", by=None)

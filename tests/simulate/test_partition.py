@@ -13,7 +13,7 @@ from cluster.shard.reads.subscribers import SubscribeOrder
 from cluster.simulate.partition import Partition
 
 
-def test_it_remembers_only_operations_that_are_not_over() -> None:
+def test_a_partition_tracks_only_unfinished_operations() -> None:
     partition, order = Partition(), msgspec.json.encode(SubscribeOrder("purse/a", "card", ".card/b"))
     watch = Operation(1, Kind.WATCH, "purse", "b", SUBSCRIBER, payload=order)
     partition.leaving(7, [watch, Operation(2, Kind.DELIVER, "purse", "b", principal_of("purse/a"))])

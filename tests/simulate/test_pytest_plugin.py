@@ -112,13 +112,13 @@ def test_the_imported_class_is_the_one_that_runs(simulate):
     assert simulate.load("duel.py") is Duel
     assert simulate.load(".") is Duel
 
-def test_a_path_will_do(simulate):
+def test_a_path_is_accepted_too(simulate):
     game = simulate("duel.py", by="ann@acme")
     assert game.visitor("ben@acme").view() == {"total": 0, "drawn": 0}
     assert simulate.made == [game]
 """
 UNCHANGED = """
-def test_only_the_tests_have_other_asserts(simulate):
+def test_only_the_tests_get_assertion_rewriting(simulate):
     simulate("duel.py")
     ours = {name: module for name, module in sys.modules.items() if name.startswith("cluster.")}
     loaders = {name: type(module.__spec__.loader).__name__ for name, module in ours.items()}
@@ -317,7 +317,7 @@ def test_the_plugin_can_be_named_by_both_names(project: Path, found_by_pytest: b
     assert (code, "passed" in told) == (0, True), told
 
 
-def test_a_chaos_test_names_what_it_never_came_to(project: Path) -> None:
+def test_a_chaos_test_reports_what_it_never_reached(project: Path) -> None:
     source = """
 from duel import Duel
 from cluster.chaos import Chaos, rule

@@ -33,7 +33,7 @@ def made_room() -> Simulation:
     return room
 
 
-def test_a_repair_is_one_command_with_who_and_why_and_viewers_get_its_patch(room: Simulation) -> None:
+def test_a_repair_is_one_command_with_author_and_reason_and_viewers_get_its_patch(room: Simulation) -> None:
     screen = room.visitor("ben@acme").watch()
     assert room.repair(TITLE, reason="a typo", by="root@acme") == Position(1, 3)
     assert (screen.view["title"], screen.position) == ("coffee", Position(1, 3))
@@ -46,7 +46,7 @@ def test_a_repair_is_one_command_with_who_and_why_and_viewers_get_its_patch(room
     assert room.visitor("ann@acme").view()["title"] == "coffee"
 
 
-def test_neither_gate_nor_policy_nor_handler_is_asked_and_privacy_holds(room: Simulation) -> None:
+def test_a_repair_bypasses_gate_policy_and_handler_and_privacy_holds(room: Simulation) -> None:
     ben, ann = room.visitor("ben@acme").watch(), room.visitor("ann@acme").watch()
     line = {"author": "ann@acme", "text": "by hand", "sent": "2030-01-01T12:00:00.000Z"}
     room.repair([{"op": "add", "path": "/messages/-", "value": line}], reason="lost in an import")
@@ -108,7 +108,7 @@ def test_where_replicas_differ_no_patch_can_make_them_equal(room: Simulation) ->
         room.repair(TITLE, reason="no", thaw=True)
 
 
-def test_the_past_of_a_document_goes_on_behind_a_thaw(room: Simulation) -> None:
+def test_the_history_of_a_document_continues_after_a_thaw(room: Simulation) -> None:
     other = Room.simulate(by="ann@acme", title="milk")
     record = other.node.document(DOCUMENT).record()
     room.node.document(DOCUMENT).frozen = FREEZE_AFTER_DIVERGENCE
@@ -127,7 +127,7 @@ def test_the_past_of_a_document_goes_on_behind_a_thaw(room: Simulation) -> None:
     assert room.visitor("ann@acme").view()["title"] == "milk"
 
 
-def test_the_past_of_a_document_crosses_repairs(room: Simulation, tmp_path: Path) -> None:
+def test_the_history_of_a_document_spans_repairs(room: Simulation, tmp_path: Path) -> None:
     room.repair(TITLE, reason="a typo", by="root@acme")
     room.visitor("ann@acme").say(text="after it")
     history = room.history()

@@ -73,7 +73,7 @@ def hook_of_a_provider(tmp_path: Path) -> Visitor:
     return load(tmp_path / "hook.py").simulate(by="ann@acme").visitor("pay@acme")
 
 
-def test_a_webhook_may_have_more_than_its_receiver_knows(hook: Visitor) -> None:
+def test_a_webhook_body_may_have_fields_that_its_handler_does_not_know(hook: Visitor) -> None:
     answers = {path: hook.http.post(path, json=PAYMENT) for path in ("/record", "/plain", "/any")}
     assert (answers["/record"].json, answers["/plain"].text, answers["/any"].text) == (500, "o1", "evt_1")
 

@@ -34,7 +34,7 @@ def shown(purse: Simulation) -> tuple[int, list[str]]:
     return view["coins"], view["heard"]
 
 
-def test_a_message_runs_at_the_other_document_and_the_sender_hears_the_result() -> None:
+def test_a_message_runs_at_the_other_document_and_the_sender_gets_the_result() -> None:
     ann, bob = purses()
     ann.visitor("eve@acme").pay(to="bob", coins=10)
     assert shown(ann) == (90, ["document:purse/bob: 110"])
@@ -49,7 +49,7 @@ def test_a_refusal_is_named_and_undone() -> None:
     assert shown(bob) == (100, [])
 
 
-def test_nobody_is_there_unless_the_target_is_created() -> None:
+def test_a_missing_target_gets_no_message_unless_it_is_created() -> None:
     ann = Purse.simulate(key="ann")
     ann.visitor("eve@acme").pay(to="new", coins=1)
     assert shown(ann)[1] == ["document:purse/new: None"]
@@ -67,7 +67,7 @@ def test_a_message_to_a_new_space_arrives_though_not_all_nodes_know_the_space() 
 
 
 @pytest.mark.usefixtures("nothing_is_deployed_by_itself")
-def test_a_message_to_a_space_that_is_never_deployed_comes_back() -> None:
+def test_a_message_to_a_space_that_is_never_deployed_bounces() -> None:
     giver = Giver.simulate()
     giver.visitor("eve@acme").give(to="bob")
     giver.advance(10 * SECOND)
@@ -76,7 +76,7 @@ def test_a_message_to_a_space_that_is_never_deployed_comes_back() -> None:
 
 
 @pytest.mark.parametrize("heard", [True, False])
-def test_operators_are_told_of_what_the_code_of_the_target_does_not_take(heard: bool) -> None:
+def test_operators_are_notified_of_messages_that_the_target_code_does_not_accept(heard: bool) -> None:
     giver = Giver.simulate()
     giver.beside(Chequebook, key="bob")
     getattr(giver.visitor("eve@acme"), "give" if heard else "lose")(to="bob")
@@ -108,7 +108,7 @@ def test_an_inherited_message_goes_to_the_class_that_is_named() -> None:
     assert till.visitor("eve@acme").receive(coins=1) == 102
 
 
-def test_what_is_undone_sends_nothing() -> None:
+def test_a_rolled_back_command_sends_nothing() -> None:
     ann, bob = purses()
     with pytest.raises(Full):
         ann.visitor("eve@acme").pay_and_fail(to="bob")
@@ -125,21 +125,21 @@ def test_wrong_parameters_fail_where_they_are_written() -> None:
     assert "Principal, not int" in ann.errors[1]
 
 
-def test_a_principal_stands_for_the_document_with_its_text() -> None:
+def test_a_principal_addresses_the_document_with_it_as_the_key() -> None:
     ann = Purse.simulate(key="ann")
     eve = ann.beside(Purse, key="eve@acme")
     ann.visitor("eve@acme").pay_sender()
     assert shown(eve) == (101, [])
 
 
-def test_what_is_taken_back_does_not_run() -> None:
+def test_a_cancelled_message_does_not_run() -> None:
     ann, bob = purses()
     assert ann.visitor("eve@acme").pay_and_regret(to="bob", coins=10) == 1
     assert shown(ann) == (100, ["document:purse/bob: None"])
     assert shown(bob) == (100, [])
 
 
-def test_operators_are_told_of_what_nobody_else_hears() -> None:
+def test_operators_are_notified_of_delivery_failures_that_no_handler_receives() -> None:
     ann, _ = purses()
     ann.visitor("eve@acme").throw(to="bob", coins=60)
     ann.visitor("eve@acme").throw(to="nobody", coins=1)
@@ -150,7 +150,7 @@ def test_operators_are_told_of_what_nobody_else_hears() -> None:
     ]
 
 
-def test_operators_are_told_that_the_time_of_a_message_was_over() -> None:
+def test_operators_are_notified_of_an_expired_message() -> None:
     ann, bob = purses()
     ann.part(bob)
     ann.visitor("eve@acme").throw(to="bob", coins=1, within=1)
@@ -166,7 +166,7 @@ def test_nothing_can_be_sent_to_documents_of_the_system() -> None:
     assert "cannot send messages to the space system" in giver.errors[0]
 
 
-def test_what_a_deleted_document_sent_arrives_and_only_operators_hear_of_it() -> None:
+def test_messages_of_a_deleted_document_arrive_and_only_operators_are_notified() -> None:
     ann, bob = purses()
     ann.part(bob)
     ann.visitor("eve@acme").pay(to="bob", coins=10)
@@ -192,7 +192,7 @@ def test_a_document_that_is_created_again_sends_after_what_the_deleted_one_has_s
     assert shown(again) == (99, ["document:purse/ann: 99", "document:purse/bob: 111"])
 
 
-def test_a_message_waits_while_documents_are_apart_and_can_be_taken_back() -> None:
+def test_a_message_waits_during_a_partition_and_can_be_cancelled() -> None:
     ann, bob = purses()
     ann.part(bob)
     ann.visitor("eve@acme").pay(to="bob", coins=10)
@@ -214,7 +214,7 @@ def test_a_document_that_is_isolated_reaches_only_itself() -> None:
     assert shown(bob) == (110, [])
 
 
-def test_code_that_loses_a_handler_is_refused_while_something_is_on_its_way() -> None:
+def test_code_that_drops_a_handler_is_rejected_while_a_message_is_in_flight() -> None:
     nobody_is_heard = Settings(senders_max=0)
     ann, bob = purses(settings=nobody_is_heard)
     ann.visitor("eve@acme").pay(to="bob", coins=10)

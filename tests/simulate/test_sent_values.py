@@ -42,7 +42,7 @@ SENT = {"at": "2026-01-31 12:00:00.123456+01:00", "value": 10**16}
 KEPT = {"at": "2026-01-31T11:00:00.123Z", "value": 1e16}
 
 
-def test_messages_and_answers_are_logged_in_the_canonical_spelling(define: Define) -> None:
+def test_messages_and_answers_are_logged_in_the_canonical_encoding(define: Define) -> None:
     document = define(STATION).Station.simulate()
     worker = document.visitor("worker@acme")
     worker.add(reading=SENT)

@@ -252,7 +252,7 @@ def test_time_moves_only_when_the_test_moves_it(guestbook: ModuleType) -> None:
         book.advance_to(datetime(2040, 1, 1))
 
 
-def test_alarms_ring_at_their_time_in_order_and_are_not_lost_with_the_node(define: Define) -> None:
+def test_alarms_fire_on_time_in_order_and_survive_a_node_restart(define: Define) -> None:
     source = (
         "from datetime import timedelta\n\nfrom cluster import Command, Document, anyone, field, on\n\n\n"
         "class Clock(Document):\n    gate = anyone\n    rings: list[str] = field.public()\n\n"
@@ -314,7 +314,7 @@ def test_all_that_is_due_at_a_moment_happens_then(tmp_path: Path) -> None:
     assert room.state["ended"] == 31
 
 
-def test_a_connection_that_drops_comes_back_to_the_present(book: Simulation) -> None:
+def test_a_dropped_connection_catches_up_on_reconnect(book: Simulation) -> None:
     alice, bob = book.visitor("alice@acme"), book.visitor("bob@acme")
     screen = bob.watch()
     bob.drop()
@@ -327,7 +327,7 @@ def test_a_connection_that_drops_comes_back_to_the_present(book: Simulation) -> 
     assert screen.patches[-1] is not None, "what was missed came as a patch"
 
 
-def test_time_stands_still_over_a_restart(book: Simulation) -> None:
+def test_time_does_not_advance_across_a_restart(book: Simulation) -> None:
     began = book.now
     for _ in range(3):
         book.restart()
@@ -378,7 +378,7 @@ def test_a_test_may_look_at_private_fields(guestbook: ModuleType, book: Simulati
         _ = guestbook.Guestbook.simulate(by=None).state
 
 
-def test_a_deleted_document_ends_its_screens_and_can_be_made_again() -> None:
+def test_a_deleted_document_ends_its_screens_and_can_be_recreated() -> None:
     room = Room.simulate(by="alice@acme", title="tea")
     alice = room.visitor("alice@acme")
     screen = alice.watch()

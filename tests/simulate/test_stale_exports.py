@@ -145,7 +145,7 @@ def masked(source: str) -> str:
 
 
 @pytest.mark.parametrize("widened", WIDENED)
-def test_an_aggregate_that_tells_more_leaves_out_what_older_code_exported(define: Define, widened: str) -> None:
+def test_an_aggregate_that_exposes_more_omits_what_older_code_exported(define: Define, widened: str) -> None:
     before, after = WIDENED[widened]
     gift = define(HEAD + before).Gift.simulate()
     gift.restart()
@@ -170,7 +170,7 @@ def test_a_document_whose_upgrade_fails_stays_left_out(define: Define) -> None:
     assert "ValueError" in gift.own_errors[0]
 
 
-def test_code_that_tells_no_more_counts_dormant_documents_at_once(define: Define) -> None:
+def test_code_that_exposes_nothing_more_counts_dormant_documents_immediately(define: Define) -> None:
     gift = define(HEAD + TOP).Gift.simulate()
     gift.restart()
     gift.deploy(define(HEAD + TOP + "    gifts = measure.count()\n").Gift)

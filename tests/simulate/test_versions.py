@@ -59,7 +59,7 @@ def test_the_first_read_after_a_deployment_answers_with_the_new_code(define: Def
     assert alice.view() == {"name": "", "stars": 0}
 
 
-def test_a_read_that_lets_an_upgrade_fail_is_answered_by_the_old_code(define: Define) -> None:
+def test_a_read_that_triggers_a_failing_upgrade_is_served_by_the_old_code(define: Define) -> None:
     board = define(FIRST).Board.simulate()
     changed = second('title: str = field.public("")', "title: list[str] = field.public()")
     board.deploy(
@@ -98,7 +98,9 @@ def test_a_hook_runs_once(define: Define) -> None:
         (second("def star(self, ctx: Command)", "def star(self, ctx: Command, by: int)"), "star now requires by"),
     ],
 )
-def test_what_a_cluster_would_refuse_is_refused_and_the_old_code_goes_on(define: Define, source: str, told: str) -> None:
+def test_code_that_a_cluster_would_reject_is_rejected_and_the_old_code_continues(
+    define: Define, source: str, told: str
+) -> None:
     board = define(FIRST).Board.simulate()
     alice = board.visitor("alice@acme")
     with pytest.raises(InvalidBundle, match=told):
@@ -106,7 +108,7 @@ def test_what_a_cluster_would_refuse_is_refused_and_the_old_code_goes_on(define:
     assert alice.star() == 1
 
 
-def test_a_refusal_names_the_space_that_the_class_says(define: Define) -> None:
+def test_a_refusal_names_the_space_that_the_class_declares(define: Define) -> None:
     source = FIRST.replace("version=1", 'version=1, space="boards"')
     board = define(source).Board.simulate()
     with pytest.raises(InvalidBundle, match="boards"):
@@ -152,7 +154,7 @@ class Board(Document, version=1):
 """
 
 
-def test_an_alarm_that_is_set_rings_on_the_new_code(define: Define) -> None:
+def test_an_armed_alarm_fires_on_the_new_code(define: Define) -> None:
     board = define(BELL).Board.simulate()
     alice = board.visitor("alice@acme")
     alice.wind(hours=1)
@@ -202,7 +204,7 @@ def test_a_visitor_has_the_messages_of_the_document_and_no_other_names(define: D
 
 
 @pytest.mark.parametrize("first", ["writer", "box"])
-def test_a_new_field_with_a_default_parts_no_spaces_whichever_is_deployed_first(first: str) -> None:
+def test_a_new_field_with_a_default_keeps_spaces_compatible_in_either_deployment_order(first: str) -> None:
     writer = letters.Writer.simulate()
     box = writer.beside(letters.Box, key="box")
     ann = writer.visitor("ann@acme")

@@ -195,7 +195,7 @@ def opened(simulation: Any, stored: Sequence[Sequence[str]]) -> Any:
 
 
 @every_release
-def test_a_node_goes_on_with_the_store_of_a_release(release: str) -> None:
+def test_a_node_continues_with_the_store_of_a_release(release: str) -> None:
     recorded = json.loads((SAMPLES / release / "store.json").read_text())
     simulation = opened(Showcase.simulate(by=OWNER, key=DOCUMENT.key, seed=6), recorded["stored"])
     visitor = simulation.visitor(OWNER)
@@ -209,7 +209,7 @@ def test_a_node_goes_on_with_the_store_of_a_release(release: str) -> None:
 
 
 @pytest.mark.parametrize("release", [*(each for each in RELEASES if each not in WITHOUT_FLOWS), "next"])
-def test_flows_go_on_where_a_release_has_left_them(release: str, next_release: Path) -> None:
+def test_flows_resume_where_a_release_left_them(release: str, next_release: Path) -> None:
     recorded = json.loads(((next_release if release == "next" else SAMPLES / release) / "flows.json").read_text())
     simulation = opened(Voyage.simulate(by="other@acme", seed=6), recorded["stored"])
     (course,) = simulation.visitor("pilot@acme").asks()
@@ -263,7 +263,7 @@ def test_files_of_a_release_are_read_and_written(release: str, tmp_path: Path) -
 
 
 @every_release
-def test_the_public_protocol_has_only_gained(release: str) -> None:
+def test_the_public_protocol_has_only_additions(release: str) -> None:
     today = set(public_protocol())
     assert [line for line in (SAMPLES / release / "proto.txt").read_text().splitlines() if line not in today] == []
 
@@ -271,7 +271,7 @@ def test_the_public_protocol_has_only_gained(release: str) -> None:
 # -- the page ----------------------------------------------------------------------------------------------------------------
 
 
-def test_the_page_has_the_present_versions() -> None:
+def test_the_page_has_the_current_versions() -> None:
     rows = re.findall(r"^\| (\w+) \| (\d+) \| (\d+) \|", PAGE.read_text(), re.MULTILINE)
     assert rows == [(family.name, str(family.read_from), str(family.written)) for family in FAMILIES]
 

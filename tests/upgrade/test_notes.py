@@ -25,7 +25,7 @@ pytestmark = pytest.mark.slow
 SHARD = ShardId(1)
 
 
-async def test_an_earlier_release_opens_a_store_with_named_code_and_cut_histories(
+async def test_an_earlier_release_opens_a_store_with_named_code_and_truncated_histories(
     tmp_path: Path, release: Release, code: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Those releases check each value of some ranges of keys when they start."""

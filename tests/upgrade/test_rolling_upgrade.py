@@ -41,7 +41,7 @@ async def remind(client: Client, key: str, promised: list[int]) -> None:
 
 
 @pytest.mark.parametrize("release", share(packed()[::-1], 1), indirect=True, ids=lambda release: release.version)
-def test_a_cluster_is_upgraded_and_goes_back_under_load(
+def test_a_cluster_is_upgraded_and_rolled_back_under_load(
     tmp_path: Path, release: Release, code: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     live = MixedCluster(tmp_path / "cluster", shards=2)

@@ -63,7 +63,7 @@ def taking(annotation: Any, principal: str = "a@b") -> Function[..., Any]:
     ("one", "other"),
     [(Old, New), (Old, Other), (Inner, Outer), (str, int), (str, Old), (Literal["a"], Colour), (bool, int), (Old | None, int)],
 )
-def test_types_that_no_request_has_in_common_are_told_apart(one: Any, other: Any) -> None:
+def test_types_that_share_no_request_are_distinguished(one: Any, other: Any) -> None:
     check([taking(one), taking(other)])
 
 
@@ -92,7 +92,7 @@ def test_a_request_goes_to_the_function_that_knows_all_its_fields_and_lacks_the_
     assert (found(7), found("7"), found(None), found({"name": "a", "size": 1})) == ((2, 7), (3, "7"), None, None)
 
 
-def test_mistakes_are_told_at_once() -> None:
+def test_mistakes_are_reported_immediately() -> None:
     with pytest.raises(InvalidName):
         worker("payments")
     with pytest.raises(InvalidName):

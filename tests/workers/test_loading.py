@@ -52,7 +52,7 @@ def test_the_extension_may_be_in_upper_case(root: Path) -> None:
     assert names(root) == names(root / "TILL.PY") == ["TILL.charge"]
 
 
-def test_of_two_files_with_one_name_none_is_passed_over(root: Path) -> None:
+def test_of_two_files_with_one_name_none_is_skipped(root: Path) -> None:
     for folder in ("mail", "money"):
         (root / folder).mkdir()
         (root / folder / "jobs.py").write_text(TILL.replace("payments", folder))

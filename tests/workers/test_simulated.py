@@ -47,7 +47,7 @@ def test_the_type_of_the_request_chooses_the_function() -> None:
     assert shop.replay().chain == "verified"
 
 
-def test_attempts_that_fail_are_repeated_after_longer_and_longer_pauses_under_one_id() -> None:
+def test_failed_attempts_are_retried_with_growing_backoff_under_one_id() -> None:
     tried: list[tuple[float, int, str]] = []
 
     def charge(order: Order, ask: Ask) -> Receipt:
@@ -89,7 +89,7 @@ def test_a_flow_gets_what_a_function_returns_and_why_it_returned_nothing() -> No
     assert shop.flows() == []
 
 
-def test_final_ends_a_question_and_so_does_the_end_of_the_time_for_all_attempts() -> None:
+def test_final_ends_an_ask_and_so_does_the_overall_timeout() -> None:
     def charge(order: Order, ask: Ask) -> Receipt:
         if order.cents == 13:
             raise Final("card refused")
@@ -124,7 +124,7 @@ def test_an_answer_that_a_flow_keeps_after_a_bug_counts_and_is_not_undone() -> N
     assert undone == []
 
 
-def test_an_attempt_that_takes_too_long_says_so_and_nothing_of_how_it_was_run(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_timed_out_attempt_reports_the_timeout_without_runner_internals(capsys: pytest.CaptureFixture[str]) -> None:
     @worker(PAYMENTS, timeout=timedelta(milliseconds=1))
     async def charge(order: Order, ask: Ask) -> Receipt:
         await asyncio.Event().wait()
@@ -175,7 +175,7 @@ def test_an_answer_that_comes_late_or_is_refused_is_undone_until_that_succeeds()
     [(object(), "has no JSON form"), ({"id": 17}, "invalid answer for paid"), (Receipt("x" * 1_100_000), "bytes")],
     ids=["no JSON form", "wrong type", "too large"],
 )
-def test_an_answer_that_cannot_be_delivered_ends_the_question_and_is_undone_with_its_value(answer: Any, cause: str) -> None:
+def test_an_answer_that_cannot_be_delivered_ends_the_ask_and_is_undone_with_its_value(answer: Any, cause: str) -> None:
     runs, undone = [], []
 
     @worker(PAYMENTS)
@@ -261,7 +261,7 @@ async def test_functions_answer_in_tests_with_an_event_loop_too() -> None:
     assert shop.state["log"] == ["17"]
 
 
-def test_a_wrong_answer_and_a_request_of_no_type_are_told(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_wrong_answer_and_a_request_of_unknown_type_are_reported(capsys: pytest.CaptureFixture[str]) -> None:
     @worker(PAYMENTS)
     def charge(order: Order) -> str:
         return "17"

@@ -63,20 +63,20 @@ SOUND = (planted.Players, planted.Watchers, planted.Writers, planted.Listeners, 
 
 
 @pytest.mark.parametrize("sound", share(SOUND, 2))
-def test_no_alarm_is_false(sound: type[Chaos]) -> None:
+def test_correct_documents_cause_no_false_positives(sound: type[Chaos]) -> None:
     declaration, seed = read_declaration(sound), first_seed()
     assert run_seed(declaration, seed) is None
 
 
 @pytest.mark.extended
-def test_a_seed_is_the_same_run_whatever_the_hashes_of_texts_are() -> None:
+def test_a_seed_is_reproducible_under_any_string_hash_seed() -> None:
     source = f"from chaos.authored.seeds import *; print(run(draw_test({CARDS!r}, 3)).trace)"
     other = environment() | {"PYTHONHASHSEED": "7"}
     done = subprocess.run([sys.executable, "-c", source], env=other, capture_output=True, text=True, timeout=100, check=True)
     assert done.stdout.strip() == run(draw_test(CARDS, 3)).trace
 
 
-def test_documents_that_the_tested_one_names_are_there() -> None:
+def test_documents_referenced_by_the_tested_one_exist() -> None:
     assert run_seed(read_declaration(planted.Sellers), 1) is None
 
 
@@ -87,7 +87,7 @@ def test_http_requests_reach_the_document() -> None:
     assert marks[f"{ENDED}GET /feed done"]
 
 
-def test_a_run_ends_only_when_a_node_knows_that_its_replica_has_moved_to_a_lost_one() -> None:
+def test_a_run_waits_until_a_node_learns_that_its_replica_moved_to_a_lost_node() -> None:
     place = f"{HERE.parents[1] / 'examples' / 'test_counter.py'}::Adders"
     assert run_seed(load_test(place), 234199172928) is None
 
@@ -121,7 +121,7 @@ def test_a_rule_ends_when_the_program_of_its_actor_restarts_during_an_http_reque
 
 
 @pytest.mark.extended
-def test_actors_know_what_time_it_is_for_the_document() -> None:
+def test_actors_see_the_documents_time() -> None:
     class Punctual(planted.Listeners):
         lasts = timedelta(minutes=1)
 
@@ -163,7 +163,7 @@ def moot(*arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.extended
-def test_the_command_tells_what_happened_the_state_and_how_to_see_it_again() -> None:
+def test_the_command_reports_the_events_the_state_and_how_to_reproduce() -> None:
     done = moot("planted.py::ChattyPlayers", "--seed", "2", "--jobs", "1")
     assert done.returncode == 1, done.stderr
     assert "seed 2 FAILED  cards_of_others_are_secret: assert told <= " in done.stdout
@@ -184,7 +184,7 @@ def test_the_command_tells_what_happened_the_state_and_how_to_see_it_again() -> 
     assert failure["replay"] == "moot chaos sim planted.py::ChattyPlayers --seed 2"
 
 
-def test_a_place_without_a_test_is_refused_by_its_cause(tmp_path: Path) -> None:
+def test_a_location_without_a_test_is_rejected_with_the_cause(tmp_path: Path) -> None:
     (tmp_path / "broken.py").write_text("import nowhere\n")
     with pytest.raises(NoSuchTest, match=r"cannot import .*broken\.py: ModuleNotFoundError: "):
         load_test(str(tmp_path / "broken.py"))

@@ -23,7 +23,7 @@ def effect(text: str, who: str = "ann@test") -> Effect:
     return Effect(who, "write", b'{"text":"%b"}' % text.encode())
 
 
-def test_a_message_without_an_answer_took_effect_if_the_log_has_one_more_than_was_acknowledged() -> None:
+def test_an_unanswered_message_took_effect_if_the_log_has_an_unacknowledged_one() -> None:
     calls = [call("a", "unknown"), call("a", "done"), call("b", "unknown"), call("b", "unknown"), call("c", "unknown")]
     assert settled(calls, [effect("a"), effect("b"), effect("c", who="bob@test")]) == [False, True, True, False, False]
 

@@ -35,7 +35,7 @@ def test_all_files_run_as_printed(tmp_path: Path) -> None:
     assert (code, "3 passed" in said) == (0, True), said
 
 
-def test_a_failure_says_what_happened_and_how_to_see_it_again(tmp_path: Path) -> None:
+def test_a_failure_reports_what_happened_and_how_to_reproduce_it(tmp_path: Path) -> None:
     wrong = printed()[0].replace("assert len(cards) == len(set(cards))", "assert len(cards) < 51")
     code, said = run_pytest(tmp_path, wrong)
     assert code == 1

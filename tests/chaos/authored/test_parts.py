@@ -21,7 +21,7 @@ def drawn(test: type[Chaos], seed: int = 2) -> Scenario:
     return draw_authored(seed, plan_of(read_declaration(test), seed))
 
 
-def test_a_part_has_the_same_name_however_many_others_are_left_out() -> None:
+def test_a_step_keeps_its_name_when_others_are_omitted() -> None:
     whole = drawn(Players)
     names = ["f1", "s3", "s40"]
     small = parts.only(whole, names)
@@ -34,7 +34,7 @@ def test_a_part_has_the_same_name_however_many_others_are_left_out() -> None:
 
 
 @pytest.mark.extended
-def test_a_failing_run_is_reduced_to_few_steps_and_its_names_repeat_it() -> None:
+def test_a_failing_run_is_minimized_and_its_step_names_reproduce_it() -> None:
     whole = drawn(ChattyPlayers)
     small = Shrinker(whole, runs_max=60).shrink()
     assert small.outcome.checker == "cards_of_others_are_secret"
@@ -44,7 +44,7 @@ def test_a_failing_run_is_reduced_to_few_steps_and_its_names_repeat_it() -> None
     assert run(parts.only(drawn(ChattyPlayers), names)).trace == small.outcome.trace
 
 
-def test_what_a_test_may_reach_is_read_from_its_source() -> None:
+def test_the_reachability_labels_of_a_test_are_read_from_its_source() -> None:
     class Ending(Players):
         @rule
         async def end(self, me: Actor) -> None:

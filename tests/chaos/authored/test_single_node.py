@@ -39,11 +39,11 @@ def broken(test: type[Chaos]) -> str:
     return f"{failure.check}: {failure.what}"
 
 
-def test_a_card_game_keeps_its_promise() -> None:
+def test_a_card_game_satisfies_its_invariant() -> None:
     assert run(Table) is None
 
 
-def test_a_view_that_tells_a_secret_is_found_and_its_corrected_twin_passes() -> None:
+def test_a_view_that_leaks_a_secret_is_found_and_its_corrected_twin_passes() -> None:
     assert broken(ChattyPlayers).startswith("cards_of_others_are_secret: ")
     assert run(Players) is None
 
@@ -76,7 +76,7 @@ def test_every_position_is_checked_once_and_in_order() -> None:
     assert seen == sorted(set(seen)), "each amount is above 0, so no total comes twice"
 
 
-def test_documents_that_the_tested_one_names_are_there() -> None:
+def test_documents_referenced_by_the_tested_one_exist() -> None:
     assert run(Sellers) is None
 
 
@@ -110,7 +110,7 @@ def test_every_run_has_a_test_object_of_its_own() -> None:
     assert run(Remembers, 2) is None
 
 
-def test_chance_that_no_seed_repeats_is_refused_and_the_message_names_the_right_one() -> None:
+def test_unseeded_randomness_is_rejected_with_the_alternative() -> None:
     class Global(Adders):
         @rule(weight=1000)
         async def add(self, me: Actor) -> None:
@@ -134,7 +134,7 @@ def test_a_message_without_await_is_a_mistake_of_the_rule() -> None:
     assert broken(Forgets) == "rule add: add(amount=1) was not sent: add `await` before it"
 
 
-def test_who_closes_the_window_and_meant_a_message_is_told_so() -> None:
+def test_confusing_leave_with_a_message_gets_a_hint() -> None:
     class Leaving(Adders):
         @rule
         async def go(self, me: Actor) -> None:
@@ -143,7 +143,7 @@ def test_who_closes_the_window_and_meant_a_message_is_told_so() -> None:
     assert 'await me.send("leave", {...})' in broken(Leaving)
 
 
-def test_a_message_that_the_document_does_not_have_is_a_mistake_of_the_rule() -> None:
+def test_an_unknown_message_is_an_error_in_the_rule() -> None:
     class Misspells(Adders):
         @rule
         async def add(self, me: Actor) -> None:
@@ -197,7 +197,7 @@ def test_the_log_names_the_alarms_and_answers_that_ran(runner: Callable[[Any, in
     assert lines.index("alarm close()") < lines.index(answer)
 
 
-def test_a_document_that_cannot_be_created_is_told_by_its_cause() -> None:
+def test_a_failed_document_creation_is_reported_with_its_cause() -> None:
     class Unknown(Adders):
         create = {"size": 3}  # noqa: RUF012 - as an author writes it
 
@@ -221,7 +221,7 @@ def test_a_constructor_may_have_parameters_of_any_name() -> None:
     assert run(Walkers) is None
 
 
-def test_a_constructor_that_fails_is_told_by_its_cause() -> None:
+def test_a_failing_constructor_is_reported_with_its_cause() -> None:
     class Wrong(Walkers):
         create = {"seed": 0}  # noqa: RUF012 - as an author writes it
 
@@ -246,7 +246,7 @@ def test_a_check_cannot_write() -> None:
     assert "state can only be changed while" in broken(Writes)
 
 
-def test_actors_may_leave_and_come_back() -> None:
+def test_actors_may_disconnect_and_reconnect() -> None:
     seen = []
 
     class Guests(Adders):
@@ -263,7 +263,7 @@ def test_actors_may_leave_and_come_back() -> None:
     assert seen[-1] > seen[0]
 
 
-def test_a_rule_that_relies_on_a_view_which_its_actor_does_not_have_is_told_so() -> None:
+def test_a_rule_that_needs_a_view_its_actor_lacks_is_reported() -> None:
     class Strangers(Chaos[Auction]):
         actors = ("ann@acme", "eve@elsewhere")
         create = {"title": "A vase"}  # noqa: RUF012 - as an author writes it
@@ -335,7 +335,7 @@ class Sale(Chaos[Shop]):
 
 @pytest.mark.parametrize("runner", [single_node.run, run_seed])
 @pytest.mark.extended
-def test_a_worker_knows_the_question_and_may_say_that_there_is_no_answer(
+def test_a_worker_receives_the_request_and_may_decline_to_answer(
     runner: Callable[..., single_node.Failure | None],
 ) -> None:
     declaration = read_declaration(Sale)
@@ -343,12 +343,12 @@ def test_a_worker_knows_the_question_and_may_say_that_there_is_no_answer(
     assert runner(declaration, 1) is None
 
 
-def test_a_function_is_marked_as_one_thing() -> None:
+def test_a_function_cannot_have_two_role_decorators() -> None:
     with pytest.raises(TypeError, match="both @answers and @invariant"):
         invariant(answers("payments@acme")(lambda self, request: None))
 
 
-def test_a_handler_that_fails_when_somebody_connects_is_shown_with_the_authors_lines() -> None:
+def test_a_failing_connect_handler_is_shown_with_the_authors_lines() -> None:
     class Guests(Chaos[BrokenDoor]):
         @rule
         async def knock(self, me: Actor) -> None:
@@ -399,7 +399,7 @@ def test_a_misspelt_setting_is_refused_and_other_values_are_not() -> None:
     assert read_declaration(Sale).create["minutes"] == 10
 
 
-def test_what_is_no_chaos_test_is_refused_by_its_cause() -> None:
+def test_an_invalid_chaos_test_is_rejected_with_the_cause() -> None:
     class Nameless(Chaos):
         @rule
         async def add(self, me: Actor) -> None:

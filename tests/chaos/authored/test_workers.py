@@ -95,7 +95,7 @@ class Sale(Chaos[Shop]):
 
 @RUNNERS
 @pytest.mark.extended
-def test_functions_are_tried_again_and_undo_what_did_not_count(runner: Runner) -> None:
+def test_workers_are_retried_and_undo_unaccepted_results(runner: Runner) -> None:
     assert runner(read_declaration(Sale), 1) is None
 
 
@@ -121,7 +121,7 @@ def test_a_worker_that_undoes_nothing_is_found_and_the_seed_repeats(runner: Runn
 
 @RUNNERS
 @pytest.mark.extended
-def test_an_attempt_that_hangs_ends_by_the_time_of_the_document(runner: Runner) -> None:
+def test_a_hung_attempt_times_out_in_document_time(runner: Runner) -> None:
     @worker(PAYMENTS, timeout=timedelta(minutes=20), within=timedelta(minutes=30))
     async def hang(order: Order) -> Receipt:
         await asyncio.Event().wait()
@@ -142,7 +142,7 @@ def test_an_attempt_that_hangs_ends_by_the_time_of_the_document(runner: Runner) 
 
 
 @pytest.mark.parametrize("wrong", [lambda: random.random(), lambda: time.monotonic()])  # noqa: TID251 - the mistake
-def test_a_function_without_a_seed_is_told_what_to_do(wrong: Callable[[], object]) -> None:
+def test_a_function_without_a_seed_gets_a_hint(wrong: Callable[[], object]) -> None:
     @worker(PAYMENTS)
     def charge(order: Order) -> Receipt:
         wrong()
@@ -158,7 +158,7 @@ def test_a_function_without_a_seed_is_told_what_to_do(wrong: Callable[[], object
 
 
 @RUNNERS
-def test_what_no_function_takes_is_a_mistake_and_so_is_an_answer_that_no_handler_takes(runner: Runner) -> None:
+def test_an_unhandled_ask_or_answer_is_an_error_in_the_test(runner: Runner) -> None:
     @worker(PAYMENTS)
     def vague(order: Order) -> str:
         return "paid"
@@ -176,7 +176,7 @@ def test_what_no_function_takes_is_a_mistake_and_so_is_an_answer_that_no_handler
         assert why in failure.what
 
 
-def test_one_principal_is_answered_for_once() -> None:
+def test_a_principal_can_have_only_one_responder() -> None:
     class Twice(Sale):
         @answers(PAYMENTS)
         def pay(self, request: Any) -> Any:
@@ -192,7 +192,7 @@ def test_one_principal_is_answered_for_once() -> None:
 
 
 @RUNNERS
-def test_a_question_may_stay_without_an_answer_until_its_time_is_up(runner: Runner) -> None:
+def test_an_ask_may_stay_unanswered_until_its_deadline(runner: Runner) -> None:
     class Lazy(Chaos[Shop]):
         lasts = timedelta(hours=3)
 
@@ -264,7 +264,7 @@ class OldSeat:
         raise AssertionError("nobody leaves")
 
 
-def test_actors_are_not_asked_again_what_they_know_to_be_closed() -> None:
+def test_actors_are_not_offered_asks_they_know_are_closed() -> None:
     outcomes = {"taken": "done", "closed": "AskClosed", "refused": "TooLow", "lost": "unknown"}
     me = Actor("ann@acme", OldSeat(outcomes))
     assert [ask.id for ask in me.asks()] == [*outcomes, "new"]

@@ -86,7 +86,7 @@ def test_invalid_report_is_refused(text: str) -> None:
         h2load.parse_summary(text)
 
 
-def test_log_gives_sorted_milliseconds_of_successes() -> None:
+def test_the_log_yields_sorted_latencies_of_successes() -> None:
     log = "1795500004780975\t200\t4450\n1795500004780972\t-1\t9\n1795500004780973\t200\t1480\n1795500004780973\t503\t3\n"
     assert h2load.parse_log(log) == [1.48, 4.45]
 

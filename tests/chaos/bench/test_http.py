@@ -29,7 +29,7 @@ async def test_a_call_and_a_request_set_the_same_word() -> None:
     assert words == [payload()] * 2
 
 
-def test_a_ratio_is_that_of_runs_in_the_same_turn() -> None:
+def test_a_ratio_compares_runs_of_the_same_round() -> None:
     grpc = [(100.0, 10.0), (50.0, 20.0), (25.0, 40.0)]
     post = [(90.0, 15.0), (40.0, 30.0), (20.0, 60.0)]
     assert _summary(post, grpc) == {"per_s": 40, "cpu_us": 30, "ratio": 1.5}

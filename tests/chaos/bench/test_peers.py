@@ -41,7 +41,7 @@ def installed() -> list[str]:
 # The check of a counter
 
 
-def test_a_counter_gives_each_value_once_and_goes_on_where_it_was() -> None:
+def test_a_counter_returns_each_value_once_and_resumes_from_the_last() -> None:
     assert check_values([7, 5, 6], None) == 7
     assert check_values([9, 8], 7) == 9
 
@@ -56,7 +56,7 @@ def test_a_counter_that_skips_or_repeats_is_found(values: list[int], last: int |
 
 
 @pytest.mark.parametrize("seconds", [0.0, 0.05])
-async def test_all_answers_are_kept_and_at_least_one_is_measured(seconds: float) -> None:
+async def test_all_responses_are_recorded_and_at_least_one_is_measured(seconds: float) -> None:
     numbers = itertools.count(1)
 
     async def call() -> int:
@@ -78,13 +78,13 @@ async def test_the_first_failure_ends_a_load_with_its_own_error() -> None:
 
 
 @pytest.mark.parametrize(("text", "in_flight", "pauses"), [("1", 1, False), ("256", 256, False), (CLICKS, 1, True)])
-def test_levels(text: str, in_flight: int, pauses: bool) -> None:
+def test_load_levels_are_parsed(text: str, in_flight: int, pauses: bool) -> None:
     level = Level.parse(text)
     assert (level.name, level.in_flight, level.pause_s > 0) == (text, in_flight, pauses)
 
 
 @pytest.mark.parametrize("text", ["", "0", "-1", "1x", "²", "click"])
-def test_a_level_that_is_none_is_refused(text: str) -> None:
+def test_an_invalid_level_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="neither a number"):
         Level.parse(text)
 
@@ -112,7 +112,7 @@ async def answering(end: bytes, answer: bytes, exchange: Exchange, **greeting: A
         await over.wait()
 
 
-async def test_http_gives_the_body_or_the_status() -> None:
+async def test_the_http_client_returns_the_body_or_the_status() -> None:
     ask = partial(post, "/counter/bench/add", b"{}")
     async with answering(b"{}", b"HTTP/1.1 200 OK\r\nvary: x\r\nContent-Length: 2\r\n\r\n17", ask) as (call, got):
         assert await call() == b"17"
@@ -123,12 +123,12 @@ async def test_http_gives_the_body_or_the_status() -> None:
             await call()
 
 
-async def test_redis_gives_the_line_of_its_number() -> None:
+async def test_the_redis_client_returns_the_integer_reply_line() -> None:
     async with answering(b"INCR bench\r\n", b":18\r\n", increase) as (call, _):
         assert await call() == b":18\r\n"
 
 
-async def test_nats_gives_the_message_in_the_inbox_of_the_connection() -> None:
+async def test_the_nats_client_returns_the_message_in_its_inbox() -> None:
     ask = partial(publish, "bench", b"1")
     recorded = b'INFO {}\r\nPING\r\nMSG _INBOX.PORT 1 27\r\n{"stream":"bench","seq":42}\r\n'
     async with answering(b" 1\r\n1\r\n", recorded, ask, greet=subscribe) as (call, got):
@@ -149,7 +149,7 @@ async def test_a_server_that_exits_is_named_with_the_end_of_its_log(tmp_path: Pa
             pass
 
 
-async def test_a_server_must_listen_where_only_this_machine_reaches_it(tmp_path: Path) -> None:
+async def test_a_server_must_listen_only_on_loopback(tmp_path: Path) -> None:
     ((port,),) = choose_ports(1, 1)
     listen = "import socket, sys, time; s = socket.create_server((sys.argv[1], int(sys.argv[2]))); time.sleep(60)"
     async with server(tmp_path, [sys.executable, "-c", listen, "127.0.0.1", str(port)], [port]) as process:
@@ -183,7 +183,7 @@ async def test_the_reason_names_an_installer_that_is_missing_or_fails(path: Path
         await found.from_npm("workerd")
 
 
-async def test_what_is_installed_once_is_used_again_until_its_lock_changes(path: Path, tmp_path: Path) -> None:
+async def test_an_installation_is_reused_until_its_lock_file_changes(path: Path, tmp_path: Path) -> None:
     said: list[str] = []
     place = "node_modules/@cloudflare/workerd-linux-64/bin"
     script(path / "npm", f"/bin/mkdir -p {place} && echo > {place}/workerd")
@@ -195,13 +195,13 @@ async def test_what_is_installed_once_is_used_again_until_its_lock_changes(path:
     assert len(said) == 2
 
 
-async def test_a_server_of_the_machine_is_used_as_it_is(path: Path, tmp_path: Path) -> None:
+async def test_a_system_installed_server_is_used_unchanged(path: Path, tmp_path: Path) -> None:
     script(path / "etcd", "exit 0")
     assert await Programs(tmp_path, lambda text: None).native("etcd") == str(path / "etcd")
 
 
 @pytest.mark.parametrize("name", LOCKS)
-def test_locks_name_versions_and_no_place_to_get_them_from(name: str) -> None:
+def test_lock_files_list_versions_but_no_download_locations(name: str) -> None:
     text = (HERE / name).read_text()
     assert "://" not in text
     assert all("=" in line for line in text.splitlines()) or '"lockfileVersion": 3' in text
@@ -240,7 +240,7 @@ def test_a_ratio_compares_within_each_round() -> None:
     assert list(sentences(FOUND)) == ["add, 1: moot3-grpc takes 2.00 (1.50 to 4.00) times as long as etcd"]
 
 
-def test_markdown_has_a_row_for_each_way_also_for_those_that_were_not_measured() -> None:
+def test_markdown_has_a_row_for_each_variant_even_if_unmeasured() -> None:
     many = Measurement("add", "64", "etcd", 0, Load(7000.0, 9.0, 20.0, 200.0))
     order = Measurement("order", CLICKS, "moot3-grpc", 0, Load(20.0, 12.0, 20.0, 900.0))
     lines = markdown({**FOUND, "rows": rows([*RUNS, many, order])}).splitlines()
@@ -263,7 +263,7 @@ def test_a_wrong_command_line_starts_and_installs_nothing(wrong: tuple[str, str]
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_peer_that_cannot_be_had_is_in_the_table_with_the_reason(path: Path, tmp_path: Path) -> None:
+def test_an_unavailable_peer_is_listed_with_the_reason(path: Path, tmp_path: Path) -> None:
     shown = called("bench", "peers", "--ways", "etcd", "--programs", "programs", cwd=tmp_path)
     assert (shown.code, "not measured: micromamba" in shown.out) == (Exit.NO, True)
 

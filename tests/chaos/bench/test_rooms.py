@@ -189,7 +189,7 @@ def test_peaks_are_compared_within_each_round() -> None:
     ]
 
 
-def test_doubtful_figures_have_warnings() -> None:
+def test_unreliable_results_have_warnings() -> None:
     assert summarize(RUNS)["warnings"] == []
     step = replace(run("moot3", 1, 900).peak, lag_p99_ms=80.0, redirects=1)
     warnings = summarize([Run("moot3", 1, 99.9, [step])])["warnings"]

@@ -31,7 +31,7 @@ def stock(databases: None) -> Stock:
     return stock
 
 
-def test_a_repeated_order_takes_once_and_nothing_is_sold_that_is_not_there(stock: Stock) -> None:
+def test_a_repeated_order_deducts_stock_once_and_never_oversells(stock: Stock) -> None:
     pages = Pages()
     orders = Orders(lambda order: stock.take(**order), lambda order: pages.show(**order))
     for _ in range(2):
@@ -52,7 +52,7 @@ def test_an_order_that_a_crash_has_interrupted_is_finished_after_the_restart(sto
     assert (stock.read("tea"), pages.read("ann")) == ({"left": 1}, {"orders": {"1": "confirmed"}})
 
 
-def test_blank_lines_comments_and_docstrings_are_no_code(tmp_path: Path) -> None:
+def test_blank_lines_comments_and_docstrings_do_not_count_as_code(tmp_path: Path) -> None:
     source = tmp_path / "source.py"
     source.write_text(
         '"""What it\n\nis."""\n\n# a remark\nTEXT = """\none\n"""  # three lines\n\n\ndef f():\n    """It."""\n    return 1\n'

@@ -10,7 +10,7 @@ from chaos.bench.strangers import GROWTH_MIB_MAX, KINDS, OVER_HTTP1, bench_stran
 
 
 @pytest.mark.extended
-async def test_strangers_cost_little_and_no_visitor_an_answer(tmp_path: Path) -> None:
+async def test_unauthenticated_clients_cost_little_and_block_no_visitor(tmp_path: Path) -> None:
     kinds = (await bench_strangers(tmp_path, lambda text: None, seconds=0.7))["kinds"]
     assert list(kinds) == [*KINDS, *OVER_HTTP1]
     for name, row in kinds.items():

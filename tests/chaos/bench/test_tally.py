@@ -29,7 +29,7 @@ class Tally:
 
 
 @pytest.mark.parametrize("rate", [1.0, 50.0, 5_000.0])
-async def test_every_addition_is_counted(rate: float, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_every_increment_is_counted(rate: float, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tally, "time", SimpleNamespace(perf_counter=itertools.count(0.0, 0.01).__next__))
     client: Any = Tally()
     added, took_ms = await tally._add(client, rate, until_s=0.1)

@@ -15,9 +15,7 @@ from tests.cli.terminal import called
 from tests.documents.typescript.project import needs_node, with_packages
 
 
-def test_each_language_is_measured_or_named_with_what_installs_its_compiler(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_each_language_is_measured_or_listed_with_its_install_hint(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(settings, "caches", settings.caches)  # it is switched off, and later tests need it
     monkeypatch.setattr(compilers.shutil, "which", lambda name, path="": None)
     found = called("bench", "wasm", "--commands", "10", "--json", cwd=tmp_path).json

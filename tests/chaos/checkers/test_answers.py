@@ -37,7 +37,7 @@ def test_a_session_that_could_try_again_in_time_may_not_give_up(after_ms: float,
         tell(after_ms, retry_after_ms)
 
 
-def test_only_a_lack_of_room_ends_the_attempts_of_a_session() -> None:
+def test_only_a_full_cluster_ends_the_retries_of_a_session() -> None:
     with pytest.raises(Violation, match="gives up what it could repeat"):
         tell(OVERLOADED_MS, OVERLOADED_MS, "UNAVAILABLE")
 
@@ -53,7 +53,7 @@ def tell_unknown_after_a_refusal(*, in_doubt: bool) -> None:
     ResponseChecker(world).answered(calls[1])  # type: ignore[arg-type]
 
 
-def test_a_refusal_for_a_balance_explains_an_unknown_outcome_only_if_an_attempt_was_lost() -> None:
+def test_a_balance_rejection_explains_an_unknown_outcome_only_after_a_lost_attempt() -> None:
     tell_unknown_after_a_refusal(in_doubt=True)
     with pytest.raises(Violation, match="has forgotten this one"):
         tell_unknown_after_a_refusal(in_doubt=False)

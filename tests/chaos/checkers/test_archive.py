@@ -50,7 +50,7 @@ class Shipped:
         self.checker.applied(self.node)  # type: ignore[arg-type]
 
 
-def test_committed_entries_may_come_twice() -> None:
+def test_committed_entries_may_be_archived_twice() -> None:
     shipped = Shipped()
     shipped.ship(1, 6)
     shipped.cut(6)
@@ -59,21 +59,21 @@ def test_committed_entries_may_come_twice() -> None:
     assert shipped.marks == {"archive_overlaps": 1}
 
 
-def test_an_entry_must_be_committed_and_the_same() -> None:
+def test_an_archived_entry_must_be_committed_and_identical() -> None:
     with pytest.raises(Violation, match="entry 11 of shard 1, which is not committed"):
         Shipped().ship(9, 11)
     with pytest.raises(Violation, match="another entry 1 of shard 1"):
         Shipped().ship(1, 2, term=2)
 
 
-def test_a_log_is_cut_where_the_archive_has_it() -> None:
+def test_a_log_is_truncated_only_where_it_is_archived() -> None:
     shipped = Shipped()
     shipped.ship(1, 5)
     with pytest.raises(Violation, match="n1 cuts entries 6 to 7 of shard 1"):
         shipped.cut(7)
 
 
-def test_a_gap_needs_a_node_that_kept_too_much() -> None:
+def test_a_gap_is_allowed_only_after_a_node_released_its_backlog() -> None:
     shipped = Shipped()
     shipped.ship(1, 2)
     with pytest.raises(Violation, match="behind entries 3 to 5 of shard 1, which nobody gave up"):
@@ -85,7 +85,7 @@ def test_a_gap_needs_a_node_that_kept_too_much() -> None:
     assert shipped.marks == {"archive_gaps": 1}
 
 
-def test_everything_arrives_in_the_end() -> None:
+def test_every_entry_is_eventually_archived() -> None:
     shipped = Shipped()
     shipped.ship(1, 8)
     with pytest.raises(Violation, match="entries 9 to 10 of shard 1 never came"):
@@ -93,7 +93,7 @@ def test_everything_arrives_in_the_end() -> None:
 
 
 @pytest.mark.parametrize("comes", [True, False])
-def test_commands_wait_for_their_code_but_not_for_ever(comes: bool) -> None:
+def test_commands_wait_for_their_code_but_not_indefinitely(comes: bool) -> None:
     shipped, code = Shipped(), bytes(range(32))
     shipped.commands[(SHARD, 2)] = [LogCommand(int(CommandKind.CREATE), "space", "key", "", b"{}", "who", b"", 0, 0, code)]
     shipped.checker.entry_committed(shipped.commands[(SHARD, 2)])

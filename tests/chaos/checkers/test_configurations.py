@@ -29,7 +29,7 @@ def test_a_joint_configuration_needs_a_majority_of_both() -> None:
     assert not is_quorum([ReplicaId(2), ReplicaId(4)], joint)
 
 
-def test_exchanging_a_voter_at_once_does_not_overlap_and_adding_one_does() -> None:
+def test_swapping_a_voter_in_one_step_does_not_overlap_but_adding_one_does() -> None:
     """Thesis 4.1: 1 and 3 decide here, 2 and 4 there."""
     assert not overlap(of(1, 2, 3), of(1, 2, 4))
     assert overlap(of(1, 2, 3), of(1, 2, 3, 4))
@@ -47,7 +47,7 @@ _SETS = some.sets(some.integers(1, 6), min_size=1, max_size=5)
 
 
 @given(_SETS, _SETS)
-def test_overlap_is_the_same_both_ways(one: set[int], other: set[int]) -> None:
+def test_overlap_is_symmetric(one: set[int], other: set[int]) -> None:
     assert overlap(of(*sorted(one)), of(*sorted(other))) == overlap(of(*sorted(other)), of(*sorted(one)))
 
 
@@ -76,7 +76,7 @@ def test_a_shard_that_replaces_all_voters_at_once_is_reported() -> None:
         _committed(_placed((a, b, c), (c + 1, c + 2, c + 3)), _placed((c + 1, c + 2, c + 3)))
 
 
-def test_a_shard_that_goes_through_a_joint_configuration_is_not() -> None:
+def test_a_change_through_a_joint_configuration_is_not_reported() -> None:
     a, b, c = _first()
     learning = _placed((a, b, c), (c + 1,))
     joint = _placed((a, b, c + 1), (c,), outgoing=(a, b, c))
@@ -84,7 +84,7 @@ def test_a_shard_that_goes_through_a_joint_configuration_is_not() -> None:
     assert known.newest(SHARD).voters == (a, b, c + 1)
 
 
-def test_a_replica_that_comes_back_is_reported() -> None:
+def test_a_removed_replica_that_reappears_is_reported() -> None:
     """Trap 12."""
     a, b, c = _first()
     gone = _placed((a, b))

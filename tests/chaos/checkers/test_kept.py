@@ -25,7 +25,7 @@ def disk_of(node: SimulatedNode) -> SimpleNamespace:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("deletes", [False, True])
-def test_history_that_a_split_deletes_is_missed(deletes: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_history_deleted_by_a_split_is_reported_missing(deletes: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     if deletes:
         monkeypatch.setattr(SplitCleanupGuard, "may_drop", lambda *_: True)
     world, only = back_after_splits(AT)
@@ -69,7 +69,7 @@ def test_history_that_a_split_deletes_is_missed(deletes: bool, monkeypatch: pyte
     ],
     ids=["both at once", "no move", "first is moved", "second is moved", "third is moved", "stayed at one more split"],
 )
-def test_a_row_that_passes_two_splits_is_excused_by_a_move_of_where_it_was_last(
+def test_a_row_that_passes_two_splits_is_excused_if_its_last_shard_moved(
     passed: list[int], held: list[int], missed: bool
 ) -> None:
     """Its document went from shard 1 to 2 to 3. passed: the shards that had the row at a split. held: those that stay."""
@@ -83,7 +83,7 @@ def test_a_row_that_passes_two_splits_is_excused_by_a_move_of_where_it_was_last(
 
 
 @pytest.mark.parametrize("replaced", [False, True])
-def test_a_member_that_was_away_excuses_lost_history_only_if_it_was_replaced(replaced: bool, monkeypatch) -> None:
+def test_a_member_that_was_offline_excuses_lost_history_only_if_it_was_replaced(replaced: bool, monkeypatch) -> None:
     """If it has stayed, then a healthy replica was removed with the only copy."""
     leader = SimpleNamespace(id=1, replica=1, leads=True, stored=SimpleNamespace(lacking=True, asked_in_vain=False))
     leader.raft = SimpleNamespace(configuration=SimpleNamespace(places=[(1, "n1"), (2, "n2")]))

@@ -31,7 +31,7 @@ def verdict(*calls: Interval[State]) -> Verdict:
     return search(calls, ()).verdict
 
 
-def test_one_call_after_another_is_explained_by_that_order() -> None:
+def test_sequential_calls_linearize_in_their_order() -> None:
     assert verdict(append(0, 1, 7, 1), read(2, 3, 7), append(4, 5, 8, 2), read(6, 7, 7, 8)) is Verdict.LINEARIZABLE
 
 
@@ -40,12 +40,12 @@ def test_calls_that_overlap_may_take_effect_in_either_order() -> None:
     assert verdict(append(0, 9, 7), append(1, 8, 8), read(10, 11, 7, 8)) is Verdict.LINEARIZABLE
 
 
-def test_a_read_that_began_after_an_answer_must_contain_it() -> None:
+def test_a_read_that_starts_after_a_response_must_reflect_it() -> None:
     """Traps 10, 19 to 22: an old leader that answers alone."""
     assert verdict(append(0, 1, 7, 1), read(2, 3)) is Verdict.NOT_LINEARIZABLE
 
 
-def test_two_reads_one_after_the_other_do_not_go_back() -> None:
+def test_sequential_reads_are_monotonic() -> None:
     """The write is still in progress, so each read alone could be right."""
     assert verdict(append(0, 100, 7), read(1, 2, 7), read(3, 4)) is Verdict.NOT_LINEARIZABLE
     assert verdict(append(0, 100, 7), read(1, 4, 7), read(3, 4)) is Verdict.LINEARIZABLE
@@ -83,7 +83,7 @@ def test_a_search_that_takes_too_long_is_left_undecided() -> None:
     assert found.steps == 501
 
 
-def test_the_longest_explained_order_is_returned() -> None:
+def test_the_longest_linearizable_order_is_returned() -> None:
     found = search([append(0, 1, 7, 1), append(2, 3, 8, 2), read(4, 5, 7)], ())
     assert found.verdict is Verdict.NOT_LINEARIZABLE
     assert found.longest == (0, 1)
@@ -112,7 +112,7 @@ def _history(source: random.Random, calls: int, clients: int) -> list[Interval[S
 
 
 @pytest.mark.parametrize("clients", [4, 12])
-def test_long_histories_of_many_clients_are_explained(clients: int) -> None:
+def test_long_histories_of_many_clients_are_linearized(clients: int) -> None:
     for seed in range(10):
         found = search(_history(random.Random(seed), 200, clients), ())
         assert found.verdict is Verdict.LINEARIZABLE, found
@@ -172,5 +172,5 @@ def _calls(draw: some.DrawFn) -> list[Interval[State]]:
 @pytest.mark.slow
 @given(_calls())
 @settings(max_examples=300 // stride(2), deadline=None)
-def test_the_search_agrees_with_trying_every_order(calls: list[Interval[State]]) -> None:
+def test_the_search_agrees_with_brute_force(calls: list[Interval[State]]) -> None:
     assert (verdict(*calls) is Verdict.LINEARIZABLE) == _every_order(calls)

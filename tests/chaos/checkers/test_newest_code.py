@@ -55,11 +55,11 @@ def read_old_view(running: str, compiled: str) -> None:
 
 
 @pytest.mark.parametrize(("running", "compiled"), [("abcde", "abcde"), ("abcde", "ab"), ("ab", "ab"), ("a", "abc")])
-def test_a_leader_that_knows_of_a_majority_shows_no_old_code(running: str, compiled: str) -> None:
+def test_a_leader_that_knows_of_a_majority_serves_no_old_code(running: str, compiled: str) -> None:
     with pytest.raises(Violation, match="got the view of version 1"):
         read_old_view(running, compiled)
 
 
 @pytest.mark.parametrize(("running", "compiled"), [("a", "a"), ("abcde", "ade")])
-def test_a_leader_shows_old_code_while_only_a_minority_of_its_voters_can_run_the_new(running: str, compiled: str) -> None:
+def test_a_leader_serves_old_code_while_only_a_minority_can_run_the_new(running: str, compiled: str) -> None:
     read_old_view(running, compiled)

@@ -55,13 +55,13 @@ def test_the_catalog_has_unique_names_and_documented_labels():
     assert [fault for fault in faults if f"`{fault.gap}`" not in manual] == []
 
 
-def test_draws_are_disjoint_and_independent_of_the_catalogs_order():
+def test_samples_are_disjoint_and_independent_of_the_catalogs_order():
     assert sorted(candidates(FAULTS, 1) + candidates(FAULTS, 2), key=FAULTS.index) == FAULTS
     assert candidates(FAULTS[::-1], 1) == candidates(FAULTS, 1)
 
 
 @pytest.mark.parametrize("draw", DRAWS)
-def test_a_draw_is_complete_and_omits_only_what_exists(draw):
+def test_a_sample_is_complete_and_omits_only_what_exists(draw):
     undos = [undo for undo in sample(candidates(read_catalog(), draw)).values() if not undo.obsolete]
     assert len(undos) == SAMPLE_SIZE
     for name in {name for undo in undos for name in undo.without} - set(SCRIPTED):

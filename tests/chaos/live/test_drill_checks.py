@@ -17,7 +17,7 @@ def test_a_journal_may_lack_announced_commands_in_a_higher_epoch(numbers, epoch,
 @pytest.mark.parametrize(
     ("numbers", "epoch", "message"), [([1], 2, "not announced"), ([1, 2], 1, "has not increased"), ([1, 2, 3, 3], 1, "twice")]
 )
-def test_a_journal_that_breaks_a_promise_fails_the_drill(numbers, epoch, message):
+def test_a_journal_that_violates_a_guarantee_fails_the_drill(numbers, epoch, message):
     with pytest.raises(DrillFailed, match=message):
         check_journal("a", ACKNOWLEDGED, numbers, epoch, safe_s=2)
 

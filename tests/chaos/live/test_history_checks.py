@@ -126,7 +126,7 @@ def test_the_verdict_and_its_reason_are_reported(changes, verdict, words):
     assert words in page(result)
 
 
-def test_a_search_that_gives_up_is_no_pass(monkeypatch):
+def test_an_abandoned_search_does_not_pass(monkeypatch):
     monkeypatch.setattr("chaos.live.history.check.STEPS_MAX", 1)
     assert result_of().verdict == "inconclusive"
 

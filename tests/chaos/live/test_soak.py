@@ -15,7 +15,7 @@ from tests.cli.terminal import called
 KILLED = Fault("n2 killed", 100.0, 100.1)
 
 
-def test_waits_of_the_same_people_that_overlap_are_one_pause() -> None:
+def test_overlapping_waits_of_the_same_users_are_one_pause() -> None:
     waits = [Pause("writers", 4.0, 7.0), Pause("writers", 1.0, 5.0), Pause("viewers", 2.0, 3.0), Pause("writers", 8.0, 9.5)]
     assert merged(waits) == [Pause("writers", 1.0, 7.0, 2), Pause("viewers", 2.0, 3.0), Pause("writers", 8.0, 9.5)]
 
@@ -34,7 +34,7 @@ def test_a_fault_explains_only_what_comes_soon_after_it(began_s: float, ended_s:
     assert explanation(Pause("writers", began_s, ended_s), [KILLED]) == ("n2 killed" if explained else "")
 
 
-def test_a_pause_is_not_blamed_on_the_cluster_if_the_one_who_measured_it_stood_still() -> None:
+def test_a_pause_is_not_blamed_on_the_cluster_if_the_observer_stalled() -> None:
     still = [Fault("the measuring process stood still", 10.0, 11.5)]
     assert explanation(Pause("viewers", 9.8, 12.0), [], still)
     assert not explanation(Pause("viewers", 9.8, 13.0), [], still), "more than a second remains"
@@ -49,14 +49,14 @@ def life(node: str, pid: int, seconds: float, memory_per_s: float = 0.0, files_p
     ]
 
 
-def test_a_node_is_judged_by_what_it_uses_after_it_has_warmed_up() -> None:
+def test_a_node_is_evaluated_on_its_usage_after_warm_up() -> None:
     long = WARM_S + JUDGED_S + 20
     samples = life("n1", 1, long) + life("n2", 2, long, memory_per_s=30e3) + life("n3", 3, long, files_per_s=0.1)
     found = trends(samples + life("n2", 4, WARM_S))
     assert [(trend.node, trend.flat) for trend in found] == [("n1", True), ("n2", False), ("n3", False)]
 
 
-def test_a_soak_passes_only_if_nobody_waited_without_a_reason() -> None:
+def test_a_soak_passes_only_if_every_pause_is_explained() -> None:
     report = Report(90.0, 1000, faults=[KILLED], pauses=[Pause("viewers", 100.0, 102.0, 333)])
     assert report.passed
     assert report.row()["pauses"] == [
@@ -67,7 +67,7 @@ def test_a_soak_passes_only_if_nobody_waited_without_a_reason() -> None:
     assert report.row()["pauses"][1]["explained_by"] == ""
 
 
-def test_minutes_need_real_nodes(tmp_path: Path) -> None:
+def test_a_duration_in_minutes_requires_real_nodes(tmp_path: Path) -> None:
     refused = called("chaos", "days", "--minutes", "5", cwd=tmp_path)
     assert refused.code == Exit.USAGE
     assert "add --live" in refused.err

@@ -52,7 +52,7 @@ def test_a_planted_bug_is_found(layer: str) -> None:
     assert caught.checker
 
 
-def test_only_the_checker_that_a_bug_names_catches_it(monkeypatch):
+def test_only_the_checker_named_by_a_mutant_detects_it(monkeypatch):
     monkeypatch.setattr(hunting, "run", judged("broken", "repairs"))
     monkeypatch.setattr(hunting, "fails_by_itself", lambda seed, suite: False)
     assert hunt("halt_without_a_remedy", 1, 1).caught
@@ -99,7 +99,7 @@ def test_a_checker_that_is_not_meant_for_a_bug_does_not_catch_it(checker: str, m
     assert (told.caught, told.stumbled) == (False, (1, 2, 3))
 
 
-def test_an_error_in_the_planting_code_stops_the_hunt(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_error_in_the_mutant_code_stops_the_search(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise every seed would count as catching the bug."""
     found, mutant = collector()
 
@@ -116,7 +116,7 @@ def test_an_error_in_the_planting_code_stops_the_hunt(monkeypatch: pytest.Monkey
 
 
 @pytest.mark.parametrize("name", MUTANTS)
-def test_a_bug_can_be_planted_and_is_taken_out_again(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_mutant_can_be_applied_and_reverted(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The attributes that it replaces exist. No seed is run, so this check is quick. It finds most renames."""
     replaced: dict[tuple[int, str], tuple[object, object]] = {}
     replace = Patch.set
@@ -157,7 +157,7 @@ def test_replacing_something_that_does_not_exist_or_takes_other_arguments_raises
         patch.handler({"role": {}}, print, print)
 
 
-def test_every_mutant_has_a_name_a_layer_and_a_story() -> None:
+def test_every_mutant_has_a_name_a_layer_and_a_description() -> None:
     assert len(MUTANTS) >= 20
     for mutant in MUTANTS.values():
         assert mutant.name.isidentifier()
@@ -167,7 +167,7 @@ def test_every_mutant_has_a_name_a_layer_and_a_story() -> None:
     assert len(set(stories)) == len(stories), "two mutants have the same story"
 
 
-def test_the_checkers_that_are_meant_exist() -> None:
+def test_the_intended_checkers_exist() -> None:
     """Otherwise a renamed checker would count as one that only stumbles."""
     source = "\n".join(path.read_text() for path in (Path(__file__).parents[3] / "chaos").rglob("*.py"))
     known = set(re.findall(r'(?:Violation\(\s*|CHECKER: Final = |Orders\(world, .*)"([a-z_ ]+)"', source))
@@ -185,7 +185,7 @@ def test_results_come_in_the_order_of_the_names(monkeypatch: pytest.MonkeyPatch)
 
 
 @pytest.mark.extended
-def test_the_command_fails_when_one_is_missed(tmp_path: Path) -> None:
+def test_the_command_fails_when_a_mutant_survives(tmp_path: Path) -> None:
     """This bug needs dozens of seeds, and the hunt may run one. It runs in a process of its own."""
     options = ("--only", "completion_of_a_replaced_write_counts", "--first", "3", "--seeds-max", "1")
     missed = called("chaos", "mutants", *options, cwd=tmp_path)
@@ -195,7 +195,7 @@ def test_the_command_fails_when_one_is_missed(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("caught_at_once")
-def test_a_hunt_skips_seeds_in_which_its_bug_cannot_show(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_search_skips_seeds_that_cannot_trigger_its_mutant(monkeypatch: pytest.MonkeyPatch) -> None:
     """Skipped seeds are not counted."""
     monkeypatch.setitem(MUTANTS, "breaks", Mutant("breaks", "documents", "breaks what it meets", lambda patch: None, WIPES))
     caught = hunt("breaks", FIRST, 20)

@@ -77,7 +77,7 @@ def running_play(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 @pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
 @pytest.mark.extended
-async def test_everybody_goes_on_when_the_leader_is_killed(url: str, tmp_path: Path) -> None:
+async def test_all_players_continue_when_the_leader_is_killed(url: str, tmp_path: Path) -> None:
     async with browsing(url, tmp_path, ready="document.querySelector('#door').open") as ann:
         tabs = ann, await ann.another(url)
         for tab, name in zip(tabs, NAMES, strict=True):
@@ -148,7 +148,7 @@ async def use(tabs: tuple[Tab, Tab], when: str) -> None:
     ],
     ids=str,
 )
-async def test_only_guests_on_its_own_page_kill_a_node(url: str, headers: dict[str, str], status: int) -> None:
+async def test_only_guests_on_the_play_page_can_kill_a_node(url: str, headers: dict[str, str], status: int) -> None:
     place, _, code = url.removeprefix("http://").partition("/#")
     before = await asked(place, "GET", "/api/play", {"host": place})
     while not any(node["leads"] for node in before[1]["nodes"]):  # the page has not heard yet who leads
@@ -172,7 +172,7 @@ async def asked(place: str, method: str, path: str, headers: dict[str, str]) -> 
     return int(head.split()[1]), json.loads(body)
 
 
-async def test_sessions_are_for_guests_on_its_own_page(url: str) -> None:
+async def test_only_guests_on_the_play_page_can_open_sessions(url: str) -> None:
     place, _, code = url.removeprefix("http://").partition("/#")
     session_at = partial(connect, f"ws://{place}/-/session", proxy=None, subprotocols=["moot.v1"])
     with pytest.raises(InvalidStatus):
@@ -195,7 +195,7 @@ async def test_sessions_are_for_guests_on_its_own_page(url: str) -> None:
         assert "gateways" not in opened
 
 
-async def test_a_page_that_lost_its_connection_was_never_away_for_the_others(url: str) -> None:
+async def test_other_viewers_do_not_notice_a_page_reconnecting(url: str) -> None:
     place, _, code = url.removeprefix("http://").partition("/#")
     session_at = partial(connect, f"ws://{place}/-/session", proxy=None, subprotocols=["moot.v1"])
 
@@ -226,7 +226,7 @@ async def test_a_page_that_lost_its_connection_was_never_away_for_the_others(url
                 assert "remove" not in told
 
 
-async def test_whoever_never_shows_the_code_is_sent_away(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_client_that_never_sends_the_code_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "OPENING_S", 0.1, raising=False)
     monkeypatch.setattr(http_server, "HEAD_TIMEOUT_MS", 100)
     with socket.create_server(("127.0.0.1", 0)) as listening:
@@ -247,7 +247,7 @@ async def test_whoever_never_shows_the_code_is_sent_away(monkeypatch: pytest.Mon
             await serving
 
 
-def test_a_name_alone_does_not_make_anybody_somebody_else() -> None:
+def test_a_name_alone_cannot_impersonate_another_guest() -> None:
     guests = Guests()
 
     def principal(secret: str = SECRET, name: str = "Ann", code: str = guests.code) -> str:
@@ -261,7 +261,7 @@ def test_a_name_alone_does_not_make_anybody_somebody_else() -> None:
             principal(**wrong)
 
 
-def test_the_house_plays_by_the_rules_until_somebody_has_won() -> None:
+def test_the_automated_player_follows_the_rules_until_the_game_is_won() -> None:
     names = ("ann@acme", "ben@acme")
     game = Cards.simulate(by=names[0], seed=3)
     players = [game.visitor(name) for name in names]
@@ -276,7 +276,7 @@ def test_the_house_plays_by_the_rules_until_somebody_has_won() -> None:
     assert view["winner"] in names
 
 
-def test_a_page_in_the_local_network_is_at_the_addresses_of_this_machine(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_lan_page_is_served_at_the_addresses_of_this_machine(monkeypatch: pytest.MonkeyPatch) -> None:
     class Status:
         isup = True
 

@@ -16,7 +16,7 @@ CASE = Case.parse("list/record policy/plain/answer/hidden write/live")
 
 
 @pytest.mark.slow
-def test_all_pairs_keep_their_secrets() -> None:
+def test_no_pair_leaks_hidden_values() -> None:
     matrix = Matrix(first_seed())
     matrix.run_cover(every_episode=False)
     assert not matrix.failures, f"moot chaos privacy --seed {matrix.seed} --quick\n{matrix.failures[0]}"

@@ -28,7 +28,7 @@ def test_a_planted_bug_is_found_in_a_cell_that_passes_without_it(name: str) -> N
     assert hunt(name).caught
 
 
-def test_the_cover_has_every_probe_in_every_condition() -> None:
+def test_the_covering_set_has_every_probe_in_every_condition() -> None:
     cover = covering_cells(random.Random(1))
     assert {cell[1:3] for cell in cover} == {cell[1:3] for cell in all_cells()}
 

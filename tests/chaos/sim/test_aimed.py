@@ -33,7 +33,7 @@ def moving(*triggers: Trigger) -> Scenario:
     return Scenario(2, limits, 1, (), steady_work(1, 400.0), (move,), sites=False, aimed=plan)
 
 
-def test_a_flag_in_a_message_is_a_step_of_its_own() -> None:
+def test_a_message_flag_is_a_separate_step() -> None:
     (frame,) = frames.pack_bulk([SnapshotClose(7, 1, 2, 1, False), SnapshotClose(8, 1, 2, 1, True)])
     found = [(step.name, step.shard) for step in steps.of_frame("sent", "n1", "n2", Lane.BULK, frame)]
     assert found == [("sent_snapshot_close", 7), ("sent_snapshot_close", 8), ("sent_snapshot_close_done", 8)]

@@ -28,7 +28,7 @@ from tests.seeds import first_seed, fuzz_seed
 FRESH_SEEDS = 20
 
 
-def test_the_seeds_draw_every_action():
+def test_the_seeds_generate_every_action():
     scenarios = [suite.draw(seed) for suite in (COMPOSED, CUSTODY) for seed in range(30)]
     assert {step.action for scenario in scenarios for step in scenario.disasters.steps} == set(Action)
 

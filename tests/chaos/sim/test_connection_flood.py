@@ -16,7 +16,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.mark.parametrize("seed", share((1, 2, 3, 4, 5), 1))
 @pytest.mark.extended
-def test_a_node_that_may_open_no_more_files_goes_on(seed: int) -> None:
+def test_a_node_continues_when_out_of_file_descriptors(seed: int) -> None:
     outcome = run(replace(trimmed(draw(seed), every=8), flooded=True))
     assert not outcome.violation, (outcome.checker, outcome.violation)
     assert outcome.marks["connections_flooded"] == 1

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.mark.parametrize("seed", share((1, 2, 3, 4, 5), 1))
 @pytest.mark.extended
-def test_nodes_do_no_more_than_they_must(seed: int) -> None:
+def test_nodes_do_bounded_work(seed: int) -> None:
     outcome = run(replace(trimmed(draw(seed), every=8), work_counted=True))
     assert not outcome.violation, (outcome.checker, outcome.violation)
     assert outcome.marks["work_counted"] == 1

@@ -50,7 +50,7 @@ def _story() -> Scenario:
 
 
 @pytest.mark.parametrize(("point", "keep"), share(CRASHES, 3))
-def test_a_node_may_die_at_any_write(point: str, keep: float) -> None:
+def test_a_node_recovers_from_a_crash_at_any_write(point: str, keep: float) -> None:
     """Traps 4, 14, 24 and 25: votes, entries, records and snapshots are written in batches. The process may die
     between any two of them, with or without its unsynced writes."""
     story = _story()

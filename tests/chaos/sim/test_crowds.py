@@ -17,7 +17,7 @@ SEED = 142
 
 
 @pytest.mark.extended
-def test_everybody_in_a_crowd_sees_the_last_change() -> None:
+def test_every_viewer_of_a_crowd_sees_the_last_change() -> None:
     """Some leave meanwhile, and a third come anew."""
     plan = CrowdPlan(1_000, 300, leaves_ms=(0.0, 900.0, 0.0), returns_ms=(0.0, 0.0, 1_500.0))
     found = run(with_crowd(replace(draw(SEED), work=(), crowd=None), plan))

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.mark.parametrize("story", share(MembershipScenario, 1), ids=lambda story: story.value)
 @pytest.mark.extended
-def test_every_story_ends_well_whatever_fails_beside_it(story: MembershipScenario) -> None:
+def test_every_scenario_completes_despite_concurrent_faults(story: MembershipScenario) -> None:
     """`make fuzz` varies the seed and the story. Some of the ordinary seeds have a story too."""
     seed = first_seed()
     outcome = run(scenario_of(story, seed, with_faults=True))
@@ -36,14 +36,14 @@ def rolled() -> Outcome:
 
 
 @pytest.mark.extended
-def test_writes_hardly_wait_for_a_rolling_restart(rolled: Outcome) -> None:
+def test_a_rolling_restart_barely_delays_writes(rolled: Outcome) -> None:
     """A node transfers leadership before it stops, and the next one waits until all are healthy. Elections take longer."""
     assert not rolled.failed
     assert rolled.availability is not None
     assert rolled.availability.share > 0.9
 
 
-def test_the_story_unwell_fails_if_a_node_is_frozen_for_so_long_that_it_is_replaced(
+def test_the_unwell_scenario_fails_if_a_frozen_node_is_replaced(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(days, "FROZEN_S", 14.0)
@@ -53,12 +53,12 @@ def test_the_story_unwell_fails_if_a_node_is_frozen_for_so_long_that_it_is_repla
 
 
 @pytest.mark.extended
-def test_a_seed_with_a_story_is_the_same_run_every_time(rolled: Outcome) -> None:
+def test_a_seed_with_a_scenario_is_reproducible(rolled: Outcome) -> None:
     assert run(scenario_of(MembershipScenario.ROLL, SMALL, with_faults=False)).trace == rolled.trace
 
 
 @pytest.mark.extended
-def test_the_results_of_stories_have_stable_keys(rolled: Outcome, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_scenario_results_have_stable_keys(rolled: Outcome, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(days_batch, "run", lambda scenario: rolled)
     runs: list[None] = []
     (told,) = run_stories([MembershipScenario.ROLL], range(3, 4), 1, lambda: runs.append(None))

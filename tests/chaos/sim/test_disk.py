@@ -26,7 +26,7 @@ def stored(disk: Disk, key: bytes, body: bytes) -> None:
     disk.write(batch)
 
 
-def test_a_misdirected_value_never_comes_back_to_its_own_key() -> None:
+def test_a_misdirected_value_never_returns_to_its_own_key() -> None:
     """It would be an old state with a right checksum: a replica would go on from it."""
     disk = Disk(lambda *_: None)
     stored(disk, b"a", b"old")

@@ -46,7 +46,7 @@ def test_a_document_that_diverges_is_healed_although_leaders_die() -> None:
 
 @pytest.mark.parametrize("seed", share([1, 3], 1))
 @pytest.mark.extended
-def test_a_document_that_nobody_can_decide_about_goes_on_when_an_operator_has(seed: int) -> None:
+def test_an_undecided_divergence_resumes_after_an_operator_thaws_it(seed: int) -> None:
     """While handlers see wrong values, the document freezes again in its new epoch, and is thawed again."""
     outcome = planted(seed, "n1", LeaderCrash(1_700.0, 2_100.0, 1, "applied", 0.0), everywhere=True, thaws=True)
     assert not outcome.failed, "\n".join(failure_lines(outcome))

@@ -74,7 +74,7 @@ def rot_at_leader(world: World, name: Name) -> None:
     _converge(world)
 
 
-def test_a_tally_is_counted_although_its_record_has_rotted_at_the_leader() -> None:
+def test_a_tally_is_counted_despite_a_corrupt_record_at_the_leader() -> None:
     with cluster(ScheduledOperation(0.0, 0, Kind.SEND, "article", "a", "views", b'{"by":3}')) as world:
         rot_at_leader(world, ("article", "a"))
         world.tallies.finished()
@@ -83,7 +83,7 @@ def test_a_tally_is_counted_although_its_record_has_rotted_at_the_leader() -> No
             world.tallies.finished()
 
 
-def test_coins_are_counted_although_their_purse_has_rotted_at_the_leader() -> None:
+def test_coins_are_counted_despite_a_corrupt_purse_at_the_leader() -> None:
     with cluster(ScheduledOperation(0.0, 0, Kind.CREATE, "purse", "p", "", b"{}")) as world:
         rot_at_leader(world, ("purse", "p"))
         world.sends.finished()
@@ -101,7 +101,7 @@ def test_the_copy_of_an_album_waits_for_a_leader_whose_reads_fail() -> None:
         assert world.uploading._record("wall") is None
 
 
-def test_a_thaw_does_without_a_node_whose_reads_fail() -> None:
+def test_a_thaw_proceeds_without_a_node_whose_reads_fail() -> None:
     name = ("counter", "c")
     with cluster(ScheduledOperation(0.0, 0, Kind.CREATE, *name, "", b"{}")) as world:
         leader = leader_without(world, name)
@@ -109,7 +109,7 @@ def test_a_thaw_does_without_a_node_whose_reads_fail() -> None:
         assert world.thaws._ask(*name).keys() == set(world.names) - {leader.name}
 
 
-def test_a_run_waits_for_a_flow_whose_message_is_on_its_way() -> None:
+def test_a_run_waits_for_a_flow_whose_message_is_in_flight() -> None:
     """No alarm is set meanwhile, and after failures a leader pauses for seconds before it sends again."""
     order = b'{"number":1,"pause_ms":20,"failing":0,"mended_ms":1}'
     work = (
@@ -123,7 +123,7 @@ def test_a_run_waits_for_a_flow_whose_message_is_on_its_way() -> None:
         assert world.marks["flows_ended"] == 1
 
 
-def test_history_was_not_deleted_too_early_because_clocks_are_set_back_later() -> None:
+def test_setting_clocks_back_is_not_reported_as_early_history_deletion() -> None:
     work = [ScheduledOperation(20.0 * n, 0, Kind.SEND, "ledger", "a", "append", b'{"number":%d}' % n) for n in range(1, 30)]
     with cluster(ScheduledOperation(0.0, 0, Kind.CREATE, "ledger", "a", "", b'{"first":0}'), *work, history_ms=100.0) as world:
         world.run_until(world.now_ms + 3_000.0)
@@ -135,7 +135,7 @@ def test_history_was_not_deleted_too_early_because_clocks_are_set_back_later() -
             OldHistory(world).finished()
 
 
-def test_a_link_to_a_ring_that_swings_may_still_wait_in_the_end() -> None:
+def test_a_link_into_an_oscillating_cycle_may_remain_pending() -> None:
     work = [ScheduledOperation(0.0, 0, Kind.CREATE, "echo", "e", "", b"{}")]
     for key, other in (("spin0", "spin1"), ("spin1", "spin0")):
         work.append(ScheduledOperation(0.0, 0, Kind.CREATE, "mirror", key, "", b"{}"))
@@ -152,7 +152,7 @@ def test_a_link_to_a_ring_that_swings_may_still_wait_in_the_end() -> None:
             world.links.finished()
 
 
-def test_a_fork_waits_for_a_leader_that_has_not_heard_of_its_code() -> None:
+def test_a_fork_waits_for_a_leader_that_has_not_received_its_code() -> None:
     """The source has new code in one shard. The leader of the other one does not reach that of the system shard."""
     name, second = ("errand", "f0"), code_hash(flows.second_version(flows.BUNDLE))
     with cluster(ScheduledOperation(0.0, 0, Kind.CREATE, *name, "", b"{}"), shards=2) as world:
@@ -171,7 +171,7 @@ def test_a_fork_waits_for_a_leader_that_has_not_heard_of_its_code() -> None:
         assert world.run_until(world.now_ms + 10_000.0, lambda: flows.FORK in world.replicas.newest)
 
 
-def test_pages_of_history_are_not_counted_at_a_new_leader_that_still_lacks_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_history_pages_are_not_counted_at_a_new_leader_that_lacks_the_history(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(HistoryPuller, "look_after", lambda *given: None)
     read_history = _WorkBoundPhase._read_history
 
@@ -191,7 +191,7 @@ def test_pages_of_history_are_not_counted_at_a_new_leader_that_still_lacks_it(mo
         count_work(world)
 
 
-def test_a_survivor_that_gave_up_log_is_lost_only_when_it_has_a_base_behind_the_gap(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_survivor_with_a_log_gap_is_lost_only_once_it_has_a_base_after_the_gap(monkeypatch: pytest.MonkeyPatch) -> None:
     run_until = LoneNode.run_until
 
     def with_a_gap(node: LoneNode, what: str, holds: Callable[[], bool]) -> None:

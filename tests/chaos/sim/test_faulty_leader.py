@@ -65,20 +65,20 @@ def damage(node: SimulatedNode) -> None:
 
 
 @pytest.mark.slow
-def test_others_that_are_well_keep_a_state_however_far_one_is_behind(world: World) -> None:
+def test_healthy_followers_preserve_the_state_however_far_one_lags(world: World) -> None:
     _, others = leader_and_others(world)
     leave_behind(world, others[0])
     assert others[0].core.replicas[SHARD].raft.last_index < others[1].core.replicas[SHARD].raft.snapshot.index
     assert keeps_state(SHARD, others)
 
 
-def test_others_keep_a_state_when_the_one_that_is_whole_can_go_on_with_the_log_of_the_damaged_one(world: World) -> None:
+def test_the_state_survives_if_the_intact_follower_can_use_the_corrupt_followers_log(world: World) -> None:
     _, others = leader_and_others(world)
     damage(others[1])
     assert keeps_state(SHARD, others)
 
 
-def test_others_keep_no_state_when_the_one_that_is_whole_needs_a_snapshot_and_the_other_is_damaged(world: World) -> None:
+def test_the_state_is_lost_if_one_follower_needs_a_snapshot_and_the_other_is_corrupt(world: World) -> None:
     """Then only the leader has all records from before the start of the logs."""
     _, others = leader_and_others(world)
     leave_behind(world, others[0])
@@ -86,14 +86,14 @@ def test_others_keep_no_state_when_the_one_that_is_whole_needs_a_snapshot_and_th
     assert not keeps_state(SHARD, others)
 
 
-def test_nobody_keeps_a_state_when_all_are_damaged(world: World) -> None:
+def test_the_state_is_lost_when_all_replicas_are_corrupt(world: World) -> None:
     _, others = leader_and_others(world)
     for node in others:
         damage(node)
     assert not keeps_state(SHARD, others)
 
 
-def test_a_record_that_rots_unseen_counts_until_another_stands_there(world: World) -> None:
+def test_undetected_corruption_counts_until_the_record_is_overwritten(world: World) -> None:
     _, others = leader_and_others(world)
     disk, place = others[1].disk, random.Random(7)
     for _ in range(20):
@@ -106,7 +106,7 @@ def test_a_record_that_rots_unseen_counts_until_another_stands_there(world: Worl
     assert keeps_state(SHARD, others)
 
 
-def test_a_leader_falls_ill_only_after_the_damaged_replica_that_needs_its_records_was_healed(world: World) -> None:
+def test_a_leader_fault_waits_until_the_corrupt_replica_that_needs_it_is_repaired(world: World) -> None:
     _, (behind, _) = leader_and_others(world)
     leave_behind(world, behind)
     _, others = leader_and_others(world)  # it may have changed

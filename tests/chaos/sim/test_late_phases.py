@@ -49,7 +49,7 @@ def cluster(given: Scenario) -> Iterator[World]:
         yield world
 
 
-def test_settings_are_not_expected_to_pass_a_frame_that_a_slow_link_still_holds() -> None:
+def test_settings_need_not_overtake_a_frame_delayed_on_a_slow_link() -> None:
     """Frames keep their order, so one that drew a long delay before healing holds up its lane. Idle replicas are equal."""
     with cluster(scenario(LEDGER)) as world:
         system, other = (next(node for node in world.running() if node.core.replicas[shard].serves) for shard in (0, 1))
@@ -59,7 +59,7 @@ def test_settings_are_not_expected_to_pass_a_frame_that_a_slow_link_still_holds(
         world.space_settings.count()
 
 
-def test_a_survivor_need_not_ship_a_shard_to_which_it_was_only_invited() -> None:
+def test_a_survivor_need_not_archive_a_shard_to_which_it_was_only_invited() -> None:
     archive = ArchivePlan(ArchiveConfig(every_ms=30.0), 1.0, 0.0, (), restored=True, outlived=True, late=True)
     move = OperatorTask(SAFETY_MS - 5.0, 2, 0, 0, handover=False)
     outcome = run(scenario(LEDGER, nodes=4, shards=2, errands=(move,), archive=archive))
@@ -67,7 +67,7 @@ def test_a_survivor_need_not_ship_a_shard_to_which_it_was_only_invited() -> None
     assert outcome.marks["archive_lines_begun"] == 1
 
 
-def test_history_was_not_deleted_too_early_because_clocks_are_set_for_a_node_that_joins() -> None:
+def test_setting_clocks_for_a_joining_node_is_not_reported_as_early_deletion() -> None:
     story = draw_story(Streams(SEED), MembershipScenario.REPLACE)
     assert story is not None
     work = [
@@ -79,7 +79,7 @@ def test_history_was_not_deleted_too_early_because_clocks_are_set_for_a_node_tha
     assert outcome.marks["histories_cut"]
 
 
-def test_the_write_after_a_long_rest_is_waited_for() -> None:
+def test_the_run_waits_for_the_write_after_a_long_idle_period() -> None:
     work = ScheduledOperation(0.0, 0, Kind.CREATE, "score", "s0", "", b'{"name":"s0"}')
     with cluster(scenario(work)) as world:
         world.watchers.begin()

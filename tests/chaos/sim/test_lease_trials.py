@@ -40,7 +40,7 @@ def test_clocks_differ_by_no_more_than_a_lease_allows_for() -> None:
         assert all(fault.rate == 1.0 for fault in scenario.faults if isinstance(fault, LeaderCut))
 
 
-def test_a_leader_that_becomes_deaf_has_just_transferred_its_leadership() -> None:
+def test_a_leader_that_stops_receiving_has_just_transferred_leadership() -> None:
     """An election that the leader itself asks for is the only one that no promise delays (trap 38)."""
     for scenario in about_leases(10):
         handed_ms = [errand.at_ms for errand in scenario.errands if errand.handover]
@@ -49,14 +49,14 @@ def test_a_leader_that_becomes_deaf_has_just_transferred_its_leadership() -> Non
 
 
 @pytest.mark.extended
-def test_a_new_seed_about_leases_passes() -> None:
+def test_a_new_lease_seed_passes() -> None:
     for scenario in about_leases(1):
         outcome = run(scenario)
         assert not outcome.failed, f"seed {scenario.seed}: {outcome.violation}"
 
 
 @pytest.mark.extended
-def test_seeds_about_leases_have_every_kind_of_leader_fault() -> None:
+def test_lease_seeds_cover_every_kind_of_leader_fault() -> None:
     """A few seeds together have each kind of fault. They need hardly any clients for that."""
     met: set[str] = set()
     for scenario in about_leases(4, first=1):

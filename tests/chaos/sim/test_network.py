@@ -54,7 +54,7 @@ class _End:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_frames_of_a_lane_keep_their_order_however_often_their_slow_link_is_cut(seed: int) -> None:
+def test_frames_of_a_lane_stay_ordered_across_repeated_slow_link_partitions(seed: int) -> None:
     """Found by the simulator: an operation overtook an earlier one that a cut had held back."""
     clock, source = _Clock(), random.Random(seed)
     network = Network(clock, {A: _End(A), B: (end := _End(B))}, {(A, B): random.Random(seed), (B, A): random.Random(seed)})
@@ -74,7 +74,7 @@ def test_frames_of_a_lane_keep_their_order_however_often_their_slow_link_is_cut(
     assert end.got == sent
 
 
-def test_a_connection_breaks_whose_host_comes_back_without_the_process() -> None:
+def test_a_connection_breaks_when_its_host_returns_without_the_process() -> None:
     clock, sender, receiver = _Clock(), _End(A), _End(B)
     network = Network(clock, {A: sender, B: receiver}, {(A, B): random.Random(1), (B, A): random.Random(2)})
     clock.handlers = {"dial": network.dial, "silence": network.silence}

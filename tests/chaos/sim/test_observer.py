@@ -15,7 +15,7 @@ def test_the_world_lists_each_of_its_observers_once() -> None:
     assert {name for name, part in vars(world).items() if isinstance(part, Observer) and part not in listed} == set()
 
 
-def test_an_event_goes_to_those_that_are_needed_and_have_a_method_for_it() -> None:
+def test_an_event_goes_to_the_needed_observers_that_implement_it() -> None:
     class Beginner(Observer):
         def begin(self) -> None: ...
 

@@ -17,14 +17,14 @@ pytestmark = pytest.mark.slow
 
 @pytest.mark.parametrize("seed", share((3, 11, 17, 29, 42), 1))
 @pytest.mark.extended
-def test_what_an_operator_changes_takes_effect_once_and_in_order(seed: int) -> None:
+def test_operator_edits_apply_once_and_in_order(seed: int) -> None:
     outcome = run(replace(trimmed(draw(seed)), operator_edits=True))
     assert not outcome.violation, (outcome.checker, outcome.violation)
     assert (outcome.marks["repairs"], outcome.marks["forks"]) == (6, 1)
 
 
 @pytest.mark.parametrize("seed", share((5, 6, 7, 11), 1))
-def test_nothing_of_what_an_operator_erases_is_left(seed: int) -> None:
+def test_an_erasure_leaves_no_data_behind(seed: int) -> None:
     outcome = run(replace(trimmed(draw(seed)), erasures=True))
     assert not outcome.violation, (outcome.checker, outcome.violation)
     assert outcome.marks["erasures"] == DOCUMENTS

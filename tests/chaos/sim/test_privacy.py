@@ -118,7 +118,7 @@ def transcript(hidden: bytes, shown: bytes, at_ms: float = 1.0) -> Transcript:
         pytest.param(0, transcript(b"same", b"other"), "determinism", id="a world differs from itself"),
     ],
 )
-def test_the_checker_rejects(variant, later, checker):
+def test_the_checker_rejects_invalid_runs(variant, later, checker):
     comparison = Noninterference()
     comparison.judge(0, transcript(b"same", b"same"))
     with pytest.raises(Violation) as raised:

@@ -205,12 +205,12 @@ def first_seeds() -> Totals:
     return sweep(range(first_seed(), first_seed() + FRESH_SEEDS_MIN), PROCESSES)
 
 
-def test_the_first_seeds_keep_every_promise(first_seeds: Totals) -> None:
+def test_the_first_seeds_uphold_every_guarantee(first_seeds: Totals) -> None:
     assert not first_seeds.failures, "\n".join(failure_lines(first_seeds.failures[0]))
 
 
 @pytest.mark.extended
-def test_a_range_of_seeds_keeps_every_promise(first_seeds: Totals) -> None:
+def test_a_range_of_seeds_upholds_every_guarantee(first_seeds: Totals) -> None:
     """Runs as many seeds as it takes to reach every common mark. A failing one is printed with the command that replays it."""
     first, totals = first_seed(), first_seeds
     for seed in range(first + FRESH_SEEDS_MIN, first + FRESH_SEEDS_MAX):
@@ -241,7 +241,7 @@ def thorough() -> Swept:
 
 
 @pytest.mark.extended
-def test_a_few_seeds_go_through_everything(thorough: Swept) -> None:
+def test_a_few_seeds_reach_all_rare_events(thorough: Swept) -> None:
     """When scenarios are drawn in another way, other seeds must be chosen."""
     assert set(thorough.totals.marks) >= RARE
     assert not thorough.totals.failures
@@ -269,7 +269,7 @@ def test_seeds_that_found_bugs_pass(seed: int, replayed: Callable[[int], Outcome
 
 
 @pytest.mark.extended
-def test_the_same_seed_is_the_same_run(thorough: Swept) -> None:
+def test_a_seed_is_reproducible(thorough: Swept) -> None:
     """The digests of all events are equal, also in another process with other string hashes."""
     seeds = share(THOROUGH_SEEDS, 1)
     code = f"from chaos.sim.run import run; from chaos.sim.scenario import draw; print([run(draw(s)).trace for s in {seeds}])"
@@ -281,7 +281,7 @@ def test_the_same_seed_is_the_same_run(thorough: Swept) -> None:
 
 
 @pytest.mark.extended
-def test_a_fault_that_is_taken_away_leaves_the_others_as_they_were(thorough: Swept) -> None:
+def test_removing_a_fault_leaves_the_others_unchanged(thorough: Swept) -> None:
     """Or shrinking would look at another story every time."""
     scenario = draw(THOROUGH_SEEDS[-1])
     fewer = replace(scenario, faults=scenario.faults[1:])
@@ -304,7 +304,7 @@ def verdict(scenario: Scenario, guilty: bool) -> Outcome:
     return Outcome(scenario.seed, "broken" if guilty else "", "a checker", 0, 0.0, 0.0, "", {}, {})
 
 
-def test_a_failing_seed_becomes_the_smallest_story_that_fails(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failing_seed_shrinks_to_the_smallest_failing_scenario(monkeypatch: pytest.MonkeyPatch) -> None:
     """Here a run fails if one certain fault and one certain call are in it."""
     scenario = draw(38)
     fault, call = max(scenario.faults, key=lambda fault: fault.end_ms - fault.start_ms), scenario.work[len(scenario.work) // 3]
@@ -326,7 +326,7 @@ def test_a_failing_seed_becomes_the_smallest_story_that_fails(monkeypatch: pytes
         Shrinker(replace(scenario, work=()))
 
 
-def test_no_story_is_run_twice_to_make_a_seed_smaller(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_shrinking_runs_no_scenario_twice(monkeypatch: pytest.MonkeyPatch) -> None:
     scenario = draw(38)
     calls = scenario.work[3], scenario.work[200]
     tried: list[Scenario] = []
@@ -340,7 +340,7 @@ def test_no_story_is_run_twice_to_make_a_seed_smaller(monkeypatch: pytest.Monkey
     assert Shrinker(scenario).shrink().scenario.work == calls
 
 
-def test_a_smaller_story_replays_and_fails_by_the_bug_alone() -> None:
+def test_a_shrunk_scenario_replays_and_fails_only_with_the_bug() -> None:
     with MUTANTS["quorum_one_short"].planted():
         small = Shrinker(draw(2), runs_max=5).shrink()
         assert len(small.scenario.faults) < len(draw(2).faults)
@@ -348,7 +348,7 @@ def test_a_smaller_story_replays_and_fails_by_the_bug_alone() -> None:
     assert not run(small.scenario).failed
 
 
-def test_a_failing_seed_tells_its_story_and_how_to_see_it_again() -> None:
+def test_a_failing_seed_reports_its_scenario_and_how_to_reproduce_it() -> None:
     with MUTANTS["quorum_one_short"].planted():
         outcome = run(draw(2))
     assert outcome.failed
@@ -360,7 +360,7 @@ def test_a_failing_seed_tells_its_story_and_how_to_see_it_again() -> None:
     assert set(outcome.ring) <= {line.removeprefix("  ") for line in whole}
 
 
-def test_what_no_seed_has_met_is_named(thorough: Swept) -> None:
+def test_events_that_no_seed_reached_are_listed(thorough: Swept) -> None:
     totals = Totals()
     assert summary(totals, 1, 1.0)["marks_unmet"] == sorted(MARKS)
     totals.add(thorough.outcomes[THOROUGH_SEEDS[0]])
@@ -369,7 +369,7 @@ def test_what_no_seed_has_met_is_named(thorough: Swept) -> None:
     assert set(told["marks_unmet"]) == {mark for mark in MARKS if told["marks"][mark]["count"] == 0}
 
 
-def test_a_sweep_adds_up(thorough: Swept) -> None:
+def test_a_sweep_totals_its_results(thorough: Swept) -> None:
     told = summary(thorough.totals, 1, 1.0)
     assert told["seeds"] == len(THOROUGH_SEEDS)
     assert told["events"] == sum(outcome.events for outcome in thorough.outcomes.values())

@@ -33,7 +33,7 @@ def insist(store: SimulatedStore, name: str, body: bytes) -> Created:
     raise AssertionError("the store never answers")
 
 
-def test_what_was_said_to_be_stored_is_there() -> None:
+def test_acknowledged_objects_are_stored() -> None:
     told: dict[str, bytes] = {}
     world = SimpleNamespace(
         streams=Streams(1),

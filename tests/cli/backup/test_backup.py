@@ -71,7 +71,7 @@ def moot(*arguments: object) -> Result:
     return runner.invoke(app, ["backup", *map(str, arguments)])
 
 
-def test_list_says_from_when_to_when_a_cluster_can_be_restored(archive: Path) -> None:
+def test_list_shows_the_restorable_time_range(archive: Path) -> None:
     shown = moot("list", archive)
     assert shown.exit_code == 0
     assert CLUSTER in shown.output
@@ -81,7 +81,7 @@ def test_list_says_from_when_to_when_a_cluster_can_be_restored(archive: Path) ->
     assert row["newest_ms"] - 60_000 < row["oldest_ms"] <= row["newest_ms"] + 1_000
 
 
-def test_list_misses_no_shard_that_the_cluster_does_not_have(archive: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_list_does_not_report_a_nonexistent_shard_as_missing(archive: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A restored cluster may have a gap in the ids of its shards. Here the catalog guesses one more."""
 
     def guessed(archive: Archive, **options: Any) -> Catalog:
@@ -94,7 +94,7 @@ def test_list_misses_no_shard_that_the_cluster_does_not_have(archive: Path, monk
     assert (row["shards"], row["missing"]) == (3, [])
 
 
-def test_a_place_without_an_archive_is_said_to_be_one(tmp_path: Path) -> None:
+def test_a_location_without_an_archive_is_reported(tmp_path: Path) -> None:
     assert moot("list", tmp_path).exit_code == 1
     shown = moot("restore", tmp_path, tmp_path / "n1")
     assert shown.exit_code == 2
@@ -102,7 +102,7 @@ def test_a_place_without_an_archive_is_said_to_be_one(tmp_path: Path) -> None:
     assert not (tmp_path / "n1").exists()
 
 
-def test_restore_makes_a_directory_with_an_identity_of_its_own(archive: Path, tmp_path: Path) -> None:
+def test_restore_creates_a_directory_with_a_new_identity(archive: Path, tmp_path: Path) -> None:
     target = tmp_path / "n1"
     shown = moot("restore", archive, target, "--node-id", "eu-1")
     assert shown.exit_code == 0, shown.output
@@ -130,7 +130,7 @@ def test_a_dry_run_prints_the_plan_and_writes_nothing(archive: Path, tmp_path: P
 
 
 @pytest.mark.slow
-def test_a_restore_ends_before_a_gap_only_if_it_is_told_to(tmp_path: Path) -> None:
+def test_a_restore_ends_before_a_gap_only_on_request(tmp_path: Path) -> None:
     bank = Bank(cluster_id=bytes.fromhex(CLUSTER))
     shard = bank.open(bank.a).shard_of(bank.a)
     for _ in range(2):
@@ -166,7 +166,7 @@ def damage_newest_logs(archive: Path) -> None:
             path.write_bytes(path.read_bytes()[:-5])
 
 
-def test_a_restore_gives_up_a_damaged_end_of_the_log_only_if_it_is_told_to(archive: Path, tmp_path: Path) -> None:
+def test_a_restore_drops_a_corrupt_log_tail_only_on_request(archive: Path, tmp_path: Path) -> None:
     damage_newest_logs(archive)
     assert (moot("list", archive).exit_code, "cannot be restored" in moot("verify", archive).output) == (1, True)
     refused = moot("restore", archive, tmp_path / "n1")
@@ -264,14 +264,14 @@ def test_all_commands_report_what_the_consistent_cut_leaves_out(tmp_path: Path) 
         ("2001-01-01 10:00+02:00", "reaches back to 2023-11-14 22:14 UTC"),
     ],
 )
-def test_a_moment_that_cannot_be_restored_is_refused(archive: Path, tmp_path: Path, at: str, told: str) -> None:
+def test_an_unrestorable_point_in_time_is_rejected(archive: Path, tmp_path: Path, at: str, told: str) -> None:
     refused = moot("restore", archive, tmp_path / "n1", "--at", at)
     assert refused.exit_code in (2, 6)
     assert told in refused.output
     assert not (tmp_path / "n1").exists()
 
 
-def test_a_moment_is_restored_as_it_is_named(archive: Path, tmp_path: Path) -> None:
+def test_the_requested_point_in_time_is_restored(archive: Path, tmp_path: Path) -> None:
     shown = moot("restore", archive, tmp_path / "n1", "--at", "2023-11-14T23:13:22.9+01:00")
     assert "up to 2023-11-14 22:13:22 UTC" in shown.output
 
@@ -344,7 +344,7 @@ def test_an_interrupted_restore_deletes_only_its_own_files(archive: Path, tmp_pa
     assert list(outer.glob("*")) == [outer / "n1"]
 
 
-def test_an_archive_that_can_only_be_read_is_enough(archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_read_only_archive_is_sufficient(archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def create(self: ObjectStore, name: str, body: bytes) -> Created:
         raise Unavailable("403 Forbidden")
 
@@ -353,7 +353,7 @@ def test_an_archive_that_can_only_be_read_is_enough(archive: Path, tmp_path: Pat
     assert (shown.exit_code, "restore it only once for the same clients" in shown.output) == (0, True)
 
 
-def test_which_of_two_clusters_is_asked_and_not_guessed(archive: Path, tmp_path: Path) -> None:
+def test_with_two_clusters_the_operator_must_choose_one(archive: Path, tmp_path: Path) -> None:
     other = CLUSTER[::-1]
     shutil.copytree(archive / CLUSTER, archive / other)
     asked = moot("restore", archive, tmp_path / "n1")

@@ -25,7 +25,7 @@ LOADED: dict[str, Any] = {"acked_per_s": 900, "p50_ms": 2.0, "p99_ms": 8.0}
 RUN = {"nodes": 2, "payload_bytes": 100, "documents": 1, "repeat": 1, "seconds": 1, "cores": 2, "machine": "m", "python": "3"}
 
 
-def test_each_way_of_sending_has_a_row_with_its_ratios_below_their_names(
+def test_each_send_mode_has_a_row_with_ratios_under_their_headings(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("COLUMNS", "200")

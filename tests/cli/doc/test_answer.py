@@ -7,7 +7,7 @@ from pathlib import Path
 from tests.cli.terminal import called
 
 
-def test_an_answer_is_json(tmp_path: Path) -> None:
+def test_an_answer_must_be_json(tmp_path: Path) -> None:
     refused = called("doc", "answer", "duel/first", "paper", "--as", "alice@local", cwd=tmp_path)
     assert refused.code == 2
     assert "the answer is not JSON" in refused.err

@@ -27,6 +27,6 @@ def test_events_are_shown_after_changes(capsys: pytest.CaptureFixture[str]) -> N
     assert (told["patch"], told["events"]) == ([SIX], [{"name": "Rolled", "value": {"face": 4}}])
 
 
-def test_a_change_that_the_viewer_may_not_see_is_a_position(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_hidden_change_is_shown_as_a_position_only(capsys: pytest.CaptureFixture[str]) -> None:
     _show_change(Change(PLACE, {}, []), as_json=False)
     assert capsys.readouterr().out.split() == ["1.7", "no", "visible", "change"]

@@ -24,7 +24,7 @@ from tests.cli.scripted import ScriptedNode, typed
         ({"key_clear_ms": DAY_MS}, "its key remains in `moot doc log` until 1970-01-02 00:00 UTC"),
     ],
 )
-async def test_it_says_when_the_last_traces_are_gone(
+async def test_erase_reports_when_the_last_copies_are_deleted(
     node: ScriptedNode, tmp_path: Path, archive: dict[str, Any], said: str
 ) -> None:
     node.answers["EraseDocument"] = [{"position": {"epoch": 1, "index": 8}, "disks_clear_ms": 2 * DAY_MS, **archive}]

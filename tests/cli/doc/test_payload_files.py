@@ -30,7 +30,7 @@ def test_files_are_sent_as_utf_8(tmp_path: Path, encoding: str) -> None:
         (b"{text: tea}", "correct the file"),
     ],
 )
-def test_what_cannot_be_read_says_how_to_write_it(tmp_path: Path, written: bytes, next_step: str) -> None:
+def test_an_unreadable_file_is_reported_with_a_fix(tmp_path: Path, written: bytes, next_step: str) -> None:
     file = tmp_path / "tea.json"
     file.write_bytes(written)
     with pytest.raises(WrongUsage) as raised:

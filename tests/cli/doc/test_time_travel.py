@@ -63,7 +63,7 @@ def test_diff_and_why_show_changes_and_their_senders(home: Path) -> None:
     assert "draw" in called("doc", "why", "table.json", "/turn", cwd=home).out
 
 
-def test_audit_tells_by_its_exit_code_whether_a_secret_was_visible(home: Path) -> None:
+def test_the_audit_exit_code_shows_whether_a_secret_was_visible(home: Path) -> None:
     audit = ("--who", "ben@acme", "--secret", "2", "--payload", '{"option": "blue"}')
     hidden = called("doc", "audit", "poll.json", *audit, cwd=home)
     assert (hidden.code, "hidden" in hidden.out) == (Exit.DONE, True)
@@ -203,5 +203,5 @@ def test_missing_positions_and_commands_are_reported(home: Path) -> None:
         ("sent", '{"item":[1,2,1],"code":-1}', "sent at 2: no such document"),
     ],
 )
-def test_a_history_says_what_each_command_was(kind: str, payload: str, shown: str) -> None:
+def test_history_describes_each_command(kind: str, payload: str, shown: str) -> None:
     assert what_of({"kind": kind, "channel": "say", "payload": payload}) == shown

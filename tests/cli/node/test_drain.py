@@ -37,7 +37,7 @@ async def test_a_drain_ends_when_the_node_leads_no_shard(node: ScriptedNode, tmp
     assert (await typed(node, tmp_path, "node", "drain", "n2", "--timeout", "0")).code == Exit.NO
 
 
-async def test_a_drain_and_its_end_leave_a_decommission_alone(node: ScriptedNode, tmp_path: Path) -> None:
+async def test_draining_and_undraining_do_not_affect_a_decommission(node: ScriptedNode, tmp_path: Path) -> None:
     node.answers["ChangeStanding"] = [answer("DECOMMISSIONING", (1, 2))]
     told = await typed(node, tmp_path, "node", "drain", "n2")
     assert (told.code, "n2 is leaving: 2 shards are left" in told.out) == (Exit.DONE, True)
@@ -70,7 +70,7 @@ async def test_decommission_prints_the_remaining_shards_until_the_node_is_remove
     assert "permanently removed" in done.out
 
 
-async def test_the_other_nodes_tell_that_the_one_that_was_asked_is_removed(tmp_path: Path) -> None:
+async def test_other_nodes_confirm_the_removal_of_the_contacted_node(tmp_path: Path) -> None:
     async with scripted("n1", "n2") as (n1, n2):
         n1.answers["ChangeStanding"] = [answer("DECOMMISSIONING", (1,), changed=True), answer("REMOVED")]
         n2.answers["ChangeStanding"] = [InvalidRequest("it has stopped")]
@@ -96,7 +96,7 @@ async def test_a_retryable_error_is_retried_and_an_unknown_node_is_not(node: Scr
     assert (refused.code, refused.json["error"]["reason"]) == (Exit.REFUSED, "UNKNOWN_NODE")
 
 
-async def test_a_lost_answer_ends_the_change_and_not_the_waiting_for_it(node: ScriptedNode, tmp_path: Path) -> None:
+async def test_a_lost_response_aborts_the_change_but_not_the_wait_for_it(node: ScriptedNode, tmp_path: Path) -> None:
     lost = OutcomeUnknown("no answer came in time")
     node.answers["ChangeStanding"] = [answer("DECOMMISSIONING", (1,)), lost, answer("REMOVED")]
     assert (await typed(node, tmp_path, "node", "decommission", "n2")).code == Exit.DONE

@@ -59,9 +59,7 @@ async def test_a_refused_maintenance_names_the_reasons_and_does_not_wait(node: S
     assert not node.asked("ChangeStanding")
 
 
-async def test_a_command_is_run_and_the_maintenance_ends_when_the_node_is_back_as_a_new_process(
-    node: ScriptedNode, tmp_path: Path
-) -> None:
+async def test_a_command_runs_and_maintenance_ends_when_the_node_has_restarted(node: ScriptedNode, tmp_path: Path) -> None:
     node.answers["SetMaintenance"], node.answers["ChangeStanding"] = [TAKEN, ENDED], [LEADS_NOTHING]
     processes(node, 5, 5, 6)
     work = (sys.executable, "-c", "open('done', 'w').close(); print('noise')")
@@ -94,7 +92,7 @@ async def test_the_maintenance_continues_after_a_failed_command(node: ScriptedNo
     assert durations(node) == [1_800_000]
 
 
-async def test_a_node_that_does_not_come_back_in_time_is_an_error(node: ScriptedNode, tmp_path: Path) -> None:
+async def test_a_node_that_does_not_rejoin_in_time_is_an_error(node: ScriptedNode, tmp_path: Path) -> None:
     over: dict[str, Any] = {"maintenance": {"node_id": "n1", "until_ms": 1}, "changed": True}
     node.answers["SetMaintenance"], node.answers["ChangeStanding"] = [over], [LEADS_NOTHING]
     processes(node, 5)
@@ -108,7 +106,7 @@ async def test_a_wrong_command_line_changes_nothing(node: ScriptedNode, tmp_path
     assert not node.asked("SetMaintenance")
 
 
-def test_lengths_of_time_have_a_unit() -> None:
+def test_durations_require_a_unit() -> None:
     assert [length_ms(text) for text in ("90s", "30m", "2h")] == [90_000, 1_800_000, 7_200_000]
     for text in ("", "5", "0m", "-3m", "1w", "1.5h"):
         with pytest.raises(CommandFailed):

@@ -156,7 +156,7 @@ async def open_an_auction_and_bid(project: Path, folder: Path) -> None:
                 await ann.until(f"{shown} === 'A vase: {cents}'")
 
 
-def test_what_is_there_already_is_not_changed(tmp_path: Path) -> None:
+def test_existing_files_are_not_changed(tmp_path: Path) -> None:
     (tmp_path / "duel").mkdir()
     (tmp_path / "duel" / "notes.txt").write_text("")
     (tmp_path / "match").write_text("")
@@ -167,7 +167,7 @@ def test_what_is_there_already_is_not_changed(tmp_path: Path) -> None:
     assert {path.name for path in tmp_path.rglob("*")} == {"duel", "notes.txt", "match"}
 
 
-def test_a_full_disk_leaves_nothing_in_the_way_of_the_next_try(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_disk_leaves_nothing_that_blocks_a_retry(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def written(path: Path, content: bytes) -> None:
         path.touch()
         if path.name == "pyproject.toml":
@@ -179,7 +179,7 @@ def test_a_full_disk_leaves_nothing_in_the_way_of_the_next_try(tmp_path: Path, m
     assert [each.name for each in (tmp_path / "duel").iterdir()] == [".git"]
 
 
-def test_only_the_counter_is_there_in_other_languages(tmp_path: Path) -> None:
+def test_other_languages_have_only_the_counter_template(tmp_path: Path) -> None:
     refused = called("new", "duel", "--template", "game", "--lang", "c", cwd=tmp_path)
     assert refused.code == 2
     assert "game is not available in c" in refused.err
@@ -231,7 +231,7 @@ def test_the_word_template_may_be_in_the_name(tmp_path: Path, name: str, documen
     assert program.schema()["document"] == document
 
 
-def test_a_project_names_its_document_and_nothing_outside_of_itself(tmp_path: Path) -> None:
+def test_a_project_references_its_document_and_nothing_external(tmp_path: Path) -> None:
     (tmp_path / "secret.py").write_text("")
     project = made(tmp_path, "duel", Template.COUNTER)
     assert from_path(project) == from_path(project / "duel.py")
@@ -245,7 +245,7 @@ def test_a_project_names_its_document_and_nothing_outside_of_itself(tmp_path: Pa
 
 
 @pytest.mark.extended
-def test_the_page_is_served_until_the_command_is_told_to_stop(tmp_path: Path) -> None:
+def test_the_page_is_served_until_the_command_is_signalled(tmp_path: Path) -> None:
     project = made(tmp_path, "duel", Template.GAME)
     process = subprocess.Popen(
         [sys.executable, "-m", "cluster", "dev", ".", "--port", "0", "--json"],
@@ -299,7 +299,7 @@ REPOSITORY = "https://git.example/moot.git"
     ],
     ids=["wheel", "checkout", "git", "folder-of-git", "index"],
 )
-def test_a_project_needs_the_moot_that_made_it(
+def test_a_project_requires_the_moot_version_that_created_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, origin: dict[str, Any] | None, expected: str
 ) -> None:
     """As installers note it (PEP 610)."""

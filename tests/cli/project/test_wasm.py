@@ -76,7 +76,7 @@ def test_errors_of_the_compiler_are_a_failure(tally: Path, monkeypatch: pytest.M
 @pytest.mark.parametrize(
     ("programs", "begin"), [(["zig", "clang", "wasm-ld"], ["zig", "cc"]), (["clang", "wasm-ld"], ["clang", "--target=wasm32"])]
 )
-def test_the_compiler_that_is_there_is_used(monkeypatch: pytest.MonkeyPatch, programs: list[str], begin: list[str]) -> None:
+def test_the_installed_compiler_is_used(monkeypatch: pytest.MonkeyPatch, programs: list[str], begin: list[str]) -> None:
     install(monkeypatch, *programs)
     assert compilers.build_command(Path("a.c"), Path("a.wasm"))[:2] == begin
 
@@ -91,7 +91,7 @@ def test_the_compiler_that_is_there_is_used(monkeypatch: pytest.MonkeyPatch, pro
         (Language.PYTHON_WASM, "pip install componentize-py"),
     ],
 )
-def test_without_a_compiler_it_says_what_to_install(
+def test_a_missing_compiler_is_reported_with_what_to_install(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lang: Language, install_it: str
 ) -> None:
     install(monkeypatch, "clang")  # without its linker
@@ -110,7 +110,7 @@ def test_a_manifest_that_names_no_module_builds_nothing(tally: Path, module: obj
     assert {path: path.read_bytes() for path in tally.iterdir() if path.is_file()} == before
 
 
-def test_check_names_the_line_of_what_is_wrong(tally: Path) -> None:
+def test_check_reports_the_line_of_an_error(tally: Path) -> None:
     assert called("wasm", "check", "--json", cwd=tally).json == {"document": "Tally", "version": 1}
     manifest = tally / "document.json"
     manifest.write_text(manifest.read_text().replace('"type": "int"', '"type": "number"'))
@@ -136,7 +136,7 @@ def test_folders_without_a_source_or_a_manifest_are_refused(tally: Path) -> None
         assert "there is no tests/document.json" in refused.err
 
 
-def test_moot_dev_builds_what_is_saved(tally: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_moot_dev_rebuilds_on_save(tally: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "ziglang").mkdir()
     (tmp_path / "ziglang" / "__main__.py").write_text(COMPILER)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))

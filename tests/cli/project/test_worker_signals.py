@@ -13,7 +13,7 @@ from cluster.cli.project.worker import _stop
 from cluster.foundation.command_errors import Exit
 
 
-def test_only_ctrl_c_cuts_the_end_short(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_ctrl_c_interrupts_a_graceful_shutdown(monkeypatch: pytest.MonkeyPatch) -> None:
     """systemd tells all processes of a service, and the first one tells the others again."""
     ended, stop = Mock(), asyncio.Event()
     monkeypatch.setattr(os, "_exit", ended)

@@ -37,7 +37,7 @@ LISTED = {
 }
 
 
-async def test_an_authority_says_who_signs_its_tokens(node: ScriptedNode, tmp_path: Path) -> None:
+async def test_an_authority_specifies_its_token_signer(node: ScriptedNode, tmp_path: Path) -> None:
     node.answers["AddAuthority"] = [{"changed": True}, {"changed": False}]
     assert (await typed(node, tmp_path, "authority", "add", "staff")).code == Exit.USAGE
     assert node.asked("AddAuthority") == []
@@ -48,7 +48,7 @@ async def test_an_authority_says_who_signs_its_tokens(node: ScriptedNode, tmp_pa
     assert "already" in (await typed(node, tmp_path, "authority", "add", "staff", "--cluster")).out
 
 
-async def test_pages_may_be_open_to_all(node: ScriptedNode, tmp_path: Path) -> None:
+async def test_pages_may_be_public(node: ScriptedNode, tmp_path: Path) -> None:
     node.answers["AddAuthority"] = [{"changed": True}]
     add = ("authority", "add", "public", "--anonymous")
     for wrong in (("--cluster",), ("--issuer", "https://a.example", "--audience", "b"), ("--audience", "b")):
@@ -112,7 +112,7 @@ async def test_a_token_may_be_for_some_spaces_only(node: ScriptedNode, tmp_path:
     assert (await typed(node, tmp_path, *asked, "Chat")).code == Exit.USAGE
 
 
-async def test_revoking_says_where_the_user_may_get_new_tokens(node: ScriptedNode, tmp_path: Path) -> None:
+async def test_revoking_reports_where_the_user_can_get_new_tokens(node: ScriptedNode, tmp_path: Path) -> None:
     node.answers["RevokeTokens"] = [{"issuer": ""}, {"issuer": "https://login.example"}]
     revoke = ("token", "revoke", "alice@staff", "--reason", "left")
     assert (await typed(node, tmp_path, *revoke)).out == "all existing tokens of alice@staff are revoked\n"
@@ -147,7 +147,7 @@ async def test_a_context_can_name_a_load_balancer(node: ScriptedNode, tmp_path: 
     assert Context.load(tmp_path / "alice.toml").addresses == ("moot.example:443",)
 
 
-async def test_roles_are_written_as_they_are_listed(node: ScriptedNode, tmp_path: Path) -> None:
+async def test_roles_are_entered_as_they_are_listed(node: ScriptedNode, tmp_path: Path) -> None:
     node.answers["GrantRole"] = node.answers["RevokeRole"] = [{"changed": True}]
     for role in ("operator", "owner:chat", "delegate:acme"):
         assert (await typed(node, tmp_path, "access", "grant", "[red]owen@staff", role, "--reason", "r")).code == Exit.DONE
@@ -164,7 +164,7 @@ async def test_roles_are_written_as_they_are_listed(node: ScriptedNode, tmp_path
     assert len(node.asked("GrantRole")) == 3
 
 
-async def test_lists_for_people_and_programs(node: ScriptedNode, tmp_path: Path) -> None:
+async def test_lists_are_printed_as_tables_and_as_json(node: ScriptedNode, tmp_path: Path) -> None:
     node.answers["ListAccess"] = [LISTED]
     text = (await typed(node, tmp_path, "access", "list")).out
     for part in (
@@ -202,7 +202,7 @@ async def test_an_invitation_is_the_whole_command_for_the_new_node(node: Scripte
 
 
 @pytest.mark.parametrize("command", [("access", "list"), ("node", "invite"), ("token", "create", "a@b", "--ttl", "1h")])
-async def test_what_the_cluster_refuses_is_told(node: ScriptedNode, tmp_path: Path, command: tuple[str, ...]) -> None:
+async def test_rejections_by_the_cluster_are_reported(node: ScriptedNode, tmp_path: Path, command: tuple[str, ...]) -> None:
     for method in ("ListAccess", "CreateInvitation", "CreateToken"):
         node.answers[method] = [InvalidRequest("this cluster is plain")]
     refused = await typed(node, tmp_path, *command)

@@ -30,7 +30,9 @@ def test_secrets_are_printed_once_and_recognised_later(tmp_path: Path) -> None:
         assert len(secret) < 20 or secret not in second.out
 
 
-async def test_replaced_secrets_say_who_lacks_them_and_until_when_clients_go_on(node: ScriptedNode, tmp_path: Path) -> None:
+async def test_a_rotation_reports_nodes_without_the_new_secrets_and_the_client_deadline(
+    node: ScriptedNode, tmp_path: Path
+) -> None:
     answer = {"number": 2, "clients_until_ms": 1_800_000_000_000}
     node.answers["RotateSecrets"] = [answer, answer | {"nodes_lacking": ["n2", "n3"]}]
     done = await typed(node, tmp_path, "secrets", "rotate", "--reason", "a year has passed")
@@ -41,7 +43,7 @@ async def test_replaced_secrets_say_who_lacks_them_and_until_when_clients_go_on(
     assert (told.code, "n2, n3" in told.out) == (Exit.NO, True)
 
 
-async def test_a_stolen_node_is_shut_out_by_another_one_which_tells_what_happened_lately(tmp_path: Path) -> None:
+async def test_another_node_fences_a_stolen_node_and_reports_recent_activity(tmp_path: Path) -> None:
     async with scripted("n1", "n2") as (stolen, node):
         row = {"at_ms": 1_800_000_000_000, "by": "eve@staff", "what": "granted operator eve@staff", "reason": "[red]"}
         node.answers["DistrustNode"] = [{"changed": True, "recent": [row]}]
@@ -56,7 +58,7 @@ async def test_a_stolen_node_is_shut_out_by_another_one_which_tells_what_happene
 
 
 @pytest.mark.parametrize(("error", "code"), [(OutcomeUnknown(), Exit.UNREACHABLE), (Unauthenticated(), Exit.REFUSED)])
-async def test_a_stolen_node_is_shut_out_although_another_one_does_not_say_who_it_is(
+async def test_a_stolen_node_is_fenced_even_if_another_node_does_not_identify_itself(
     tmp_path: Path, error: ClusterError, code: Exit
 ) -> None:
     async with scripted("n1", "n2") as (silent, node):
@@ -72,14 +74,14 @@ async def test_a_stolen_node_is_shut_out_although_another_one_does_not_say_who_i
 @pytest.mark.parametrize(
     "command", [("secrets", "status", "--node-data", "n1"), ("--node-data", "n1", "secrets", "status")], ids=["after", "before"]
 )
-def test_a_node_is_named_by_its_data_as_in_other_commands(tmp_path: Path, command: tuple[str, ...]) -> None:
+def test_a_node_is_selected_by_its_data_directory_as_in_other_commands(tmp_path: Path, command: tuple[str, ...]) -> None:
     secrets = Secrets.create()
     SecretsDirectory(tmp_path / "n1").store(secrets)
     told = called(*command, cwd=tmp_path)
     assert (told.code, secrets.fingerprint in told.out) == (Exit.DONE, True), told.err
 
 
-def test_a_node_of_a_plain_cluster_has_none_and_neither_has_a_wrong_folder(tmp_path: Path) -> None:
+def test_an_insecure_cluster_and_a_wrong_directory_have_no_secrets(tmp_path: Path) -> None:
     found = called("secrets", "status", "--data-dir", "n1", cwd=tmp_path)
     assert (found.code, found.out) == (Exit.NO, "no secrets: n1 is not a node's data directory\n")
     assert not (tmp_path / "n1").exists()

@@ -41,7 +41,7 @@ async def test_a_local_cluster_forgets_the_nodes_that_a_recovery_removed(
 
 
 @pytest.mark.parametrize(("barred", "refused"), [(["n2"], True), ([], False)])
-async def test_only_a_repeated_recovery_asks_in_a_terminal(
+async def test_only_a_repeated_recovery_prompts_in_a_terminal(
     node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, barred: list[str], refused: bool
 ) -> None:
     carried_out = []
@@ -96,7 +96,7 @@ async def test_in_a_terminal_a_repeated_recovery_without_lost_nodes_asks_before_
 
 
 @pytest.mark.parametrize("flags", [(), ("--give-up",)])
-async def test_a_newer_copy_that_cannot_be_used_must_be_given_up(
+async def test_a_newer_copy_that_cannot_be_used_must_be_forfeited(
     node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, flags: tuple[str, ...]
 ) -> None:
     carried_out = []
@@ -113,7 +113,7 @@ async def test_a_newer_copy_that_cannot_be_used_must_be_given_up(
 
 
 @pytest.mark.parametrize("flags", [(), ("--retry-halted",)])
-async def test_a_halted_reserve_of_shard_0_is_recovered_only_on_request(
+async def test_a_halted_retired_copy_of_shard_0_is_recovered_only_on_request(
     node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, flags: tuple[str, ...]
 ) -> None:
     carried_out = []
@@ -142,7 +142,7 @@ async def test_with_json_an_interrupted_recovery_has_shown_its_warnings(
     assert "later entries are lost" in done.err
 
 
-def test_an_archive_of_other_clusters_is_no_help(tmp_path: Path) -> None:
+def test_an_archive_of_another_cluster_is_not_used(tmp_path: Path) -> None:
     (tmp_path / ("0" * 32)).mkdir()
     with pytest.raises(WrongUsage, match="no archive of this cluster"):
         _archive_of(ArchiveLocation(str(tmp_path), False, ""), lambda: None, "1" * 32)
@@ -169,7 +169,7 @@ async def pair(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[list[ScriptedNo
         ({}, (), Exit.DONE),
     ],
 )
-async def test_a_newer_copy_of_a_recovered_shard_must_be_given_up(
+async def test_a_newer_copy_of_a_recovered_shard_must_be_forfeited(
     pair: list[ScriptedNode], tmp_path: Path, late: dict[str, int], flags: tuple[str, ...], code: Exit
 ) -> None:
     first, second = (each.answers["SurveyReplicas"][0] for each in pair)
@@ -185,7 +185,7 @@ async def test_the_archive_is_suggested_if_any_survivor_has_one(pair: list[Scrip
     assert "--archive STORE" in (await typed(pair[0], tmp_path, *RECOVER)).err
 
 
-async def test_a_node_of_another_cluster_is_no_survivor(pair: list[ScriptedNode], tmp_path: Path) -> None:
+async def test_a_node_of_another_cluster_is_not_a_survivor(pair: list[ScriptedNode], tmp_path: Path) -> None:
     pair[1].answers["GetStatus"][0]["cluster_id"] = "theirs"
     done = await typed(pair[0], tmp_path, *RECOVER)
     assert done.code != Exit.DONE
@@ -202,7 +202,7 @@ async def test_a_report_under_another_name_is_ignored(pair: list[ScriptedNode], 
     ("name", "alive", "lost"),
     [("b", (), ["b", "b.2"]), ("b", ("b.2",), ["b"]), ("b.2", (), ["b.2"]), ("rack", (), ["c", "d"]), ("e", (), ["e"])],
 )
-async def test_a_lost_host_stands_for_its_nodes(
+async def test_a_lost_host_implies_all_its_nodes(
     node: ScriptedNode, tmp_path: Path, name: str, alive: tuple[str, ...], lost: list[str]
 ) -> None:
     hosts = {"b": "b", "b.2": "b", "c": "rack", "d": "rack", "e": "other", "f": "e"}

@@ -55,7 +55,7 @@ async def test_keep_asks_the_node_that_has_the_copy(nodes, tmp_path):
     ("options", "consent", "code"),
     [((), None, Exit.USAGE), ((), False, Exit.REFUSED), ((), True, Exit.DONE), (("--yes",), None, Exit.DONE)],
 )
-async def test_giving_up_needs_consent(nodes, tmp_path, monkeypatch, options, consent, code):
+async def test_forfeiting_a_copy_requires_confirmation(nodes, tmp_path, monkeypatch, options, consent, code):
     n1, n2 = nodes
     monkeypatch.setattr(retired, "in_terminal", lambda: consent is not None)
     monkeypatch.setattr(retired.typer, "confirm", lambda *_, **__: consent)

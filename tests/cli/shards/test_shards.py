@@ -175,7 +175,7 @@ async def test_a_refused_move_is_reported_at_once(node: ScriptedNode, tmp_path: 
 
 
 @pytest.mark.slow
-async def test_an_interrupted_move_tells_how_to_continue(node: ScriptedNode, tmp_path: Path) -> None:
+async def test_an_interrupted_move_explains_how_to_continue(node: ScriptedNode, tmp_path: Path) -> None:
     node.answers["MoveReplica"] = [step("CATCHING_UP", leader="n1", changed=False, lag_entries=7)]
     command = ["-m", "cluster", *MOVE[:-1], "--address", node.address]
     pipe = asyncio.subprocess.PIPE
@@ -213,7 +213,7 @@ def division(*, divided: bool, **more: Any) -> dict[str, Any]:
     return {**told, "child_leader": "n2" if divided else "", **more}
 
 
-async def test_a_shard_is_split_where_its_leader_says_and_watched_until_both_serve(tmp_path: Path) -> None:
+async def test_a_split_uses_the_leaders_split_point_and_waits_until_both_shards_serve(tmp_path: Path) -> None:
     """The hash is found first, so that a repeated call asks for the same plan."""
     content = {"documents": 40, "bytes": 9000, "complete": True, "below_permille": 480}
     async with scripted("n1", "n2") as nodes:
@@ -300,7 +300,7 @@ async def test_a_busy_shard_is_listed_and_gives_exit_code_0(node: ScriptedNode, 
     ],
     ids=lambda value: " ".join(value) if isinstance(value, tuple) else str(value),
 )
-async def test_a_command_does_not_wait_for_a_leader_that_cannot_come(
+async def test_a_command_does_not_wait_for_a_leader_that_cannot_be_elected(
     node: ScriptedNode, tmp_path: Path, command: tuple[str, ...], method: str, shard: int
 ) -> None:
     """Without a majority there is no election, so the default timeouts of minutes would pass in silence."""
@@ -315,7 +315,7 @@ async def test_a_command_does_not_wait_for_a_leader_that_cannot_come(
     assert "restart n2, n3" in error["next"]
 
 
-async def test_a_node_that_was_cut_off_does_not_stop_a_command(tmp_path: Path) -> None:
+async def test_a_partitioned_node_does_not_block_a_command(tmp_path: Path) -> None:
     async with scripted("n1", "n2") as nodes:
         nodes[0].answers["GetStatus"] = [{"node_id": "n1", "shards_without_quorum": [0, 3]}]
         for node in nodes:

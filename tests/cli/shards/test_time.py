@@ -11,7 +11,7 @@ from tests.cli.scripted import ScriptedNode, scripted
 from tests.cli.terminal import called
 
 
-async def test_every_node_gets_the_speed_and_those_without_it_are_named(tmp_path: Path) -> None:
+async def test_the_clock_rate_goes_to_every_node_and_nodes_that_missed_it_are_listed(tmp_path: Path) -> None:
     async with scripted("n1", "n2") as nodes:
         for node in nodes:
             status = {"node_id": node.name, "documents_ahead_ms": 7_200_000, "documents_right_in_ms": 14_400_000}
@@ -29,7 +29,7 @@ async def test_every_node_gets_the_speed_and_those_without_it_are_named(tmp_path
         assert (partly.code, partly.json["nodes_lacking"]) == (Exit.NO, ["n2"])
 
 
-async def test_nothing_is_told_of_clocks_that_are_right(node: ScriptedNode, tmp_path: Path) -> None:
+async def test_correct_clocks_are_not_reported(node: ScriptedNode, tmp_path: Path) -> None:
     node.answers["GetStatus"] = [{"node_id": "n1"}]
     shown = await asyncio.to_thread(called, "shards", "time", "--address", node.address, cwd=tmp_path)
     assert (shown.code, "matches the clocks" in shown.out) == (Exit.DONE, True)

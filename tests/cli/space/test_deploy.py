@@ -75,7 +75,7 @@ def test_a_check_counts_all_differences_and_shows_some_of_each_kind(
     assert "and 76 more: --json has 100 of each document" in capsys.readouterr().out
 
 
-def test_a_check_tells_apart_what_a_deployment_changes_and_what_it_does_not(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_check_distinguishes_what_a_deployment_changes_and_what_it_does_not(capsys: pytest.CaptureFixture[str]) -> None:
     found = ShadowResult("till/one")
     found.note("1.3", "effect", "total", "4", "8")
     found.note("1.3", "state", "name", '"till"', '"TILL"')
@@ -107,7 +107,7 @@ def test_a_project_in_typescript_gets_examples_in_typescript(tmp_path: Path) -> 
     assert "@on." not in called("space", "explain", cwd=tmp_path).out
 
 
-def test_codes_are_listed_for_whoever_names_none_or_a_wrong_one(tmp_path: Path) -> None:
+def test_a_missing_or_unknown_code_lists_the_valid_codes(tmp_path: Path) -> None:
     wrong = called("space", "explain", "globals", cwd=tmp_path)
     assert (wrong.code, "moot space explain" in wrong.err) == (Exit.USAGE, True)
     assert "stored-twice" in called("space", "explain", cwd=tmp_path).out
@@ -142,7 +142,7 @@ async def test_a_deployment_asks_before_it_drops_values(
     assert (warned.code, "clients read title" in warned.out) == (Exit.DONE, True), "scripts go on"
 
 
-async def test_a_rollback_keeps_fields_when_told_to(node: ScriptedNode, tmp_path: Path) -> None:
+async def test_a_rollback_keeps_fields_on_request(node: ScriptedNode, tmp_path: Path) -> None:
     space = {"name": "note", "deployments": 3}
     held = {"space": space, "returns": True, "fields_dropped": ["Work.grade"], "held_back": True}
     node.answers["RollbackSpace"] = [held, {"space": space, "returns": True, "fields_dropped": ["Work.grade"]}]
@@ -285,7 +285,7 @@ async def test_a_deployment_names_a_parameter_that_can_never_be_sent(node: Scrip
 
 
 @pytest.mark.parametrize("replaced", [False, True])
-async def test_a_deployment_whose_answer_is_lost_is_repeated_unless_newer_code_came(
+async def test_a_deployment_with_a_lost_response_is_retried_unless_superseded(
     node: ScriptedNode, tmp_path: Path, replaced: bool
 ) -> None:
     (tmp_path / "person.py").write_text("from cluster import Document, anyone\nclass Person(Document):\n    gate = anyone\n")

@@ -99,7 +99,7 @@ def directory(node: Node, folder: Path) -> str:
     return str(folder)
 
 
-async def test_all_documents_of_a_space_are_copied_with_their_code_and_again_only_what_is_missing(
+async def test_a_fork_copies_all_documents_with_their_code_and_a_rerun_only_missing_ones(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(space_fork, "PAUSE_S", 0)
@@ -138,7 +138,7 @@ async def test_nothing_is_copied_into_a_space_whose_code_would_run_on_the_copies
         assert not present.forks
 
 
-async def test_a_document_that_nobody_has_used_since_a_deployment_gets_its_code_first(tmp_path: Path) -> None:
+async def test_a_document_unused_since_a_deployment_is_upgraded_first(tmp_path: Path) -> None:
     async with scripted("past", "n1", kind=Node) as (past, present):
         record, code, _ = poll(2)
         old = msgspec.structs.replace(decode_record(record), code_hash=b"older" * 6)

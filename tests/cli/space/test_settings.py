@@ -32,7 +32,7 @@ async def test_settings_are_sent_as_they_were_typed_and_shown(node: ScriptedNode
     assert len(node.asked("ConfigureSpace")) == 1
 
 
-async def test_operators_forbid_python_also_before_the_space_is_there(node: ScriptedNode, tmp_path: Path) -> None:
+async def test_operators_can_forbid_python_before_the_space_exists(node: ScriptedNode, tmp_path: Path) -> None:
     only = {"name": "code", "value": '"wasm"', "usual": "any", "legal": "any | wasm", "about": "what new code is written in"}
     forbid = ("space", "settings", "chat", "--set", "code=wasm")
     node.answers["ConfigureSpace"] = [{"changed": True}]

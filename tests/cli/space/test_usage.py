@@ -14,7 +14,7 @@ BALANCE = {
 }
 
 
-async def test_usage_is_that_of_all_nodes(tmp_path: Path) -> None:
+async def test_usage_is_summed_over_all_nodes(tmp_path: Path) -> None:
     async with scripted("n1", "n2") as (first, second):
         first.answers["GetUsage"] = [
             {

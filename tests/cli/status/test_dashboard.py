@@ -39,7 +39,7 @@ def dashboards_of(pid: int) -> list[psutil.Process]:
 
 
 @pytest.mark.extended
-def test_moot_up_starts_the_dashboard_when_somebody_opens_it(tmp_path: Path) -> None:
+def test_moot_up_starts_the_dashboard_on_first_access(tmp_path: Path) -> None:
     local = LocalCluster.create(tmp_path / ".moot", 1, shards=1)
     command = [sys.executable, "-m", "cluster", "up"]
     with subprocess.Popen(command, cwd=tmp_path, env=environment(), stdout=subprocess.PIPE, text=True) as running:
@@ -70,7 +70,7 @@ def test_the_dashboard_ends_with_the_process_that_started_it(tmp_path: Path) -> 
             assert running.wait(timeout=TIMEOUT_S) == Exit.DONE
 
 
-def test_the_dashboard_says_where_it_is_until_it_is_told_to_end(tmp_path: Path) -> None:
+def test_the_dashboard_prints_its_address_and_runs_until_signalled(tmp_path: Path) -> None:
     LocalCluster.create(tmp_path / ".moot", 1, shards=1)
     command = [sys.executable, "-m", "cluster", "dashboard", "--port", "0", "--json"]
     with subprocess.Popen(

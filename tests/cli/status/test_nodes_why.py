@@ -52,7 +52,7 @@ DIED = opinion(
 )
 
 
-async def test_who_accused_a_node_when_and_by_which_ways_is_told_by_everybody_who_answers(tmp_path: Path) -> None:
+async def test_every_responding_node_reports_who_suspected_a_node_when_and_how(tmp_path: Path) -> None:
     """Trap 20: the logs of the victim name no accuser."""
     async with scripted("n1", "n2") as (first, second):
         first.answers["ExplainNode"] = [DIED]

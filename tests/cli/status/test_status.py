@@ -69,7 +69,7 @@ async def test_unknown_values_are_null_and_never_zero(tmp_path: Path) -> None:
         assert " ? " in (await typed(nodes, tmp_path)).out
 
 
-async def test_a_node_whose_certificate_is_refused_tells_through_another_that_it_has_expired(
+async def test_an_expired_node_certificate_is_reported_through_another_node(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with scripted("n1", "n2") as nodes:
@@ -155,7 +155,7 @@ async def test_history_is_not_lost_while_a_voter_is_down(tmp_path: Path) -> None
     assert (data["copies"], data["shards_history_lost"]) == (0, [])
 
 
-async def test_slow_answers_are_an_error_that_holds_up_no_restart(tmp_path: Path) -> None:
+async def test_high_latency_is_an_error_that_does_not_block_a_restart(tmp_path: Path) -> None:
     """Users cause them, perhaps for days. A node of release 0.2.0 tells nothing of it."""
     async with scripted("n1", "n2") as nodes:
         well(nodes)
@@ -193,7 +193,7 @@ async def test_wait_healthy_fails_if_replicas_still_move_at_the_end(tmp_path: Pa
         assert (await typed(nodes, tmp_path, "--wait-healthy", "--timeout", "0.1")).code == Exit.NO
 
 
-async def test_a_halted_replica_is_seen_whichever_node_is_named_and_told_once(tmp_path: Path) -> None:
+async def test_a_halted_replica_is_reported_once_whichever_node_is_queried(tmp_path: Path) -> None:
     async with scripted("n1", "n2", "n3") as nodes:
         well(nodes)
         row = {"shard_id": 3, "raft_index": 8, "node_id": "n2", "cause": "two leaders"}
@@ -204,7 +204,7 @@ async def test_a_halted_replica_is_seen_whichever_node_is_named_and_told_once(tm
         assert [(each["shard"], each["cause"]) for each in found.json["halted"]] == [(3, "two leaders"), (4, "two leaders")]
 
 
-async def test_a_cluster_in_which_nodes_do_not_understand_each_other_is_not_healthy(tmp_path: Path) -> None:
+async def test_a_cluster_with_incompatible_nodes_is_not_healthy(tmp_path: Path) -> None:
     """Whichever node is asked first: only the leader knows who does not take its entries. Nodes of 0.1.0 say nothing of it."""
     async with scripted("n1", "n2", "n3") as nodes:
         well(nodes)
@@ -305,7 +305,7 @@ async def test_many_nodes_and_shards_are_listed_accurately(tmp_path: Path) -> No
     assert text.index("n2 ") < text.index("n10 ")
 
 
-async def test_releases_are_told_apart_during_an_upgrade(tmp_path: Path) -> None:
+async def test_releases_are_distinguished_during_an_upgrade(tmp_path: Path) -> None:
     """Nodes of 0.2.0 say that they are 0.1.0, but only they know GetCounters."""
     async with scripted("n1", "n2", "n3", "n4", "n5", "n6") as nodes:
         well(nodes, version="0.1.0")
@@ -395,7 +395,7 @@ async def test_the_voters_of_an_older_node_come_from_its_list_of_shards(tmp_path
     assert (data["copies"], data["failures_tolerated"], data["failure_domains"][0]["shards_stopped"]) == (2, 0, [1])
 
 
-def test_certificates_that_expire_are_named_in_time() -> None:
+def test_expiring_certificates_are_reported_in_advance() -> None:
     day_ms = 86_400_000
     now_ms = 100 * day_ms
 
@@ -428,7 +428,7 @@ def test_alarms_that_a_restore_holds_are_a_finding_with_the_command_that_release
     assert found["next"].endswith("moot backup release")
 
 
-def test_new_secrets_that_nobody_has_are_a_finding_with_two_ways_out() -> None:
+def test_new_secrets_that_no_node_has_are_a_finding_with_two_remedies() -> None:
     secrets = {"number": 2, "made_by": "n3", "theft": False, "nodes_lacking": ["n1"], "missing": True, "stolen_in_use": False}
     (found,) = findings({**cluster_of(), "secrets": secrets}, 0)
     assert (found["severity"], "n3 generated" in found["text"]) == ("warning", True)
@@ -439,7 +439,7 @@ def test_new_secrets_that_nobody_has_are_a_finding_with_two_ways_out() -> None:
     assert (found["severity"], found["text"][:3]) == ("note", "n1:")
 
 
-def test_a_node_that_is_away_may_not_know_of_a_theft() -> None:
+def test_an_offline_node_may_not_know_of_a_theft() -> None:
     secrets = {"number": 2, "made_by": "n3", "theft": True, "nodes_lacking": [], "missing": False, "stolen_in_use": False}
     found = findings({**cluster_of(state="dead"), "secrets": secrets}, 0)
     assert [(each["about"], each["severity"]) for each in found] == [("node", "error"), ("secrets", "note")]
@@ -467,7 +467,7 @@ def test_low_resources_are_findings_with_a_next_step(row: dict[str, Any], severi
 
 
 @pytest.mark.parametrize(("state", "told"), [("left", "consider it stopped"), ("dead", "consider it dead")])
-def test_a_node_that_nobody_hears_because_of_its_clock_is_not_to_be_started(state: str, told: str) -> None:
+def test_starting_a_node_is_not_advised_if_clock_skew_makes_it_unreachable(state: str, told: str) -> None:
     secrets = {"number": 1, "made_by": "n3", "theft": False, "nodes_lacking": [], "missing": False, "stolen_in_use": False}
     away = {"state": state, "clock_ahead_ms": 3_600_000}
     (found,) = findings({**cluster_of(**away), "secrets": secrets}, 0)
@@ -479,7 +479,7 @@ def test_a_node_that_nobody_hears_because_of_its_clock_is_not_to_be_started(stat
         assert [each["about"] for each in findings(other, 0)] == ["node"], "a plain cluster hears every clock"
 
 
-def test_a_node_that_refuses_connections_for_lack_of_files_says_so_although_it_does_not_answer() -> None:
+def test_a_node_out_of_file_descriptors_is_reported_even_if_unresponsive() -> None:
     (found,) = findings({**cluster_of(files_short=True), "unreachable": ["h:1"]}, 0)
     assert found["about"] == "files"
     assert "LimitNOFILE" in found["next"]

@@ -13,7 +13,9 @@ from cluster.cli.status import support
 from tests.cli.terminal import called
 
 
-def test_a_full_disk_leaves_no_half_bundle_and_an_earlier_one_stays(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_disk_leaves_no_partial_bundle_and_keeps_the_earlier_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(support, "support_files", AsyncMock(return_value={"about.txt": "Made by moot"}))
     monkeypatch.setattr(zipfile.ZipFile, "writestr", Mock(side_effect=OSError(errno.ENOSPC, "No space left on device")))
     (tmp_path / "earlier.zip").touch()

@@ -14,9 +14,7 @@ from cluster.tools.status.load import added_up
 from tests.cli.terminal import called
 
 
-def test_a_pipe_gets_each_picture_and_nodes_that_are_away_are_waited_for(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_pipe_gets_each_refresh_and_top_waits_for_unreachable_nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     answers = ["n1", Unreached("no node answered", ""), "n2", BrokenPipeError()]
 
     async def busy_data(places: object) -> dict[str, Any]:

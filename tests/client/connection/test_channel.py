@@ -23,7 +23,7 @@ ALICE = "alice@acme"
 PROXY = Proxy("proxy", 3128)
 
 
-async def test_a_proxy_for_web_pages_is_not_asked(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_http_proxy_is_not_used(monkeypatch: pytest.MonkeyPatch) -> None:
     asked = []
 
     async def refuse(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -73,7 +73,7 @@ async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, host
     await asyncio.gather(copy(reader, back), copy(there, writer))
 
 
-async def test_a_gateway_may_be_reached_by_a_socket_of_this_machine(tmp_path: Path) -> None:
+async def test_a_gateway_can_be_reached_over_a_unix_socket(tmp_path: Path) -> None:
     """For example at the end of a tunnel of SSH."""
     async with gateways() as cluster:
         host, _, port = cluster.addresses[0].partition(":")
@@ -129,7 +129,7 @@ async def test_a_session_goes_through_a_proxy_for_grpc(monkeypatch: pytest.Monke
         ("unix:/run/moot", {"grpc_proxy": "http://proxy:3128"}, None),
     ],
 )
-def test_only_a_proxy_for_grpc_is_used_and_never_for_this_machine(
+def test_only_a_grpc_proxy_is_used_and_never_for_localhost(
     address: str, environment: dict[str, str], proxy: Proxy | None
 ) -> None:
     assert proxy_for(address, environment) == proxy
@@ -138,7 +138,7 @@ def test_only_a_proxy_for_grpc_is_used_and_never_for_this_machine(
 @pytest.mark.parametrize(
     ("address", "told"), [(f"{HOST}:65536", "at most 65535"), ("db.example:http", "not of the form host:port")]
 )
-def test_an_address_that_cannot_be_one_is_refused(address: str, told: str) -> None:
+def test_a_malformed_address_is_rejected(address: str, told: str) -> None:
     with pytest.raises(Unavailable, match=told):
         open_channel(address, Credentials(principal=ALICE))
 

@@ -55,7 +55,7 @@ def test_other_operations_keep_a_frame_as_it_was() -> None:
     assert not encode_frame(Frame(b"", sends(*"a" * 10), [(1, 100)]), runs=True).sends
 
 
-def test_no_frame_is_larger_than_the_gateway_takes() -> None:
+def test_no_frame_exceeds_the_gateways_limit() -> None:
     """It would end the stream, and then the next one."""
     bench = Bench(Settings(), StreamLimits(frame_bytes_max=5_000))
     bench.connect()

@@ -16,7 +16,7 @@ ALICE = "alice@acme"
 FOREVER_S = 1e6
 
 
-async def test_a_few_streams_open_at_a_time_and_each_lets_the_next_one_begin(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_streams_open_a_few_at_a_time_and_each_frees_a_slot(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each of thousands took longer than its time limit, and all of them began again."""
     monkeypatch.setattr(connect_limiter, "HELD_S", FOREVER_S)
     turns = [asyncio.ensure_future(ConnectLimiter.of_this_loop().turn()) for _ in range(OPENING_MAX + 2)]
@@ -30,7 +30,7 @@ async def test_a_few_streams_open_at_a_time_and_each_lets_the_next_one_begin(mon
     await turns[-1]
 
 
-async def test_gateways_that_hang_keep_nobody_waiting_for_long(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_hung_gateways_do_not_block_other_clients_for_long(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connect_limiter, "HELD_S", 0.001)
     own = ConnectLimiter.of_this_loop()
     for _ in range(5 * OPENING_MAX):
@@ -39,7 +39,7 @@ async def test_gateways_that_hang_keep_nobody_waiting_for_long(monkeypatch: pyte
         await client.create("text", "a")
 
 
-async def test_the_time_limit_of_a_client_begins_with_its_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_clients_timeout_starts_when_it_gets_a_slot(monkeypatch: pytest.MonkeyPatch) -> None:
     """Of thousands that connected at once, the last ones failed although nothing was wrong."""
     monkeypatch.setattr(connect_limiter, "HELD_S", FOREVER_S)
     loop, own, passed_s = asyncio.get_running_loop(), ConnectLimiter.of_this_loop(), 0.0

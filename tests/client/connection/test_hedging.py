@@ -23,7 +23,7 @@ def _stay(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client_liveness, "LEFT", 1e9)
 
 
-async def test_a_client_goes_on_at_another_gateway_when_its_own_hangs() -> None:
+async def test_a_client_switches_gateways_when_its_own_hangs() -> None:
     async with gateways(2, "c1") as cluster, Relay(cluster.addresses[0]) as hanging:
         cluster.told = [cluster.addresses[1]]
         async with connect(hanging.address, principal=ALICE, settings=QUICK) as client:
@@ -51,7 +51,7 @@ async def test_behind_a_load_balancer_a_new_connection_leads_to_another_gateway(
         assert (client.address, balancer.connections) == (balancer.address, 2)
 
 
-async def test_a_gateway_that_answers_at_last_is_not_left() -> None:
+async def test_a_client_stays_with_a_gateway_that_eventually_responds() -> None:
     """The others are no faster. What was opened there is closed again."""
     async with gateways(2, "c1") as cluster, Relay(cluster.addresses[0]) as busy, Relay(cluster.addresses[1]) as other:
         cluster.told = [other.address]
@@ -69,7 +69,7 @@ async def test_a_gateway_that_answers_at_last_is_not_left() -> None:
             assert client.address == busy.address
 
 
-async def test_a_client_that_is_closed_while_it_looks_leaves_no_connection_to_the_garbage_collector() -> None:
+async def test_a_client_closed_while_hedging_leaks_no_connection() -> None:
     async with gateways(1, "c1") as cluster, Relay(cluster.addresses[0]) as hanging:
         gc.collect()
         gc.disable()

@@ -92,7 +92,7 @@ async def test_a_client_stays_if_the_named_gateways_cannot_be_reached() -> None:
         assert (await asyncio.wait_for(waiting, 10)).position.index == 2
 
 
-async def test_documents_that_no_gateway_serves_together_get_their_turns() -> None:
+async def test_documents_without_a_common_gateway_are_all_served() -> None:
     async with nodes(2) as (backends, addresses), connect(addresses[0], principal=ALICE, settings=QUICK) as client:
         await client.create("text", "a")
         await client.create("text", "b")

@@ -52,7 +52,7 @@ async def say(client: Client, user: int) -> int:
     return (await client.acting_as(f"u{user}@acme").send("text", "a", "echo", b"%d" % user)).position.index
 
 
-async def test_many_users_share_one_connection_and_each_is_who_they_are() -> None:
+async def test_users_share_one_connection_but_keep_their_identities() -> None:
     async with shop() as (cluster, relay, client):
         assert sorted(await asyncio.gather(*(say(client, user) for user in range(200)))) == list(range(2, 202))
         assert relay.connections == 1
@@ -63,7 +63,7 @@ async def test_many_users_share_one_connection_and_each_is_who_they_are() -> Non
         assert [operation.principal for operation in cluster.backend.seen] == ["u7@acme", SHOP]
 
 
-async def test_what_one_user_does_has_its_order_although_nobody_keeps_the_client() -> None:
+async def test_a_users_operations_stay_ordered_even_if_its_client_is_unreferenced() -> None:
     async with shop() as (_, _, client):
         gc.disable()
         pending = [client.acting_as("ann@acme").send_nowait("text", "a", "echo", b"%d" % n) for n in range(50)]
@@ -107,7 +107,7 @@ async def test_all_users_share_one_stream_which_ends_with_the_last_of_them(monke
         assert await say(client, 7) == 502
 
 
-async def test_who_does_not_read_a_watch_holds_up_nobody() -> None:
+async def test_an_unread_watch_blocks_no_other_user() -> None:
     async with shop() as (_, _, client):
         slow, quick = client.acting_as("slow@acme").watch("text", "a"), client.acting_as("quick@acme").watch("text", "a")
         text = b'"%b"' % (b"x" * 60_000)
@@ -173,7 +173,7 @@ async def test_a_gateway_that_dies_under_500_users_costs_no_message() -> None:
             assert streams(cluster.running[1])[0] <= 2, "the client's own, and of the user who found out"
 
 
-async def test_more_users_than_a_connection_carries_get_further_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_users_beyond_the_limit_of_a_connection_get_more_connections(monkeypatch: pytest.MonkeyPatch) -> None:
     """The gateway would leave the others waiting, without a word."""
     monkeypatch.setattr(pool, "STREAMS_MAX", 10)
     async with shop() as (cluster, relay, client):
@@ -186,7 +186,7 @@ async def test_more_users_than_a_connection_carries_get_further_ones(monkeypatch
             each.cancel()
 
 
-async def test_what_does_not_fit_on_a_connection_goes_to_the_next_gateway(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_overflow_from_a_connection_goes_to_the_next_gateway(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pool, "STREAMS_MAX", 10)
     async with gateways(3) as cluster, connect(*cluster.addresses, principal=SHOP) as client:
         await client.create("text", "a")
@@ -195,7 +195,7 @@ async def test_what_does_not_fit_on_a_connection_goes_to_the_next_gateway(monkey
         assert [len(gateway.clients) for gateway in cluster.running] == [20, 20, 20]
 
 
-async def test_streams_of_users_who_do_nothing_end_and_begin_again(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_streams_of_idle_users_close_and_reopen(monkeypatch: pytest.MonkeyPatch) -> None:
     async with shop() as (cluster, relay, client):
         ann = client.acting_as("ann@acme")
         monkeypatch.setattr(users, "IDLE_S", 0.01)
@@ -213,7 +213,7 @@ async def test_streams_of_users_who_do_nothing_end_and_begin_again(monkeypatch: 
         assert relay.connections == 1
 
 
-async def test_users_whom_nobody_keeps_are_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unreferenced_users_are_released(monkeypatch: pytest.MonkeyPatch) -> None:
     """A web application has new ones all the time."""
     monkeypatch.setattr(users, "IDLE_S", 0.01)
     async with shop() as (_, _, client):
@@ -249,7 +249,7 @@ async def test_a_connection_that_fails_under_many_users_costs_few_new_ones_and_n
         assert len(cluster.running[0].clients) == 71, "80 users had nothing to do"
 
 
-async def test_users_go_on_together_when_their_gateway_is_lost() -> None:
+async def test_users_fail_over_together_when_their_gateway_is_lost() -> None:
     async with gateways(3) as cluster, connect(*cluster.addresses, principal=SHOP, settings=QUICK) as client:
         await client.create("text", "a")
         await asyncio.gather(*(say(client, user) for user in range(30)))
@@ -260,7 +260,7 @@ async def test_users_go_on_together_when_their_gateway_is_lost() -> None:
         assert len(client._connection.lines._lines) <= 2
 
 
-async def test_a_user_whose_document_is_led_elsewhere_moves_alone() -> None:
+async def test_only_the_user_whose_document_is_led_elsewhere_is_redirected() -> None:
     async with nodes(2) as (backends, addresses), connect(addresses[0], principal=SHOP, settings=QUICK) as client:
         for key in ("a", "b"):
             await client.create("text", key)
@@ -311,7 +311,7 @@ async def test_users_end_with_their_client() -> None:
         await eventually(lambda: not cluster.running[0].clients)
 
 
-async def test_a_user_whom_the_cluster_refuses_gets_the_reason_and_nobody_else_does() -> None:
+async def test_only_the_rejected_user_gets_the_rejection() -> None:
     async with shop() as (cluster, relay, client):
         stranger = client.acting_as("document:chat/lobby@moot")
         before = cluster.backend.submitted
@@ -412,7 +412,7 @@ async def test_the_token_of_a_user_is_renewed_like_that_of_a_client(monkeypatch:
         assert relay.connections == 1
 
 
-async def test_a_name_is_no_proof_and_a_proof_no_name() -> None:
+async def test_a_principal_and_a_token_are_not_interchangeable() -> None:
     async with secure_gateway() as gateway, connect(gateway.address, token=gateway.token(), ca=gateway.ca) as client:
         with pytest.raises(ConfigurationInvalid, match=r"acting_as\(token=...\)"):
             client.acting_as()

@@ -131,7 +131,7 @@ MISFITS = {
 
 
 @pytest.mark.parametrize("way", OVERRIDES)
-def test_an_override_decides_in_every_place(way: str) -> None:
+def test_an_override_applies_everywhere(way: str) -> None:
     admitted = Subject(BASE + OVERRIDES[way]).admitted(*READS, *COMMANDS)
     assert admitted.pop("event") == "bob", "a handler that names the policy by its class needs both"
     assert set(admitted.values()) == {"bob cat"}
@@ -148,7 +148,7 @@ def test_deployed_code_shows_what_both_admit_and_replays_its_commands(way: str) 
 
 
 @pytest.mark.parametrize("format", [3, FORMAT])
-def test_a_mixin_behind_the_base_overrides_nothing(format: int) -> None:
+def test_a_mixin_after_the_base_overrides_nothing(format: int) -> None:
     subject = Subject(BASE + "class Rules:\n" + policy("cat") + "class Sub(Base, Rules):\n    pass\n", format)
     assert set(subject.admitted(*READS, *COMMANDS).values()) == {"ann bob"}
     assert subject.program.declaration.exposures == []
@@ -193,7 +193,7 @@ CLUB = (
 
 
 @pytest.mark.parametrize(("format", "readers", "senders"), [(FORMAT, "bob cat", "bob cat"), (3, "bob", "ann bob")])
-def test_an_override_decides_at_the_gate(format: int, readers: str, senders: str) -> None:
+def test_an_override_applies_to_the_gate(format: int, readers: str, senders: str) -> None:
     subject = Subject(CLUB.format("gate = read.gate(may)") + OVERRIDES["subclass"], format)
     assert [name for name in PEOPLE if subject.instance.admits(Principal(name, "acme"))] == readers.split()
     assert [name for name in PEOPLE if subject.run("go", name).code is Code.OK] == senders.split()
@@ -207,7 +207,7 @@ def test_an_unmarked_override_of_the_gate_is_not_ignored() -> None:
     assert [name for name in PEOPLE if Subject(source, 3).instance.admits(Principal(name, "acme"))] == ["bob"]
 
 
-def test_an_unmarked_override_lets_nobody_delete() -> None:
+def test_an_unmarked_override_denies_all_deletions() -> None:
     rule = "    def removable(self, ctx: Command) -> bool:\n        return True\n"
     base, override = IMPORTS + "class Base(Document):\n    gate = anyone\n", "class Sub(Base):\n" + rule
     assert Subject(base + "    @on.delete\n" + rule + override).program.declaration.delete is None
@@ -221,7 +221,7 @@ def test_a_policy_that_is_also_the_gate_is_one_gate() -> None:
 
 
 @pytest.mark.parametrize(("format", "admitted"), [(FORMAT, ["bob", "cat"]), (3, ["bob"])])
-def test_an_override_decides_who_lists_and_who_asks_an_aggregate(format: int, admitted: list[str]) -> None:
+def test_an_override_applies_to_listing_and_aggregate_queries(format: int, admitted: list[str]) -> None:
     rest = "gate = anyone\n    listing = read.listing(may)\n    @read.export\n    def one(self) -> int:\n        return 1"
     total = "class Total(Aggregate, Rules, source=Sub.one):\n    gate = read.gate(Rules.may)\n    count = measure.count()\n"
     source = CLUB.format(rest) + OVERRIDES["subclass"] + "class Rules:\n" + policy("ann bob") + total + policy("bob cat")
@@ -250,7 +250,7 @@ class Sub(Document):
 
 @pytest.mark.parametrize("way", OVERRIDES)
 @pytest.mark.parametrize(("format", "viewers", "callers"), [(FORMAT, "bob cat", "bob cat"), (3, "bob", "ann bob")])
-def test_an_override_decides_in_a_record(way: str, format: int, viewers: str, callers: str) -> None:
+def test_an_override_applies_in_a_record(way: str, format: int, viewers: str, callers: str) -> None:
     subject = Subject(NOTES.format(OVERRIDES[way].replace("Sub", "Personal").replace("Base", "Note"), "Personal"), format)
     assert [name for name in PEOPLE if b"secret" in subject.run("add", name).answer] == callers.split()
     assert [name for name in PEOPLE if "secret" in str(subject.view(name))] == viewers.split()
@@ -263,7 +263,7 @@ def test_a_record_cannot_escape_its_override_in_a_field_of_its_base() -> None:
     assert subject.view("ann") == {"notes": []}
 
 
-def test_a_policy_of_a_record_cannot_choose_who_hears_an_event() -> None:
+def test_a_policy_of_a_record_cannot_choose_who_receives_an_event() -> None:
     source = NOTES.format("class Rang(Event):\n    pass\n", "Note").replace(
         "notes = [", "ctx.emit(Rang(), to=Note().may)\n        notes = ["
     )

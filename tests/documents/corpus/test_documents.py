@@ -104,7 +104,7 @@ def test_classes_and_decorators_around_a_document(stage: Callable[..., Any]) -> 
 
 
 @pytest.mark.parametrize("base", ["Exception", "Refused"])
-def test_an_exception_whose_text_fails_is_still_only_a_failure(stage: Callable[..., Any], base: str) -> None:
+def test_an_exception_whose_str_raises_is_an_ordinary_failure(stage: Callable[..., Any], base: str) -> None:
     source = f"""
     from cluster import Command, Document, Refused, anyone, on
     class Broken({base}):
@@ -121,7 +121,7 @@ def test_an_exception_whose_text_fails_is_still_only_a_failure(stage: Callable[.
     assert "Broken" in outcome.error
 
 
-def test_the_id_of_a_row_is_one_text_in_views_messages_fields_and_answers(stage: Callable[..., Any]) -> None:
+def test_the_id_of_a_row_is_the_same_string_in_views_messages_fields_and_answers(stage: Callable[..., Any]) -> None:
     jobs = stage("""
     from cluster import Command, Document, Record, Table, anyone, field, on, read
     class Job(Record):
@@ -193,7 +193,9 @@ def test_fields_are_declared_by_mixins_too_and_the_last_declaration_counts(stage
         ("title = 'constant'", ":4: annotation: title has no type"),
     ],
 )
-def test_what_a_mixin_cannot_declare_is_refused_with_its_line(stage: Callable[..., Any], line: str, told: str) -> None:
+def test_an_unsupported_declaration_in_a_mixin_is_rejected_with_its_line(
+    stage: Callable[..., Any], line: str, told: str
+) -> None:
     source = f"""
     from cluster import Document, anyone, field
     class Mixin:
@@ -208,7 +210,7 @@ def test_what_a_mixin_cannot_declare_is_refused_with_its_line(stage: Callable[..
 
 
 @pytest.mark.parametrize("first", ["", "from __future__ import annotations"])
-def test_fields_and_parameters_may_use_other_names_of_types(stage: Callable[..., Any], first: str) -> None:
+def test_fields_and_parameters_may_use_type_aliases(stage: Callable[..., Any], first: str) -> None:
     source = """
     from datetime import date
     from decimal import Decimal
@@ -239,7 +241,7 @@ def test_fields_and_parameters_may_use_other_names_of_types(stage: Callable[...,
 
 
 @pytest.mark.parametrize("first", ["", "from __future__ import annotations"])
-def test_names_of_types_may_be_made_with_typing(stage: Callable[..., Any], first: str) -> None:
+def test_type_aliases_may_be_defined_with_typing(stage: Callable[..., Any], first: str) -> None:
     source = """
     from decimal import Decimal
     from typing import Annotated, Dict, List, Optional, Tuple, Union
@@ -271,7 +273,7 @@ def test_names_of_types_may_be_made_with_typing(stage: Callable[..., Any], first
         ("Callable[[int], str]", "Callable[[int], str] cannot be stored; store data"),
     ],
 )
-def test_types_are_called_as_the_author_wrote_them(stage: Callable[..., Any], alias: str, told: str) -> None:
+def test_types_are_named_as_the_author_wrote_them(stage: Callable[..., Any], alias: str, told: str) -> None:
     source = f"""
     from typing import Callable, Optional, Union
     from cluster import Document, anyone, field
@@ -358,7 +360,7 @@ def test_properties_of_records_and_documents_work_and_cached_ones_last_for_a_com
     assert "AttributeError" in shop.run("wrong").error
 
 
-def test_what_new_id_gives_may_be_the_key_of_a_table_and_of_a_dictionary(stage: Callable[..., Any]) -> None:
+def test_a_new_id_can_be_a_table_or_dictionary_key(stage: Callable[..., Any]) -> None:
     jobs = stage("""
     from uuid import UUID
     from cluster import Command, Document, Record, Table, anyone, field, on
@@ -385,7 +387,7 @@ def test_what_new_id_gives_may_be_the_key_of_a_table_and_of_a_dictionary(stage: 
     assert again.dump() == jobs.instance.dump()
 
 
-def test_moments_may_be_keys_and_sets_may_hold_decimals(stage: Callable[..., Any]) -> None:
+def test_datetimes_may_be_keys_and_sets_may_hold_decimals(stage: Callable[..., Any]) -> None:
     market = stage("""
     from datetime import datetime, timedelta
     from decimal import Decimal
@@ -504,14 +506,14 @@ def test_tests_send_members_of_an_enum_with_values_of_any_type(tmp_path: Path) -
     assert cups.simulate(by="ann@acme").visitor("ann@acme").take(size=size.LARGE) == 5
 
 
-def test_nodes_of_0_1_0_cannot_hold_such_an_enum() -> None:
+def test_nodes_of_0_1_0_cannot_store_an_enum_with_arbitrary_values() -> None:
     head, _, rest = SIZES.format(last=5, version=1).partition("    def __init__")
     code = replace(from_source(head + rest[rest.index("class Cups") :]), format=1)
     with pytest.raises(InvalidBundle, match="the values of Size must all be str or all be int"):
         BundleLoader().load(code.encode())
 
 
-def test_a_handler_can_ask_when_an_alarm_or_a_question_is_due(stage: Callable[..., Any]) -> None:
+def test_a_handler_can_ask_when_an_alarm_or_an_ask_is_due(stage: Callable[..., Any]) -> None:
     clock = stage("""
     from datetime import timedelta
     from cluster import Command, Document, Maybe, anyone, on
@@ -536,7 +538,7 @@ def test_a_handler_can_ask_when_an_alarm_or_a_question_is_due(stage: Callable[..
     assert clock.answer("go") == [9, 4, 7, 7]
 
 
-def test_a_text_that_names_nobody_is_caught_by_the_name_of_its_error(stage: Callable[..., Any]) -> None:
+def test_an_invalid_principal_string_can_be_caught_by_its_error_class(stage: Callable[..., Any]) -> None:
     names = stage("""
     from cluster import Command, Document, InvalidName, Principal, anyone, on
     class Names(Document):
@@ -602,7 +604,7 @@ class Board(Document):
 """
 
 
-def test_a_result_may_have_lists_in_tuples_because_nobody_keeps_it(stage: Callable[..., Any]) -> None:
+def test_a_result_may_have_lists_in_tuples_because_it_is_not_stored(stage: Callable[..., Any]) -> None:
     board = stage(SENT.format(parameter="n: int", result="list[tuple[str, list[int]]]"))
     assert board.view()["board"] == [["ann", [1, 2]]]
     assert board.answer("add", n=1) == [["ann", [1, 2, 3]]]
@@ -613,7 +615,7 @@ def test_a_result_may_have_lists_in_tuples_because_nobody_keeps_it(stage: Callab
     ("parameter", "result"),
     [("pair: tuple[int, list[int]]", "int"), ("n: int", "list[tuple[str, Player]]"), ("n: int", "tuple[list[Player], ...]")],
 )
-def test_other_tuples_hold_only_what_cannot_change_and_hides_nothing(
+def test_other_tuples_hold_only_immutable_values_without_hidden_fields(
     stage: Callable[..., Any], parameter: str, result: str
 ) -> None:
     with pytest.raises(InvalidBundle, match=r"is mutable: use tuple\[T, \.\.\.\]"):

@@ -347,7 +347,7 @@ LOST = (
 )
 
 
-def test_a_change_of_what_was_stored_before_is_not_lost_without_a_word() -> None:
+def test_a_change_to_an_already_stored_object_is_not_silently_lost() -> None:
     """In Python it would change the stored object, of which the state has a copy."""
     assert set(in_documents([f"{body}; return 1" for body in LOST])) == {"StaleHandle"}
 
@@ -396,7 +396,7 @@ self.team.append(Player("new", 1, [*self.players]))
 """
 
 
-def test_records_that_are_made_of_one_list_have_copies_if_nothing_changes_it(stage: Callable[..., Any]) -> None:
+def test_records_built_from_one_list_get_copies_if_it_is_never_mutated(stage: Callable[..., Any]) -> None:
     polls = stage("""
     from cluster import Command, Document, Record, anyone, field, on
     class Poll(Record):
@@ -462,12 +462,12 @@ def test_records_that_change_only_before_they_are_stored_may_be_in_many_places(s
 
 
 @pytest.mark.parametrize("line", PLAIN.strip().splitlines())
-def test_where_the_source_says_so_the_deployment_is_refused(line: str) -> None:
+def test_statically_detectable_cases_are_rejected_at_deployment(line: str) -> None:
     with pytest.raises(InvalidBundle, match=r"stored-twice: .* both (players|best|team) and (best|team|players|sides)"):
         in_documents([line if "return" in line else f"{line}; return 1"])
 
 
-def test_what_may_be_harmless_is_not_refused_when_it_is_deployed() -> None:
+def test_possibly_harmless_code_is_accepted_at_deployment() -> None:
     lines = [f"{line}; return 1" for line in HARMLESS.strip().splitlines()]
     assert in_documents(lines) == ["[1]", "[1]", "StoredTwice", *["[1]"] * 11]
 
@@ -480,7 +480,7 @@ def test_one_object_in_two_places_at_the_end_is_refused() -> None:
 
 
 @pytest.mark.slow
-def test_state_does_what_python_does() -> None:
+def test_state_behaves_like_python() -> None:
     told = zip(LINES, in_documents(LINES), in_python(), strict=True)
     assert [line for line in told if line[1] != line[2]] == []
 

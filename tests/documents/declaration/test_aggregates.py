@@ -35,12 +35,12 @@ class Game(Document):
 COUNTED = "class Board(Aggregate, source={}.result):\n    gate = anyone\n    games = measure.count()\n"
 
 
-def test_an_aggregate_may_add_up_what_a_class_inherits() -> None:
+def test_an_aggregate_may_sum_inherited_fields() -> None:
     source = GAME + "class Chess(Game):\n    pass\n\n\n" + COUNTED.format("Chess")
     assert list(loaded(source, entry="document:Chess").aggregates) == ["Board"]
 
 
-def test_a_feed_has_nothing_that_only_older_code_knows() -> None:
+def test_a_feed_omits_fields_that_only_older_code_knows() -> None:
     board = loaded(GAME + COUNTED.format("Game")).aggregates["Board"]
     assert board.given(b'{"result":{"player":"ann","email":"ann@example.com"}}') == b'{"player":"ann"}'
     assert board.given(b'{"result":{"player":{"name":"ann","email":"ann@example.com"}}}') is None
@@ -95,9 +95,9 @@ MEASURES = """class Board(Aggregate, source=Game.result):
 """
 
 
-def test_an_author_may_say_that_a_private_field_is_told() -> None:
+def test_an_author_may_explicitly_disclose_a_private_field() -> None:
     assert list(loaded(GAME + MEASURES.format(", disclose=True")).aggregates) == ["Board"]
 
 
-def test_code_that_was_deployed_with_such_a_measure_goes_on() -> None:
+def test_deployed_code_with_a_disclosing_measure_keeps_working() -> None:
     assert list(loaded(GAME + MEASURES.format(""), format=2).aggregates) == ["Board"]

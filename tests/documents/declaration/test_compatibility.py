@@ -145,7 +145,7 @@ def of(annotation: Any) -> StateType:
 
 
 @given(kinds(), kinds(), st.data())
-def test_what_is_said_to_carry_over_can_be_loaded(
+def test_state_declared_compatible_can_be_loaded(
     old: tuple[Any, st.SearchStrategy[Any]], new: tuple[Any, st.SearchStrategy[Any]], data: st.DataObject
 ) -> None:
     before, after = of(old[0]), of(new[0])
@@ -168,7 +168,7 @@ def test_what_is_said_to_carry_over_can_be_loaded(
         (Pair, Narrower),
     ],
 )
-def test_these_widen_and_do_not_narrow(old: Any, new: Any) -> None:
+def test_type_widenings_are_one_way(old: Any, new: Any) -> None:
     assert unreadable(of(old), of(new)) == ""
     assert unreadable(of(new), of(old)) != "" or old is Pair
 
@@ -176,7 +176,7 @@ def test_these_widen_and_do_not_narrow(old: Any, new: Any) -> None:
 @pytest.mark.parametrize(
     ("old", "new"), [(Few, Other), (Pair, Stranger), (int, float), (int, str), (list[int], OrderedSet[int]), (int | None, int)]
 )
-def test_these_need_a_hook(old: Any, new: Any) -> None:
+def test_incompatible_type_changes_need_a_hook(old: Any, new: Any) -> None:
     assert unreadable(of(old), of(new)) != ""
 
 
@@ -195,7 +195,7 @@ def test_these_need_a_hook(old: Any, new: Any) -> None:
         (Point, Space),
     ],
 )
-def test_messages_for_these_types_are_accepted_by_the_new_ones(old: Any, new: Any) -> None:
+def test_new_types_accept_messages_for_compatible_old_types(old: Any, new: Any) -> None:
     assert unreadable(of(old), of(new), wire=True) == ""
     assert unreadable(of(new), of(old), wire=True) != ""
 
@@ -215,7 +215,7 @@ def _notes(fields: str, version: int) -> DocumentProgram:
         ("b: int = was('a'); a: int = 1", "b: int = was('a'); a: int = 1", {"b": "b", "a": "a"}),
     ],
 )
-def test_a_field_has_the_value_of_what_it_was_unless_that_is_said_already(old: str, new: str, sources: dict[str, str]) -> None:
+def test_a_renamed_field_takes_the_old_value_unless_already_renamed(old: str, new: str, sources: dict[str, str]) -> None:
     found = carried(_notes(old, 1).declaration, _notes(new, 2).declaration)
     assert {name: source for name, source in found.sources.items() if name.isidentifier()} == sources
     assert found.changes == ()
@@ -233,12 +233,12 @@ def test_a_record_of_a_message_may_not_lose_a_field() -> None:
     assert "no longer has two" in unreadable(of(Pair), of(Narrower), wire=True)
 
 
-def test_every_reason_is_named_why_a_record_of_a_message_does_not_fit() -> None:
+def test_every_incompatibility_of_a_message_record_is_reported() -> None:
     assert unreadable(of(Wider), of(Narrower), wire=True) == (
         "Narrower.one: the type changed from int | None to int; Narrower no longer has two, three"
     )
 
 
-def test_records_and_frozen_classes_of_the_same_members_are_sent_alike() -> None:
+def test_records_and_frozen_classes_with_the_same_members_encode_alike() -> None:
     assert unreadable(of(Narrower), of(Rules), wire=True) == ""
     assert unreadable(of(Rules), of(Pair), wire=True) == "Pair.two no longer has a default"

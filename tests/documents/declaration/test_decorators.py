@@ -109,7 +109,7 @@ def test_decorators_that_contradict_or_hide_each_other_are_refused_with_their_li
         loaded(document(body, 2))
 
 
-def test_in_code_of_0_1_0_only_the_outermost_counts() -> None:
+def test_in_code_of_0_1_0_only_the_outermost_decorator_counts() -> None:
     source = document(f"@on.message\n@on.alarm\n{GO}").partition("\n")[2]  # functools.wraps is newer
     declaration = loaded(source, format=1).declaration
     assert (list(declaration.channels), list(declaration.alarms)) == (["go"], [])

@@ -85,7 +85,7 @@ def test_links_that_only_handlers_and_shared_views_read_need_no_confirmation() -
     assert uses(gate("who.authority == 'acme'") + handler) == LinkUses()
 
 
-def test_exports_are_told_apart_by_who_receives_them() -> None:
+def test_exports_are_distinguished_by_their_recipients() -> None:
     aggregate = "class Lines(Aggregate, source=Ticket.line):\n    gate = anyone\n    count = measure.count()\n"
     assert uses(OPEN + "@read.export\n" + EXPORT) == LinkUses(exported=STAFF)
     assert uses(OPEN + "@read.export\n" + EXPORT, aggregate) == LinkUses(exported=STAFF, counted=STAFF)

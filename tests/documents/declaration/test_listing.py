@@ -35,7 +35,7 @@ STAFF = """
         (STAFF.format("len([1 for _ in range(100_000)]) > 0"), []),
     ],
 )
-def test_nobody_lists_documents_unless_their_class_says_so(rule: str, admitted: list[str]) -> None:
+def test_listing_is_denied_unless_the_class_allows_it(rule: str, admitted: list[str]) -> None:
     program = loaded(NOTE.format(rule))
     assert [who for who in ("ann@acme", "olga@staff") if program.lists_to(Principal.parse(who))] == admitted
 
@@ -47,12 +47,12 @@ def test_nobody_lists_documents_unless_their_class_says_so(rule: str, admitted: 
         (STAFF.format("True").replace(", who: Principal", ""), "must be .self, who: Principal."),
     ],
 )
-def test_a_rule_that_cannot_work_is_refused(rule: str, reason: str) -> None:
+def test_an_invalid_listing_rule_is_rejected(rule: str, reason: str) -> None:
     with pytest.raises(InvalidBundle, match=reason):
         loaded(NOTE.format(rule))
 
 
-def test_code_of_older_formats_has_no_such_rule() -> None:
+def test_code_of_older_formats_has_no_listing_rule() -> None:
     """Nodes of older releases, which may be in the cluster, would refuse it."""
     with pytest.raises(InvalidBundle, match="two gates"):
         loaded(NOTE.format("    listing = anyone"), format=2)

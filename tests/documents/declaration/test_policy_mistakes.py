@@ -126,7 +126,7 @@ def test_a_mistake_is_refused_and_reported_in_deployed_code(case: str) -> None:
 
 @pytest.mark.parametrize("format", [3, FORMAT])
 @pytest.mark.parametrize("case", WARNED)
-def test_what_may_be_meant_deploys_with_a_warning_and_shows_no_more(case: str, format: int) -> None:
+def test_ambiguous_code_deploys_with_a_warning_and_exposes_nothing_more(case: str, format: int) -> None:
     source, reason = WARNED[case]
     subject = Subject(HEAD + source, format)
     (warning,) = subject.program.warnings()
@@ -136,7 +136,7 @@ def test_what_may_be_meant_deploys_with_a_warning_and_shows_no_more(case: str, f
 
 
 @pytest.mark.parametrize("case", ACCEPTED)
-def test_what_only_resembles_a_mistake_is_accepted(case: str) -> None:
+def test_code_that_only_resembles_a_mistake_is_accepted(case: str) -> None:
     assert Subject(HEAD + ACCEPTED[case], format=3).program.declaration.exposures == []
     assert Subject(HEAD + ACCEPTED[case]).view("ann") is not None
 

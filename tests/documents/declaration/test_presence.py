@@ -34,7 +34,7 @@ class Stage(Document):
 ALICE = Principal("alice", "acme")
 
 
-def test_it_is_no_part_of_state_or_view_and_the_schema_tells_it() -> None:
+def test_presence_is_in_the_schema_but_not_in_the_state_or_view() -> None:
     program = loaded(SOURCE)
     instance = program.new(DocumentId("stage", "one"))
     assert b"cursors" not in instance.dump()
@@ -44,7 +44,7 @@ def test_it_is_no_part_of_state_or_view_and_the_schema_tells_it() -> None:
     assert instance.presence_name == "cursors"
 
 
-def test_who_sees_it_is_asked_of_the_state() -> None:
+def test_presence_visibility_is_evaluated_against_the_state() -> None:
     program = loaded(SOURCE)
     instance = program.new(DocumentId("stage", "one"))
     assert instance.run(Invocation("", b"{}", ALICE, 0, bytes(32), 1)).code is Code.OK
@@ -63,7 +63,7 @@ def test_values_are_checked_against_the_type_and_made_canonical() -> None:
         instance.presented(b'{"at": 1, "note": "%s"}' % (b"x" * PRESENCE_BYTES_MAX))
 
 
-def test_only_documents_with_the_field_have_the_part() -> None:
+def test_only_documents_with_a_presence_field_have_presence() -> None:
     plain = loaded("from cluster import Document, anyone\nclass Stage(Document):\n    gate = anyone\n")
     assert plain.new(DocumentId("stage", "one")).presence is None
     assert loaded(SOURCE).new(DocumentId("stage", "one")).presence is not None
@@ -73,13 +73,13 @@ def test_only_documents_with_the_field_have_the_part() -> None:
     ("handler", "kind"),
     [("on.message\n    def look(self, ctx: Command) -> int", "a"), ("read.view\n    def look(self) -> int", "b")],
 )
-def test_code_that_reads_it_is_refused_at_deployment(handler: str, kind: str) -> None:
+def test_code_that_reads_presence_is_refused_at_deployment(handler: str, kind: str) -> None:
     """Handlers run on every replica and in replay, where nobody is connected; a view of it were no function of the state."""
     with pytest.raises(InvalidBundle, match="presence: cursors is a Presence field"):
         loaded(SOURCE + f"\n    @{handler}:\n        return len(self.cursors)\n")
 
 
-def test_code_that_reads_it_by_another_way_fails_when_it_runs() -> None:
+def test_code_that_reads_presence_indirectly_fails_at_run_time() -> None:
     source = (
         SOURCE
         + "\n    @on.message\n    def look(self, ctx: Command) -> int:\n        me = self\n        return len(me.cursors)\n"
@@ -103,7 +103,7 @@ def test_code_that_reads_it_by_another_way_fails_when_it_runs() -> None:
         ("Presence[Cursor] = field.public()\n    more: Presence[Cursor] = field.public()", "only one Presence field"),
     ],
 )
-def test_what_can_not_be_declared(written: str, why: str) -> None:
+def test_invalid_presence_declarations_are_rejected(written: str, why: str) -> None:
     declared = "    cursors: Presence[Cursor] = field.visible(is_member)\n"
     source = SOURCE.replace(declared, "") + f"\n    cursors: {written}\n"
     with pytest.raises(InvalidBundle, match=why):

@@ -81,12 +81,12 @@ def test_the_author_is_warned_and_the_rest_of_the_class_works(stage: Callable[..
         ("here: Presence[Bag] = field.public()" + GO.format("", "return 0"), {}),
     ],
 )
-def test_what_can_work_brings_no_warning(stage: Callable[..., Any], member: str, given: dict[str, Any]) -> None:
+def test_valid_uses_cause_no_warning(stage: Callable[..., Any], member: str, given: dict[str, Any]) -> None:
     assert loaded(SOURCE.format(member)).warnings() == []
     assert stage(SOURCE.format(member)).answer("go", **given) == 0
 
 
-def test_a_table_that_another_document_has_answered_is_read_by_its_names() -> None:
+def test_a_table_returned_by_another_document_is_read_by_its_row_names() -> None:
     heard = loaded(SOURCE.format(HEARS)).declaration.answers["heard"]
     rows = heard.arguments(json.dumps({"ask": "a", "value": {"7": {"number": 7}}}).encode())["value"].value
     assert {name: job.number for name, job in rows.items()} == {"7": 7}

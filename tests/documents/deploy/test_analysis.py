@@ -28,7 +28,7 @@ class _Untouchable:
         raise AssertionError(f"the analysis changes {name} of the meter")
 
 
-def test_an_analysis_neither_uses_nor_changes_what_handlers_use_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_analysis_shares_no_state_with_running_handlers(monkeypatch: pytest.MonkeyPatch) -> None:
     codes = [bundle.from_path(path).encode() for path in EXAMPLES]
     for name, module in sys.modules.copy().items():
         if name.startswith("cluster.") and "METER" in vars(module):
@@ -48,7 +48,7 @@ def test_an_analysed_bundle_only_has_to_be_executed(monkeypatch: pytest.MonkeyPa
     assert BundleLoader().load(code).declaration is program.declaration
 
 
-def test_findings_of_the_source_come_together_with_those_of_what_it_declares() -> None:
+def test_source_and_declaration_findings_are_reported_together() -> None:
     analysis = analyse(
         bundle.from_source("import os\nfrom cluster import Document\n\nclass Note(Document):\n    pass\n").encode()
     )

@@ -47,7 +47,7 @@ def package(path: Path) -> Path:
     return path / "shop"
 
 
-def test_equal_content_has_equal_bytes_wherever_it_lies(tmp_path: Path) -> None:
+def test_equal_content_has_equal_bytes_in_any_location(tmp_path: Path) -> None:
     one, two = bundle.from_path(package(tmp_path / "a")), bundle.from_path(package(tmp_path / "b"))
     assert one.encode() == two.encode()
     assert bundle.decode(one.encode()) == one
@@ -110,7 +110,7 @@ def test_a_folder_with_the_entry_needs_no_init_file(format: int) -> None:
     assert program.declaration.documents == (program.declaration.cls,)
 
 
-def test_a_byte_order_mark_is_no_part_of_the_code(tmp_path: Path) -> None:
+def test_a_byte_order_mark_is_not_part_of_the_code(tmp_path: Path) -> None:
     file = tmp_path / "game.py"
     file.write_text("x = 1\n", encoding="utf-8")
     plain = bundle.from_path(file).encode()
@@ -149,14 +149,14 @@ def test_modules_of_a_bundle_import_each_other_and_nothing_else(tmp_path: Path) 
     assert "shop" not in sys.modules
 
 
-def test_the_same_bundle_is_the_same_classes_and_other_settings_are_another_program() -> None:
+def test_the_same_bundle_yields_the_same_classes_and_other_settings_a_new_program() -> None:
     data = bundle.from_source(DOCUMENT).encode()
     one, two = BundleLoader().load(data), BundleLoader(Settings(steps_max=5)).load(data)
     assert one.declaration.cls is two.declaration.cls
     assert (one.code_hash, one.settings.steps_max, two.settings.steps_max) == (bundle.code_hash(data), 1_000_000, 5)
 
 
-def test_a_program_that_nobody_uses_is_forgotten() -> None:
+def test_an_unused_program_is_freed() -> None:
     program = loaded(DOCUMENT + "# forgotten\n")
     namespace = program.namespace
     assert namespace in sys.modules
@@ -165,7 +165,7 @@ def test_a_program_that_nobody_uses_is_forgotten() -> None:
     assert namespace not in sys.modules
 
 
-def test_classes_that_have_sent_something_are_forgotten_too() -> None:
+def test_classes_that_have_sent_messages_are_freed_too() -> None:
     source = DOCUMENT.replace("Document,", "Command, Document, on,")
     source += "\n    @on.message\n    def go(self, ctx: Command) -> None:\n        ctx.send(Stage.go, 'other')\n"
     program = loaded(source)
@@ -190,7 +190,7 @@ HOLDING = {
 
 
 @pytest.mark.parametrize("what", HOLDING)
-def test_code_whose_types_have_classes_of_its_own_is_forgotten_too(what: str) -> None:
+def test_code_with_its_own_type_classes_is_freed_too(what: str) -> None:
     stage = weakref.ref(loaded(HOLDING[what]).declaration.cls)
     gc.collect()
     assert stage() is None
@@ -244,12 +244,12 @@ def test_bundles_are_bounded() -> None:
         bundle.from_source(DOCUMENT).encode().replace(b"document", b"documen\xff"),
     ],
 )
-def test_bytes_that_are_no_bundle_are_refused(data: bytes) -> None:
+def test_invalid_bundle_bytes_are_rejected(data: bytes) -> None:
     with pytest.raises((InvalidBundle, TooLarge)):
         BundleLoader().load(data)
 
 
-def test_another_spelling_of_the_same_bundle_is_refused() -> None:
+def test_a_noncanonical_encoding_of_a_bundle_is_rejected() -> None:
     """Two hashes for one content would make replicas disagree about which code runs."""
     data = bundle.from_source(DOCUMENT).encode()
     spelled = data.replace(b"\xa8document", b"\xd9\x08document", 1)
@@ -258,7 +258,7 @@ def test_another_spelling_of_the_same_bundle_is_refused() -> None:
         bundle.decode(spelled)
 
 
-def test_a_directory_without_init_is_no_package(tmp_path: Path) -> None:
+def test_a_directory_without_init_is_not_a_package(tmp_path: Path) -> None:
     with pytest.raises(InvalidBundle):
         bundle.from_path(tmp_path)
 
@@ -290,7 +290,7 @@ def test_the_schema_says_what_clients_may_send_and_see() -> None:
         ("secret: str = field.public('', key='x')", "annotation"),
     ],
 )
-def test_a_field_of_a_record_that_could_not_be_shown_as_it_says_is_refused(field: str, code: str) -> None:
+def test_a_record_field_with_unenforceable_visibility_is_rejected(field: str, code: str) -> None:
     """A promise that could not be kept may not be deployed."""
     source = (
         "from cluster import Document, Principal, Record, anyone, field, latest, read\n"
@@ -316,7 +316,7 @@ def test_a_class_without_a_docstring_has_no_description() -> None:
     assert "description" not in schema["channels"]["go"]
 
 
-def test_a_file_brings_the_modules_beside_it_that_it_imports(tmp_path: Path) -> None:
+def test_a_file_is_bundled_with_the_sibling_modules_that_it_imports(tmp_path: Path) -> None:
     for name, content in {
         "game.py": f"from words import WORDS\nimport rules.cards\n{DOCUMENT}",
         "words.py": "WORDS = ['a']\n",
@@ -383,7 +383,7 @@ def test_modules_of_a_package_may_have_document_classes_of_one_name(tmp_path: Pa
         assert declaration.cls.__module__.endswith(f".{module}")
 
 
-def test_a_file_that_hides_the_package_is_named(tmp_path: Path) -> None:
+def test_a_file_that_shadows_the_package_is_reported(tmp_path: Path) -> None:
     stage, other, old = (tmp_path / f"{name}.py" for name in ("stage", "moot", "cluster"))
     stage.write_text(DOCUMENT.replace("cluster", "moot"))
     old.write_text(DOCUMENT)
@@ -395,6 +395,6 @@ def test_a_file_that_hides_the_package_is_named(tmp_path: Path) -> None:
         loaded_from(old)
 
 
-def test_a_file_that_is_gone_is_told_as_that(tmp_path: Path) -> None:
+def test_a_missing_file_is_reported_as_missing(tmp_path: Path) -> None:
     with pytest.raises(InvalidBundle, match=r"stage\.py does not exist$"):
         bundle.from_path(tmp_path / "stage.py")

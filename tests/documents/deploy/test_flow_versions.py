@@ -132,7 +132,9 @@ TWO = "ctx.ask(BOB, 1, str, within=DAY), ctx.ask(BOB, 2, str, within=DAY)"
         ),
     ],
 )
-def test_only_what_matters_to_flows_that_wait_is_refused(shop: Deploy, old: str, new: str, line: int, refusal: str) -> None:
+def test_only_changes_that_affect_suspended_flows_are_rejected(
+    shop: Deploy, old: str, new: str, line: int, refusal: str
+) -> None:
     simulation = waiting(shop(old))
     after = shop(new)
     if refusal:
@@ -183,7 +185,7 @@ def test_objects_of_the_state_are_found_again_after_their_fields_were_renamed(sh
     assert simulation.replay().equal
 
 
-def test_a_part_that_has_failed_runs_again_as_soon_as_the_document_has_new_code(shop: Deploy) -> None:
+def test_a_failed_segment_reruns_as_soon_as_the_document_has_new_code(shop: Deploy) -> None:
     simulation = waiting(shop(ASKS.replace("answer.value)", "answer.value[9])")))
     (ask,) = simulation.visitor(BOB).asks()
     with pytest.raises(HandlerFailed):
@@ -203,7 +205,7 @@ def test_a_part_that_has_failed_runs_again_as_soon_as_the_document_has_new_code(
         (ASKS.replace("answer", "reply"), "handler flow.answer was removed"),
     ],
 )
-def test_a_document_does_not_go_back_to_code_in_which_its_flows_could_not_go_on(body: str, why: str) -> None:
+def test_a_document_is_not_rolled_back_to_code_that_cannot_resume_its_flows(body: str, why: str) -> None:
     """`moot space rollback` asks no documents. Each one sees for itself."""
     before, after = (loaded(source(each)) for each in (ASKS, body))
     document, who = DocumentId("shops", "one"), Principal("ann", "acme")

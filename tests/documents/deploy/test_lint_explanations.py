@@ -74,7 +74,7 @@ def test_only_the_broken_code_gets_the_warning(each: Explanation) -> None:
     assert audiences_grown(deployed, loaded(whole(each.repaired))) == []
 
 
-def test_the_page_is_made_of_the_table() -> None:
+def test_the_page_is_generated_from_the_table() -> None:
     assert PAGE.read_text() == page(), (
         "write it anew: python -m cluster.documents.deploy.lint_explanations > docs/authoring/refusals.md"
     )

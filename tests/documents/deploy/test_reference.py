@@ -10,9 +10,9 @@ from docs.generators.authoring import GROUPS, page
 PAGE = Path(__file__).parents[3] / "docs" / "authoring" / "reference.md"
 
 
-def test_the_page_is_made_of_the_docstrings() -> None:
+def test_the_page_is_generated_from_the_docstrings() -> None:
     assert PAGE.read_text() == page(), "write it anew: python -m docs.generators.authoring > docs/authoring/reference.md"
 
 
-def test_every_name_has_its_place() -> None:
+def test_every_name_has_a_section() -> None:
     assert sorted(name for names in GROUPS.values() for name in names) == sorted(AUTHOR_NAMES)

@@ -90,7 +90,7 @@ def traced(action: Callable[[], Any], below: Path) -> dict[str, set[int]]:
     return seen
 
 
-def test_lines_that_ran_are_those_of_the_authors_files(package: Path) -> None:
+def test_traced_lines_belong_to_the_authors_files(package: Path) -> None:
     program = with_origins(package)
     seen = traced(lambda: add(program, 3), package)
     assert seen["helping.py"] == {4, 5, 7}, "the budget is charged where the function begins"
@@ -128,13 +128,13 @@ def test_a_traceback_names_the_line_with_its_source(package: Path) -> None:
     ]
 
 
-def test_a_file_that_was_changed_since_is_not_taken_for_the_origin(package: Path) -> None:
+def test_a_file_modified_since_is_not_used_as_the_source(package: Path) -> None:
     data = bundle.from_path(package).encode()
     (package / "helping.py").write_text(HELP + "# changed\n")
     assert bundle.origins(data, package.parent) == {"shop/__init__.py": str(package / "__init__.py")}
 
 
-def test_where_there_is_no_origin_lines_are_true_all_the_same(package: Path) -> None:
+def test_line_numbers_are_correct_without_a_source_file(package: Path) -> None:
     """A node has the bundle alone: its tracebacks come from what it registered."""
     (package / "__init__.py").write_text(MAIN + "\n")
     program = loaded_from(package)

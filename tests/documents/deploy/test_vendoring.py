@@ -79,7 +79,7 @@ def add(path: Path, side: int, settings: Settings | None = None) -> Outcome:
 
 @pytest.mark.usefixtures("site")
 @pytest.mark.parametrize("beside", [True, False])
-def test_what_is_imported_comes_along_and_is_pinned(tmp_path: Path, beside: bool) -> None:
+def test_imported_dependencies_are_bundled_and_pinned(tmp_path: Path, beside: bool) -> None:
     shop = package(tmp_path, '["shapes==1.2", "tallying"]', beside=beside)
     outcome = add(shop, 3)
     assert (outcome.code, outcome.answer) == (Code.OK, b"9")
@@ -103,7 +103,7 @@ def test_a_dependency_is_checked_like_the_authors_code(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("site")
-def test_without_being_named_it_is_not_available(tmp_path: Path) -> None:
+def test_an_undeclared_dependency_is_unavailable(tmp_path: Path) -> None:
     with pytest.raises(InvalidBundle, match="module shapes"):
         add(package(tmp_path, '["tallying"]'), 1)
 
@@ -121,7 +121,7 @@ def test_without_being_named_it_is_not_available(tmp_path: Path) -> None:
         ("[", "cannot be read"),
     ],
 )
-def test_what_can_not_be_vendored_is_refused(site: Path, tmp_path: Path, vendor: str, told: str) -> None:
+def test_an_unvendorable_dependency_is_rejected(site: Path, tmp_path: Path, vendor: str, told: str) -> None:
     install(site, "quick", "1", {"quick/__init__.py": "", "quick/fast.so": ""})
     install(site, "linked", "1", {"linked.pth": ""})
     install(site, "shop", "1", {"shop/__init__.py": ""})

@@ -72,7 +72,7 @@ FREE = [
 
 
 @pytest.mark.parametrize(("old", "new"), FREE)
-def test_these_changes_need_nothing(old: str, new: str) -> None:
+def test_compatible_changes_need_no_hook(old: str, new: str) -> None:
     before, after = program(old), program(new, 2)
     check_successor([before], after, clients=before)
 
@@ -90,7 +90,7 @@ HOOKED = [
 
 
 @pytest.mark.parametrize(("old", "new", "told", "line"), HOOKED)
-def test_these_changes_need_a_hook(old: str, new: str, told: str, line: int) -> None:
+def test_incompatible_changes_need_a_hook(old: str, new: str, told: str, line: int) -> None:
     before = program(old)
     message = refusal(before, program(new, 2))
     assert told in message
@@ -249,14 +249,14 @@ def test_a_pending_call_of_a_handler_that_is_gone_refuses_the_deployment() -> No
     check_successor([before], after, armed=[])
 
 
-def test_what_goes_back_without_a_hook_and_what_it_loses() -> None:
+def test_a_rollback_without_a_hook_reports_what_it_loses() -> None:
     first, wider, other = program("a: int = 0"), program("a: int = 0\nb: int = 0", 2), program("a: str = ''", 2)
     assert goes_back(wider, first)
     assert fields_dropped(wider, first) == ("b",)
     assert not goes_back(other, first)
 
 
-def test_a_field_that_may_be_renamed_is_named_with_what_to_write() -> None:
+def test_a_possibly_renamed_field_is_reported_with_the_fix() -> None:
     old = program("title: str = field.public('')\nstars: int = 0\nbids: Table[Bid]")
     head = HEAD.replace("    cents: int", "    price: int")
     new = program("stars: int = 0\nheadline: str = field.public('')\nother: int = 0\nbids: Table[Bid]", 2, head)
@@ -277,7 +277,7 @@ def test_a_new_field_without_a_default_may_be_an_old_one(body: str, head: str) -
     assert ('add was="name" if it was renamed' in said) or ('add was="who" if it was renamed' in said), said
 
 
-def test_names_that_clients_read_and_that_end_are_told() -> None:
+def test_removed_names_that_clients_read_are_reported() -> None:
     old = program("title: str = field.public('')\nown: int = field.private(0)\n@read.view\ndef sum(self) -> int: return 1")
     new = program("headline: str = field.public('', was='title')", 2)
     told = names_gone(old, new)
@@ -315,7 +315,7 @@ def test_every_handler_still_takes_the_members_that_clients_know(by: str, taken:
     check_successor([before], program(body, 2, head.replace(seconds, f"{seconds}    more: int = 0\n")), clients=before)
 
 
-def test_a_constructor_takes_what_was_enough_before() -> None:
+def test_a_constructor_must_accept_the_previously_valid_arguments() -> None:
     alone = "a: int = 0"
     taking = f"{alone}\n@on.construct\ndef play(self, ctx: Command, b: int) -> None: pass"
     without = loaded(f"{HEAD}class Note(Document):\n    gate = anyone\n    a: int = 0", name="note")
@@ -340,7 +340,7 @@ def test_a_hook_may_set_a_field_in_a_function_wherever_it_calls_that(body: str) 
     check_successor([program("a: list[int]")], program(f"a: list[str]\n{methods}\n{hook}", 2, head))
 
 
-def test_names_in_functions_of_moot_are_not_read_by_a_hook() -> None:
+def test_names_inside_moot_functions_do_not_count_as_read_by_a_hook() -> None:
     """A field that had such a name was dropped without a question."""
     hook = "@on.upgrade(since=1)\ndef lead(self, ctx: Command) -> None: self.a = deepcopy(1)"
     after = program(f"a: int = 0\n{hook}", 2, f"from copy import deepcopy\n{HEAD}")

@@ -183,7 +183,7 @@ def test_a_type_that_the_redactor_does_not_know_is_not_shown() -> None:
     ("change", "message"),
     [("no.card = Card()", "No"), ("no.args = (Card(),)", "No"), ("no.card = 'ace'", "seat=1, card=ace")],
 )
-def test_the_text_that_is_made_for_a_refusal_quotes_no_hidden_field(change: str, message: str) -> None:
+def test_the_generated_refusal_message_quotes_no_hidden_field(change: str, message: str) -> None:
     stage = Stage(handler_source(f"no = No()\n{change}\nraise no", CARD))
     stage.create()
     assert json.loads(stage.run("go").answer)["message"] == message
@@ -197,7 +197,7 @@ def test_a_stored_stale_edit_keeps_a_public_text_only_behind_the_gate(channel: s
 
 
 @pytest.mark.parametrize(("format", "text"), [(3, "Card(rank='SECRET')"), (4, "Card(...)")])
-def test_only_older_code_has_hidden_fields_in_the_text_of_a_record(format: int, text: str) -> None:
+def test_only_older_code_has_hidden_fields_in_the_string_form_of_a_record(format: int, text: str) -> None:
     stage = Stage(handler_source("return str(Card())", CARD, "str"), format=format)
     stage.create()
     assert stage.answer("go") == text

@@ -117,7 +117,7 @@ def albums() -> DocumentProgram:
 
 @settings(max_examples=60, deadline=None)
 @given(commands)
-def test_no_byte_is_left_over_and_none_is_missing_whatever_is_done_and_undone(
+def test_no_blob_leaks_or_is_lost_under_random_changes_and_rollbacks(
     done: list[tuple[list[tuple[str, bytes]], bool, bool]],
 ) -> None:
     made = Stage.__new__(Stage)

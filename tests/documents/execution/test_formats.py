@@ -173,7 +173,7 @@ def test_code_of_format_1_cannot_declare_newer_types(annotation: str) -> None:
         ("    owner: Principal", "construct: field owner has no default"),
     ],
 )
-def test_what_would_break_later_is_refused_with_its_line(lines: str, told: str) -> None:
+def test_code_that_would_break_later_is_rejected_with_its_line(lines: str, told: str) -> None:
     assert loaded(f"{TOP}{lines}\n", format=1).semantics == 1
     with pytest.raises(InvalidBundle) as refused:
         loaded(f"{TOP}{lines}\n", format=2)

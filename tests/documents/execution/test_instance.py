@@ -67,7 +67,7 @@ def test_a_refused_construction_leaves_nothing(stage: Callable[..., Any]) -> Non
     assert (document.instance.dump(), outcome.writes, outcome.changes) == (before, b"", None)
 
 
-def test_a_bug_is_answered_with_an_opaque_id_and_told_to_operators_with_source_lines(handler: Handler) -> None:
+def test_a_bug_returns_an_opaque_id_and_is_reported_to_operators_with_source_lines(handler: Handler) -> None:
     outcome = handler("helper(3)", top="def helper(n):\n    return [1, 2][n]\n")
     assert outcome.code is Code.FAILED
     expected = hashlib.blake2b((2).to_bytes(32, "little") + (2).to_bytes(8, "little"), person=b"moot.error", digest_size=8)
@@ -79,7 +79,7 @@ def test_a_bug_is_answered_with_an_opaque_id_and_told_to_operators_with_source_l
     assert lines[4].startswith("IndexError")
 
 
-def test_what_an_author_writes_can_be_sent_also_with_half_a_character(stage: Callable[..., Any], handler: Handler) -> None:
+def test_author_strings_with_a_lone_surrogate_can_be_sent(stage: Callable[..., Any], handler: Handler) -> None:
     """One such error would hide all errors of its space from operators."""
     assert handler("raise ValueError('a' + chr(0xD800))").error.endswith("\nValueError: a\\ud800")
     declared = "from cluster import Command, Document, anyone, on\n{}class Stage(Document):\n    gate = anyone\n"
@@ -100,7 +100,7 @@ def test_what_an_author_writes_can_be_sent_also_with_half_a_character(stage: Cal
         ("return 'x' * 300", ["BudgetExceeded: the answer limit was reached: 256"]),
     ],
 )
-def test_operators_are_told_which_line_reached_which_limit(handler: Handler, body: str, told: list[str]) -> None:
+def test_operators_see_which_line_reached_which_limit(handler: Handler, body: str, told: list[str]) -> None:
     outcome = handler(body, Settings(steps_max=500, answer_bytes_max=256), result="str")
     assert outcome.code is Code.BUDGET
     lines = outcome.error.splitlines()
@@ -232,7 +232,7 @@ def block(seed: bytes, purpose: bytes, counter: int) -> bytes:
     return hashlib.blake2b(counter.to_bytes(8, "little"), key=seed, person=purpose, digest_size=64).digest()
 
 
-def test_the_stream_is_the_blocks_one_after_the_other() -> None:
+def test_the_random_stream_is_the_concatenation_of_its_blocks() -> None:
     seed = bytes(range(32))
     whole = b"".join(block(seed, b"moot.random", counter) for counter in range(4))
     stream = Stream(seed, b"moot.random")
@@ -241,14 +241,14 @@ def test_the_stream_is_the_blocks_one_after_the_other() -> None:
     assert Stream(seed, b"moot.random").read(256) == whole
 
 
-def test_a_long_draw_takes_time_with_its_length_and_not_with_the_square() -> None:
+def test_a_long_random_draw_takes_linear_time() -> None:
     """This one took minutes."""
     blocks = 150_000
     whole = b"".join(block(bytes(32), b"moot.random", counter) for counter in range(blocks))
     assert Random(bytes(32)).bytes(64 * blocks) == whole
 
 
-def test_draws_follow_from_the_stream() -> None:
+def test_random_values_are_determined_by_the_stream() -> None:
     seed = bytes(range(32))
     first = block(seed, b"moot.random", 0)
     assert Random(seed).random() == (int.from_bytes(first[:7], "little") >> 3) / 2**53
@@ -375,7 +375,7 @@ def test_fields_of_a_refusal_reach_the_caller(handler: Handler, body: str, messa
 
 
 @pytest.mark.parametrize("refusal", ["Taken(row)", "Many([row])", "Either(row)"])
-def test_a_refusal_tells_nobody_the_private_fields_of_a_record(handler: Handler, refusal: str) -> None:
+def test_a_refusal_hides_the_private_fields_of_a_record(handler: Handler, refusal: str) -> None:
     top = """
     from dataclasses import dataclass
     class Row(Record):
@@ -396,14 +396,14 @@ def test_a_refusal_tells_nobody_the_private_fields_of_a_record(handler: Handler,
 
 
 @pytest.mark.parametrize("moment", ["ctx.now + timedelta(milliseconds=3) / 2", "datetime.combine(ctx.now, time.max, UTC)"])
-def test_moments_are_cut_to_milliseconds(handler: Handler, moment: str) -> None:
+def test_datetimes_are_truncated_to_milliseconds(handler: Handler, moment: str) -> None:
     top = "from datetime import UTC, datetime, time, timedelta\nclass Alarm(Record):\n    at: datetime\n"
     outcome = handler(f"return Alarm({moment}).at", top=top, result="datetime")
     assert outcome.code is Code.OK, outcome.error
     assert json.loads(outcome.answer) in ("2023-11-14T22:13:20.001Z", "2023-11-14T23:59:59.999Z")
 
 
-def test_a_field_that_is_set_before_its_record_exists_says_what_comes_first(handler: Handler) -> None:
+def test_setting_a_field_before_its_record_exists_explains_the_order(handler: Handler) -> None:
     top = """
     class Own(Record):
         n: int
@@ -426,7 +426,7 @@ def test_a_field_that_is_set_before_its_record_exists_says_what_comes_first(hand
         ("return 10**20", "def go(self, ctx: Command) -> int:", "an integer must fit in 64 bits"),
     ],
 )
-def test_what_cannot_be_sent_fails_with_the_line(handler: Handler, body: str, line: str, told: str) -> None:
+def test_an_unsendable_value_fails_with_its_line(handler: Handler, body: str, line: str, told: str) -> None:
     top = """
     class Short(Refused):
         def __init__(self, needed):
@@ -469,7 +469,7 @@ class Stage(Document):
 
 @pytest.mark.parametrize("instead", ["[][1]", "sum(range(10**9))"])
 @pytest.mark.parametrize("place", ["gate", "handler", "view"])
-def test_a_fault_stands_even_if_a_finally_block_ends_with_something_else(
+def test_a_finally_block_cannot_override_a_fault(
     stage: Callable[..., Any], monkeypatch: pytest.MonkeyPatch, place: str, instead: str
 ) -> None:
     """The replica that had run out of memory denied the command, or ended it at its budget. The others ran it."""

@@ -45,12 +45,12 @@ def opened(program: DocumentProgram) -> DocumentInstance:
     return instance
 
 
-def test_steps_follow_from_the_values_and_not_from_texts() -> None:
+def test_steps_depend_on_the_values_and_not_on_strings() -> None:
     assert conversion_steps(canonical_json.decode(PAYLOAD)) == STEPS
     assert conversion_steps({"text": "[1,2],{}" * 1_000}) == ARRAY_STEPS + VALUE_STEPS
 
 
-def test_a_command_pays_for_the_values_that_it_brings_from_format_3_on() -> None:
+def test_a_command_is_charged_for_its_payload_values_from_format_3_on() -> None:
     """Code of earlier formats runs as before, also in a replay."""
     used = {}
     for format in (2, 3):
@@ -64,7 +64,7 @@ def test_the_budget_ends_a_command_before_its_values_are_converted() -> None:
     assert (outcome.code, outcome.answer) == (Code.BUDGET, b'{"limit":"steps"}')
 
 
-def test_the_leader_refuses_what_no_budget_can_pay_for() -> None:
+def test_the_leader_rejects_a_payload_that_exceeds_any_budget() -> None:
     limits = Limits(steps_max=STEPS - 1)
     with pytest.raises(TooLarge, match=r"6,007 steps, .* 6,006"):
         loaded(SOURCE, format=3).check_sent("take", PAYLOAD, limits)
@@ -74,7 +74,7 @@ def test_the_leader_refuses_what_no_budget_can_pay_for() -> None:
 
 
 @pytest.mark.parametrize(("who", "read"), [("ann@acme", 1), ("eve@elsewhere", 0)])
-def test_what_a_document_of_strangers_sends_is_not_read(monkeypatch: pytest.MonkeyPatch, who: str, read: int) -> None:
+def test_a_message_from_an_unauthorized_document_is_not_decoded(monkeypatch: pytest.MonkeyPatch, who: str, read: int) -> None:
     instance, checked = opened(loaded(SOURCE, format=3)), []
     check = DocumentProgram.check_delivered
 

@@ -79,7 +79,7 @@ def test_a_repair_writes_private_fields_and_views_follow(room: Any) -> None:
     assert [line["text"] for line in room.instance.state()["lines"].values()] == ["hello", "not hers", "hers"]
 
 
-def test_a_trial_changes_nothing_and_a_repair_is_the_same_twice(room: Any, stage: Callable[..., Any]) -> None:
+def test_a_dry_run_changes_nothing_and_a_repair_is_deterministic(room: Any, stage: Callable[..., Any]) -> None:
     other = stage(SOURCE)
     other.run("say", text="hello")
     payload = order({"op": "add", "path": "/lines/-", "value": {"author": "bob@acme", "text": "x"}})
@@ -91,7 +91,7 @@ def test_a_trial_changes_nothing_and_a_repair_is_the_same_twice(room: Any, stage
     assert room.instance.dump() == other.instance.dump() != before
 
 
-def test_what_does_not_fit_is_refused_whole(room: Any) -> None:
+def test_an_invalid_repair_is_rejected_atomically(room: Any) -> None:
     before = room.instance.dump()
     payload = order({"op": "replace", "path": "/title", "value": "x"}, {"op": "replace", "path": "/secret", "value": "x"})
     for ending in (room.instance.check_repair, room.instance.repair):
@@ -134,7 +134,7 @@ def passes(instance: Any, path: str, value: object) -> bool:
     return True
 
 
-def test_operators_test_for_equal_json(stage: Callable[..., Any]) -> None:
+def test_the_test_operation_compares_json_values(stage: Callable[..., Any]) -> None:
     values = stage(VALUES)
     logo = values.view()["logo"]
     for path, value in {"/logo": logo, "/logos": [logo, None], "/price": 5, "/count": 1.0, "/done": True}.items():
@@ -155,7 +155,7 @@ def test_documents_of_format_1_are_repaired_by_its_rules() -> None:
             instance.repair(invocation(payload))
 
 
-def test_an_order_is_canonical_whatever_its_spelling() -> None:
+def test_a_repair_request_is_canonicalized() -> None:
     spelt = b'{ "reason":"why",  "thaw": false, "patch": [ {"value": 1.0, "path":"/a", "op":"add"} ], "expect": [1, 7] }'
     canonical = check_order(spelt, Settings())
     assert check_order(canonical, Settings()) == canonical
@@ -177,11 +177,11 @@ def test_an_order_is_canonical_whatever_its_spelling() -> None:
         (order({"op": "add", "path": "/a", "value": "x" * 2_000_000}), TooLarge),
     ],
 )
-def test_what_can_not_be_an_order_never_gets_into_a_log(payload: bytes, error: type[ClusterError]) -> None:
+def test_an_invalid_repair_request_is_never_logged(payload: bytes, error: type[ClusterError]) -> None:
     with pytest.raises(error):
         check_order(payload, Settings())
 
 
-def test_no_message_is_a_repair(room: Any) -> None:
+def test_a_repair_cannot_be_sent_as_a_message(room: Any) -> None:
     with pytest.raises(UnknownChannel):
         room.program.check(REPAIR_CHANNEL, order({"op": "replace", "path": "/title", "value": "x"}))

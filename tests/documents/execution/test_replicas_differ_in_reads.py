@@ -173,7 +173,7 @@ def test_reads_and_loads_change_no_command(program: Any, calls: list[tuple[tuple
 
 
 @pytest.mark.parametrize("name", COMMANDS)
-def test_each_command_gives_the_same_after_a_read(program: Any, name: str) -> None:
+def test_each_command_has_the_same_outcome_after_a_read(program: Any, name: str) -> None:
     """Without the luck of the search above. Commands succeed, unless they are meant to fail."""
     quiet, busy = program.new(STAGE), program.new(STAGE)
     for index, call in enumerate([("", "", "", 0), *FILL, (name, "x", "x", 1)], 1):

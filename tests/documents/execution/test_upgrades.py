@@ -89,7 +89,7 @@ def test_defaults_renames_and_removals_need_no_hook() -> None:
     assert view(instance) == {"title": "x", "stars": 3, "tags": [], "added": "new"}
 
 
-def test_what_is_on_its_way_is_kept_when_a_document_goes_back_to_code_of_format_1() -> None:
+def test_in_flight_items_survive_a_rollback_to_format_1() -> None:
     sending = FIRST.replace("self.name, self.stars = name, stars", "ctx.send(Note.call, 'other', name)")
     sent = filled(program(sending), ("call", {"name": "x"}))
     before = bundle.Bundle("document", bundle.from_source(NAMES + FIRST).files, format=1).encode()
@@ -308,7 +308,7 @@ def changed(source: str, changes: dict[str, str]) -> str:
     return source.partition("    @on.message")[0]
 
 
-def test_what_loses_nothing_is_converted_wherever_it_stands() -> None:
+def test_lossless_conversions_apply_at_any_depth() -> None:
     old, new = program(SHOP), program(changed(SHOP, RENAMED))
     document = filled(old, ("order", {"name": "tea", "cents": 5}), ("order", {"name": "ink", "cents": 6}))
     instance = carried(old, new, document)
@@ -350,7 +350,7 @@ HOOKED = """
 """
 
 
-def test_a_hook_makes_each_record_of_the_old_one_and_knows_the_new_enumeration() -> None:
+def test_a_hook_converts_each_old_record_and_sees_the_new_enum() -> None:
     changes = {
         "version=1": "version=2",
         "cents: int": "euros: float",
@@ -374,7 +374,7 @@ def test_a_hook_makes_each_record_of_the_old_one_and_knows_the_new_enumeration()
         check_successor([old], without)
 
 
-def test_rows_bring_their_own_steps_to_an_upgrade() -> None:
+def test_rows_add_to_the_step_budget_of_an_upgrade() -> None:
     old = program(ROWS, Settings(steps_max=2_000))
     hook = "    @on.upgrade(since=1, record=Bid)\n    def renew(self, ctx: Command, before: Before) -> Bid:\n"
     hook += "        return Bid(before.who, sum([before.cents for _ in range(50)]))\n"
@@ -386,7 +386,7 @@ def test_rows_bring_their_own_steps_to_an_upgrade() -> None:
     assert outcome.steps > 2_000
 
 
-def test_the_outcome_binds_what_was_carried_over() -> None:
+def test_the_outcome_digest_covers_carried_over_fields() -> None:
     """Replicas compare chains: a field that came out differently must show although no handler wrote it."""
     old = program(FIRST)
     new = program(FIRST.replace("version=1", "version=2"))
@@ -423,7 +423,7 @@ _EQUAL = program(FIRST), program(FIRST.replace("version=1", "version=2"))
         ("@on.upgrade(since=1, record=Row)\n    def lead(self, ctx: Command) -> Row: pass", "a record hook must take"),
     ],
 )
-def test_a_hook_that_can_not_be_is_refused(hook: str, told: str) -> None:
+def test_an_invalid_hook_is_rejected(hook: str, told: str) -> None:
     with pytest.raises(InvalidBundle, match=told):
         program(f"class Row(Record):\n    x: int\n\nclass Note(Document, version=2):\n    gate = anyone\n    {hook}\n")
 
@@ -518,7 +518,7 @@ def test_old_values_fit_new_classes_that_have_all_their_fields() -> None:
     assert new.load(PLACE, instance.dump()).dump() == instance.dump()
 
 
-def test_a_hook_is_told_why_an_old_record_does_not_fit() -> None:
+def test_a_hook_learns_why_an_old_record_does_not_fit() -> None:
     source = NEW_BOOK.replace("except TypeError", "except KeyError")
     old = program(OLD_BOOK)
     _, outcome = upgraded(old, program(source), filled(old))

@@ -32,7 +32,7 @@ def filled(program: DocumentProgram, channel: str, payload: bytes) -> Instance:
     return instance
 
 
-def test_the_samples_follow_one_another_and_a_document_goes_through_them() -> None:
+def test_the_samples_form_a_sequence_that_upgrades_a_document() -> None:
     first, second, third = samples("Note")
     check_successor([first], second, clients=first)
     check_successor([second], third, clients=None)

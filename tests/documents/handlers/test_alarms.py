@@ -194,7 +194,7 @@ def test_alarms_that_are_set_again_or_repeat_run_in_the_order_of_arming(
     assert [json.loads(due.payload)["alarm"] for due in clock.instance.pending.due(NOW + 2000, 9)] == rung
 
 
-def test_what_was_sent_may_be_changed_for_the_next_time(stage: Staged) -> None:
+def test_a_sent_value_may_be_mutated_and_sent_again(stage: Staged) -> None:
     made = stage("""
 from datetime import timedelta
 from cluster import Command, Document, OrderedSet, Record, anyone, field, on
@@ -233,7 +233,7 @@ class Stage(Document):
     assert [item.payload for item in made.instance.outbox.all()] == [b'{"item":{"tags":[0]}}', b'{"item":{"tags":[0,1]}}']
 
 
-def test_what_fires_is_sent_by_time_itself(clock: Stage) -> None:
+def test_the_sender_of_an_alarm_is_the_time_principal(clock: Stage) -> None:
     clock.answer("go", do="named", n=1)
     ring(clock, NOW + 1)
     assert clock.view()["seen"] == ["1 named x system:time@moot"]
@@ -244,7 +244,7 @@ def test_an_alarm_is_never_early(clock: Stage) -> None:
     assert clock.instance.pending.due_ms == NOW + 1
 
 
-def test_arming_an_id_again_replaces_it_and_a_firing_made_for_it_before_does_nothing(clock: Stage) -> None:
+def test_rearming_an_id_replaces_the_alarm_and_voids_its_earlier_firing(clock: Stage) -> None:
     clock.answer("go", do="named", n=10)
     made_before = clock.instance.pending.due(NOW + 10, 1)[0]
     clock.answer("go", do="named", n=50)
@@ -257,7 +257,7 @@ def test_arming_an_id_again_replaces_it_and_a_firing_made_for_it_before_does_not
     assert len(clock.view()["seen"]) == 1
 
 
-def test_cancelling_names_an_id_or_a_handler_and_says_how_many(clock: Stage) -> None:
+def test_cancelling_takes_an_id_or_a_handler_and_returns_the_count(clock: Stage) -> None:
     clock.answer("go", do="named", n=10)
     assert [clock.answer("go", do="cancel"), clock.answer("go", do="cancel")] == ["1", "0"]
     for n in range(3):
@@ -268,7 +268,7 @@ def test_cancelling_names_an_id_or_a_handler_and_says_how_many(clock: Stage) -> 
     assert clock.instance.pending.due_ms is None
 
 
-def test_what_a_refused_command_armed_or_cancelled_is_undone(clock: Stage) -> None:
+def test_a_refusal_rolls_back_armed_and_cancelled_alarms(clock: Stage) -> None:
     clock.answer("go", do="named", n=10)
     before = clock.instance.dump()
     assert clock.run("go", do="undone", n=1).code is Code.REFUSED
@@ -284,7 +284,7 @@ def test_an_alarm_that_a_refused_command_replaced_many_times_still_fires(clock: 
     assert len(ring(clock, NOW + 100)) == 1
 
 
-def test_a_firing_that_fails_is_consumed_and_everything_else_of_it_undone(clock: Stage) -> None:
+def test_a_failed_firing_is_consumed_and_its_effects_are_rolled_back(clock: Stage) -> None:
     clock.answer("go", do="after", n=13)
     outcome = ring(clock, NOW + 13)[0]
     assert (outcome.code, "unlucky" in outcome.error) == (Code.FAILED, True)
@@ -292,7 +292,7 @@ def test_a_firing_that_fails_is_consumed_and_everything_else_of_it_undone(clock:
     assert (clock.instance.pending.due_ms, clock.view()["seen"]) == (None, [])
 
 
-def test_a_repeating_alarm_goes_on_after_a_failure_and_ends_when_it_cancels_itself(clock: Stage) -> None:
+def test_a_repeating_alarm_continues_after_a_failure_and_ends_when_it_cancels_itself(clock: Stage) -> None:
     clock.answer("go", do="every", n=13)
     for beat in range(1, 4):
         (outcome,) = ring(clock, NOW + 1000 * beat)
@@ -302,7 +302,7 @@ def test_a_repeating_alarm_goes_on_after_a_failure_and_ends_when_it_cancels_itse
     assert (outcome.code, clock.instance.pending.due_ms) == (Code.OK, None)
 
 
-def test_a_beat_that_was_missed_is_not_made_up_for(clock: Stage) -> None:
+def test_a_missed_firing_is_skipped(clock: Stage) -> None:
     clock.answer("go", do="every", n=100)
     assert len(ring(clock, NOW + 3500)) == 1
     assert clock.instance.pending.due_ms == NOW + 4000
@@ -336,7 +336,7 @@ def test_a_repeating_alarm_may_begin_at_a_time_of_day(clock: Stage, start: int, 
         ("untyped", "cannot be stored"),
     ],
 )
-def test_what_can_not_be_armed_is_a_bug_that_says_why(clock: Stage, what: str, said: str) -> None:
+def test_an_invalid_alarm_fails_with_the_reason(clock: Stage, what: str, said: str) -> None:
     outcome = clock.run("wrong", what=what)
     assert outcome.code is Code.FAILED
     assert said in outcome.error
@@ -352,7 +352,7 @@ def test_an_ask_whose_time_has_passed_ends_at_once_and_was_a_bug_in_older_code(c
 
 
 @pytest.mark.parametrize(("do", "limit"), [("many", "alarms"), ("many asks", "asks")])
-def test_too_many_exhaust_a_named_budget(stage: Staged, do: str, limit: str) -> None:
+def test_too_many_alarms_or_asks_exhaust_a_named_budget(stage: Staged, do: str, limit: str) -> None:
     made = stage(SOURCE, Settings(alarms_max=10, asks_max=10))
     assert made.run("go", do=do, n=10).code is Code.OK
     outcome = made.run("go", do=do, n=1)
@@ -403,7 +403,7 @@ def test_asks_keep_their_order_when_a_command_is_undone(clock: Stage) -> None:
     assert [ask.id for ask in clock.instance.pending.open_asks(BOB)] == asks
 
 
-def test_an_ask_says_whom_and_what_and_the_first_answer_closes_it(clock: Stage) -> None:
+def test_an_ask_has_a_recipient_and_a_request_and_the_first_answer_closes_it(clock: Stage) -> None:
     ask = clock.answer("go", do="ask", n=5)
     assert clock.instance.pending.asked == ("bob@acme",)
     assert clock.instance.pending.open_asks(Principal("carol", "acme")) == []
@@ -431,7 +431,7 @@ def test_an_ask_says_whom_and_what_and_the_first_answer_closes_it(clock: Stage) 
     assert waits_of(clock.instance.dump()) == armed.NO_WAITS
 
 
-def test_who_is_asked_gets_the_whole_record(stage: Staged) -> None:
+def test_the_recipient_of_an_ask_gets_the_whole_record(stage: Staged) -> None:
     """A worker that charges a card needs what nobody else may see."""
     document = stage("""
         from datetime import timedelta
@@ -465,14 +465,14 @@ def test_an_answer_that_the_handler_refuses_leaves_the_ask_open_and_one_that_bre
     assert (failed.code, clock.instance.pending.asked, clock.view()["seen"]) == (Code.FAILED, (), [])
 
 
-def test_a_refusal_that_nobody_hears_is_an_error(clock: Stage) -> None:
+def test_a_refusal_without_a_caller_is_an_error(clock: Stage) -> None:
     clock.answer("go", do="after", n=15)
     (outcome,) = ring(clock, NOW + 15)
     assert outcome.code is Code.REFUSED
     assert outcome.error.splitlines()[1:] == ["    raise Unfit()", "Unfit: Not taken."]
 
 
-def test_a_maybe_is_as_true_as_its_value() -> None:
+def test_a_maybe_has_the_truth_of_its_value() -> None:
     """Or an expense that somebody has rejected is approved."""
     assert [bool(maybe) for maybe in (Maybe(True, True), Maybe(False, True), Maybe(), Maybe(None, True))] == [
         True,
@@ -482,7 +482,7 @@ def test_a_maybe_is_as_true_as_its_value() -> None:
     ]
 
 
-def test_time_that_is_up_is_an_empty_maybe(clock: Stage) -> None:
+def test_a_timeout_yields_an_empty_maybe(clock: Stage) -> None:
     ask = clock.answer("go", do="ask", n=5)
     (outcome,) = ring(clock, NOW + 5000)
     assert json.loads(outcome.answer) == f"nothing {ask}"
@@ -490,7 +490,7 @@ def test_time_that_is_up_is_an_empty_maybe(clock: Stage) -> None:
         fire(clock, ANSWER_CHANNEL, {"ask": ask, "value": {"who": "bob@acme", "cents": 7}}, NOW + 5000, BOB)
 
 
-def test_who_is_asked_can_say_that_there_will_be_no_answer(stage: Staged) -> None:
+def test_the_recipient_can_decline_to_answer(stage: Staged) -> None:
     """A card that is declined is not a worker that is late."""
     document = stage("""
         from datetime import timedelta
@@ -519,7 +519,7 @@ def test_who_is_asked_can_say_that_there_will_be_no_answer(stage: Staged) -> Non
     assert json.loads(fire(document, ANSWER_CHANNEL, {"ask": later}, NOW + 86_400_000).answer) == "nothing "
 
 
-def test_viewers_never_see_what_is_armed(clock: Stage) -> None:
+def test_viewers_never_see_pending_alarms_or_asks(clock: Stage) -> None:
     who = Principal("alice", "acme")
     outcome = clock.run("go", do="named", n=5)
     assert b"-alarms" in outcome.writes
@@ -528,7 +528,7 @@ def test_viewers_never_see_what_is_armed(clock: Stage) -> None:
     assert "-alarms" not in json.dumps(clock.program.schema())
 
 
-def test_a_stale_entry_of_the_heap_counts_for_nothing_and_they_do_not_pile_up(clock: Stage) -> None:
+def test_stale_heap_entries_are_ignored_and_do_not_accumulate(clock: Stage) -> None:
     for n in range(1, 500):
         clock.answer("go", do="named", n=n)
         assert clock.instance.pending.due_ms == NOW + n
@@ -545,7 +545,7 @@ def test_a_document_without_such_handlers_stores_nothing_for_them(stage: Staged)
 
 
 @pytest.mark.parametrize("state", [b"", b"-alarms", b"\x81\xa7-alarms\x01", b"\x93\xa6-asks\x01\x02"])
-def test_what_is_no_dump_waits_for_nothing(state: bytes) -> None:
+def test_an_invalid_dump_has_no_pending_waits(state: bytes) -> None:
     assert waits_of(state) == armed.NO_WAITS
 
 
@@ -565,13 +565,13 @@ def test_an_answer_handler_of_another_shape_is_refused_when_deployed(handler: st
         loaded(source)
 
 
-def test_nobody_can_send_to_an_alarm_or_an_answer_handler(clock: Stage) -> None:
+def test_clients_cannot_send_to_an_alarm_or_answer_handler(clock: Stage) -> None:
     for name in ("ring", "told"):
         with pytest.raises(Exception, match="has no channel"):
             clock.run(name)
 
 
-def test_maybe_tells_nothing_from_a_none_that_came() -> None:
+def test_maybe_distinguishes_no_answer_from_none() -> None:
     nothing, none, three = Maybe[int](), Maybe[int](None, True), Maybe(3, True)
     assert [nothing.get(5), none.get(5), three.get(5)] == [5, None, 3]
     assert nothing != none

@@ -67,7 +67,7 @@ def go(stage: Stage, connection: str) -> Outcome:
     return tell(stage, DISCONNECT_CHANNEL, connection)
 
 
-def test_handlers_are_told_who_came_and_went_and_by_which_connection(stage: Staged) -> None:
+def test_handlers_get_the_principal_and_connection_of_each_connect_and_disconnect(stage: Staged) -> None:
     made = stage(SOURCE)
     assert come(made, "bob@acme#1").code is Code.OK
     assert come(made, "bob@acme#2").code is Code.OK
@@ -77,7 +77,7 @@ def test_handlers_are_told_who_came_and_went_and_by_which_connection(stage: Stag
     assert made.view() == {"here": ["bob@acme#2"], "heard": ["+bob@acme", "+bob@acme", "-bob@acme"], "closed": False}
 
 
-def test_a_connection_comes_once_and_goes_once_however_often_that_is_said(stage: Staged) -> None:
+def test_duplicate_connects_and_disconnects_apply_once(stage: Staged) -> None:
     made = stage(SOURCE)
     with pytest.raises(ConnectionUnchanged):
         go(made, "bob@acme#1")
@@ -92,7 +92,7 @@ def test_a_connection_comes_once_and_goes_once_however_often_that_is_said(stage:
     assert come(made, "bob@acme#1").code is Code.OK
 
 
-def test_nobody_can_end_the_connection_of_somebody_else(stage: Staged) -> None:
+def test_a_principal_cannot_end_the_connection_of_another(stage: Staged) -> None:
     made = stage(SOURCE)
     come(made, "bob@acme#1")
     with pytest.raises(ConnectionUnchanged):
@@ -103,7 +103,7 @@ def test_nobody_can_end_the_connection_of_somebody_else(stage: Staged) -> None:
 
 
 @pytest.mark.parametrize(("who", "code"), [("eve", Code.DENIED), ("buggy", Code.FAILED), ("bob", Code.REFUSED)])
-def test_whoever_is_not_let_in_leaves_nothing_behind(stage: Staged, who: str, code: Code) -> None:
+def test_a_rejected_connection_leaves_no_state(stage: Staged, who: str, code: Code) -> None:
     made = stage(SOURCE)
     if code is Code.REFUSED:
         made.run("close")
@@ -116,7 +116,7 @@ def test_whoever_is_not_let_in_leaves_nothing_behind(stage: Staged, who: str, co
         assert json.loads(outcome.answer)["name"] == "Full"
 
 
-def test_a_disconnect_whose_handler_fails_ends_the_connection_all_the_same(stage: Staged) -> None:
+def test_a_disconnect_ends_the_connection_even_if_its_handler_fails(stage: Staged) -> None:
     made = stage(SOURCE)
     come(made, "clumsy@acme#1")
     outcome = go(made, "clumsy@acme#1")
@@ -125,14 +125,14 @@ def test_a_disconnect_whose_handler_fails_ends_the_connection_all_the_same(stage
     assert made.instance.connections == {}
 
 
-def test_the_gate_is_not_asked_of_who_goes(stage: Staged) -> None:
+def test_a_disconnect_skips_the_gate(stage: Staged) -> None:
     made = stage(SOURCE.replace('who.agent != "eve"', "not self.closed"))
     come(made, "bob@acme#1")
     made.run("close")
     assert go(made, "bob@acme#1").code is Code.OK
 
 
-def test_too_many_connections_are_refused_and_there_is_room_again_when_one_goes(stage: Staged) -> None:
+def test_connections_over_the_limit_are_rejected_until_one_closes(stage: Staged) -> None:
     made = stage(SOURCE, Settings(connections_max=2))
     come(made, "bob@acme#1")
     come(made, "bob@acme#2")
@@ -177,7 +177,7 @@ class Stage(Document):
     assert made.view()["heard"] == ["bob@acme#1"]
 
 
-def test_a_class_without_such_handlers_is_told_nothing_and_stores_nothing(stage: Staged) -> None:
+def test_a_class_without_connection_handlers_stores_no_connections(stage: Staged) -> None:
     made = stage("from cluster import Document, anyone\nclass Stage(Document):\n    gate = anyone\n")
     assert made.instance.connections is None
     with pytest.raises(ConnectionUnchanged):

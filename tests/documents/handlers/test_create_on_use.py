@@ -36,7 +36,7 @@ def come(program: DocumentProgram, who: Principal) -> tuple[Code, bytes, bytes]:
     return outcome.code, outcome.answer, outcome.writes
 
 
-def test_the_constructor_runs_with_its_defaults_and_the_gate_is_asked_of_what_it_made() -> None:
+def test_the_constructor_runs_with_defaults_and_the_gate_checks_its_result() -> None:
     program = loaded(SOURCE)
     assert come(program, ALICE)[:2] == (Code.OK, b"3")
     assert come(program, EVE) == (Code.DENIED, b"{}", b"")
@@ -56,12 +56,12 @@ def test_a_class_without_a_constructor_creates_too_if_its_fields_have_defaults()
     assert come(loaded(source), EVE)[0] is Code.OK
 
 
-def test_only_create_and_refuse_are_words() -> None:
+def test_on_missing_accepts_only_create_and_refuse() -> None:
     with pytest.raises(InvalidBundle, match=r"on_missing of Stage"):
         loaded(SOURCE.replace('"create"', '"invent"'))
 
 
-def test_an_ordinary_class_has_no_such_channel_and_it_takes_no_parameters() -> None:
+def test_only_create_on_use_classes_have_the_channel_and_it_takes_no_parameters() -> None:
     with pytest.raises(UnknownChannel):
         loaded(SOURCE.replace(', on_missing="create"', "")).check(MISSING_CHANNEL, b"{}")
     with pytest.raises(InvalidPayload):

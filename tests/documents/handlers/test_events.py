@@ -93,7 +93,7 @@ class Stage(Document):
 ALICE, BOB = Principal("alice", "acme"), Principal("bob", "acme")
 
 
-def test_an_event_is_what_it_was_when_it_was_emitted(stage: Callable[..., Any]) -> None:
+def test_an_event_is_a_snapshot_taken_when_it_is_emitted(stage: Callable[..., Any]) -> None:
     made = stage(SOURCE)
     (emitted,) = made.run("roll", face=4).emitted
     assert (emitted.name, json.loads(emitted.body)) == ("Rolled", {"face": 4, "note": {"text": "one"}})
@@ -101,7 +101,7 @@ def test_an_event_is_what_it_was_when_it_was_emitted(stage: Callable[..., Any]) 
     assert len(made.run("roll", face=4, how="counted").emitted) == 1, "also when something was written"
 
 
-def test_what_an_event_could_not_be_made_of_may_change_afterwards(stage: Callable[..., Any]) -> None:
+def test_arguments_of_a_failed_event_construction_stay_mutable(stage: Callable[..., Any]) -> None:
     made = stage("""
 from cluster import Command, Document, Event, anyone, on
 
@@ -133,7 +133,7 @@ def test_a_command_that_is_rolled_back_has_emitted_nothing(stage: Callable[..., 
     assert made.run("join").emitted is None, "nor does the next command emit it"
 
 
-def test_whom_an_event_is_for_is_asked_of_the_state_when_it_is_delivered(stage: Callable[..., Any]) -> None:
+def test_event_recipients_are_evaluated_against_the_state_at_delivery(stage: Callable[..., Any]) -> None:
     made = stage(SOURCE)
     (low,) = made.run("roll", face=2, how="high").emitted
     (high,) = made.run("roll", face=5, how="high").emitted
@@ -145,7 +145,7 @@ def test_whom_an_event_is_for_is_asked_of_the_state_when_it_is_delivered(stage: 
     assert [admits(BOB) for admits in asked] == [False, False, False]
 
 
-def test_a_policy_is_asked_about_the_event_as_it_was_emitted(stage: Callable[..., Any]) -> None:
+def test_a_policy_sees_the_event_as_it_was_emitted(stage: Callable[..., Any]) -> None:
     """JSON that viewers get cannot be read back for every type: of a blob it has no bytes."""
     made = stage("""
         from decimal import Decimal
@@ -175,7 +175,7 @@ def test_a_policy_is_asked_about_the_event_as_it_was_emitted(stage: Callable[...
     assert [emitted.admits(who) for who in (ALICE, BOB)] == [True, False]
 
 
-def test_a_policy_that_fails_is_a_no(stage: Callable[..., Any]) -> None:
+def test_a_failing_policy_denies(stage: Callable[..., Any]) -> None:
     (emitted,) = stage(SOURCE).run("roll", face=2, how="failing").emitted
     assert emitted.admits(ALICE) is False
 
@@ -192,33 +192,33 @@ def test_too_many_or_too_large_events_are_a_budget_refusal(stage: Callable[..., 
     assert len(made.run("many", count=EVENTS_MAX, text="").emitted) == EVENTS_MAX
 
 
-def test_a_handler_that_swallows_the_bound_is_rolled_back_all_the_same(stage: Callable[..., Any]) -> None:
+def test_a_handler_that_catches_the_limit_error_is_still_rolled_back(stage: Callable[..., Any]) -> None:
     outcome = stage(SOURCE).run("swallow")
     assert (outcome.code, json.loads(outcome.answer)) == (Code.BUDGET, {"limit": "events"})
 
 
 @pytest.mark.parametrize("what", [0, 1, 2])
-def test_what_is_no_event_and_what_is_no_policy_is_a_bug_of_the_handler(stage: Callable[..., Any], what: int) -> None:
+def test_an_invalid_event_or_policy_is_a_handler_bug(stage: Callable[..., Any], what: int) -> None:
     outcome = stage(SOURCE).run("wrong", what=what)
     assert (outcome.code, outcome.emitted) == (Code.FAILED, None)
     assert "TypeError" in outcome.error
 
 
-def test_events_are_no_part_of_state_or_chain(stage: Callable[..., Any]) -> None:
+def test_events_are_not_part_of_state_or_chain(stage: Callable[..., Any]) -> None:
     made = stage(SOURCE)
     before = made.instance.dump()
     outcome = made.run("roll", face=4)
     assert (outcome.writes, outcome.changes, made.instance.dump()) == (b"", None, before)
 
 
-def test_the_schema_tells_the_events_with_their_fields(stage: Callable[..., Any]) -> None:
+def test_the_schema_lists_the_events_with_their_fields(stage: Callable[..., Any]) -> None:
     schema = stage(SOURCE).program.schema()
     assert list(schema["events"]) == ["Rolled"]
     name = schema["events"]["Rolled"]["$ref"].rpartition("/")[2]
     assert set(schema["$defs"][name]["properties"]) == {"face", "note"}
 
 
-def test_an_event_that_hides_something_of_itself_is_refused_at_deployment() -> None:
+def test_an_event_with_hidden_fields_is_rejected_at_deployment() -> None:
     """Everybody who is told of an event is told all of it; a field that says otherwise would be a promise that is not kept."""
     hiding = SOURCE.replace("    face: int\n", "    face: int\n    seed: int = field.private(0)\n", 1)
     with pytest.raises(InvalidBundle, match=r"event: Rolled has non-public fields"):

@@ -147,7 +147,7 @@ def source_of(*bodies):
     return source
 
 
-def test_known_cases(stage):
+def test_known_cases_are_unaffected_by_awaits_or_report_the_lost_change(stage):
     document = stage(source_of(*(f"{body}\nself.log.append(repr(({shown})))" for body, shown, _ in CASES.values())))
     for number, (name, (_, _, expected)) in enumerate(CASES.items()):
         waited = outcome(document, number, True)

@@ -153,7 +153,7 @@ def wanted(room: Linked) -> list[str]:
     return list(links.wanted)
 
 
-def test_it_asks_for_what_its_keys_name_now_and_each_source_once(room: Linked) -> None:
+def test_a_document_subscribes_once_to_each_source_of_its_current_keys(room: Linked) -> None:
     assert wanted(room) == ["people.card/ann", "people.card/bob", ".title/next"]
     room.answer("sit", host="", members=[])
     assert wanted(room) == [".title/next"]
@@ -168,7 +168,7 @@ def test_an_inherited_export_is_that_of_the_class_that_is_named() -> None:
     assert wanted(room)[:2] == ["singers.card/ann", "singers.song/eve"]
 
 
-def test_handlers_and_views_have_what_arrived_and_private_fields_stay_hidden(room: Linked) -> None:
+def test_handlers_and_views_have_linked_values_and_private_fields_stay_hidden(room: Linked) -> None:
     assert room.answer("ask") == ["nobody"]
     assert room.view()["names"] == {"ann": "?", "bob": "?"}
     assert room.update("people.card/ann", 1, 5, {"name": "Ann", "age": 4, "secret": "hidden"}).code is Code.OK
@@ -177,7 +177,7 @@ def test_handlers_and_views_have_what_arrived_and_private_fields_stay_hidden(roo
     assert room.view()["names"] == {"ann": "Ann", "bob": "?"}
 
 
-def test_a_command_pays_for_the_values_that_it_looks_at(room: Linked) -> None:
+def test_a_command_is_charged_for_the_linked_values_that_it_reads(room: Linked) -> None:
     for member in ("ann", "bob"):
         room.update(f"people.card/{member}", 1, 5, {"name": member * 2_000, "age": 4, "secret": ""})
     asked = {count: room.run("look", count=count) for count in range(3)}
@@ -187,12 +187,12 @@ def test_a_command_pays_for_the_values_that_it_looks_at(room: Linked) -> None:
     assert second > 600
 
 
-def test_what_arrived_is_like_any_other_maybe(room: Linked) -> None:
+def test_a_linked_value_is_an_ordinary_maybe(room: Linked) -> None:
     room.update("people.card/ann", 1, 5, {"name": "Ann", "age": 4, "secret": ""})
     assert room.answer("compare") == [True, "Maybe(value=Card(name='Ann', age=4, ...), present=True)", "Maybe"]
 
 
-def test_only_newer_updates_of_what_it_links_to_count(room: Linked) -> None:
+def test_only_newer_updates_from_linked_sources_count(room: Linked) -> None:
     room.update("people.card/ann", 1, 5, {"name": "Ann", "age": 4, "secret": ""})
     before = room.instance.dump()
     for link, epoch, index in (
@@ -239,7 +239,7 @@ def test_there_is_never_more_than_one_value_for_each_source(room: Linked) -> Non
     assert room.instance.dump().count(b"people.card/") <= 2
 
 
-def test_a_link_knows_where_the_other_document_was(room: Linked) -> None:
+def test_a_link_knows_the_position_of_its_source(room: Linked) -> None:
     assert isinstance(room.instance, DocumentInstance)
     document: Any = room.instance.document
     assert document.card.position is None
@@ -249,7 +249,7 @@ def test_a_link_knows_where_the_other_document_was(room: Linked) -> None:
     assert (document.card.present, document.card.position) == (False, Position(2, 0))
 
 
-def test_handlers_are_told_which_document_has_news_and_read_them() -> None:
+def test_handlers_learn_which_source_changed_and_read_its_value() -> None:
     room = seated(Linked("Room", source=TOLD))
     room.update("people.card/bob", 1, 5, {"name": "Bob", "age": 4, "secret": ""})
     room.update("people.card/ann", 1, 5, {"name": "Ann", "age": 4, "secret": ""})
@@ -258,7 +258,7 @@ def test_handlers_are_told_which_document_has_news_and_read_them() -> None:
     assert room.view()["told"] == told
 
 
-def test_what_has_arrived_stays_when_a_handler_fails() -> None:
+def test_a_linked_value_is_retained_when_a_handler_fails() -> None:
     room = seated(Linked("Room", source=TOLD))
     outcome = room.update("people.card/ann", 1, 5, {"name": "Eve", "age": 4, "secret": ""})
     assert (outcome.code, "nobody greets Eve" in outcome.error) == (Code.FAILED, True)
@@ -266,7 +266,7 @@ def test_what_has_arrived_stays_when_a_handler_fails() -> None:
     assert outcome.writes, "replicas compare it"
 
 
-def test_only_documents_with_such_handlers_are_woken_and_a_dump_says_so(room: Linked) -> None:
+def test_only_documents_with_link_handlers_are_woken_and_a_dump_records_that(room: Linked) -> None:
     told = Linked("Room", source=TOLD)
     assert [waits_of(each.instance.dump()).woken for each in (room, told)] == [False, True]
     assert [each.instance.links is not None and each.instance.links.wakes for each in (room, told)] == [False, True]
@@ -297,7 +297,7 @@ def test_a_value_that_does_not_fit_the_type_counts_as_none(room: Linked) -> None
 
 
 @pytest.mark.parametrize("source", [SOURCE, TOLD])
-def test_a_value_for_which_the_state_has_no_room_is_not_taken(source: str) -> None:
+def test_a_value_that_exceeds_the_state_limit_is_not_accepted(source: str) -> None:
     room = Linked("Room", Settings(state_bytes_max=1_000), source)
     room.answer("sit", host="ann", members=[])
     before = room.instance.dump()
@@ -309,14 +309,14 @@ def test_a_link_cannot_be_set(room: Linked) -> None:
     assert room.run("steal").code is Code.FAILED
 
 
-def test_it_survives_a_dump_and_counts_hops_until_the_next_command(room: Linked) -> None:
+def test_a_link_survives_a_dump_and_counts_hops_until_the_next_command(room: Linked) -> None:
     room.update("people.card/ann", 1, 5, {"name": "Ann", "age": 4, "secret": ""}, hops=4)
     assert (room.instance.hops(room.index), room.instance.hops(room.index + 1)) == (5, 0)
     room.instance = room.program.load(DocumentId("room", "one"), room.instance.dump())
     assert room.answer("ask") == ["Ann"]
 
 
-def test_an_export_is_made_again_only_when_a_field_that_it_read_was_written() -> None:
+def test_an_export_is_recomputed_only_when_a_field_that_it_read_was_written() -> None:
     person = Linked("Person")
     anybody = Principal("document:other/x", "moot")
     first = person.instance.exported("card", anybody)
@@ -326,7 +326,7 @@ def test_an_export_is_made_again_only_when_a_field_that_it_read_was_written() ->
     assert json.loads(person.instance.exported("card", anybody) or b"")["name"] == "Bob"
 
 
-def test_an_export_is_nothing_for_those_whom_its_policy_refuses_and_when_it_is_too_large() -> None:
+def test_an_export_is_empty_if_its_policy_denies_or_it_is_too_large() -> None:
     person = Linked("Person")
     assert person.instance.exported("known_as", Principal("document:other/x", "moot")) is None
     assert person.instance.exported("known_as", Principal("document:room/one", "moot")) == b'"Ann"'
@@ -357,7 +357,7 @@ def test_more_links_than_a_class_may_have_are_refused() -> None:
         program("Room", SOURCE.replace("    next = ", f"{more}\n    next = "))
 
 
-def test_a_principal_names_a_document_by_its_text() -> None:
+def test_a_principal_identifies_a_document_by_its_string_form() -> None:
     source = SOURCE.replace('host: str = field.public("")', "host: Principal | None = field.public(None)")
     source = source.replace("host: str, members: list[str]", "host: Principal, members: list[Principal]")
     room = Linked("Room", source=source.replace("members: list[str] =", "members: list[Principal] ="))
@@ -367,7 +367,7 @@ def test_a_principal_names_a_document_by_its_text() -> None:
     assert room.view()["names"] == {"bob@acme": "Bob", "ann@acme": "?"}
 
 
-def test_an_error_of_what_a_key_function_returns_has_its_line() -> None:
+def test_an_invalid_key_function_result_is_reported_with_its_line() -> None:
     room = Linked("Room", source=SOURCE.replace("lambda self: self.members", "lambda self: [5]"))
     assert room.run("look", count=0).error.splitlines()[1::2] == [
         "    cards = self.cards",
@@ -375,7 +375,7 @@ def test_an_error_of_what_a_key_function_returns_has_its_line() -> None:
     ]
 
 
-def test_a_link_that_is_refused_is_no_mistake_of_its_handler() -> None:
+def test_a_rejected_link_causes_no_finding_for_its_handler() -> None:
     with pytest.raises(InvalidBundle, match=r"card: .* not an export") as refused:
         program("Room", TOLD.replace("card = link(Person.card", "card = link(Person.change"))
     assert "must name a link" not in str(refused.value)
@@ -389,7 +389,7 @@ def test_a_link_that_is_refused_is_no_mistake_of_its_handler() -> None:
         ("keys=lambda self: [str(n) for n in range(257)]", "links limit was reached: 256"),
     ],
 )
-def test_what_names_no_documents_says_why(keys: str, said: str) -> None:
+def test_an_invalid_link_key_is_reported_with_the_reason(keys: str, said: str) -> None:
     kind, _, given = keys.partition("=")
     before = {"key": "lambda self: self.host", "keys": "lambda self: self.members"}[kind]
     room = Linked("Room", source=SOURCE.replace(before, given))
@@ -397,7 +397,7 @@ def test_what_names_no_documents_says_why(keys: str, said: str) -> None:
 
 
 @pytest.mark.parametrize("keys", ["[1]", "['']", "'ann'", "[str(n) for n in range(300)]"])
-def test_keys_that_name_no_documents_fail_in_handlers_and_ask_for_nothing(stage: Callable[..., Stage], keys: str) -> None:
+def test_invalid_keys_fail_in_handlers_and_subscribe_to_nothing(stage: Callable[..., Stage], keys: str) -> None:
     made = Linked("Room")
     made.program = program("Room", SOURCE.replace("keys=lambda self: self.members", f"keys=lambda self: {keys}"))
     made.instance = made.program.new(DocumentId("room", "one"))

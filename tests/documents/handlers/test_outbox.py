@@ -17,7 +17,7 @@ def first_of(items: tuple[Item, ...]) -> dict[str, Item]:
 
 
 @pytest.mark.parametrize("changed_max", [2, 1_000])
-def test_news_tells_all_that_commands_change_also_if_some_are_undone(changed_max: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_outbox_reports_every_change_even_with_rollbacks(changed_max: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.documents.handlers.outbox.CHANGED_MAX", changed_max)
     journal, chance = Journal(), random.Random(changed_max)
     outbox = DocumentOutbox(StateRoot(outbox_field(), journal), journal, Settings())

@@ -71,7 +71,7 @@ def answer(format, path, body):
         ("/form", GITHUB, EVENT, EVENT),
     ],
 )
-def test_what_each_format_reads(path, body, before, now):
+def test_each_format_parses_json_bodies_by_its_own_rules(path, body, before, now):
     assert [answer(format, path, body) for format in (4, 5)] == [before, now]
 
 

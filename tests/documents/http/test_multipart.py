@@ -35,7 +35,7 @@ def part(parameters="name=a", *headers, content=b"tea"):
         (r'name="a\"; filename="C:\cats\%22b"', "a\\", '"b'),
     ],
 )
-def test_names(parameters, name, filename):
+def test_field_names_and_file_names_are_decoded(parameters, name, filename):
     assert parts_of(part(parameters) + END) == {name: "tea" if filename is None else (filename, Blob(b"tea"))}
 
 
@@ -61,7 +61,7 @@ def test_names(parameters, name, filename):
         pytest.param(part() * PARTS_MAX + END, {"a": "tea"}, id="most parts"),
     ],
 )
-def test_framing_and_encodings(body, fields):
+def test_framing_and_encoding_variants_are_parsed(body, fields):
     assert parts_of(body) == fields
 
 
@@ -97,7 +97,7 @@ def test_only_new_code_reads_unquoted_names():
     assert [answer_to(part('name="a"; filename=b') + END, format) for format in (3, 4)] == ["tea", "b"]
 
 
-def test_an_invalid_media_type_is_refused_in_the_words_of_release_0_3():
+def test_an_invalid_media_type_is_refused_with_the_message_of_release_0_3():
     refusal = answer_to(part('name="a"; filename="b"', "Content-Type: png") + END, 3)
     assert refusal["message"] == "a media type is like image/png, in lower case, of at most 127 characters"
 

@@ -201,12 +201,12 @@ def n(self, n: int) -> str: return f"n {n + 1}"
         ("/a/{x}", "ax {x}"),
     ],
 )
-def test_text_in_a_path_is_preferred_to_names_from_the_left(path: str, text: str) -> None:
+def test_literal_path_segments_take_precedence_from_the_left(path: str, text: str) -> None:
     assert Site(SHAPES).read(path)["text"] == text
 
 
 @pytest.mark.parametrize(("format", "text"), [(2, "any"), (3, "edit")])
-def test_text_is_preferred_however_the_names_before_it_are_called(format: int, text: str) -> None:
+def test_literal_segments_win_regardless_of_earlier_parameter_names(format: int, text: str) -> None:
     """The names were compared by the alphabet, so `edit` got no request. Older code keeps that."""
     source = f"""{HEAD}
 class Site(Document):
@@ -221,12 +221,12 @@ class Site(Document):
 
 
 @pytest.mark.parametrize("path", ["/a", "/a/", "/a//b", "/a/b/", "/n/1.0", "/n/+1", "/n/1_0", "/n/" + "9" * 19, "/n/٣"])
-def test_a_path_that_fits_nothing_is_unknown(path: str) -> None:
+def test_a_path_that_matches_nothing_is_unknown(path: str) -> None:
     with pytest.raises(UnknownRoute):
         Site(SHAPES).read(path)
 
 
-def test_what_a_handler_returns_is_answered_as_its_type_says() -> None:
+def test_a_handler_result_is_encoded_according_to_its_type() -> None:
     site = Site(
         """
         n: int = 0
@@ -255,7 +255,7 @@ def test_what_a_handler_returns_is_answered_as_its_type_says() -> None:
             site.read(path)
 
 
-def test_what_a_record_hides_is_hidden_in_answers_too() -> None:
+def test_hidden_record_fields_are_hidden_in_responses_too() -> None:
     site = Site(
         """
         cards: list[Card] = field.private([])
@@ -276,7 +276,7 @@ def test_what_a_record_hides_is_hidden_in_answers_too() -> None:
     assert json.loads(site.read("/first", BOB)["text"]) == {"owner": "ann@acme"}
 
 
-def test_endings_of_handlers_are_those_of_messages() -> None:
+def test_http_handlers_have_the_same_outcomes_as_message_handlers() -> None:
     site = Site(
         """
         n: int = 0
@@ -325,7 +325,7 @@ def test_endings_of_handlers_are_those_of_messages() -> None:
     assert [each.what for each in site.instance.read_failures()] == ["http GET /large", "http GET /deep"], "not the refusal"
 
 
-def test_a_refusal_whose_text_fails_is_a_failure_of_the_handler() -> None:
+def test_a_refusal_whose_str_raises_is_a_failure_of_the_handler() -> None:
     site = Site(
         """
         words: list[str] = field.private(["late"])
@@ -385,7 +385,7 @@ def test_a_policy_can_guard_a_handler_behind_the_gate() -> None:
     assert site.write(Request("POST"), BOB).code is Code.DENIED
 
 
-def test_requests_are_read_as_what_the_handler_takes() -> None:
+def test_requests_are_decoded_into_the_handlers_parameter_types() -> None:
     request = Request("POST", body=b'{"owner":"ann@acme","rank":1}')
     assert request.text().startswith("{")
     assert Request("POST", body=b"[1,2]").json(list[int]) == [1, 2]
@@ -401,7 +401,7 @@ def test_requests_are_read_as_what_the_handler_takes() -> None:
 
 
 @pytest.mark.parametrize("kind", [Any, int | None])
-def test_a_value_with_a_member_behind_it_is_no_json(kind: Any) -> None:
+def test_a_value_with_a_trailing_member_is_invalid_json(kind: Any) -> None:
     """It was read as null."""
     with pytest.raises(BadRequest, match="not JSON"):
         Request("POST", body=b'1,"more":2').json(kind)
@@ -440,7 +440,7 @@ TEXTS = st.text(st.characters(exclude_categories=["Cs"]), max_size=20)
     st.binary(max_size=60) | TEXTS.map(str.encode),
     st.sampled_from(["", "text/plain", "application/json"]),
 )
-def test_a_request_has_one_spelling_and_comes_out_as_it_went_in(
+def test_a_request_has_one_encoding_and_round_trips(
     method: str, path: str, query: dict[str, str], headers: dict[str, str], body: bytes, media_type: str
 ) -> None:
     request = Request(method, "/" + path, query, headers, body, media_type)
@@ -472,7 +472,7 @@ def test_a_request_has_one_spelling_and_comes_out_as_it_went_in(
         {"more": 1},
     ],
 )
-def test_a_payload_that_is_no_request_is_refused_before_the_log(change: dict[str, Any]) -> None:
+def test_an_invalid_request_payload_is_rejected_before_it_is_logged(change: dict[str, Any]) -> None:
     with pytest.raises(InvalidPayload):
         checked({"method": "POST", "path": "/"} | change)
 
@@ -509,13 +509,13 @@ def test_every_part_of_a_request_has_its_limit(change: dict[str, Any], limit: st
         {"headers": {"link": 5}},
     ],
 )
-def test_a_response_takes_no_header_or_status_that_could_not_be_sent_as_it_is(wrong: dict[str, Any]) -> None:
+def test_a_response_rejects_headers_and_statuses_that_cannot_be_sent_verbatim(wrong: dict[str, Any]) -> None:
     """Header injection among them."""
     with pytest.raises((ValueError, TypeError)):
         Response(**wrong)
 
 
-def test_what_the_path_does_not_name_comes_from_the_query() -> None:
+def test_parameters_not_in_the_path_come_from_the_query() -> None:
     site = Site("""
         @read.http("/")
         @read.http("/of/{owner}")
@@ -564,7 +564,7 @@ def test_headers_that_are_set_later_are_checked_before_the_write_counts() -> Non
     assert json.loads(sent.answer)["headers"] == {"etag": '"x"'}
 
 
-def test_headers_are_found_however_they_are_written() -> None:
+def test_header_lookup_is_case_insensitive() -> None:
     body = """
     @read.http("/seen")
     def seen(self, request: Request) -> list[str]:
@@ -582,7 +582,7 @@ def test_headers_are_found_however_they_are_written() -> None:
     assert json.loads(sent.answer)["headers"] == {"etag": "a", "location": "b"}
 
 
-def test_what_a_request_costs_is_paid() -> None:
+def test_a_request_is_charged_for_its_cost() -> None:
     body = """
     @on.http("/form")
     def form(self, ctx: Command, request: Request) -> int: return len(request.form())
@@ -644,7 +644,7 @@ def test_static_files_are_found_by_exact_path_in_the_documents_own_package() -> 
     assert routes.files["/static/code.py"].content == b"import os; raise SystemExit"
 
 
-def test_the_texts_of_our_own_refusals_never_change() -> None:
+def test_built_in_refusal_messages_never_change() -> None:
     """They are part of replicated answers: nodes of two releases must make the same ones."""
     assert refusal_body(BadRequest())["message"] == "the request can not be read"
     assert refusal_body(Refused())["message"] == (

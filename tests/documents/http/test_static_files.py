@@ -22,7 +22,7 @@ from cluster.documents.http.static_files import media_type_of
         ("a.js/html", "application/octet-stream"),
     ],
 )
-def test_media_types(name, media_type):
+def test_the_file_name_determines_the_media_type(name, media_type):
     assert media_type_of(f"/static/{name}") == media_type
 
 

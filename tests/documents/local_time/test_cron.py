@@ -34,7 +34,7 @@ def utc(text):
         ("0 0 29 2 *", ["2032-02-29", "2036-02-29"]),
     ],
 )
-def test_syntax(expression, expected):
+def test_valid_expressions_fire_at_the_expected_times(expression, expected):
     instant = int(utc("2030-01-01").timestamp())
     for each in expected:
         instant = Cron(expression).next(instant + 1, None)
@@ -49,7 +49,7 @@ def test_syntax(expression, expected):
         *[("0 0 L * *", "day of the month"), ("0 0 30 2 *", "30 days"), ("² * * * *", "ASCII"), ("1," * 200, "256")],
     ],
 )
-def test_invalid_expressions(expression, cause):
+def test_invalid_expressions_are_rejected(expression, cause):
     with pytest.raises(ValueError, match=cause):
         Cron(expression)
 

@@ -61,7 +61,7 @@ def test_zones_agree_with_cpython():
 
 
 @pytest.mark.parametrize("footer", ["AAA0BBB,J61/0,J300/25", "AAA0BBB-0:20,M2.5.6/-30,M12.5.1/1:02:03"])
-def test_rules_that_no_zone_has_yet(footer):
+def test_rules_that_no_zone_uses_yet_agree_with_cpython(footer):
     block = b"TZif3" + bytes(15) + struct.pack(">6I", 0, 0, 0, 1, 1, 4) + b"%b" + bytes(7) + b"AAA\0"
     tzif = block % bytes(4) + block % bytes(8) + f"\n{footer}\n".encode()
     compare(Zones([rules_of(("New",), tzif)])["New"], zoneinfo.ZoneInfo.from_file(BytesIO(tzif)), seasons(2023, 2024, 2025))

@@ -7,6 +7,6 @@ from tests.documents.portability.known_differences import PROGRAMS, outcome
 
 
 @pytest.mark.parametrize("name", PROGRAMS, ids=ascii)
-def test_a_program_has_its_one_outcome(name):
+def test_a_program_has_a_single_outcome(name):
     declarations, body, expected = PROGRAMS[name]
     assert outcome(declarations, body, FORMAT)[0] == expected

@@ -9,7 +9,7 @@ from cluster.documents.portable.sorting import is_totally_ordered, sort
 
 
 @given(st.lists(st.integers(0, 5), max_size=40), st.booleans())
-def test_it_is_stable_in_both_directions(ranks, reverse):
+def test_the_sort_is_stable_in_both_directions(ranks, reverse):
     items = list(enumerate(ranks))
     expected = sorted(items, key=lambda item: item[1], reverse=reverse)
     sort(items, functools.cmp_to_key(lambda left, right: left[1] - right[1]), reverse)

@@ -79,7 +79,7 @@ def test_a_command_reports_every_step_that_it_used(format, steps):
 
 
 @pytest.mark.slow
-def test_a_handler_that_lists_a_table_again_and_again_still_fits():
+def test_a_handler_that_lists_a_table_repeatedly_still_fits():
     stage = Stage(RAFFLE)
     assert stage.create().code is Code.OK
     assert len(stage.answer("draw")) == 3_000

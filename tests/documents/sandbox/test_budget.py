@@ -187,7 +187,7 @@ def imports_and_body(name: str) -> tuple[str, str]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", thinned(WITHOUT_END, 5))
-def test_work_without_end_uses_up_the_steps_and_is_rolled_back(
+def test_unbounded_work_exhausts_the_steps_and_is_rolled_back(
     handler: Handler, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(meter, "ALLOWANCE_PER_STEP", 0)  # it only postpones the end, and has tests of its own
@@ -252,7 +252,7 @@ class Stage(Document):
 
 
 @pytest.mark.parametrize("name", WRITES)
-def test_what_is_copied_is_paid_for_each_time(stage: Callable[..., Any], name: str) -> None:
+def test_every_copy_is_charged(stage: Callable[..., Any], name: str) -> None:
     before, written = WRITES[name]
     made = stage(WRITING + textwrap.indent(f"{before}\nfor _ in range(times):\n    {written}\n", " " * 8))
     steps = [made.run("go", times=times).steps for times in (1, 11)]
@@ -267,7 +267,7 @@ MANY = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", MANY)
-def test_a_write_to_an_object_in_many_places_is_paid_for_at_each(stage: Callable[..., Any], name: str) -> None:
+def test_a_write_to_a_shared_object_is_charged_per_location(stage: Callable[..., Any], name: str) -> None:
     shared, places = MANY[name]
     steps = [
         stage(TREE + textwrap.indent(f"{shared}\nfor _ in range({times}):\n    leaf.n += 1\n", " " * 8)).run("go").steps

@@ -155,7 +155,7 @@ class Stage(Document):
 
 
 @pytest.mark.parametrize("name", DEEP)
-def test_depth_without_end_is_counted_and_never_reaches_the_interpreters_limit(handler: Handler, name: str) -> None:
+def test_unbounded_recursion_is_counted_and_never_reaches_the_interpreters_limit(handler: Handler, name: str) -> None:
     top, body = DEEP[name]
     outcome = handler(body, top=top)
     assert outcome.code is Code.BUDGET, (outcome.code, outcome.error)
@@ -176,7 +176,7 @@ def test_the_deepest_chains_leave_most_of_the_interpreters_stack_unused(handler:
         sys.setrecursionlimit(limit)
 
 
-def test_depth_that_was_left_again_is_free(handler: Handler) -> None:
+def test_depth_is_released_on_return(handler: Handler) -> None:
     top = """
         def down(n):
             return 0 if n == 0 else 1 + down(n - 1)
@@ -261,13 +261,13 @@ def test_a_refusal_that_was_caught_is_an_ordinary_exception(stage: Callable[...,
     assert shop.view() == {"money": 9, "told": ["50"], "affordable": False}, "what was written before it stays written"
 
 
-def test_what_fails_after_a_caught_refusal_fails_as_itself(handler: Handler) -> None:
+def test_an_error_after_a_caught_refusal_is_reported_as_itself(handler: Handler) -> None:
     assert handler("try:\n    raise Refused\nexcept Refused:\n    [][1]").code is Code.FAILED
     again = handler("try:\n    raise Refused('one')\nexcept Refused:\n    raise Refused('two')")
     assert json.loads(again.answer)["message"] == "two"
 
 
-def test_a_refusal_that_is_only_made_is_a_value(handler: Handler) -> None:
+def test_a_refusal_that_is_not_raised_is_a_value(handler: Handler) -> None:
     outcome = handler("closed = Refused()\nself.title = 'fine'")
     assert outcome.code is Code.OK
 
@@ -374,7 +374,7 @@ def run_out(*_: object) -> None:
 
 @pytest.mark.parametrize("name", HIDING)
 @pytest.mark.parametrize("where", ["handler", "view", "listing"])
-def test_what_runs_after_a_fault_can_not_hide_it(
+def test_code_that_runs_after_a_fault_cannot_hide_it(
     stage: Callable[..., Any], monkeypatch: pytest.MonkeyPatch, name: str, where: str
 ) -> None:
     document = stage(HIDDEN_IN.format(textwrap.indent(HIDING[name], "    ")))
@@ -413,7 +413,7 @@ def test_a_finally_block_of_a_flow_can_not_hide_a_fault(stage: Callable[..., Any
         document.run("begin")
 
 
-def test_a_fault_while_an_annotation_is_resolved_is_no_type_error(handler: Handler, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_fault_while_an_annotation_is_resolved_is_not_a_type_error(handler: Handler, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Request, "__class_getitem__", classmethod(run_out), raising=False)
     with pytest.raises(ApplyHalted):
         handler("try:\n    Request('POST').json('Request[0]')\nexcept TypeError:\n    pass", top="from moot import Request")
@@ -427,12 +427,12 @@ def test_a_fault_while_modules_load_is_named(monkeypatch: pytest.MonkeyPatch, na
 
 
 @pytest.mark.parametrize(("format", "ends"), [(2, Code.OK), (3, Code.BUDGET)])
-def test_what_names_the_class_of_a_handler_is_paid_for(format: int, ends: Code) -> None:
+def test_the_class_expression_of_an_except_clause_is_charged(format: int, ends: Code) -> None:
     second = "try: [][0]; except 'e' * 10_000_000 and IndexError: return ''"
     assert agreed(code_of("count: int = field.public(0)", "pass", second, format=format)).code is ends
 
 
-def test_a_fault_in_the_text_of_an_error_fails_only_that_view(
+def test_a_fault_in_the_str_of_an_error_fails_only_that_view(
     stage: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     odd = """

@@ -37,7 +37,7 @@ WORDS = {
 
 
 @pytest.mark.parametrize("line", WORDS)
-def test_messages_of_the_interpreter_have_the_words_of_the_author(handler: Callable[..., Outcome], line: str) -> None:
+def test_interpreter_messages_use_the_authors_names(handler: Callable[..., Outcome], line: str) -> None:
     told = handler(line, top=TOP).error.rpartition("\n")[2]
     assert WORDS[line] in told
     assert not re.search(r"\b_|guarded|locals|Lazy|List|Dict|Const", told)
@@ -51,7 +51,7 @@ STORED = {
 
 
 @pytest.mark.parametrize("line", STORED)
-def test_a_value_of_the_wrong_type_is_answered_with_what_to_write(handler: Callable[..., Outcome], line: str) -> None:
+def test_a_value_of_the_wrong_type_is_reported_with_a_fix(handler: Callable[..., Outcome], line: str) -> None:
     mood = "from enum import StrEnum\nclass Mood(StrEnum):\n    CALM = 'calm'\n"
     told = handler(line, top=f"{mood}{TOP}    mood: Mood = Mood.CALM\n").error.rpartition("\n")[2]
     assert told == f"TypeError: {STORED[line]}"
@@ -72,7 +72,7 @@ REFUSED = {
 
 
 @pytest.mark.parametrize("declared", REFUSED)
-def test_what_cannot_be_declared_has_one_finding_that_says_why(stage: Callable[..., object], declared: str) -> None:
+def test_an_invalid_declaration_has_one_finding_with_the_reason(stage: Callable[..., object], declared: str) -> None:
     head = (
         "from __future__ import annotations\nfrom dataclasses import dataclass\n"
         "from typing import TYPE_CHECKING, Generic, TypeVar\nfrom cluster import Command, Document, Record, anyone, on\n"

@@ -77,7 +77,7 @@ def helper():
 
 
 @pytest.mark.parametrize("name", REFUSED_WHEN_RUN)
-def test_what_would_escape_fails_and_changes_nothing(handler: Handler, name: str) -> None:
+def test_an_escape_attempt_fails_and_changes_nothing(handler: Handler, name: str) -> None:
     outcome = handler(REFUSED_WHEN_RUN[name], top=TOP, result="str")
     assert outcome.code is Code.FAILED, outcome
 
@@ -146,7 +146,7 @@ SHOWN = {
 
 
 @pytest.mark.parametrize("expression", SHOWN)
-def test_values_show_the_same_in_every_process(handler: Handler, expression: str) -> None:
+def test_values_have_the_same_repr_in_every_process(handler: Handler, expression: str) -> None:
     """Default texts hold addresses, sets are in hash order, sums of floats differ between Pythons."""
     outcome = handler(f"return {expression}", top=TOP, result="str")
     assert outcome.code is Code.OK, outcome
@@ -188,7 +188,7 @@ MISSED = {
 
 
 @pytest.mark.parametrize("call", MISSED)
-def test_messages_about_a_value_have_no_address_and_the_same_letters_in_every_python(handler: Handler, call: str) -> None:
+def test_messages_about_a_value_have_no_address_and_are_the_same_on_every_python(handler: Handler, call: str) -> None:
     top = f"from datetime import date, datetime\nfrom cluster import InvalidName, Principal\n{TOP}"
     body = f"try:\n    {call}\nexcept (ValueError, InvalidName) as error:\n    return str(error)"
     assert json.loads(handler(body, top=top, result="str | None").answer) == MISSED[call]

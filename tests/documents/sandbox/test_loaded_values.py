@@ -13,7 +13,7 @@ from tests.documents.state.test_loaded_or_not import agreed, code_of
 @pytest.mark.parametrize(
     ("kind", "value"), [("str", "'open'"), ("bytes", "b'open'"), ("int", "1000"), ("float", "0.5"), ("bool", "True")]
 )
-def test_a_stored_value_is_the_literal_that_equals_it(kind: str, value: str, format: int) -> None:
+def test_a_stored_value_is_identical_to_an_equal_literal(kind: str, value: str, format: int) -> None:
     """It was that very object, until the document was loaded."""
     second = f"return str([self.value is {value}, {value} is not self.value])"
     code = code_of(f"value: {kind} | None = field.public(None)", f"self.value = {value}", second, format=format)
@@ -21,7 +21,7 @@ def test_a_stored_value_is_the_literal_that_equals_it(kind: str, value: str, for
 
 
 @pytest.mark.parametrize("format", [2, 3])
-def test_equal_blobs_are_one(format: int) -> None:
+def test_equal_blobs_are_identical(format: int) -> None:
     """A blob in two places was two after a load."""
     first = "cover = Blob(b'x'); self.pictures = [cover, cover, Blob(b'y')]"
     second = "return str([self.pictures[0] is each for each in self.pictures])"
@@ -32,7 +32,7 @@ def test_equal_blobs_are_one(format: int) -> None:
 
 
 @pytest.mark.parametrize(("format", "ends"), [(2, Code.FAILED), (3, Code.OK)])
-def test_frozen_values_without_fields_are_one(format: int, ends: Code) -> None:
+def test_frozen_values_without_fields_are_identical(format: int, ends: Code) -> None:
     """`is` raised AttributeError for them."""
     mark = "@dataclasses.dataclass(frozen=True)\nclass Nothing:\n    pass"
     second = "assert self.marks[0] is self.marks[1]; return ''"

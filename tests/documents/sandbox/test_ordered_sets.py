@@ -34,7 +34,7 @@ COMBINED = {
 
 
 @pytest.mark.parametrize("expression", COMBINED)
-def test_what_is_combined_with_keys_is_in_insertion_order(handler: Callable[..., Outcome], expression: str) -> None:
+def test_set_operations_on_keys_keep_insertion_order(handler: Callable[..., Outcome], expression: str) -> None:
     outcome = handler(f"stock = {{'wood': 1, 'gold': 2}}\nreturn list({expression})", top=TOP, result="list[str]")
     assert outcome.code is Code.OK, outcome
     assert json.loads(outcome.answer) == COMBINED[expression]

@@ -63,13 +63,13 @@ def test_the_angle_of_a_point_is_the_nearest_float_and_points_there(y: float, x:
     assert abs(across) < Decimal("1e-90")
 
 
-def test_a_result_that_is_hardly_below_the_middle_of_two_floats_becomes_the_lower_one() -> None:
+def test_a_result_just_below_a_midpoint_rounds_down() -> None:
     """The fourth root of 1 + 2**-51 is less than 1 + 2**-53 by 2 / 10**32."""
     assert rounded_math.power(1 + 2**-51, 0.25) == 1.0
     assert rounded_math.power(1 + 2**-51, 0.25000000000000006) > 1.0
 
 
-def test_a_result_in_the_middle_of_two_floats_becomes_the_even_one() -> None:
+def test_a_result_at_a_midpoint_rounds_to_even() -> None:
     """The root of each base is odd, and its third power has one bit more than a float."""
     for root in range(208_065, 208_165, 2):
         assert 2**53 < root**3 < 2**54
@@ -83,6 +83,6 @@ def test_a_fractional_power_of_a_negative_number_is_refused_by_name(handler: Cal
 
 
 @pytest.mark.parametrize("line", ["10 ** 0.3", "math.exp(1)", "math.log(2)", "Decimal(2) ** Decimal('0.3')"])
-def test_such_functions_are_paid_for(handler: Callable[..., Outcome], line: str) -> None:
+def test_float_functions_are_charged(handler: Callable[..., Outcome], line: str) -> None:
     top = "import math\nfrom decimal import Decimal\n"
     assert handler(line, top=top).steps > 256 + handler("1", top=top).steps

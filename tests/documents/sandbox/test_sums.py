@@ -24,6 +24,6 @@ def outcome(adds: Callable[[Iterable[int], int], int], numbers: list[int], start
 @given(st.lists(NUMBERS), NUMBERS)
 @example([NUMBER_END - 1, 1, -1], 0)
 @example([1, -1], NUMBER_END - 1)
-def test_a_sum_is_what_its_additions_give_also_if_one_of_them_is_too_long(numbers: list[int], start: int) -> None:
+def test_a_sum_matches_sequential_addition_even_if_one_step_is_too_large(numbers: list[int], start: int) -> None:
     expected = outcome(lambda numbers, start: reduce(add, numbers, start), numbers, start)
     assert outcome(_sum, numbers, start) == expected

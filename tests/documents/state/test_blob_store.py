@@ -30,7 +30,7 @@ def read(stage: Stage, hash: str, who: str = "alice", arguments: bytes = b"") ->
 # What is shown and kept
 
 
-def test_a_view_shows_what_a_blob_is_and_never_its_bytes(stage: Staged) -> None:
+def test_a_view_shows_blob_metadata_but_never_its_bytes(stage: Staged) -> None:
     made = stage(ALBUM)
     made.run("change", what=["cover", "shelve"], pictures=[sent(b"tea"), sent(b"milk", "text/plain")])
     view = made.view()
@@ -46,7 +46,7 @@ def test_author_code_makes_blobs_and_reads_them(stage: Staged) -> None:
     assert read(made, name_of(b"hello")) == {**shown(b"hello", "text/plain"), "data": base64.b64encode(b"hello").decode()}
 
 
-def test_equal_bytes_are_kept_once_and_leave_with_their_last_name(stage: Staged) -> None:
+def test_equal_bytes_are_stored_once_and_deleted_with_their_last_reference(stage: Staged) -> None:
     made = stage(ALBUM)
     empty = made.instance.size_bytes()
     made.run("change", what=["cover", "shelve", "name"], pictures=[sent(b"x" * 5000)] * 3)
@@ -68,13 +68,13 @@ def test_a_command_that_fails_keeps_no_bytes_and_loses_none(stage: Staged) -> No
     assert (made.instance.dump(), made.instance.size_bytes()) == (before, size)
 
 
-def test_bytes_that_come_and_go_within_one_command_leave_nothing(stage: Staged) -> None:
+def test_a_blob_added_and_removed_in_one_command_leaves_nothing(stage: Staged) -> None:
     made = stage(ALBUM)
     made.run("change", what=["cover", "cover", "uncover"], pictures=[sent(b"a"), sent(b"b"), sent(b"")])
     assert kept(made) == {}
 
 
-def test_what_changes_tell_of_a_blob_holds_no_bytes(stage: Staged) -> None:
+def test_changes_to_a_blob_field_contain_no_blob_bytes(stage: Staged) -> None:
     """A ring of changes is bounded by the size of what was written: bytes in it would make it unbounded."""
     made = stage(ALBUM)
     outcome = made.run("change", what=["cover", "hang"], pictures=[sent(b"x" * 100_000), sent(b"y" * 100_000)])
@@ -86,7 +86,7 @@ def test_what_changes_tell_of_a_blob_holds_no_bytes(stage: Staged) -> None:
             assert getattr(part, "blob", None) is None
 
 
-def test_a_command_that_takes_no_blob_away_does_not_look_through_the_document(stage: Staged) -> None:
+def test_a_command_that_removes_no_blob_does_not_scan_the_document(stage: Staged) -> None:
     made = stage(ALBUM)
     costs = [made.run("hang", picture=sent(b"%03d" % number)).steps for number in range(200)]
     assert costs[-1] == costs[10]
@@ -103,7 +103,7 @@ def test_bytes_count_toward_the_bound_of_the_document(stage: Staged) -> None:
     assert made.run("hang", picture=sent(b"x" * 9_000)).code is Code.OK, "the same bytes again cost next to nothing"
 
 
-def test_an_answer_to_an_ask_may_bring_a_blob_and_a_request_carries_its_name(stage: Staged) -> None:
+def test_an_answer_may_carry_a_blob_and_a_request_only_its_reference(stage: Staged) -> None:
     made = stage("""
     from datetime import timedelta
     from cluster import Blob, Command, Document, Maybe, anyone, field, on
@@ -163,7 +163,7 @@ def test_a_blob_that_is_too_large_is_refused_before_it_is_logged(stage: Staged) 
         5,
     ],
 )
-def test_a_blob_is_sent_with_its_bytes_and_nothing_else_is_one(stage: Staged, picture: object) -> None:
+def test_a_blob_must_be_sent_with_its_bytes(stage: Staged, picture: object) -> None:
     """Above all not its hash: who could send a blob by its name would learn what the document has."""
     made = stage(ALBUM)
     made.run("hang", picture=sent(b"tea"))
@@ -193,7 +193,7 @@ def test_a_blob_can_not_change() -> None:
         Blob("text")  # type: ignore[arg-type]
 
 
-def test_hashing_is_paid_for(stage: Staged) -> None:
+def test_hashing_is_charged(stage: Staged) -> None:
     made = stage(ALBUM)
     small = made.run("write", text="x").steps
     assert made.run("write", text="x" * 80_000).steps - small > 80_000 // 8
@@ -218,7 +218,7 @@ def test_hashing_is_paid_for(stage: Staged) -> None:
         ),
     ],
 )
-def test_where_a_blob_can_not_stand_is_said_when_the_code_is_deployed(declaration: str, reason: str) -> None:
+def test_a_blob_in_an_unsupported_position_is_reported_at_deployment(declaration: str, reason: str) -> None:
     source = (
         "from cluster import Blob, Command, Document, OrderedSet, Presence, Record, Table, anyone, field, on, read\n\n"
         "class Row(Record):\n    picture: Blob\n\nclass Stage(Document):\n    gate = anyone\n    " + declaration + "\n"
@@ -287,7 +287,7 @@ def test_an_operator_repairs_a_blob_and_can_not_reach_the_bytes_themselves(stage
 # Who is given the bytes
 
 
-def test_a_hidden_blob_is_as_one_that_does_not_exist_until_it_becomes_visible(stage: Staged) -> None:
+def test_a_hidden_blob_appears_nonexistent_until_it_becomes_visible(stage: Staged) -> None:
     made = stage(ALBUM)
     name = made.answer("hang", picture=sent(b"secret"))
     assert read(made, name)["data"] == base64.b64encode(b"secret").decode()
@@ -309,7 +309,7 @@ def test_a_blob_that_only_a_view_with_arguments_shows_is_read_with_these_argumen
     assert read(made, name, "bob", b'{"chosen":{"at":0}}')["size"] == 3
 
 
-def test_text_of_the_same_shape_gives_nobody_a_blob(stage: Staged) -> None:
+def test_a_lookalike_value_grants_no_access_to_a_blob(stage: Staged) -> None:
     """Whoever knows a hash may be able to have the document show it: that is no blob of theirs."""
     source = """
     from cluster import Blob, Command, Document, Record, anyone, field, on
@@ -340,7 +340,7 @@ def test_text_of_the_same_shape_gives_nobody_a_blob(stage: Staged) -> None:
         read(made, name_of(b"secret"))
 
 
-def test_a_document_without_blobs_answers_as_one_that_shows_none(stage: Staged) -> None:
+def test_a_document_without_blobs_responds_like_one_with_hidden_blobs(stage: Staged) -> None:
     made = stage("from cluster import Document, anyone\n\nclass Stage(Document):\n    gate = anyone\n")
     with pytest.raises(UnknownBlob):
         read(made, name_of(b"tea"))

@@ -25,7 +25,7 @@ MADE = ["tree = Tree(); for _ in range(11): tree = Tree(tree, tree); Box(tree)",
 
 @pytest.mark.parametrize("made", MADE)
 @pytest.mark.parametrize("format", [2, 3])
-def test_a_value_that_has_one_part_many_times_is_paid_for_by_its_whole_size(made: str, format: int) -> None:
+def test_a_value_with_repeated_parts_is_charged_for_its_expanded_size(made: str, format: int) -> None:
     """A few steps made a value whose check held up every replica for hours. Older code keeps its steps."""
     outcome = run(after_first(code_of(FIELD, "pass", f"{made}; return ''", CLASSES, format)), "second")
     assert outcome.code is Code.OK
@@ -59,7 +59,7 @@ CHECKED = {
 
 @pytest.mark.parametrize("name", CHECKED)
 @pytest.mark.parametrize("format", [2, 3])
-def test_a_long_text_is_paid_for_whenever_it_is_checked(name: str, format: int) -> None:
+def test_a_long_string_is_charged_whenever_it_is_validated(name: str, format: int) -> None:
     made, checked = CHECKED[name]
     codes = (code_of(LONG, "pass", f"{made}; {again}; return ''", IMPORTS, format) for again in ("pass", checked))
     without, once = (agreed(code) for code in codes)

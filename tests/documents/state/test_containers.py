@@ -99,7 +99,7 @@ def test_a_popped_record_may_be_changed_and_put_back(desk: Any) -> None:
     assert desk.view()["ages"] == {"a": 1, "b": 3}
 
 
-def test_deep_copies_of_handles_are_free(desk: Any) -> None:
+def test_deep_copies_of_handles_are_detached(desk: Any) -> None:
     kept: list[Any] = []
     desk.run(lambda root: kept.append(copy.deepcopy(root.get("table").put(Job("x", 1, ["w"])))))
     kept[0].words.append("free")
@@ -107,7 +107,7 @@ def test_deep_copies_of_handles_are_free(desk: Any) -> None:
     assert desk.view()["table"]["x"]["words"] == ["w"]
 
 
-def test_slice_assignment_keeps_elements_that_are_here(desk: Any) -> None:
+def test_slice_assignment_keeps_existing_elements(desk: Any) -> None:
     def handler(root: Any) -> None:
         jobs = root.get("jobs")
         jobs.extend([Job("a"), Job("b"), Job("c")])
@@ -179,7 +179,7 @@ def test_set_queries_read_like_sets(desk: Any) -> None:
         OrderedSet[str]().pop()
 
 
-def test_a_table_gives_a_row_or_puts_it(desk: Any) -> None:
+def test_table_setdefault_returns_or_inserts_a_row(desk: Any) -> None:
     def count(root: Any) -> None:
         for name in ("a", "b", "a"):
             root.get("table").setdefault(name, Job(name)).tries += 1
@@ -193,7 +193,7 @@ def test_a_table_gives_a_row_or_puts_it(desk: Any) -> None:
     assert (len(desk.root.get("table")), len(desk.root.get("rows"))) == (2, 0)
 
 
-def test_a_row_that_is_not_there_is_popped_as_the_default(desk: Any) -> None:
+def test_popping_a_missing_row_returns_the_default(desk: Any) -> None:
     popped = []
     desk.run(lambda root: root.get("table").put(Job("a")))
     desk.run(lambda root: popped.extend(root.get("table").pop(name, None) for name in ("a", "a")))
@@ -202,7 +202,7 @@ def test_a_row_that_is_not_there_is_popped_as_the_default(desk: Any) -> None:
         desk.run(lambda root: root.get("table").pop("a"))
 
 
-def test_methods_that_a_table_lacks_say_what_to_write(desk: Any) -> None:
+def test_unsupported_table_methods_suggest_an_alternative(desk: Any) -> None:
     for name in INSTEAD:
         with pytest.raises(AttributeError, match=rf"'Table' object has no attribute '{name}': \w+"):
             getattr(desk.root.get("table"), name)
@@ -219,7 +219,7 @@ def test_a_keyed_table_takes_rows_from_a_list_and_one_without_key_does_not(desk:
     assert desk.root.get("table").get("zzz") is None
 
 
-def test_who_removes_rows_while_looping_over_them_is_told_how(desk: Any) -> None:
+def test_removing_rows_during_iteration_fails_with_a_fix(desk: Any) -> None:
     desk.run(lambda root: root.set("table", [Job("a"), Job("b")]))
 
     def remove_all(root: Any, rows: Any) -> None:
@@ -232,7 +232,7 @@ def test_who_removes_rows_while_looping_over_them_is_told_how(desk: Any) -> None
     assert desk.view()["table"] == {}
 
 
-def test_row_ids_that_are_taken_are_drawn_again(desk: Any) -> None:
+def test_colliding_row_ids_are_regenerated(desk: Any) -> None:
     drawn = iter([5, 5, 6])
     desk.journal.begin(index=1, new_id=drawn.__next__)
     rows = desk.root.get("rows")
@@ -244,7 +244,7 @@ def test_row_ids_that_are_taken_are_drawn_again(desk: Any) -> None:
         desk.root.get("rows").put(Job("c"))
 
 
-def test_free_containers_check_what_they_are_given() -> None:
+def test_detached_containers_validate_their_values() -> None:
     job = Job("x")
     with pytest.raises(TypeError):
         job.words.append(5)  # type: ignore[arg-type]
@@ -279,7 +279,7 @@ ANN = Principal("ann", "acme")
         (Spot, Spot(1, ANN), (1, "ann@acme")),
     ],
 )
-def test_what_equals_a_key_finds_it_for_every_operation(make_desk: Any, kind: Any, key: Any, equal: Any) -> None:
+def test_a_value_equal_to_a_key_finds_it_in_every_operation(make_desk: Any, kind: Any, key: Any, equal: Any) -> None:
     row: Any = type("Row", (Record,), {"__annotations__": {"name": kind}})
     desk = make_desk(
         {"ages": (dict[kind, int], {}), "tags": (OrderedSet[kind], []), "table": (Table[row], FieldOptions(key="name"))}
@@ -316,7 +316,7 @@ def test_what_equals_a_key_finds_it_for_every_operation(make_desk: Any, kind: An
         assert left_after(change) == [key] * 2
 
 
-def test_what_a_failed_command_removed_by_an_equal_value_comes_back_as_it_was(make_desk: Any) -> None:
+def test_rollback_restores_the_original_of_a_value_removed_by_equality(make_desk: Any) -> None:
     class Offer(Record):
         price: Decimal
 
@@ -361,7 +361,7 @@ def test_a_row_is_overwritten_under_another_spelling_of_its_key(make_desk: Any) 
     assert desk.view() == {"offers": {"1.5": {"price": "1.5", "shares": 2}}}
 
 
-def test_a_row_that_was_put_into_one_table_overwrites_its_namesake_in_another_one_in_place(make_desk: Any) -> None:
+def test_a_row_from_one_table_overwrites_the_same_key_in_another_in_place(make_desk: Any) -> None:
     desk = make_desk(dict.fromkeys(("day", "ever"), (Table[Job], FieldOptions(default=[Job("a"), Job("b")], key="name"))))
 
     def change(root: Any) -> None:

@@ -66,7 +66,7 @@ def test_an_upgrade_renames_drops_and_defaults_fields(make_desk: Any) -> None:
     ],
     ids=range(8),
 )
-def test_what_is_not_a_dump_is_refused_and_the_state_stays(make_desk: Any, data: bytes) -> None:
+def test_an_invalid_dump_is_rejected_and_the_state_is_unchanged(make_desk: Any, data: bytes) -> None:
     desk = make_desk({"count": (int, 3)})
     before = desk.root.dump()
     with pytest.raises(ValueError, match=r"invalid serialized state|not a dump of this schema"):

@@ -77,7 +77,7 @@ def test_append_and_put_store_the_authors_record_itself(desk: Any) -> None:
     assert stored == [{"name": "mine", "size": size, "parts": [1]} for size in range(3)]
 
 
-def test_a_row_that_overwrites_another_is_not_written_in_vain(desk: Any) -> None:
+def test_writing_to_a_row_that_was_copied_by_an_overwrite_raises(desk: Any) -> None:
     def handler(root: Any) -> None:
         row = Item("a", 3)
         assert root.get("table").put(row) is not row
@@ -88,7 +88,7 @@ def test_a_row_that_overwrites_another_is_not_written_in_vain(desk: Any) -> None
 
 
 @pytest.mark.parametrize("field", ["items", "byname", "tags", "table", "rows", "body"])
-def test_handles_die_with_their_command(desk: Any, field: str) -> None:
+def test_handles_expire_with_their_command(desk: Any, field: str) -> None:
     kept: list[Any] = []
     desk.run(lambda root: kept.append(root.get(field)))
     with pytest.raises(StaleHandle):
@@ -107,7 +107,7 @@ def test_rows_kept_from_an_earlier_command_can_not_be_written(desk: Any) -> None
     assert desk.root.dump() == before
 
 
-def test_what_was_removed_can_be_changed_and_stored_again(desk: Any) -> None:
+def test_a_removed_value_can_be_changed_and_stored_again(desk: Any) -> None:
     def handler(root: Any) -> None:
         row, element, entry = root.get("table")["a"], root.get("items")[1], root.get("byname")["c"]
         root.get("table").remove("a")
@@ -219,7 +219,7 @@ def test_a_mutation_that_raises_leaves_no_trace_after_rollback(desk: Any, number
 
 
 @pytest.mark.parametrize("number", [number for number in range(len(FAILURES)) if number not in (8, 11, 13)])
-def test_a_mutation_that_raises_has_changed_nothing_even_when_the_handler_goes_on(desk: Any, number: int) -> None:
+def test_a_mutation_that_raises_has_no_effect_even_if_the_handler_continues(desk: Any, number: int) -> None:
     before = desk.root.dump()
 
     def handler(root: Any) -> None:
@@ -245,7 +245,7 @@ REMOVALS: list[Any] = [
 
 
 @pytest.mark.parametrize("number", range(len(WRITES) + len(REMOVALS)))
-def test_the_size_that_writes_keep_is_the_size_of_the_state_that_is_loaded(desk: Any, number: int) -> None:
+def test_the_tracked_size_equals_the_size_of_the_loaded_state(desk: Any, number: int) -> None:
     before, size = desk.root.dump(), desk.root.size_bytes()
     write = [*WRITES, *REMOVALS][number]
     desk.begin()
@@ -269,7 +269,7 @@ def test_rollback_restores_insertion_order_of_many_deletions_in_linear_time(make
     assert desk.root.dump() == before
 
 
-def test_setting_what_is_there_already_is_no_write(desk: Any) -> None:
+def test_setting_an_unchanged_value_is_not_a_write(desk: Any) -> None:
     def handler(root: Any) -> None:
         root.set("count", 0)
         root.get("tags").add("a")
@@ -302,7 +302,7 @@ def test_put_under_a_key_overwrites_in_place_field_by_field(desk: Any) -> None:
     assert list(desk.view()["table"]) == ["a", "b", "c"]
 
 
-def test_overwriting_a_row_keeps_texts_that_are_the_same_and_tells_zeros_apart(make_desk: Any) -> None:
+def test_overwriting_a_row_keeps_texts_that_are_the_same_and_distinguishes_signed_zeros(make_desk: Any) -> None:
     desk = make_desk({"pages": (Table[Page], FieldOptions(key="name"))})
     desk.run(lambda root: root.get("pages").put(Page("p", 0.0, Text("text"))))
     desk.run(lambda root: root.get("pages")["p"].text.append("!"))
@@ -361,7 +361,7 @@ def test_a_field_without_default_is_missing_until_it_is_set(desk: Any) -> None:
     assert desk.root.missing() == []
 
 
-def test_work_that_follows_a_containers_size_is_charged_the_same_before_and_after_a_reload(desk: Any) -> None:
+def test_work_proportional_to_a_containers_size_is_charged_the_same_before_and_after_a_reload(desk: Any) -> None:
     def work(root: Any) -> None:
         str(root.get("body"))
         assert "a" in root.get("tags")

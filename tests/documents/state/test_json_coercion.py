@@ -112,7 +112,7 @@ def test_a_value_with_one_meaning_is_logged_in_the_canonical_form(spelling: str)
     assert compiled().check(channel, payload) == payload, "every replica reads it, also one of an older release"
 
 
-def test_a_byte_order_mark_is_no_part_of_the_payload() -> None:
+def test_a_byte_order_mark_is_not_part_of_the_payload() -> None:
     assert compiled().check_sent("say", b'\xef\xbb\xbf{"x":"hello"}') == b'{"x":"hello"}'
 
 
@@ -140,7 +140,7 @@ REFUSED = {
 
 
 @pytest.mark.parametrize("spelling", REFUSED)
-def test_what_could_mean_two_things_is_refused_by_name(spelling: str) -> None:
+def test_an_ambiguous_value_is_rejected_by_name(spelling: str) -> None:
     channel, sent, reason = REFUSED[spelling]
     with pytest.raises(InvalidPayload) as raised:
         compiled().check_sent(channel, f'{{"x":{sent}}}'.encode())
@@ -178,7 +178,7 @@ anything = st.recursive(
 
 
 @given(channel=st.sampled_from(CHANNELS), name=st.sampled_from(["x", "\udc00"]), value=anything)
-def test_whatever_is_sent_is_logged_as_canonical_json_or_refused(channel: str, name: str, value: Any) -> None:
+def test_any_payload_is_logged_as_canonical_json_or_rejected(channel: str, name: str, value: Any) -> None:
     try:
         payload = compiled().check_sent(channel, json.dumps({name: value}).encode())
     except InvalidPayload as error:
@@ -188,6 +188,6 @@ def test_whatever_is_sent_is_logged_as_canonical_json_or_refused(channel: str, n
 
 
 @pytest.mark.parametrize("payload", [b'{"a":1,"a":2}', b"[1]", b'{"a":"\xff"}', b"{'a':1}", b'{"a":1', b"", b'{"a":"\n"}'])
-def test_loose_reading_takes_values_loosely_not_json(payload: bytes) -> None:
+def test_lenient_parsing_still_rejects_invalid_json(payload: bytes) -> None:
     with pytest.raises(InvalidPayload):
         parse_loosely(payload)

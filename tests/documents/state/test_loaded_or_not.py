@@ -162,7 +162,7 @@ def test_comparing_records_pays_for_their_texts_whether_they_were_used_before_or
     assert agreed(code).answer == b'"False"'
 
 
-def test_a_set_loses_the_size_of_the_value_that_it_had() -> None:
+def test_a_set_subtracts_the_size_of_the_value_that_it_stored() -> None:
     """It lost that of the equal one by which the value was named."""
     tag = "@dataclasses.dataclass(frozen=True)\nclass Tag:\n    name: str\n    note: str = dataclasses.field(compare=False)"
     first, second = "self.tags.add(Tag('a', 'a long note'))", "self.tags.discard(Tag('a', '')); return ''"
@@ -170,7 +170,7 @@ def test_a_set_loses_the_size_of_the_value_that_it_had() -> None:
 
 
 @pytest.mark.parametrize("row", ["self.rows[1]", "self.rows.pop()"])
-def test_a_table_says_the_same_of_a_row_of_a_list_whether_it_has_moved_or_not(row: str) -> None:
+def test_the_error_for_a_list_row_is_the_same_whether_or_not_it_has_moved(row: str) -> None:
     """The KeyError named the position at which the replica had last seen the row."""
     declared = "rows: list[Row] = field.public()\n    table: Table[Row] = field.public(key='key')"
     first = "self.rows.append(Row('a')); self.rows.insert(0, Row('b'))"

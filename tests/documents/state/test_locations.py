@@ -166,7 +166,7 @@ GIVEN_UP = [
 @example(commands=[GIVEN_UP])
 @settings(max_examples=300 // stride(2), deadline=None)
 @given(commands=st.lists(calls, min_size=1, max_size=4))
-def test_objects_of_the_state_do_what_objects_of_python_do(make_desk: Any, commands: list[Any]) -> None:
+def test_state_objects_behave_like_python_objects(make_desk: Any, commands: list[Any]) -> None:
     desk = make_desk(DECLARED)
     plain = SimpleNamespace(rows=[Plain(n) for n in range(3)], more=[], named={"x": Plain(5)}, best=None)
     desk.run(lambda root: (root.set("rows", [Part(n) for n in range(3)]), root.set("named", {"x": Part(5)})))

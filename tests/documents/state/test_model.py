@@ -250,6 +250,6 @@ json_values: st.SearchStrategy[Any] = st.recursive(
 
 @settings(max_examples=150 // stride(2))
 @given(json_values, json_values)
-def test_diff_leads_from_any_value_to_any_other(old: Any, new: Any) -> None:
+def test_diff_transforms_any_value_into_any_other(old: Any, new: Any) -> None:
     patched = apply_patch({"view": old}, diff({"view": old}, {"view": new}))
     assert same(patched, {"view": new})

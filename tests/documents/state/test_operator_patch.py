@@ -132,7 +132,7 @@ ONE: Patch = [
 ]
 
 
-def test_every_container_is_reached_and_viewers_are_told_what_was_written() -> None:
+def test_every_container_can_be_patched_and_viewers_get_the_changes() -> None:
     root = make()
     before = shown(root)
     told = repair(root, *ONE)
@@ -153,7 +153,7 @@ def test_every_container_is_reached_and_viewers_are_told_what_was_written() -> N
     assert loaded.size_bytes() == root.size_bytes(), "sizes were kept"
 
 
-def test_what_was_added_is_found_by_its_index_and_can_be_removed() -> None:
+def test_an_added_value_is_found_by_its_index_and_can_be_removed() -> None:
     root = make()
     repair(root, *ONE)
     root._journal.begin()
@@ -194,7 +194,7 @@ def test_a_row_is_replaced_in_place_and_a_whole_table_keeps_the_ids_that_are_giv
     assert list(shown(root)["keyed"]) == ["k"]
 
 
-def test_a_text_is_repaired_by_an_edit_so_that_edits_on_their_way_are_carried_over_it() -> None:
+def test_a_text_is_repaired_by_an_edit_so_that_in_flight_edits_are_transformed() -> None:
     root = make()
     repair(root, replace("/body", "hello"))
     assert repair(root, replace("/body", "hello")) == [], "what is there is not written"
@@ -246,7 +246,7 @@ def test_a_text_is_repaired_by_an_edit_so_that_edits_on_their_way_are_carried_ov
         ({"op": "test", "path": "/count", "value": False}, "`test` operation failed"),
     ],
 )
-def test_what_does_not_fit_is_refused_by_name_and_all_before_it_is_undone(operation: dict[str, Any], why: str) -> None:
+def test_an_invalid_operation_is_named_and_earlier_ones_are_rolled_back(operation: dict[str, Any], why: str) -> None:
     root = make()
     before = root.dump()
     with pytest.raises(ValueError, match=r"^operation 1 ") as refused:
@@ -271,7 +271,7 @@ def test_what_does_not_fit_is_refused_by_name_and_all_before_it_is_undone(operat
         [{"op": "remove", "path": "/a"}] * (OPERATIONS_MAX + 1),
     ],
 )
-def test_what_is_no_patch_is_refused_before_any_state_is_looked_at(patch: object) -> None:
+def test_a_malformed_patch_is_rejected_before_any_state_is_read(patch: object) -> None:
     with pytest.raises(ValueError, match=r"patch|operation"):
         check_operations(patch)
 
@@ -304,7 +304,7 @@ STATES = st.fixed_dictionaries(
 
 @pytest.mark.slow
 @given(STATES, STATES)
-def test_the_difference_of_two_states_leads_from_one_to_the_other(one: dict[str, Any], other: dict[str, Any]) -> None:
+def test_the_diff_of_two_states_transforms_one_into_the_other(one: dict[str, Any], other: dict[str, Any]) -> None:
     root = make()
     repair(root, *[replace(f"/{name}", value) for name, value in one.items()])
     assert {name: shown(root)[name] for name in one} == one

@@ -108,7 +108,7 @@ VALUES: list[tuple[Any, st.SearchStrategy[Any]]] = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("annotation", "values"), VALUES, ids=lambda each: getattr(each, "__name__", None) or str(each)[:40])
-def test_every_value_survives_its_plain_and_its_json_form(annotation: Any, values: st.SearchStrategy[Any]) -> None:
+def test_every_value_round_trips_through_its_plain_and_json_forms(annotation: Any, values: st.SearchStrategy[Any]) -> None:
     kind = of(annotation)
 
     @given(values)
@@ -153,7 +153,7 @@ def test_every_value_survives_its_plain_and_its_json_form(annotation: Any, value
     ],
     ids=str,
 )
-def test_what_can_not_be_stored_is_refused_with_what_to_use_instead(annotation: Any, text: str) -> None:
+def test_unstorable_types_are_rejected_with_an_alternative(annotation: Any, text: str) -> None:
     with pytest.raises(TypeError, match=text):
         of(annotation)
 
@@ -292,7 +292,7 @@ def test_integers_beyond_53_bits_travel_as_strings_and_both_forms_are_read() -> 
     assert kind.from_json("17") == kind.from_json(17) == 17
 
 
-def test_moments_are_written_in_utc_with_milliseconds() -> None:
+def test_datetimes_are_written_in_utc_with_milliseconds() -> None:
     kind = of(datetime)
     assert kind.to_json(datetime(2026, 1, 31, 12, 0, 0, 5000, tzinfo=UTC)) == "2026-01-31T12:00:00.005Z"
     offset = datetime(2026, 1, 31, 14, 0, tzinfo=timezone(timedelta(hours=2)))
@@ -300,7 +300,7 @@ def test_moments_are_written_in_utc_with_milliseconds() -> None:
     assert kind.from_json("2026-01-31T14:00:00+02:00") == offset
 
 
-def test_spans_are_iso_durations() -> None:
+def test_timedeltas_are_iso_durations() -> None:
     kind = of(timedelta)
     assert kind.to_json(timedelta(seconds=-90, milliseconds=-500)) == "-PT90.5S"
     assert kind.from_json("P1DT2H3M4.5S") == timedelta(days=1, hours=2, minutes=3, seconds=4.5)
@@ -323,7 +323,7 @@ def test_every_decimal_is_found_by_its_name_as_a_key(digits: int, exponent: int)
 
 
 @pytest.mark.parametrize("name", ["1" * 35, "1" + "0" * 35, "0." + "1" * 65, "Infinity", "1_0", " 1"])
-def test_what_no_decimal_has_as_its_name_is_refused(name: str) -> None:
+def test_an_invalid_decimal_key_is_rejected(name: str) -> None:
     with pytest.raises(ValueError, match="decimal"):
         of(Decimal).from_wire_key(name)
 
@@ -377,7 +377,7 @@ def test_json_schema_refers_to_records_by_name() -> None:
     ("kind", "value", "instead"),
     [(int, True, "write int(flag)"), (int, 1.5, "write round")],
 )
-def test_handlers_are_told_how_to_get_a_value_of_the_right_type(kind: type, value: object, instead: str) -> None:
+def test_a_type_error_explains_how_to_get_the_right_type(kind: type, value: object, instead: str) -> None:
     METER.begin(1_000, 10)
     try:
         with pytest.raises(TypeError, match=re.escape(f"expected {kind.__name__}, got {type(value).__name__}: {instead}")):
@@ -387,7 +387,7 @@ def test_handlers_are_told_how_to_get_a_value_of_the_right_type(kind: type, valu
 
 
 @given(st.integers(-(10**12), 10**12))
-def test_a_page_reads_a_span_as_a_number_of_seconds(milliseconds: int) -> None:
+def test_a_page_reads_a_duration_as_a_number_of_seconds(milliseconds: int) -> None:
     """JavaScript has no parser for durations. The documentation has this line instead."""
     text = of(timedelta).to_json(timedelta(milliseconds=milliseconds))
     assert float(text.replace("PT", "").removesuffix("S")) == milliseconds / 1000

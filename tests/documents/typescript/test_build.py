@@ -301,7 +301,7 @@ def test_policies_count_look_up_and_use_names_of_their_file(installed: Path) -> 
     assert (host.view, bob.view()) == ({"turn": 2}, {})
 
 
-def test_new_versions_are_refused_in_the_words_of_typescript(installed: Path) -> None:
+def test_new_versions_are_refused_in_typescript_terms(installed: Path) -> None:
     example = IN_TYPESCRIPT["version"]
     note = load(project(installed, "untitled", example.deployed)).simulate()
     with pytest.raises(InvalidBundle, match=r"write `version: 2` in document\(\)$"):

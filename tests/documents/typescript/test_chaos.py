@@ -53,15 +53,17 @@ def adding(tested: Any, others: Any) -> Declaration:
 
 @pytest.mark.parametrize(("tested", "other"), [("python", "typescript"), ("typescript", "python")])
 @pytest.mark.extended
-def test_each_follows_the_other_in_a_cluster_with_faults(classes: Classes, tested: str, other: str) -> None:
+def test_python_and_typescript_documents_follow_each_other_in_a_cluster_with_faults(
+    classes: Classes, tested: str, other: str
+) -> None:
     assert run_seed(adding(classes[tested], [classes[other]]), first_seed()) is None
 
 
-def test_what_is_beside_runs_in_place_of_the_class_that_the_code_names(classes: Classes) -> None:
+def test_a_class_in_beside_replaces_the_class_that_the_code_names(classes: Classes) -> None:
     assert single_node.run(adding(classes["python"], [classes["typescript"]]), 0) is None
 
 
-def test_what_is_beside_is_a_document_of_another_space(classes: Classes) -> None:
+def test_beside_must_list_document_classes_of_other_spaces(classes: Classes) -> None:
     with pytest.raises(TypeError, match="a list of document classes"):
         adding(classes["python"], ["east"])
     with pytest.raises(TypeError, match="in the same space"):

@@ -19,7 +19,7 @@ def node(folder: Path, *command: str) -> None:
 
 
 @pytest.mark.parametrize("config", ["tsconfig.json", "tsconfig.page.json"])
-def test_mistakes_are_errors_of_the_compiler(tmp_path: Path, config: str) -> None:
+def test_mistakes_are_compile_errors(tmp_path: Path, config: str) -> None:
     """In documents/ each mistake is marked, and a mark without one is an error too."""
     shutil.copytree(DOCUMENTS, tmp_path, dirs_exist_ok=True)
     node(with_packages(tmp_path), "node_modules/typescript/bin/tsc", "-p", config)

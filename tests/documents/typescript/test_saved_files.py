@@ -18,7 +18,7 @@ pytestmark = needs_node
 pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
 
-def test_files_are_read_as_editors_leave_them_or_named(tmp_path: Path) -> None:
+def test_files_are_read_as_editors_save_them_or_reported_by_name(tmp_path: Path) -> None:
     made = project(with_packages(tmp_path), "saved", "// Grüße\n" + (DOCUMENTS / "auction.ts").read_text())
     (made / "package.json").write_text((made / "package.json").read_text(), "utf-8-sig")
     (made / "static").mkdir()

@@ -54,7 +54,7 @@ process.exit(0);
 
 
 @needs_node
-def test_what_fails_is_told_once_and_half_a_character_is_sent(tmp_path: Path) -> None:
+def test_each_failure_is_reported_once_and_a_lone_surrogate_can_be_sent(tmp_path: Path) -> None:
     write_package(tmp_path / "node_modules" / NAME)
     (tmp_path / "note.py").write_text(DOCUMENT)
     (tmp_path / "pyproject.toml").write_text('[tool.moot]\ndocument = "note.py"\n')

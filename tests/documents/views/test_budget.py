@@ -117,7 +117,7 @@ def test_no_slice_is_long_however_many_rows_were_written(stage):
         assert list(view["newest"]["rows"]) == [str(first + number) for number in (97, 98, 99)]
 
 
-def test_a_viewer_does_not_spend_the_budget_of_records_again_at_once(stage, host):
+def test_a_viewer_does_not_spend_the_budget_of_records_again_immediately(stage, host):
     stage.answer("fill", rows=30, rounds=1_000)
     for who, is_spent in ((ANN, False), (ANN, True), (BOB, False)):
         slices_of(stage.instance, who)

@@ -130,7 +130,7 @@ def test_pages_are_those_of_a_sorted_list_while_documents_change(seed: int, monk
         ({"after": "WzFd"}, "`after` is not a token"),
     ],
 )
-def test_a_question_that_does_not_fit_is_refused_with_what_would(asked: dict[str, Any], reason: str) -> None:
+def test_an_unsupported_query_is_rejected_with_the_alternatives(asked: dict[str, Any], reason: str) -> None:
     with pytest.raises(InvalidRequest) as refused:
         LISTED.range(json.dumps(asked).encode())
     assert reason in refused.value.message
@@ -149,12 +149,12 @@ def test_a_question_that_does_not_fit_is_refused_with_what_would(asked: dict[str
         b'{"where":{"\\ud800":1}}',
     ],
 )
-def test_what_is_no_question_is_refused(asked: bytes) -> None:
+def test_a_malformed_query_is_rejected(asked: bytes) -> None:
     with pytest.raises(InvalidRequest):
         LISTED.range(asked)
 
 
-def test_a_token_is_good_for_its_own_question_only() -> None:
+def test_a_token_is_valid_only_for_its_own_query() -> None:
     shards = Shards()
     for key in range(5):
         shards.put(str(key), {"closed": False, "price": str(key), "bidders": ["ann@acme"]})
@@ -167,7 +167,7 @@ def test_a_token_is_good_for_its_own_question_only() -> None:
         shards.page(MINE, "ann@acme", after=token)
 
 
-def test_values_may_be_text_as_in_urls() -> None:
+def test_values_may_be_strings_as_in_urls() -> None:
     order = Order("All.by", {"flag": CLOSED, "weight": FloatType("float"), "size": IntType("int"), "name": StrType("str")})
     text = {"where": {"flag": "true", "weight": "1.5", "size": "3"}, "start": "5", "limit": "7", "reverse": "true"}
     plain = {"where": {"flag": True, "weight": 1.5, "size": 3}, "start": "5", "limit": 7, "reverse": True}

@@ -53,7 +53,7 @@ def _recounted(documents: dict[str, bytes | None]) -> AggregateTotal:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_changes_and_merged_parts_give_what_a_recount_gives(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_incremental_and_merged_results_equal_a_recount(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(measures, "KEPT", 8)  # so that many documents are dropped from the best
     source = random.Random(seed)
     shards: list[dict[str, bytes | None]] = [{}, {}, {}]
@@ -95,7 +95,7 @@ def test_sums_of_decimals_have_the_zeros_that_python_gives_them() -> None:
     assert merged.partial() == "3.50"
 
 
-def test_sums_of_decimals_are_exact_and_leave_no_trace_of_what_was_taken_back() -> None:
+def test_decimal_sums_are_exact_and_retractions_leave_no_trace() -> None:
     total = Sum(DecimalAmount(""))
     for value in ("1E+6144", "0.10", "0.20", "1E-6176"):
         total.change("", value, {"": Decimal(value)}, 1)
@@ -104,7 +104,7 @@ def test_sums_of_decimals_are_exact_and_leave_no_trace_of_what_was_taken_back() 
     assert total.partial() == "0.30"
 
 
-def test_sums_beyond_what_javascript_can_hold_are_text() -> None:
+def test_sums_beyond_the_javascript_range_are_strings() -> None:
     total, other = Sum(Amount("")), Sum(Amount(""))
     total.change("", 2**53, {"": 2**53}, 1)
     other.absorb(total.partial())

@@ -91,7 +91,7 @@ class Follower:
         return patch
 
 
-def test_losing_sight_of_a_row_is_a_patch_that_removes_it_and_gaining_it_one_that_adds_it(stage: Callable[..., Any]) -> None:
+def test_a_visibility_change_of_a_row_is_a_remove_or_add_patch(stage: Callable[..., Any]) -> None:
     document = stage(ROWS)
     document.run("put", name="r", owner="alice@acme", text="hers")
     alice, bob = Follower(document, ALICE), Follower(document, BOB)
@@ -119,7 +119,7 @@ def test_an_older_row_comes_into_a_window_in_front_of_the_newer_ones(stage: Call
         ("self, row: Row, who: Principal", 'field.public(key="pin")', "viewers of rows see its row keys"),
     ],
 )
-def test_what_would_show_hidden_rows_is_refused(policy: str, table: str, said: str) -> None:
+def test_declarations_that_would_expose_hidden_rows_are_rejected(policy: str, table: str, said: str) -> None:
     source = f"""
 from cluster import Document, Principal, Record, Table, anyone, field, read
 class Row(Record):
@@ -137,7 +137,7 @@ class Stage(Document):
 
 
 @pytest.mark.parametrize("answer", ["return 'yes'", "pass"])
-def test_a_policy_that_says_neither_yes_nor_no_hides_the_field_and_is_an_error(stage: Callable[..., Any], answer: str) -> None:
+def test_a_non_boolean_policy_result_hides_the_field_and_is_an_error(stage: Callable[..., Any], answer: str) -> None:
     document = stage(f"""
         from cluster import Document, Principal, anyone, field, read
         class Stage(Document):
@@ -152,7 +152,7 @@ def test_a_policy_that_says_neither_yes_nor_no_hides_the_field_and_is_an_error(s
     assert "must return True or False, not" in failure.error
 
 
-def test_what_a_row_held_while_it_was_hidden_is_in_no_patch(stage: Callable[..., Any]) -> None:
+def test_values_of_a_row_while_it_was_hidden_are_in_no_patch(stage: Callable[..., Any]) -> None:
     """A viewer who was skipped gets several commands' changes at once: those made while the row was another's were not hers."""
     document = stage(ROWS)
     document.run("put", name="r", owner="alice@acme", text="hers")
@@ -188,7 +188,7 @@ NOTES = """
 """
 
 
-def test_what_was_removed_from_a_row_before_it_is_shown_again_is_in_no_patch(stage: Callable[..., Any]) -> None:
+def test_values_removed_from_a_row_while_it_was_hidden_are_in_no_patch(stage: Callable[..., Any]) -> None:
     """The patch had the dictionary as it was written while the row was hidden, and then the removal of the entry."""
     document = stage(ROWS.replace("    words:", "    notes: dict[str, str] = {}\n    words:") + NOTES)
     document.run("put", name="r", owner="alice@acme")
@@ -201,7 +201,7 @@ def test_what_was_removed_from_a_row_before_it_is_shown_again_is_in_no_patch(sta
     assert alice.view["rows"]["r"]["notes"] == {"hello": "for all"}
 
 
-def test_what_a_field_held_while_it_was_hidden_is_in_no_patch(stage: Callable[..., Any]) -> None:
+def test_values_of_a_field_while_it_was_hidden_are_in_no_patch(stage: Callable[..., Any]) -> None:
     document = stage(ROWS)
     alice = Follower(document, ALICE)
     hidden = [document.run("show", shown=False, text="hidden"), document.run("show", shown=True, text="second")]
@@ -326,7 +326,7 @@ def test_a_value_that_hides_nothing_is_shown_as_it_is(kind: Any, value: Any) -> 
     assert public_part(found, shown) == shown
 
 
-def test_a_change_of_a_hidden_field_is_a_position_and_nothing_else(stage: Callable[..., Any]) -> None:
+def test_a_change_of_a_hidden_field_only_advances_the_position(stage: Callable[..., Any]) -> None:
     document = stage(CARDS)
     document.run("deal", name="ace", owner="alice@acme", rank=14)
     alice, bob = Follower(document, ALICE), Follower(document, BOB)
@@ -425,7 +425,7 @@ def test_arguments_have_one_canonical_form_and_a_bound(stage: Callable[..., Any]
             instance.arguments(wrong)
 
 
-def test_viewers_are_of_one_class_while_the_policies_say_the_same_of_them(stage: Callable[..., Any]) -> None:
+def test_viewers_share_a_class_while_the_policies_agree_on_them(stage: Callable[..., Any]) -> None:
     document = stage(ROWS.replace("field.visible(may_see, key", "field.private(key").replace(", window=latest(2)", ""))
     instance = document.instance
     assert instance.classes_vary
@@ -435,7 +435,7 @@ def test_viewers_are_of_one_class_while_the_policies_say_the_same_of_them(stage:
     assert instance.visibility_class(ALICE) == instance.visibility_class(BOB) != before
 
 
-def test_whoever_loses_a_field_is_sent_its_end_also_if_the_policy_read_less_for_others_who_shared_the_view(
+def test_a_viewer_that_loses_a_field_gets_its_removal_even_if_its_view_was_shared(
     stage: Callable[..., Any],
 ) -> None:
     document = stage("""
@@ -465,7 +465,7 @@ class Club(Document):
     assert json.loads(shared.advance(changes, ALICE)) == [{"op": "replace", "path": "/secret", "value": "bob is a spy"}]
 
 
-def test_rights_are_revised_when_something_is_written_that_a_gate_or_policy_has_read(stage: Callable[..., Any]) -> None:
+def test_rights_are_reevaluated_after_a_write_to_what_a_gate_or_policy_read(stage: Callable[..., Any]) -> None:
     """Until then, a leader asks nobody in a crowd of viewers again."""
     document = stage("""
 from cluster import Command, Document, Principal, field, on, read
@@ -527,7 +527,9 @@ def _in_a_page(rows: dict[str, Any]) -> list[str]:
     ("kind", "names"),
     [("int", [30, 7, 12, 40, 3, -1, 2**40, 8, 9]), ("str", ["a", "7", "07", "b", "c", "d", "4294967295", "10", "9"])],
 )
-def test_a_window_tells_its_order_where_javascript_has_another(stage: Callable[..., Any], kind: str, names: list[Any]) -> None:
+def test_a_window_includes_its_order_if_javascript_would_order_it_differently(
+    stage: Callable[..., Any], kind: str, names: list[Any]
+) -> None:
     document = stage(NUMBERED.format(kind=kind))
     viewers = [Follower(document, ALICE, {"tickets": {"latest": latest}}) for latest in (1, 3)]
     steps = [("put", {"names": [name]}) for name in names]

@@ -63,7 +63,7 @@ def test_a_result_has_all_rows_whatever_the_field_shows(stage: Callable[..., Any
     assert offered == {name: {**row, "secret": "hidden"} for name, row in answer.items()}
 
 
-def test_a_list_of_rows_is_told_which_type_it_has(stage: Callable[..., Any]) -> None:
+def test_a_list_of_rows_fails_with_the_type_to_declare(stage: Callable[..., Any]) -> None:
     jobs = stage(SOURCE.format(key="", shown="self.jobs.where(number=7)"))
     assert jobs.view()["again"] == {}
     jobs.answer("add", number=7)

@@ -145,7 +145,7 @@ def without_errors(view: dict[str, Any]) -> dict[str, Any]:
 @pytest.mark.slow
 @settings(max_examples=60 // stride(2), deadline=None)
 @given(st.lists(st.tuples(commands, st.booleans()), max_size=25))
-def test_patches_lead_to_the_view_and_the_view_is_what_the_policies_allow(steps: list[tuple[tuple[str, Any], bool]]) -> None:
+def test_patches_reproduce_the_view_and_the_view_obeys_the_policies(steps: list[tuple[tuple[str, Any], bool]]) -> None:
     program = loaded(SOURCE)
     instance = program.new(DocumentId("stage", "one"))
     seed = bytes(32)
@@ -170,7 +170,7 @@ def test_patches_lead_to_the_view_and_the_view_is_what_the_policies_allow(steps:
         pending = []
 
 
-def test_a_view_runs_again_only_when_what_it_read_was_written(stage: Callable[..., Any]) -> None:
+def test_a_view_reruns_only_when_its_inputs_were_written(stage: Callable[..., Any]) -> None:
     document = stage(SOURCE)
     follower = document.instance.projection(Principal("a", "acme"))
     assert ("total", b"") in document.instance._evaluator._shared
@@ -239,7 +239,7 @@ class Stage(Document):
 """
 
 
-def test_the_gate_is_asked_for_every_message_and_an_error_is_a_no(stage: Callable[..., Any]) -> None:
+def test_the_gate_runs_for_every_message_and_an_error_denies(stage: Callable[..., Any]) -> None:
     document = stage(GATED)
     assert document.run("go").code is Code.OK
     for sender, told in (("broken", "no"), ("slow", "steps"), ("writer", "WriteInReadHandler"), ("odd", "True or False")):
@@ -261,7 +261,7 @@ def test_a_channel_may_be_guarded_by_a_policy(stage: Callable[..., Any]) -> None
     assert document.run("go", sender="alice").code is Code.DENIED
 
 
-def test_deleting_is_for_those_whom_the_code_lets_and_otherwise_for_nobody(stage: Callable[..., Any]) -> None:
+def test_deletion_is_denied_unless_the_code_allows_it(stage: Callable[..., Any]) -> None:
     document = stage(GATED)
     with pytest.raises(UnknownChannel):
         document.run(DELETE_CHANNEL)
@@ -317,7 +317,7 @@ def test_a_view_may_not_write_and_its_budget_is_its_own(stage: Callable[..., Any
 
 
 @pytest.mark.parametrize("text", ["while True: pass", "return self.nothing"])
-def test_a_view_fails_with_an_error_whose_own_text_fails(stage: Callable[..., Any], text: str) -> None:
+def test_a_view_fails_with_an_error_whose_str_raises(stage: Callable[..., Any], text: str) -> None:
     document = stage(f"""
         from cluster import Document, anyone, read
         class Odd(Exception):

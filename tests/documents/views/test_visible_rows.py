@@ -62,7 +62,7 @@ def act(stage: Any, source: random.Random) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", share(range(12), 6))
-def test_it_is_what_the_policy_says_now(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cached_rows_match_the_current_policy(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(visible_rows, "SLICE_STEPS", 5 * visible_rows.CALL_STEPS)
     monkeypatch.setattr(visible_rows, "CHANGES_MAX", 20)
     source = random.Random(seed)
@@ -84,7 +84,7 @@ def test_it_is_what_the_policy_says_now(seed: int, monkeypatch: pytest.MonkeyPat
             evaluator.viewers._last.clear()
 
 
-def test_the_policy_is_asked_once_about_each_row_however_the_viewer_scrolls(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_policy_runs_once_per_row_however_the_viewer_scrolls(monkeypatch: pytest.MonkeyPatch) -> None:
     stage = Stage(BOARD)
     stage.create()
     for place in range(50):
@@ -102,7 +102,7 @@ def test_the_policy_is_asked_once_about_each_row_however_the_viewer_scrolls(monk
     assert len(asked) == 51
 
 
-def test_a_policy_that_reads_what_is_always_written_is_asked_at_once_in_the_end(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_policy_whose_inputs_keep_changing_eventually_runs_unsliced(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(visible_rows, "SLICE_STEPS", 1)
     stage = Stage(BOARD)
     stage.create()
@@ -115,7 +115,7 @@ def test_a_policy_that_reads_what_is_always_written_is_asked_at_once_in_the_end(
     assert looks <= visible_rows.RESTARTS_MAX + 1
 
 
-def test_viewers_who_do_not_come_back_are_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_inactive_viewers_are_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(visible_rows, "SEEN_ROWS_MAX", 5 * (visible_rows.VIEWER_ROWS + 10))
     stage = Stage(BOARD)
     stage.create()

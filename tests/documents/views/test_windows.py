@@ -42,7 +42,7 @@ def test_every_page_shows_what_its_viewer_may_see_there(stage: Callable[..., Any
         viewers = [*viewers[-3:], (Follower(document, ALICE, {"newest": asked}), asked)]
 
 
-def test_a_page_keeps_its_place_when_the_row_beside_it_goes(stage: Callable[..., Any]) -> None:
+def test_a_page_keeps_its_position_when_an_adjacent_row_is_removed(stage: Callable[..., Any]) -> None:
     document = stage(NUMBERED.format(kind="str"))
     document.run("put", names=list("abcdefgh"))
     back = Follower(document, ALICE, {"tickets": {"latest": 2, "before": ["e", "f"]}})
@@ -57,7 +57,7 @@ def test_a_page_keeps_its_place_when_the_row_beside_it_goes(stage: Callable[...,
     assert [operation["path"] for operation in back.after(more)] == ["/tickets/total"], "nothing that is shown has changed"
 
 
-def test_one_can_turn_the_pages_to_the_oldest_rows_and_back(stage: Callable[..., Any]) -> None:
+def test_a_viewer_can_page_to_the_oldest_rows_and_back(stage: Callable[..., Any]) -> None:
     document = stage(NUMBERED.format(kind="int"))
     document.run("put", names=[*range(7, 0, -1)])
 
@@ -88,14 +88,14 @@ def test_one_can_turn_the_pages_to_the_oldest_rows_and_back(stage: Callable[...,
         ({"below": ["a"]}, "below"),
     ],
 )
-def test_wrong_places_are_refused(stage: Callable[..., Any], asked: dict[str, Any], argument: str) -> None:
+def test_invalid_window_positions_are_rejected(stage: Callable[..., Any], asked: dict[str, Any], argument: str) -> None:
     document = stage(NUMBERED.format(kind="str"))
     with pytest.raises(InvalidArguments) as refused:
         document.instance.arguments(json.dumps({"tickets": asked}).encode())
     assert refused.value.details == {"view": "tickets", "argument": argument}
 
 
-def test_a_place_that_no_key_can_name_is_refused(stage: Callable[..., Any]) -> None:
+def test_a_position_that_is_not_a_valid_key_is_rejected(stage: Callable[..., Any]) -> None:
     document = stage(NUMBERED.format(kind="int"))
     assert shown(Follower(document, ALICE, {"tickets": {"before": ["7"]}})) == []
     with pytest.raises(InvalidArguments, match=r"tickets\.before"):

@@ -137,7 +137,7 @@ ANSWERS = st.fixed_dictionaries(
 
 @pytest.mark.slow
 @given(answer=ANSWERS, compact=st.booleans(), ascii=st.booleans(), end=st.sampled_from(["", " ", "}", ',"ok":1}']))
-def test_answers_are_read_in_one_way_however_they_are_written(answer: Any, compact: bool, ascii: bool, end: str) -> None:
+def test_answers_are_parsed_the_same_however_they_are_written(answer: Any, compact: bool, ascii: bool, end: str) -> None:
     text = json.dumps(answer, separators=(",", ":") if compact else None, ensure_ascii=ascii)
     told = (text + end if end != ',"ok":1}' else text[:-1] + end).encode()
 
@@ -152,7 +152,7 @@ def test_answers_are_read_in_one_way_however_they_are_written(answer: Any, compa
     )
 
 
-def test_a_declared_refusal_is_the_callers(auction: Auction) -> None:
+def test_a_declared_refusal_reaches_the_caller(auction: Auction) -> None:
     outcome = auction.play({"refused": {"name": "Closed"}, "patch": [PUT]})
     assert outcome.code is Code.REFUSED
     assert json.loads(outcome.answer) == {"name": "Closed", "message": "Too late.", "arguments": []}
@@ -190,7 +190,7 @@ def test_a_handler_is_given_the_command_and_what_it_declares_to_read(auction: Au
     }
 
 
-def test_alarms_ring_repeat_and_are_cancelled(auction: Auction) -> None:
+def test_alarms_fire_repeat_and_are_cancelled(auction: Auction) -> None:
     closing = json.dumps({"ok": None, "patch": [{"op": "replace", "path": "/closed", "value": True}]})
     arm = {"call": "close", "args": {"answer": closing}}
     effects = [
@@ -221,7 +221,7 @@ def test_an_ask_is_stored_with_its_id(auction: Auction) -> None:
     assert auction.instance.state()["notes"] == [opened.id]
 
 
-def test_an_event_is_for_those_whom_its_policy_admits(auction: Auction) -> None:
+def test_an_event_reaches_only_viewers_that_its_policy_admits(auction: Auction) -> None:
     outcome = auction.play({"ok": None, "effects": [{"do": "emit", "event": "Sold", "fields": {"cents": 5}, "to": "is_ann"}]})
     (emitted,) = outcome.emitted or []
     assert (emitted.name, emitted.body) == ("Sold", b'{"cents":5}')
@@ -229,7 +229,7 @@ def test_an_event_is_for_those_whom_its_policy_admits(auction: Auction) -> None:
     assert [emitted.admits(who) for who in (ANN, BOB)] == [True, False]
 
 
-def test_an_event_leaves_without_its_private_fields() -> None:
+def test_an_event_is_sent_without_its_private_fields() -> None:
     auction = Auction(events={"Sold": {"cents": "int", "limit": {"type": "int", "visible": "private"}}})
     outcome = auction.play({"ok": None, "effects": [{"do": "emit", "event": "Sold", "fields": {"cents": 5, "limit": 9}}]})
     assert [emitted.body for emitted in outcome.emitted or []] == [b'{"cents":5}']

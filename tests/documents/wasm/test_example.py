@@ -62,7 +62,7 @@ def test_the_module_was_built_from_its_source(name: str) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "tea", 'a "b" \\ /c', "größe €\U0001f600", "\0\b\f\n\r\t\x1f\x7f", "\n" * 5000])
-def test_texts_come_back(library: Simulation, text: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_strings_round_trip(library: Simulation, text: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert library.visitor("ann@acme").echo(text=text) == text
     assert capsys.readouterr().out == 'said "it"\n\n'
 
@@ -90,7 +90,7 @@ def test_random_numbers_are_those_of_the_published_generator(library: Simulation
     assert drawn == [generator.below(1_000_000_007 if i % 2 else 6) for i in range(8)]
 
 
-def test_javascript_has_the_clock_of_its_command_and_its_errors_are_told(in_javascript: bytes) -> None:
+def test_javascript_has_the_clock_of_its_command_and_its_errors_are_reported(in_javascript: bytes) -> None:
     guest = compile_module(in_javascript)
 
     def answer(**request: object) -> dict[str, object]:
@@ -105,7 +105,7 @@ def test_javascript_has_the_clock_of_its_command_and_its_errors_are_told(in_java
     assert "Error: what only reads has no clock\n    at now (/moot.js:" in str(answer(do="view", name="clock")["failed"])
 
 
-def test_python_tells_which_result_is_no_json(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_python_reports_which_result_is_not_json(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delitem(sys.modules, "random")  # the library would seed it
     for stream in ("stdout", "stderr"):
         monkeypatch.setattr(sys, stream, getattr(sys, stream))

@@ -101,12 +101,12 @@ def test_a_wrong_member_is_named(changes: dict[str, Any], told: str) -> None:
         ({"policies": MANIFEST["policies"] | {"listing": "True"}}, set()),
     ],
 )
-def test_it_says_who_may_list_the_documents(said: dict[str, Any], who: set[str]) -> None:
+def test_a_manifest_declares_who_may_list_the_documents(said: dict[str, Any], who: set[str]) -> None:
     program = BundleLoader().load(bundle(**said))
     assert {each for each in ("ann@acme", "bob@acme") if program.lists_to(Principal.parse(each))} == who
 
 
-def test_all_findings_are_told_with_their_lines() -> None:
+def test_all_findings_are_reported_with_their_lines() -> None:
     given = bundle(fields={"title": "text"}, policies={}, messages={"go": {"reads": ["x"]}}, alarms={}, views={})
     lines = dict(decode(given).files)["document.json"].decode().splitlines()
     found = [line.split(":") for line in refusal(given).splitlines()]
@@ -116,7 +116,7 @@ def test_all_findings_are_told_with_their_lines() -> None:
     ]
 
 
-def test_what_follows_from_a_finding_is_no_finding() -> None:
+def test_a_finding_causes_no_cascading_findings() -> None:
     fields = MANIFEST["fields"] | {"closed": "boolean"}
     found = refusal(bundle(fields=fields, **policy("self.close() or row.bidder == who")))
     assert [line.split(": ")[2] for line in found.splitlines()] == ["policies.may_see", "fields.closed"]
@@ -129,7 +129,7 @@ def test_a_bundle_without_the_module_is_refused() -> None:
     assert "there is no file 'auction.wasm'" in refusal(Bundle("document", (manifest,)).encode())
 
 
-def test_a_page_of_the_folder_is_for_everybody(tmp_path: Path) -> None:
+def test_a_page_in_the_directory_is_public(tmp_path: Path) -> None:
     manifest = tmp_path / "document.json"
     manifest.write_text(json.dumps(MANIFEST | {"page": "static/index.html"}))
     (tmp_path / "auction.wasm").write_bytes(compiled(PUPPET))
@@ -150,7 +150,7 @@ def test_broken_json_is_refused_at_its_line() -> None:
     assert refusal(Bundle("document", (("document.json", b'{\n"document" "A"}'),)).encode()).startswith("document.json:2: ")
 
 
-def test_a_manifest_of_windows_works_like_a_clean_one() -> None:
+def test_a_manifest_saved_on_windows_works_like_a_clean_one() -> None:
     files = dict(decode(bundle()).files)
     files["document.json"] = files["document.json"].decode().replace("\n", "\r\n").encode("utf-16")
     program = BundleLoader().load(Bundle("document:Auction", tuple(files.items())).encode())
@@ -179,7 +179,7 @@ def test_a_number_that_python_does_not_read_is_refused() -> None:
     assert "Exceeds the limit" in refusal(Bundle("document", (("document.json", manifest),)).encode())
 
 
-def test_a_manifest_says_who_looks_so_its_arguments_are_taken_for_nobody() -> None:
+def test_view_arguments_in_a_manifest_are_never_mistaken_for_the_viewer() -> None:
     view = {"args": {"author": "Principal"}, "result": "int", "reads": ["answer"]}
     program = BundleLoader().load(bundle(views={"lines_by": view}))
     assert program.declaration.views[0].parameters[0].name == "author"

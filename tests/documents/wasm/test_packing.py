@@ -31,7 +31,7 @@ def test_a_large_module_is_deployed_compressed(tmp_path: Path) -> None:
         from_path(tmp_path)
 
 
-def test_what_cannot_be_unpacked_is_refused() -> None:
+def test_a_module_that_cannot_be_decompressed_is_rejected() -> None:
     whole = zstandard.compress(b"module" * 100)
     without_size = zstandard.ZstdCompressor(write_content_size=False).compress(b"module")
     for wrong in (zstandard.compress(bytes(MODULE_BYTES_MAX + 1)), whole[:-5], whole + whole, whole[:4], without_size):

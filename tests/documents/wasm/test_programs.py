@@ -157,7 +157,7 @@ def test_a_read_gives_a_field_or_one_of_its_rows_or_entries(bank: Bank) -> None:
         ("accounts", "nobody", "accounts['nobody']"),
     ],
 )
-def test_what_the_state_cannot_have_fails_the_command(bank: Bank, field: str, key: str, told: str) -> None:
+def test_a_value_that_the_state_cannot_hold_fails_the_command(bank: Bank, field: str, key: str, told: str) -> None:
     outcome = bank.run("look", field=field, key=key)
     assert outcome.code is Code.FAILED
     assert told in outcome.error
@@ -183,7 +183,7 @@ def test_a_required_argument_may_follow_an_optional_one_since_format_4() -> None
         BundleLoader().load(replace(code, format=3).encode())
 
 
-def test_reads_cost_by_what_they_give_and_have_a_limit(bank: Bank) -> None:
+def test_reads_are_charged_by_result_size_and_have_a_limit(bank: Bank) -> None:
     def steps(size: int) -> int:
         note = [{"op": "put", "path": "/notes/1", "value": "x" * size}]
         assert bank.run("patch", patch=json.dumps(note)).code is Code.OK
@@ -227,7 +227,7 @@ def test_a_handler_changes_thousands_of_rows_but_not_as_many_other_places(bank: 
         assert f"at most {OPERATIONS_MAX} operations" in bank.run("patch", patch=json.dumps(others)).error
 
 
-def test_a_call_that_is_compared_costs_what_it_did(bank: Bank, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_comparing_a_call_does_not_change_its_cost(bank: Bank, monkeypatch: pytest.MonkeyPatch) -> None:
     note = [{"op": "put", "path": "/notes/1", "value": "x" * 200_000}]
     assert bank.run("patch", patch=json.dumps(note)).code is Code.OK
     first = bank.run("look", field="notes", key="2")
@@ -248,7 +248,7 @@ def test_put_adds_a_row_or_replaces_it_in_the_order_of_the_patch(bank: Bank) -> 
     assert "does not match the key in the path" in bank.run("patch", patch=json.dumps([put(9), wrong])).error
 
 
-def test_requests_have_no_state(bank: Bank) -> None:
+def test_requests_to_a_program_contain_no_state(bank: Bank) -> None:
     assert json.loads(bank.run("ask").answer) == "do,name,args,who,now,index,cause"
 
 
@@ -259,7 +259,7 @@ def test_random_digits_are_given_to_commands_that_ask(bank: Bank) -> None:
     assert "there is no field ''" in bank.run("look", field="", key="other").error
 
 
-def test_a_view_is_made_again_when_what_it_has_read_changes(bank: Bank, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_view_is_recomputed_when_its_inputs_change(bank: Bank, monkeypatch: pytest.MonkeyPatch) -> None:
     asked: Counter[str] = Counter()
     call = JavaScript.call
 
@@ -288,7 +288,7 @@ def test_older_nodes_refuse_programs() -> None:
         BundleLoader().load(replace(bundle(), format=2).encode())
 
 
-def test_what_does_not_fit_has_its_place() -> None:
+def test_an_invalid_declaration_is_reported_with_its_location() -> None:
     with pytest.raises(InvalidBundle, match=r"messages.open: .*omit `reads`"):
         BundleLoader().load(bundle(messages={"open": {"args": {"cents": "int"}, "reads": ["paid"]}}).encode())
     with pytest.raises(InvalidBundle, match=r"bank.js:1: module: the program failed to start: SyntaxError"):
@@ -304,7 +304,7 @@ def test_what_does_not_fit_has_its_place() -> None:
         ({"export": "sum", "space": "banks", "value": "Blob"}, "other contains a blob"),
     ],
 )
-def test_a_link_that_does_not_fit_has_its_place(link: dict[str, str], told: str) -> None:
+def test_an_invalid_link_is_reported_with_its_location(link: dict[str, str], told: str) -> None:
     with pytest.raises(InvalidBundle, match=f"links.other: .*{told}"):
         BundleLoader().load(bundle(links={"other": link}).encode())
 
@@ -322,7 +322,7 @@ def test_a_link_that_does_not_fit_has_its_place(link: dict[str, str], told: str)
         ({"measures": {"__slots__": {"kind": "count"}}}, "'__slots__' is not a valid name"),
     ],
 )
-def test_an_aggregate_that_does_not_fit_has_its_place(changes: dict[str, Any], told: str) -> None:
+def test_an_invalid_aggregate_is_reported_with_its_location(changes: dict[str, Any], told: str) -> None:
     aggregate = {"source": "first", "gate": "anyone", "measures": {"it": {"kind": "count"}}} | changes
     with pytest.raises(InvalidBundle, match=f"aggregates.All: .*{told}"):
         BundleLoader().load(bundle(exports={"first": {"result": "Account"}}, aggregates={"All": aggregate}).encode())

@@ -30,7 +30,7 @@ def written(**more: object) -> bytes:
         (0, 1, None),
     ],
 )
-def test_a_place_is_that_of_the_last_mark_before_it(line: int, column: int, place: tuple[str, int, int] | None) -> None:
+def test_a_location_maps_to_the_last_mapping_before_it(line: int, column: int, place: tuple[str, int, int] | None) -> None:
     assert SourceMap(written()).place(line, column) == place
 
 

@@ -38,7 +38,7 @@ async def silent(port: int, count: int) -> AsyncIterator[list[asyncio.StreamRead
             writer.close()
 
 
-async def test_who_is_accepted_while_the_server_stops_is_cut_off() -> None:
+async def test_a_connection_accepted_during_shutdown_is_closed() -> None:
     async with serving() as (_, _, server, port):
         with socket.create_connection(("127.0.0.1", port)) as client:
             client.settimeout(5)
@@ -50,9 +50,7 @@ async def test_who_is_accepted_while_the_server_stops_is_cut_off() -> None:
 
 
 @pytest.mark.parametrize("secure", [False, True])
-async def test_no_connection_gets_a_file_that_the_process_keeps_for_itself(
-    monkeypatch: pytest.MonkeyPatch, secure: bool
-) -> None:
+async def test_connections_cannot_use_reserved_file_descriptors(monkeypatch: pytest.MonkeyPatch, secure: bool) -> None:
     async with serving(tls=tls() if secure else None) as (_, _, server, port):
         usual = descriptor_reserve.limit()
         lowest = os.dup(0)  # all files with lower numbers are open
@@ -82,7 +80,7 @@ async def test_silent_sockets_do_not_keep_clients_out(secure: bool) -> None:
             assert [await reader.read() for reader in readers[:7]] == [b""] * 7, "the oldest gave way"
 
 
-async def test_who_has_just_come_is_not_taken_for_silent() -> None:
+async def test_a_new_connection_is_not_treated_as_silent() -> None:
     async with serving(limits=NEVER, connections_max=2) as (_, _, server, port), silent(port, 2):
         async with silent(port, 1) as (refused,), asyncio.timeout(10):
             assert await refused.read() == b""

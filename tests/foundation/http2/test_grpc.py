@@ -211,7 +211,7 @@ def call(message: bytes, *headers: tuple[str, str], path: str = "/test.Service/E
         pytest.param(b"\0\0\0\0\1a", (("a-bin", "!"),), grpc.StatusCode.INTERNAL, id="not base64"),
     ],
 )
-async def test_a_damaged_call_gets_a_status(
+async def test_a_malformed_call_gets_a_status(
     message: bytes, headers: tuple[tuple[str, str], ...], status: grpc.StatusCode
 ) -> None:
     async with serving() as (_, _, _, port):
@@ -219,14 +219,14 @@ async def test_a_damaged_call_gets_a_status(
         assert b"grpc-status" + bytes((len(str(status.value[0])),)) + b"%d" % status.value[0] in ended.data
 
 
-async def test_a_small_message_that_unpacks_to_a_large_one_is_refused() -> None:
+async def test_a_decompression_bomb_is_rejected() -> None:
     bomb = gzip.compress(bytes(100_000))
     async with serving(message_bytes_max=10_000) as (_, _, _, port):
         sent = call(b"\1" + len(bomb).to_bytes(4, "big") + bomb, ("grpc-encoding", "gzip"))
         assert b"grpc-status\x018" in (await raw(port, sent))[-1].data
 
 
-async def test_messages_are_unpacked_one_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_messages_are_decompressed_one_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """All of a frame were unpacked at once: 60 KB became 60 MB, which no bound counted."""
     steps: list[str] = []
     plain, write = MessageReader.plain, Call.write
@@ -240,7 +240,7 @@ async def test_messages_are_unpacked_one_at_a_time(monkeypatch: pytest.MonkeyPat
     assert b"grpc-status\x018" in ended.data
 
 
-async def test_more_calls_than_the_server_takes_are_refused() -> None:
+async def test_calls_beyond_the_server_limit_are_rejected() -> None:
     async with serving(calls_max=2) as (service, channel, _, _):
         waiting = [unary(channel, "Hang")(b"") for _ in range(2)]
         for _ in waiting:
@@ -252,7 +252,7 @@ async def test_more_calls_than_the_server_takes_are_refused() -> None:
             each.cancel()
 
 
-async def test_stopping_lets_calls_end_and_takes_no_new_ones() -> None:
+async def test_shutdown_lets_calls_finish_and_accepts_no_new_ones() -> None:
     async with serving() as (_, channel, server, _):
         talk = channel.stream_stream("/test.Service/Talk", None, None)()
         await talk.write(b"a")
@@ -268,7 +268,7 @@ async def test_stopping_lets_calls_end_and_takes_no_new_ones() -> None:
         assert raised.value.code() is grpc.StatusCode.UNAVAILABLE
 
 
-async def test_a_plain_request_is_for_the_application_and_http1_for_its_protocol() -> None:
+async def test_non_grpc_requests_go_to_the_application_and_http1_to_its_protocol() -> None:
     async def app(scope: Any, receive: Any, send: Any) -> None:
         body = (await receive())["body"]
         await send({"type": "http.response.start", "status": 200, "headers": [(b"x-path", scope["raw_path"])]})

@@ -109,7 +109,7 @@ def serve(*sent: bytes, limits: Http2Limits = LIMITS) -> tuple[Connection, list[
         pytest.param([BEGIN, frame(frames.PRIORITY, 0, 1, b"1")], ErrorCode.FRAME_SIZE_ERROR, id="short priority"),
     ],
 )
-def test_a_broken_rule_ends_the_connection_with_its_error(sent: list[bytes], code: ErrorCode) -> None:
+def test_a_protocol_violation_ends_the_connection_with_its_error(sent: list[bytes], code: ErrorCode) -> None:
     connection, _ = serve(*sent)
     assert ending(connection) is code
 
@@ -152,7 +152,7 @@ def test_a_malformed_request_resets_its_stream_alone(headers: list[tuple[str, st
         pytest.param([frame(frames.DATA, 0, 1, b"x" * 16_000)] * 7, ErrorCode.FLOW_CONTROL_ERROR, id="more than the window"),
     ],
 )
-def test_a_broken_rule_of_a_stream_resets_it_alone(sent: list[bytes], code: ErrorCode) -> None:
+def test_a_stream_error_resets_only_that_stream(sent: list[bytes], code: ErrorCode) -> None:
     connection, events = serve(BEGIN, request(1, frames.END_HEADERS), *sent, request(3))
     assert resets(connection) == [(1, code)]
     assert [type(event) for event in events if event.stream.id == 1][-1] is StreamReset
@@ -184,14 +184,14 @@ def test_a_flood_ends_the_connection_at_its_limit(flood: bytes, count: int) -> N
     assert ending(connection) is ErrorCode.ENHANCE_YOUR_CALM
 
 
-def test_what_is_counted_is_forgotten_with_time() -> None:
+def test_flood_counters_decay_over_time() -> None:
     connection, _ = serve(BEGIN)
     for second in range(0, 1_000, 10):
         connection.receive(frames.settings({}) * 50 + frame(frames.PING, 0, 0, b"12345678"), second * 1_000.0)
     assert not connection.over
 
 
-def test_pings_are_in_order_while_answers_leave() -> None:
+def test_pings_are_allowed_while_responses_are_being_sent() -> None:
     """As gRPC's own servers have it: clients measure the line with a ping for what they receive."""
     connection, _ = serve(BEGIN)
     for number in range(1, 201, 2):
@@ -219,7 +219,7 @@ def test_resets_that_the_peer_provokes_count_as_well() -> None:
     assert ending(connection) is ErrorCode.ENHANCE_YOUR_CALM
 
 
-def test_more_streams_than_announced_are_refused_so_that_they_can_be_repeated() -> None:
+def test_streams_beyond_the_announced_limit_are_refused_as_retryable() -> None:
     connection, events = serve(BEGIN, *(request(number, frames.END_HEADERS) for number in range(1, 21, 2)))
     assert len(events) == len(connection.streams) == LIMITS.streams_max
     assert resets(connection) == [(17, ErrorCode.REFUSED_STREAM), (19, ErrorCode.REFUSED_STREAM)]
@@ -288,7 +288,7 @@ def test_unread_data_of_all_streams_have_one_bound() -> None:
     assert list(connection.streams) == [1]
 
 
-def test_answers_that_nobody_reads_have_a_bound() -> None:
+def test_unread_responses_are_bounded() -> None:
     connection, _ = serve(BEGIN, frames.settings({4: 0}), *(request(number) for number in (1, 3, 5)))
     for stream in list(connection.streams.values()):
         connection.answer(stream, b"\x88", b"x" * 40_000, b"\x88")
@@ -317,7 +317,7 @@ def test_a_reader_of_single_bytes_is_ended() -> None:
     assert ending(connection) is ErrorCode.ENHANCE_YOUR_CALM
 
 
-def test_a_connection_that_says_nothing_is_given_up() -> None:
+def test_a_silent_connection_is_closed() -> None:
     connection, _ = serve(frames.PREFACE)
     connection.tick(LIMITS.handshake_ms - 1.0)
     assert not connection.over
@@ -336,7 +336,7 @@ FRAMES = st.builds(
 
 @pytest.mark.slow
 @given(st.lists(FRAMES, max_size=40), st.integers(1, 50), st.randoms(use_true_random=False))
-def test_random_frames_cost_a_bounded_amount_however_they_are_cut(sent: list[bytes], cut: int, random) -> None:  # type: ignore[no-untyped-def]
+def test_random_frames_cost_a_bounded_amount_however_they_are_split(sent: list[bytes], cut: int, random) -> None:  # type: ignore[no-untyped-def]
     """Whole, and in pieces with answers between them. What is counted is what is there."""
     whole = BEGIN + b"".join(sent)
     connection, events = serve(whole)

@@ -62,7 +62,7 @@ def called(*sent: bytes, requests: int = 1) -> tuple[ClientConnection, list[Even
         ),
     ],
 )
-def test_a_broken_rule_ends_the_connection_with_its_error(sent: list[bytes], code: ErrorCode, told: str) -> None:
+def test_a_protocol_violation_ends_the_connection_with_its_error(sent: list[bytes], code: ErrorCode, told: str) -> None:
     client, _ = called(*sent)
     assert told in client.reason
     assert ending(client) is code
@@ -141,7 +141,7 @@ def test_unread_data_of_all_calls_have_one_bound() -> None:
     assert resets(client) == [(3, ErrorCode.ENHANCE_YOUR_CALM)]
 
 
-def test_a_server_that_takes_a_connection_and_says_nothing_is_given_up() -> None:
+def test_a_server_that_accepts_and_stays_silent_times_out() -> None:
     client, _ = called()
     client.tick(LIMITS.handshake_ms - 1.0)
     assert not client.over
@@ -149,13 +149,13 @@ def test_a_server_that_takes_a_connection_and_says_nothing_is_given_up() -> None
     assert ending(client) is ErrorCode.SETTINGS_TIMEOUT
 
 
-def test_text_of_a_server_is_cut_and_has_no_control_characters() -> None:
+def test_server_text_is_truncated_and_has_no_control_characters() -> None:
     client, _ = called(BEGIN, frames.goaway(1, 2, b"\x1b[31m" + b"x" * 1_000))
     assert client.farewell == "?[31m" + "x" * 195
 
 
 @given(st.lists(FRAMES, max_size=40), st.integers(1, 50), st.integers(0, 3))
-def test_random_frames_cost_a_bounded_amount_however_they_are_cut(sent: list[bytes], cut: int, room: int) -> None:
+def test_random_frames_cost_a_bounded_amount_however_they_are_split(sent: list[bytes], cut: int, room: int) -> None:
     """Whole, and in pieces. Each call ends once, or is still under way."""
     whole = frames.settings({frames.MAX_CONCURRENT_STREAMS: room}) + b"".join(sent)
     client, events = called(whole, requests=5)

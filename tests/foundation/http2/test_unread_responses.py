@@ -143,7 +143,7 @@ def answers(found: list[tuple[int, int, bytes]]) -> int:
 @pytest.mark.parametrize(
     ("windows", "made"), [(WIDE, LARGE_AT_A_TIME), (SHUT, AT_A_TIME)], ids=["the socket is not read", "the windows are shut"]
 )
-async def test_few_answers_are_made_for_a_stranger_who_reads_none(windows: bytes, made: int) -> None:
+async def test_few_responses_are_built_for_an_unauthenticated_client_that_reads_none(windows: bytes, made: int) -> None:
     socket = Socket(windows)
     await socket.ask(100)
     assert socket.begun == made
@@ -152,7 +152,7 @@ async def test_few_answers_are_made_for_a_stranger_who_reads_none(windows: bytes
 
 
 @pytest.mark.parametrize("windows", [WIDE, SHUT], ids=["the socket is not read", "the windows are shut"])
-async def test_strangers_share_the_room_for_large_answers_and_a_visitor_waits_for_none_of_them(windows: bytes) -> None:
+async def test_unauthenticated_clients_share_the_large_response_budget_and_do_not_block_a_visitor(windows: bytes) -> None:
     first = Socket(windows)
     strangers = [first, *(Socket(windows, first) for _ in range(9))]
     for stranger in strangers:
@@ -167,7 +167,7 @@ async def test_strangers_share_the_room_for_large_answers_and_a_visitor_waits_fo
     assert first.untaken.bytes == 0
 
 
-async def test_beyond_the_budget_those_end_who_have_taken_nothing_for_longest() -> None:
+async def test_over_budget_the_longest_stalled_readers_are_disconnected() -> None:
     slow = Socket(WIDE)
     await slow.ask(20, b"/large")
     strangers = []
@@ -185,7 +185,7 @@ async def test_beyond_the_budget_those_end_who_have_taken_nothing_for_longest() 
     assert [each.begun for each in strangers] == 6 * [1], "who is ended has no room"
 
 
-async def test_to_reset_requests_makes_no_room_while_their_answers_are_being_made() -> None:
+async def test_resetting_requests_frees_no_slots_while_their_responses_are_being_built() -> None:
     socket = Socket(WIDE)
     for _ in range(3):
         numbers = await socket.ask(LARGE_AT_A_TIME, b"/later")
@@ -196,7 +196,7 @@ async def test_to_reset_requests_makes_no_room_while_their_answers_are_being_mad
     assert socket.untaken.bytes == 0
 
 
-async def test_answers_that_take_long_hold_up_no_others() -> None:
+async def test_slow_responses_do_not_block_others() -> None:
     socket = Socket(WIDE)
     await socket.ask(LARGE_AT_A_TIME, b"/later")
     await socket.ask(1)
@@ -217,7 +217,7 @@ async def test_requests_whose_bodies_end_together_are_not_answered_together() ->
     assert answers(await socket.read()) == 2 * AT_A_TIME
 
 
-async def test_a_token_that_was_doubted_is_looked_at_again() -> None:
+async def test_an_unverified_token_is_checked_again() -> None:
     socket, late = Socket(SHUT), literal(b"authorization", b"of a new key")
     await socket.ask(AT_A_TIME, more=late)
     socket.protocol.server.doubt = lambda peer, given: None
@@ -225,7 +225,7 @@ async def test_a_token_that_was_doubted_is_looked_at_again() -> None:
     assert socket.begun == AT_A_TIME + 20
 
 
-async def test_users_do_not_wait_for_strangers_on_their_connection() -> None:
+async def test_users_do_not_wait_for_unauthenticated_requests_on_their_connection() -> None:
     socket = Socket(SHUT)
     await socket.ask(100)
     await socket.ask(100, more=TOKEN)
@@ -233,7 +233,7 @@ async def test_users_do_not_wait_for_strangers_on_their_connection() -> None:
 
 
 @pytest.mark.parametrize(("path", "whole"), [(b"/events", True), (b"/", False)], ids=["event streams", "bodies"])
-async def test_what_may_take_for_ever_holds_up_no_other_request(path: bytes, whole: bool) -> None:
+async def test_a_request_of_unbounded_duration_blocks_no_other(path: bytes, whole: bool) -> None:
     socket = Socket(SHUT)
     await socket.ask(2 * AT_A_TIME, path, whole=whole)
     await socket.ask(1)
@@ -250,7 +250,7 @@ async def test_the_answer_to_a_body_that_came_late_counts_too() -> None:
 
 
 @pytest.mark.parametrize("large", ["headers", "bodies"])
-async def test_requests_that_wait_take_little_memory_and_others_are_told_to_come_again(large: str) -> None:
+async def test_queued_requests_use_little_memory_and_excess_ones_are_asked_to_retry(large: str) -> None:
     socket = Socket(SHUT)
     await socket.ask(AT_A_TIME)
     if large == "headers":
@@ -264,7 +264,7 @@ async def test_requests_that_wait_take_little_memory_and_others_are_told_to_come
     assert (await socket.read()).count(refusal) == 100 - waiting
 
 
-async def test_a_connection_that_takes_no_refusals_is_not_read_until_it_does() -> None:
+async def test_a_connection_that_does_not_read_its_rejections_is_paused_until_it_does() -> None:
     """A refusal is headers alone, and no window holds those back."""
     socket = Socket(WIDE)
     await socket.ask(AT_A_TIME)

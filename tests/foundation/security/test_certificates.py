@@ -65,7 +65,7 @@ async def test_a_server_of_another_authority_is_refused() -> None:
         await certificates_seen(contexts(FOREIGN).accepting, contexts(AUTHORITY).dialling)
 
 
-async def test_whoever_knows_an_older_authority_checks_nodes_of_the_newest_too() -> None:
+async def test_a_client_that_trusts_an_older_ca_also_verifies_nodes_of_the_newest() -> None:
     """Also if it was replaced several times, and in both directions: each side may be the one that was away."""
     oldest = Secrets.create()
     newest = oldest.successor(1, 0).successor(2, 0).successor(3, 0)
@@ -80,7 +80,7 @@ async def test_whoever_knows_an_older_authority_checks_nodes_of_the_newest_too()
         await certificates_seen(contexts(FOREIGN).accepting, old.dialling)
 
 
-async def test_a_caller_without_a_certificate_is_let_in_to_introduce_itself() -> None:
+async def test_a_caller_without_a_certificate_is_admitted_to_introduce_itself() -> None:
     bare = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     bare.check_hostname = False
     bare.load_verify_locations(cadata=AUTHORITY.certificate_pem.decode())
@@ -103,7 +103,7 @@ async def test_clients_check_the_address_of_a_gateway(host: str) -> None:
 DAY_S = 86_400
 
 
-async def test_clients_go_on_for_30_days_after_a_planned_replacement() -> None:
+async def test_clients_keep_working_for_30_days_after_a_planned_rotation() -> None:
     old = Secrets.create()
     client = ssl.create_default_context(cadata=old.authority.certificate_pem.decode())
     context = gateway_context(old.sign_gateway("c1", "n1", ["localhost"], 0))
@@ -122,13 +122,13 @@ async def test_clients_go_on_for_30_days_after_a_planned_replacement() -> None:
     assert not await reached(planned.successor(3, 11 * DAY_S, stolen=True), 11)
 
 
-def test_what_is_no_certificate_of_a_cluster_proves_nothing() -> None:
+def test_anything_but_a_cluster_certificate_authenticates_nothing() -> None:
     authority = ssl.PEM_cert_to_DER_cert(AUTHORITY.certificate_pem.decode())
     assert proof_of(authority) is None
     assert proof_of(b"garbage") is None
 
 
-def test_fingerprints_tell_authorities_apart() -> None:
+def test_fingerprints_distinguish_certificate_authorities() -> None:
     assert certificate_fingerprint(AUTHORITY.certificate_pem) != certificate_fingerprint(FOREIGN.certificate_pem)
     with pytest.raises(ValueError, match="PEM"):
         certificate_fingerprint(b"garbage")

@@ -64,7 +64,7 @@ def test_garbage_is_dropped_without_an_error(garbage: bytes) -> None:
     assert World().process().open(garbage) is None
 
 
-def test_other_clusters_and_other_keys_are_told_apart(world: World) -> None:
+def test_other_clusters_and_other_keys_are_distinguished(world: World) -> None:
     n1 = world.process()
     assert n1.open(world.process(cluster="c2").seal(b"x")) is None
     assert n1.open(world.process(key=os.urandom(32)).seal(b"x")) is None
@@ -99,7 +99,7 @@ def test_datagrams_may_overtake_each_other(world: World) -> None:
     assert None not in map(n2.open, recorded)
 
 
-def test_what_was_held_back_for_long_is_not_heard_any_more(world: World) -> None:
+def test_a_long_delayed_datagram_is_dropped(world: World) -> None:
     n1, n2 = world.process(), world.process()
     assert n2.open(n1.seal(b"known"))
     held_back = n1.seal(b"n3 is dead")
@@ -109,7 +109,7 @@ def test_what_was_held_back_for_long_is_not_heard_any_more(world: World) -> None
 
 
 @pytest.mark.parametrize("later_us", [1, SECOND, 2 * SKEW_US_MAX])
-def test_a_restarted_node_does_not_hear_what_was_recorded_before(world: World, later_us: int) -> None:
+def test_a_restarted_node_drops_datagrams_recorded_earlier(world: World, later_us: int) -> None:
     n1, n2 = world.process(), world.process()
     recorded = n1.seal(b"x")
     assert n2.open(recorded)
@@ -132,7 +132,7 @@ def test_a_process_that_was_forgotten_is_not_replayed(world: World) -> None:
 
 
 @pytest.mark.parametrize("ahead_us", [-2 * SKEW_US_MAX, 2 * SKEW_US_MAX])
-def test_a_clock_that_is_far_off_is_counted_until_an_answer_shows_that_the_process_lives(world: World, ahead_us: int) -> None:
+def test_a_skewed_clock_is_rejected_and_counted_until_a_reply_proves_the_process_is_live(world: World, ahead_us: int) -> None:
     n1, wrong = world.process(), world.process(ahead_us=ahead_us)
     assert n1.open(wrong.seal(b"x")) is None
     assert n1.dropped == {DropReason.WRONG_TIME: 1}
@@ -142,7 +142,7 @@ def test_a_clock_that_is_far_off_is_counted_until_an_answer_shows_that_the_proce
     assert n1.open(wrong.seal(b"y")) == b"y"
 
 
-def test_a_node_that_began_hears_answers_of_one_whose_clock_is_behind(world: World) -> None:
+def test_a_newly_started_node_accepts_replies_from_a_peer_whose_clock_is_behind(world: World) -> None:
     """It was deaf to that node until the clock there showed the time at which it began."""
     behind = world.process(ahead_us=-5 * SECOND)
     world.now_us += 3600 * SECOND
@@ -156,7 +156,7 @@ def test_a_node_that_began_hears_answers_of_one_whose_clock_is_behind(world: Wor
     assert began.open(early) is None
 
 
-def test_an_answer_is_heard_for_its_own_question_only(world: World) -> None:
+def test_a_reply_is_accepted_only_for_its_own_request(world: World) -> None:
     n1, n2 = world.process(), world.process()
     first, second = (GossipCipher.nonce_of(n1.seal(b"?")) for _ in range(2))
     answer = n2.seal(b"!", first)
@@ -167,7 +167,7 @@ def test_an_answer_is_heard_for_its_own_question_only(world: World) -> None:
     assert n1.open(answer, first) == b"!"
 
 
-def test_no_nonce_comes_twice_while_the_clock_stands_or_jumps() -> None:
+def test_no_nonce_repeats_while_the_clock_stalls_or_jumps() -> None:
     times = iter([5 * SKEW_US_MAX] * 100 + [4 * SKEW_US_MAX + 1] * 100 + [SECOND] * 100 + [7 * SKEW_US_MAX] * 100)
     source = random.Random(2)
     first = next(times)
@@ -176,7 +176,7 @@ def test_no_nonce_comes_twice_while_the_clock_stands_or_jumps() -> None:
     assert len(set(nonces)) == len(nonces)
 
 
-def test_a_clock_that_was_wrong_when_a_node_began_does_not_make_it_deaf(world: World) -> None:
+def test_a_wrong_clock_at_startup_does_not_make_a_node_drop_all_datagrams(world: World) -> None:
     """Machines without a battery set their clock after the start."""
     ahead = [3600 * SECOND]
     n1 = GossipCipher(KEY, "c1", clock_us=lambda: world.now_us + ahead[0], entropy=world.source.randbytes)

@@ -19,7 +19,7 @@ INVITATION = Invitation(bytes(range(32)), bytes(range(200, 232)))
         f"{INVITATION.text}\n{INVITATION.text}\n",
     ],
 )
-def test_an_invitation_is_found_in_what_people_paste(text: str) -> None:
+def test_an_invitation_is_found_in_pasted_text(text: str) -> None:
     assert Invitation.parse(text) == INVITATION
 
 
@@ -34,14 +34,14 @@ def test_an_invitation_is_found_in_what_people_paste(text: str) -> None:
         f"{INVITATION.text} {Invitation.create(INVITATION.authority).text}",
     ],
 )
-def test_what_is_no_single_whole_invitation_is_refused_without_quoting_it(text: str) -> None:
+def test_anything_but_one_complete_invitation_is_rejected_without_quoting_it(text: str) -> None:
     with pytest.raises(ConfigurationInvalid) as refused:
         Invitation.parse(text)
     assert refused.value.details["field"] == "invitation"
     assert INVITATION.text[40:60] not in str(refused.value)
 
 
-def test_the_secret_is_not_shown_and_is_good_for_one_authority() -> None:
+def test_the_secret_is_not_shown_and_is_valid_for_one_ca() -> None:
     assert Invitation(bytes(32), INVITATION.secret).digest != INVITATION.digest
     assert INVITATION.secret.hex() not in INVITATION.digest
     assert INVITATION.secret.hex() not in repr(INVITATION)

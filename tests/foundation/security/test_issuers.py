@@ -117,7 +117,7 @@ ATTACKS = {
 
 
 @pytest.mark.parametrize(("token", "cause"), ATTACKS.values(), ids=ATTACKS)
-def test_what_proves_nothing_is_refused_by_its_cause(token: str, cause: str) -> None:
+def test_an_invalid_token_is_rejected_with_its_cause(token: str, cause: str) -> None:
     checking = verifier()
     for _ in range(2):
         refused = refusal(token, checking)
@@ -137,7 +137,7 @@ def test_errors_say_what_to_change_at_the_provider() -> None:
         assert told in refusal(token).message
 
 
-def test_an_unknown_key_is_asked_for_and_an_old_token_is_not_worth_it() -> None:
+def test_an_unknown_key_is_fetched_unless_the_token_has_expired() -> None:
     keys = Keys(coming=True)
     checking = verifier(keys=keys)
     with pytest.raises(Unavailable):
@@ -149,7 +149,7 @@ def test_an_unknown_key_is_asked_for_and_an_old_token_is_not_worth_it() -> None:
     assert keys.asked[1:] == [issuers.CONFIRMED_S]
 
 
-def test_a_withdrawn_key_counts_no_more_for_tokens_that_were_checked_before() -> None:
+def test_a_withdrawn_key_also_invalidates_cached_tokens() -> None:
     """Nor for the streams that were opened with them."""
     checking, token = verifier(), KEYCLOAK.token(NOW_S)
     valid = checking.verify(token, HERE, NOW_S)
@@ -183,12 +183,12 @@ def test_issuer_and_audience_name_the_authority() -> None:
     assert checking.verify(own, HERE, NOW_S).principal == Principal("alice", "staff")
 
 
-def test_no_token_counts_for_more_than_a_year() -> None:
+def test_no_token_is_valid_for_more_than_a_year() -> None:
     token = KEYCLOAK.token(NOW_S, exp=NOW_S + 10 * issuers.VALID_S_MAX)
     assert verifier().verify(token, HERE, NOW_S).expires_s == NOW_S + issuers.VALID_S_MAX
 
 
-def test_so_many_tokens_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_token_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(issuers, "REMEMBERED_MAX", 2)
     issued = IssuerTokenVerifier(Keys())
     checking = TokenVerifier([], "c1", issued)
@@ -216,7 +216,7 @@ def test_a_key_set_without_a_usable_key_says_why(keys: Any, told: str) -> None:
         read_key_set(keys if isinstance(keys, str | bytes) else json.dumps(keys))
 
 
-def test_short_and_strange_keys_are_left_out_and_a_missing_algorithm_follows_from_the_kind() -> None:
+def test_short_and_unsupported_keys_are_skipped_and_a_missing_algorithm_follows_the_key_type() -> None:
     short = jwk(rsa.generate_private_key(65_537, 1_024), "1", "RS256")
     long = jwk(rsa_key(), "2", "RS256")
     strange = [long | {"kid": "3", "alg": algorithm} for algorithm in ("none", "RSA-OAEP", ["RS256"])]
@@ -224,7 +224,7 @@ def test_short_and_strange_keys_are_left_out_and_a_missing_algorithm_follows_fro
     assert [(key.id, key.algorithm) for key in read_key_set(json.dumps({"keys": [short, long, *strange]}))] == [("2", "RS256")]
 
 
-def test_an_issuer_is_asked_now_and_then_also_if_all_tokens_were_checked_before() -> None:
+def test_an_issuer_is_polled_periodically_even_if_all_tokens_are_cached() -> None:
     """One that was signed with a stolen key may be the only one in use, for a year."""
     keys = Keys()
     checking, token = verifier(keys=keys), KEYCLOAK.token(NOW_S)

@@ -26,7 +26,7 @@ def open_to_others(folder):
     return {path.name for path in [folder, *folder.rglob("*")] if path.lstat().st_mode & 0o077}
 
 
-def test_a_data_directory_of_an_earlier_release_is_tightened(tmp_path):
+def test_a_data_directory_of_an_earlier_release_gets_stricter_permissions(tmp_path):
     folder = tmp_path / "n1"
     (folder / "store").mkdir(parents=True)
     (folder / "store" / "LOG.old.1").write_text("what somebody wrote")
@@ -40,14 +40,14 @@ def test_a_data_directory_of_an_earlier_release_is_tightened(tmp_path):
     assert folder.stat().st_mode & 0o777 == 0o700
 
 
-def test_an_archive_in_a_folder_is_closed_and_the_folder_itself_is_its_owners(tmp_path):
+def test_archive_contents_are_private_and_the_directory_keeps_the_mode_its_owner_set(tmp_path):
     tmp_path.chmod(0o755)
     (tmp_path / "c1").mkdir()
     ObjectStore(str(tmp_path), "c1").create("log/1", b"first")
     assert open_to_others(tmp_path) == {tmp_path.name}
 
 
-def test_what_others_put_into_a_folder_stays_as_it_is(tmp_path):
+def test_foreign_files_in_a_directory_keep_their_permissions(tmp_path):
     (tmp_path / "notes.txt").write_text("")
     (tmp_path / "node-1").mkdir()
     keep_private(tmp_path, ["node-*"])

@@ -23,7 +23,7 @@ TEXT = SECRETS.encode()
     [TEXT, TEXT.encode(), b"\xef\xbb\xbf" + TEXT.encode(), TEXT.replace("\n", "\r\n").encode(), TEXT.strip()],
     ids=["text", "bytes", "bom", "crlf", "no end"],
 )
-def test_secrets_are_read_as_people_save_them(saved: str | bytes) -> None:
+def test_secrets_are_read_as_editors_save_them(saved: str | bytes) -> None:
     assert Secrets.decode(saved, "here").encode() == TEXT
 
 
@@ -48,13 +48,13 @@ def changed(**values: object) -> str:
         changed(former=[{"authority": "", "successor": "", "token_key": "", "clients_until_s": 0}]),
     ],
 )
-def test_other_texts_are_refused_without_quoting_them(text: str | bytes) -> None:
+def test_other_content_is_rejected_without_quoting_it(text: str | bytes) -> None:
     with pytest.raises(ConfigurationInvalid, match="this-file is not a valid secrets file") as refused:
         Secrets.decode(text, "this-file")
     assert refused.value.__cause__ is None
 
 
-def test_secrets_that_replaced_others_know_them_and_not_their_keys() -> None:
+def test_rotated_secrets_know_their_predecessors_but_not_their_keys() -> None:
     second = SECRETS.successor(1, 1_000)
     third = second.successor(5, 2_000)
     text = third.encode()
@@ -95,7 +95,7 @@ def test_a_folder_keeps_the_secrets_and_the_nodes_own_key(tmp_path: Path) -> Non
     assert {stat.S_IMODE(each.stat().st_mode) for each in folder.path.iterdir()} == {0o600}
 
 
-def test_a_folder_keeps_all_that_may_replace_the_secrets_until_something_did(tmp_path: Path) -> None:
+def test_a_directory_keeps_all_candidate_secrets_until_one_replaces_the_current(tmp_path: Path) -> None:
     folder, made = SecretsDirectory(tmp_path), [SECRETS.successor(number, 0) for number in (1, 1, 2)]
 
     def kept() -> list[str]:

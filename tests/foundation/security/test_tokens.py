@@ -56,7 +56,7 @@ def spelt(header: dict[str, Any], claims: dict[str, Any], signature: bytes | Non
     return (text + b"." + encoded(made)).decode()
 
 
-def test_a_token_proves_its_principal_until_it_expires(verifier: TokenVerifier) -> None:
+def test_a_token_authenticates_its_principal_until_it_expires(verifier: TokenVerifier) -> None:
     token = SIGNER.create("alice@staff", 60, NOW_S)
     valid = Token(Principal("alice", "staff"), NOW_S + 60, NOW_S)
     for now_s in (NOW_S, NOW_S, NOW_S + 59.9, NOW_S + 60 + LEEWAY_S - 0.1, NOW_S - LEEWAY_S):
@@ -111,7 +111,7 @@ FORGED = {
 
 
 @pytest.mark.parametrize(("token", "cause"), FORGED.values(), ids=FORGED)
-def test_what_proves_nothing_is_refused_by_its_cause(verifier: TokenVerifier, token: str, cause: str) -> None:
+def test_an_invalid_token_is_rejected_with_its_cause(verifier: TokenVerifier, token: str, cause: str) -> None:
     for _ in range(2):  # a refusal is not remembered as a proof
         with pytest.raises(Unauthenticated) as raised:
             verifier.verify(token, HERE, NOW_S)
@@ -119,7 +119,7 @@ def test_what_proves_nothing_is_refused_by_its_cause(verifier: TokenVerifier, to
         assert len(token) < 10 or token not in str(raised.value)
 
 
-def test_a_replaced_key_counts_until_its_time(verifier: TokenVerifier) -> None:
+def test_a_replaced_key_is_valid_until_its_expiry(verifier: TokenVerifier) -> None:
     """Also for tokens that were checked before, and for streams, which end when their token does."""
     old = SIGNER.create("alice@staff", 600, NOW_S)
     assert verifier.verify(old, HERE, NOW_S).expires_s == NOW_S + 600
@@ -133,7 +133,7 @@ def test_a_replaced_key_counts_until_its_time(verifier: TokenVerifier) -> None:
         verifier.verify(old, HERE, NOW_S)
 
 
-def test_a_flood_of_forged_tokens_is_not_computed(verifier: TokenVerifier) -> None:
+def test_signature_checks_are_rate_limited_under_a_flood_of_forged_tokens(verifier: TokenVerifier) -> None:
     """Who is known is served meanwhile, also from the same address."""
     known, late = (SIGNER.create(name, 60, NOW_S) for name in ("alice@staff", "bob@staff"))
     verifier.verify(known, HERE, NOW_S)
@@ -151,7 +151,7 @@ def test_a_flood_of_forged_tokens_is_not_computed(verifier: TokenVerifier) -> No
     assert cause(forged[0], now_s=NOW_S + 1) == "signature"
 
 
-def test_so_many_tokens_are_remembered(verifier: TokenVerifier, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_token_cache_is_bounded(verifier: TokenVerifier, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tokens, "REMEMBERED_MAX", 2)
     made = [SIGNER.create(f"user{number}@staff", 60, NOW_S) for number in range(4)]
     for token in [*made, *made]:

@@ -28,7 +28,7 @@ def test_at_most_the_window_is_unacknowledged() -> None:
     assert numbers(sent(effects)) == [(4, b"4"), (5, b"5")]
 
 
-def test_what_is_answered_is_reported_with_the_next_write() -> None:
+def test_received_responses_are_acknowledged_with_the_next_write() -> None:
     bench = connected()
     first = sent(bench.send(b"1", b"2"))
     assert [operation.acked_through for operation in first] == [0, 0]
@@ -37,7 +37,7 @@ def test_what_is_answered_is_reported_with_the_next_write() -> None:
     assert (third.sequence, third.acked_through) == (3, 2)
 
 
-def test_documents_are_numbered_apart() -> None:
+def test_documents_are_numbered_independently() -> None:
     bench = connected()
     assert numbers(sent(bench.send(b"1", key="a"))) == [(1, b"1")]
     assert numbers(sent(bench.send(b"2", key="b"))) == [(1, b"2")]
@@ -74,7 +74,7 @@ def test_the_queue_is_bounded_and_says_so() -> None:
     assert bench.client.queued == 2
 
 
-def test_after_a_reconnect_everything_unanswered_goes_again_in_order() -> None:
+def test_after_a_reconnect_all_unanswered_operations_are_resent_in_order() -> None:
     bench = connected()
     first = sent(bench.send(b"1", b"2", b"3", b"4"))
     bench.step(Received([ok(first[0])]))
@@ -83,7 +83,7 @@ def test_after_a_reconnect_everything_unanswered_goes_again_in_order() -> None:
     assert {operation.id for operation in again}.isdisjoint(operation.id for operation in first)
 
 
-def test_a_pipeline_that_meets_a_full_disk_goes_on_in_order_when_there_is_room() -> None:
+def test_a_pipeline_that_hits_a_full_disk_resumes_in_order_once_space_is_free() -> None:
     """Told as final, it left a gap behind which writes that had certainly not run ended as OUTCOME_UNKNOWN."""
     bench = connected(Settings(operation_timeout_ms=10_000))
     first = sent(bench.send(b"1", b"2", b"3"))
@@ -97,7 +97,7 @@ def test_a_pipeline_that_meets_a_full_disk_goes_on_in_order_when_there_is_room()
     assert answers(bench.step(Received([ok(operation) for operation in again]))) == [(2, ""), (3, "")]
 
 
-def test_a_write_that_a_full_disk_has_kept_out_to_its_end_is_told_why() -> None:
+def test_a_write_that_a_full_disk_blocks_until_its_timeout_gets_that_reason() -> None:
     bench = connected()
     first, second = sent(bench.send(b"1", b"2"))
     bench.step(Received([Reply(first.id, failure=STORAGE_FULL), gap(second, 1)]))
@@ -109,7 +109,7 @@ def test_a_write_that_a_full_disk_has_kept_out_to_its_end_is_told_why() -> None:
         assert (failure.reason, failure.retryable, failure.applied) == ("STORAGE_FULL", True, "no")
 
 
-def test_an_overloaded_cluster_is_asked_again_for_some_seconds_and_then_it_is_said_so() -> None:
+def test_an_overloaded_cluster_is_retried_for_some_seconds_and_then_reported() -> None:
     bench = connected(Settings(overloaded_ms=5_000))
     attempts = sent(bench.send(b"1", b"2"))
     overloaded = Failure("OVERLOADED", "", True, "no", 2_000)
@@ -129,7 +129,7 @@ def test_an_overloaded_cluster_is_asked_again_for_some_seconds_and_then_it_is_sa
     assert answers(bench.step(Received([ok(third)]))) == [(3, "")]
 
 
-def test_writes_behind_a_refused_one_are_late_for_the_same_reason() -> None:
+def test_writes_queued_after_a_rejected_one_time_out_with_the_same_reason() -> None:
     """The first one is accepted later, and the others only met gaps."""
     bench = connected(Settings(overloaded_ms=5_000))
     first, second, third = sent(bench.send(b"1", b"2", b"3"))
@@ -141,7 +141,7 @@ def test_writes_behind_a_refused_one_are_late_for_the_same_reason() -> None:
     assert answers(effects) == [(2, ""), (3, "OVERLOADED")]
 
 
-def test_who_is_told_of_an_overload_hears_the_latest_time_to_come_again() -> None:
+def test_an_overload_error_carries_the_latest_retry_hint() -> None:
     """The session does not send before that time, so an earlier one would be wrong."""
     bench = connected(Settings(overloaded_ms=5_000))
     attempts = sent(bench.send(b"1", b"2"))
@@ -150,7 +150,7 @@ def test_who_is_told_of_an_overload_hears_the_latest_time_to_come_again() -> Non
     assert [each.reply.failure.retry_after_ms for each in effects.happened] == [9_000, 9_000]
 
 
-def test_a_read_that_an_overloaded_cluster_refuses_for_long_is_told_so() -> None:
+def test_a_read_that_an_overloaded_cluster_keeps_rejecting_reports_the_overload() -> None:
     bench = connected(Settings(overloaded_ms=1_000))
     (first,) = sent(bench.read())
     overloaded = Failure("OVERLOADED", "", True, "no", 600)
@@ -167,7 +167,9 @@ def test_a_read_that_an_overloaded_cluster_refuses_for_long_is_told_so() -> None
         (Settings(operation_timeout_ms=120_000, overloaded_ms=8_000), [(1, "OVERLOADED")]),
     ],
 )
-def test_who_has_raised_the_timeout_waits_for_an_overloaded_cluster_too(settings: Settings, told: list[object]) -> None:
+def test_a_client_with_a_raised_timeout_also_waits_longer_for_an_overloaded_cluster(
+    settings: Settings, told: list[object]
+) -> None:
     bench = Bench(settings)
     bench.connect()
     (first,) = sent(bench.send(b"1"))
@@ -182,7 +184,7 @@ def test_a_late_answer_to_an_earlier_attempt_is_ignored() -> None:
     assert answers(bench.step(Received([ok(again), ok(again)]))) == [(1, "")]
 
 
-def test_a_failure_that_passes_holds_back_the_document_and_no_other() -> None:
+def test_a_transient_failure_delays_only_its_own_document() -> None:
     bench = connected()
     first, second = sent(bench.send(b"1", b"2"))
     effects = bench.step(Received([Reply(first.id, failure=UNAVAILABLE)]))
@@ -202,7 +204,7 @@ def test_the_servers_hint_lengthens_the_pause() -> None:
     assert len(sent(bench.after(1))) == 1
 
 
-def test_pauses_double_up_to_their_bound() -> None:
+def test_backoff_doubles_up_to_its_limit() -> None:
     bench = connected(Settings(backoff_min_ms=10, backoff_max_ms=60))
     (operation,) = sent(bench.send(b"1"))
     pauses = []
@@ -215,7 +217,7 @@ def test_pauses_double_up_to_their_bound() -> None:
     assert pauses == [10, 20, 40, 60, 60, 60]
 
 
-def test_a_refusal_that_used_up_no_number_makes_the_rest_move_up_one() -> None:
+def test_a_rejection_that_consumed_no_sequence_number_renumbers_later_writes() -> None:
     bench = connected()
     first, second, third = sent(bench.send(b"bad", b"2", b"3"))
     refused = Reply(first.id, failure=Failure("INVALID_PAYLOAD", "", False, "no"))
@@ -228,7 +230,7 @@ def test_a_refusal_that_used_up_no_number_makes_the_rest_move_up_one() -> None:
     assert numbers(sent(effects)) == [(2, b"3")]
 
 
-def test_a_write_of_which_a_copy_may_be_on_its_way_never_gets_a_second_number_in_its_session() -> None:
+def test_a_write_that_may_be_in_flight_is_never_renumbered_within_its_session() -> None:
     """The copy could run under the first number after the write ran under the second: twice in all."""
     bench = connected()
     old = bench.client.session
@@ -254,7 +256,7 @@ def test_a_write_whose_gap_may_yet_be_filled_is_given_up() -> None:
     assert third.sequence == 1
 
 
-def test_a_long_run_of_refusals_is_told_without_pauses() -> None:
+def test_a_long_run_of_rejections_is_reported_without_backoff() -> None:
     """A thousand writes to a document that was deleted: each is judged by itself, none waits for a clock."""
     bench = connected(Settings(operation_timeout_ms=10_000))
     outstanding = sent(bench.send(*[b"x"] * 200))
@@ -288,7 +290,7 @@ def test_a_number_that_a_late_copy_has_taken_is_not_used_again() -> None:
     assert numbers([again]) == [(2, b"2")]
 
 
-def test_numbers_of_refused_writes_that_have_lost_copies_are_not_given_again() -> None:
+def test_numbers_of_rejected_writes_with_lost_copies_are_not_reused() -> None:
     """The next write filled the gap, so those copies ran, and the write behind it was told KEY_REUSED."""
     bench = connected()
     old = bench.client.session
@@ -302,7 +304,7 @@ def test_numbers_of_refused_writes_that_have_lost_copies_are_not_given_again() -
     assert frame.session not in (b"", old)
 
 
-def test_a_forgotten_session_is_left_for_a_new_one_by_what_certainly_has_not_run() -> None:
+def test_writes_that_certainly_did_not_run_move_from_a_forgotten_session_to_a_new_one() -> None:
     bench = connected()
     old = bench.client.session
     (first,) = sent(bench.send(b"1"))
@@ -340,7 +342,7 @@ def test_a_write_that_may_have_run_in_a_forgotten_session_is_reported_and_not_re
     assert numbers(sent(effects)) == [(1, b"2")]
 
 
-def test_a_table_that_expects_what_it_has_acknowledged_is_another_table() -> None:
+def test_a_table_that_expects_an_acknowledged_sequence_is_treated_as_a_new_table() -> None:
     """A document that was deleted and whose tombstone expired begins again at 1."""
     bench = connected()
     (first,) = sent(bench.send(b"1"))
@@ -394,7 +396,7 @@ def test_an_operation_that_stays_unanswered_keeps_no_memory_of_those_after_it() 
     assert len(bench.client._deadlines) < 10_000
 
 
-def test_what_has_timed_out_without_a_connection_is_not_kept_until_there_is_one() -> None:
+def test_operations_that_time_out_while_disconnected_are_not_kept_for_the_reconnect() -> None:
     """A server goes on asking all through a long outage."""
     bench = Bench(Settings(operation_timeout_ms=1_000, documents_max=4))
     for number in range(100):
@@ -408,7 +410,7 @@ def test_what_has_timed_out_without_a_connection_is_not_kept_until_there_is_one(
     assert numbers(bench.connect()) == [(1, b"2")]
 
 
-def test_idle_documents_are_forgotten_and_their_numbers_never_come_again() -> None:
+def test_idle_documents_are_forgotten_and_their_numbers_are_never_reused() -> None:
     bench = connected(Settings(documents_max=2))
     for key in ("a", "b"):
         (operation,) = sent(bench.send(b"1", key=key))
@@ -420,7 +422,7 @@ def test_idle_documents_are_forgotten_and_their_numbers_never_come_again() -> No
     assert bench.made == 2
 
 
-def test_documents_that_are_all_busy_are_looked_at_again_only_when_they_are_twice_as_many() -> None:
+def test_busy_documents_are_rescanned_only_when_their_number_has_doubled() -> None:
     """Each new document made a new session after a look at all others: a client of 100,000 stood still for minutes."""
     bench = Bench(Settings(documents_max=2))
     for n in range(64):
@@ -448,7 +450,7 @@ def test_reads_carry_the_last_position_seen_and_no_number() -> None:
     assert (third.epoch, third.index) == (2, 1)
 
 
-def test_a_read_without_a_position_goes_on_in_the_next_epoch_of_its_document() -> None:
+def test_a_read_without_a_position_continues_in_the_next_epoch_of_its_document() -> None:
     """The session added its old position to each read, so all were refused once somebody had created the document again."""
     rewound = Failure("POSITION_REWOUND", "", False, "no", 0, {"current": "2.1"})
     bench = connected()
@@ -464,7 +466,7 @@ def test_a_read_without_a_position_goes_on_in_the_next_epoch_of_its_document() -
     assert answers(bench.step(Received([Reply(third.id, 2, 1, b"{}")]))) == [(3, "")]
 
 
-def test_reads_are_asked_again_after_a_failure_that_passes_and_after_a_reconnect() -> None:
+def test_reads_are_retried_after_a_transient_failure_and_after_a_reconnect() -> None:
     bench = connected()
     (first,) = sent(bench.read())
     assert sent(bench.step(Received([Reply(first.id, failure=UNAVAILABLE)]))) == []

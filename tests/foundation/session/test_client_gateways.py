@@ -18,11 +18,11 @@ def test_addresses_take_turns_and_the_preferred_one_comes_first() -> None:
     assert [known.take() for _ in range(5)] == ["d", "b", "c", "a", "d"]
 
 
-def test_a_client_goes_to_the_best_that_is_named_and_not_to_where_it_is() -> None:
+def test_a_client_moves_to_the_best_listed_gateway_other_than_its_current_one() -> None:
     assert gateways("a").open_to(["a", "c", "b"], "a", 0.0) == ["c", "b"]
 
 
-def test_it_does_not_go_back_soon_to_where_it_was_sent_away_from_and_later_each_time() -> None:
+def test_a_client_avoids_a_gateway_that_redirected_it_for_longer_each_time() -> None:
     """Two documents, of which each gateway reaches one: both get their turn, and the client does not run to and fro."""
     known, here, now_ms, moves = gateways("a", "b"), "a", 0.0, []
     while now_ms < 120_000:
@@ -39,7 +39,7 @@ def test_it_does_not_go_back_soon_to_where_it_was_sent_away_from_and_later_each_
     assert len(moves) < 20
 
 
-def test_a_gateway_that_sent_it_away_long_ago_is_like_any_other() -> None:
+def test_a_gateway_that_redirected_the_client_long_ago_is_treated_like_any_other() -> None:
     known = gateways("a")
     for now_ms in (0.0, 10.0, 20.0):
         known.avoid("b", now_ms)
@@ -49,7 +49,7 @@ def test_a_gateway_that_sent_it_away_long_ago_is_like_any_other() -> None:
     assert known.open_to(["b"], "a", later_ms + AVOID_MIN_MS)
 
 
-def test_what_was_learnt_is_bounded_and_what_was_given_is_kept() -> None:
+def test_learned_addresses_are_bounded_and_configured_ones_are_kept() -> None:
     known = gateways("a", "b")
     for number in range(100):
         known.prefer(f"learnt-{number}")

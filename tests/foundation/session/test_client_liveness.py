@@ -44,7 +44,7 @@ def doubt(bench: Bench, times: int = 1) -> None:
     assert (questions(doubted), doubted.doubt, doubted.disconnect) == ([], True, False)
 
 
-def test_a_gateway_that_says_nothing_is_asked_then_doubted_and_then_left() -> None:
+def test_a_silent_gateway_is_pinged_then_suspected_and_then_abandoned() -> None:
     bench = connected(PATIENT)
     bench.send(b"1")
     doubt(bench)
@@ -54,7 +54,7 @@ def test_a_gateway_that_says_nothing_is_asked_then_doubted_and_then_left() -> No
     assert numbers(bench.connect()) == [(1, b"1")]
 
 
-def test_any_word_ends_the_doubt_also_one_for_others_on_the_connection() -> None:
+def test_any_frame_clears_the_suspicion_even_one_for_other_users_of_the_connection() -> None:
     for word in (Received([Reply(99)]), TimerFired(heard_ms=1_170.0)):
         bench = connected(PATIENT)
         bench.send(b"1")
@@ -70,14 +70,14 @@ def test_any_word_ends_the_doubt_also_one_for_others_on_the_connection() -> None
     assert bench.client.liveness.is_doubted, "this was before the question"
 
 
-def test_a_large_operation_has_time_to_leave_over_a_slow_network() -> None:
+def test_a_large_operation_has_time_to_be_sent_over_a_slow_network() -> None:
     bench = connected(PATIENT)
     bench.send(bytes(50_000))
     assert questions(bench.after(500 + 79)) == []
     assert len(questions(bench.after(1))) == 1
 
 
-def test_who_waits_for_long_asks_less_often() -> None:
+def test_a_client_that_has_waited_long_pings_less_often() -> None:
     """In a crowd that is served one after the other, questions must not become the work."""
     bench = connected(PATIENT)
     bench.send(b"1")
@@ -101,7 +101,7 @@ def test_a_gateway_that_answers_is_not_left_however_long_a_reply_takes() -> None
     assert answers(bench.step(Received([ok(slow)]))) == [(1, "")]
 
 
-def test_a_client_without_work_asks_nothing() -> None:
+def test_an_idle_client_sends_no_pings() -> None:
     bench = connected(PATIENT)
     (first,) = sent(bench.send(b"1"))
     bench.step(Received([ok(first)]))
@@ -123,7 +123,7 @@ def test_a_reply_that_must_be_lost_ends_the_connection_although_others_arrive() 
     assert numbers(bench.connect()) == [(1, b"lost")]
 
 
-def test_a_process_that_stood_still_reads_first_what_has_arrived_meanwhile() -> None:
+def test_a_stalled_process_first_reads_what_arrived_meanwhile() -> None:
     for looks in (1, 2):
         bench = connected(PATIENT)
         (slow,) = sent(bench.send(b"1"))
@@ -134,7 +134,7 @@ def test_a_process_that_stood_still_reads_first_what_has_arrived_meanwhile() -> 
         assert answers(bench.step(Received([ok(slow)]))) == [(1, "")]
 
 
-def test_a_process_that_is_always_late_still_doubts_and_leaves_a_dead_gateway() -> None:
+def test_a_process_that_is_always_late_still_suspects_and_leaves_a_dead_gateway() -> None:
     bench = connected(PATIENT)
     bench.send(b"1")
     looks = [bench.after(1_000 + HELD_UP_MS) for _ in range(5)]
@@ -178,7 +178,7 @@ def test_an_operation_has_its_whole_time_after_the_answer_to_the_one_before() ->
 @given(
     steps=st.lists(st.tuples(st.sampled_from(["send", "answer", "wait", "late"]), st.integers(1, 399)), min_size=1, max_size=60)
 )
-def test_whoever_hears_its_gateway_in_time_stays_and_whoever_hears_nothing_leaves(steps: list[tuple[str, int]]) -> None:
+def test_a_client_stays_with_a_responsive_gateway_and_leaves_a_silent_one(steps: list[tuple[str, int]]) -> None:
     """Each question is answered within `reply_timeout_ms`, also when this process was busy; operations when it suits."""
     bench = connected(PATIENT)
     waiting: list[Operation] = []
@@ -279,7 +279,7 @@ class Crowd:
             heapq.heappush(self._timers, (machine.wake_at_ms, client))
 
 
-def test_a_crowd_gets_its_replies_over_the_connections_that_it_has() -> None:
+def test_many_waiting_clients_get_their_replies_without_reconnecting() -> None:
     """After five seconds all who still waited connected anew. That took longer than all the replies, so it began again."""
     clients = 800
     crowd = Crowd(clients)

@@ -334,7 +334,7 @@ def play(seeds: range | list[int]) -> None:
             raise
 
 
-def test_every_write_runs_at_most_once_and_is_told_the_truth() -> None:
+def test_every_write_runs_at_most_once_and_gets_its_true_outcome() -> None:
     play(range(first_seed(), first_seed() + 150))
 
 
@@ -345,7 +345,7 @@ def connected(documents_max: int = 1000) -> Run:
 
 
 @pytest.mark.parametrize("fate", ["unavailable", "overloaded"])
-def test_pipelined_writes_keep_their_order_when_the_first_is_refused_for_now(fate: str) -> None:
+def test_pipelined_writes_keep_their_order_when_the_first_is_temporarily_rejected(fate: str) -> None:
     """The trap of pipelining: the first is refused, the second accepted. The gap makes the client resend from the first."""
     run = connected()
     run.submit("a", *["send"] * 4)
@@ -354,7 +354,7 @@ def test_pipelined_writes_keep_their_order_when_the_first_is_refused_for_now(fat
     assert run.ran("a") == [0, 1, 2, 3]
 
 
-def test_a_write_whose_answer_is_lost_again_and_again_is_still_remembered() -> None:
+def test_a_write_whose_answer_is_lost_repeatedly_is_still_remembered() -> None:
     """The answers of later writes made room for further ones, and these pushed its own answer out of the document's memory."""
     run = connected()
     run.submit("a", *["send"] * 3 * WINDOW)
@@ -367,7 +367,7 @@ def test_a_write_whose_answer_is_lost_again_and_again_is_still_remembered() -> N
     assert [reply.failure for reply in run.answers.values()] == [None] * 3 * WINDOW
 
 
-def test_numbers_that_are_forgotten_while_a_stream_opens_never_come_again_in_its_session() -> None:
+def test_numbers_forgotten_while_a_stream_opens_are_never_reused_in_its_session() -> None:
     """The second write had the number of the first one, got its answer, and never ran."""
     run = connected(documents_max=2)
     for key in ("a", "b"):
@@ -390,7 +390,7 @@ def test_a_write_never_gets_a_number_that_was_free_only_when_it_was_refused() ->
     assert run.ran("a") == [0, 1]
 
 
-def test_a_refusal_says_unknown_while_a_lost_copy_can_run() -> None:
+def test_a_rejection_reports_an_unknown_outcome_while_a_lost_copy_can_run() -> None:
     """It said that nothing had happened."""
     run = connected()
     run.submit("a", "send")
@@ -406,7 +406,7 @@ def test_a_refusal_says_unknown_while_a_lost_copy_can_run() -> None:
     assert (failure.reason, failure.applied, run.ran("a")) == ("BALANCE_EXHAUSTED", "unknown", [0])
 
 
-def test_a_late_word_of_a_gap_does_not_end_the_session() -> None:
+def test_a_late_report_of_a_gap_does_not_end_the_session() -> None:
     """The gap was filled meanwhile. The client took that for a document that has forgotten it, and gave up the third write."""
     run = connected()
     run.submit("a", *["send"] * 3)
@@ -426,7 +426,7 @@ def answered(run: Run, call: Attempt) -> tuple[int, int, Failure | None]:
     return replies[0].epoch, replies[0].index, replies[0].failure
 
 
-def test_a_repeat_is_recognised_though_the_first_was_spelt_by_code_whose_upgrade_failed() -> None:
+def test_a_retry_is_recognised_although_code_whose_upgrade_failed_encoded_the_original() -> None:
     """It was told KEY_REUSED."""
     run = connected()
     run.shard.deploy(b"tally 4 sorts broken")
@@ -434,7 +434,7 @@ def test_a_repeat_is_recognised_though_the_first_was_spelt_by_code_whose_upgrade
     assert answered(run, call) == answered(run, call) == (1, 3, None)
 
 
-def test_so_is_a_creation_that_other_code_has_refused_than_the_deleted_document_had() -> None:
+def test_a_retried_creation_is_recognised_if_rejected_by_other_code_than_the_deleted_document_had() -> None:
     """It was told INVALID_PAYLOAD."""
     run = connected()
     run.shard.deploy(b"tally 3 strict")
@@ -446,7 +446,7 @@ def test_so_is_a_creation_that_other_code_has_refused_than_the_deleted_document_
     assert answered(run, call) == first
 
 
-def test_so_is_a_message_that_is_checked_against_the_code_of_a_creation_on_its_way() -> None:
+def test_a_retried_message_is_recognised_when_checked_against_the_code_of_a_creation_in_flight() -> None:
     """It was told DOCUMENT_DELETED, and that nothing had happened."""
     run = connected()
     call = run.other("a", "send", 0)
@@ -459,7 +459,7 @@ def test_so_is_a_message_that_is_checked_against_the_code_of_a_creation_on_its_w
     assert answered(run, call) == first
 
 
-def test_so_is_a_creation_at_a_leader_that_does_not_know_yet_who_has_compiled_its_code() -> None:
+def test_a_retried_creation_is_recognised_by_a_leader_unaware_of_which_nodes_compiled_its_code() -> None:
     """It was checked against older code, and told INVALID_PAYLOAD."""
     run = connected()
     run.shard.deploy(b"tally 3 strict")

@@ -84,7 +84,7 @@ def test_positions_shown_never_go_back() -> None:
     assert (again.kind, again.index) == (Kind.WATCH, 6)
 
 
-def test_a_whole_view_that_was_asked_for_anew_is_not_shown_if_it_is_older_either() -> None:
+def test_a_full_view_that_was_requested_again_is_also_not_shown_if_it_is_older() -> None:
     """The leader cut the history, the client starts over, and a replica that lags answers: the viewer was further already."""
     bench, operation = watching()
     trimmed = Delta(operation.id, 0, 0, 0, 0, failure=Failure("HISTORY_TRIMMED", "", False, "no"))
@@ -101,7 +101,7 @@ def test_a_later_epoch_replaces_what_was_seen() -> None:
     assert shown(bench.step(Received([view(operation, 1, epoch=2), delta(operation, 1, 2, epoch=2)]))) == [1, 2]
 
 
-def test_credit_is_given_back_by_halves_as_the_application_consumes() -> None:
+def test_credit_is_returned_in_halves_as_the_application_consumes() -> None:
     bench, operation = watching()
     bench.step(Received([delta(operation, 5, 6, b"x" * 568)]))
     assert bench.step(Consumed(1, 34)).frames == []
@@ -115,7 +115,7 @@ def test_credit_is_never_given_for_what_was_not_sent() -> None:
 
 
 @pytest.mark.parametrize(("reason", "index"), [("UNAVAILABLE", 5), ("POSITION_REWOUND", -1), ("HISTORY_TRIMMED", -1)])
-def test_a_watch_that_ends_for_a_reason_that_passes_is_asked_for_again(reason: str, index: int) -> None:
+def test_a_watch_that_ends_for_a_transient_reason_is_reopened(reason: str, index: int) -> None:
     bench, operation = watching()
     failure = Failure(reason, "", reason == "UNAVAILABLE", "no")
     effects = bench.step(Received([Delta(operation.id, 0, 0, 0, 0, failure=failure)]))
@@ -172,7 +172,7 @@ def test_a_watch_that_is_not_wanted_any_more_is_ended_and_shows_nothing() -> Non
     assert shown(bench.step(Received([delta(operation, 5, 6), Reply(operation.id)]))) == []
 
 
-def test_what_a_connection_shows_outlives_the_refusal_of_a_watch_that_ended_before() -> None:
+def test_presence_survives_the_rejection_of_a_watch_that_had_already_ended() -> None:
     """The gateway ended the watch, and then knew no such watch: the client forgot its cursor and showed nothing any more."""
     bench, operation = watching()
     (present,) = sent(bench.step(PresenceChanged(1, b'{"at":3}')))

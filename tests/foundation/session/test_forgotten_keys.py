@@ -64,7 +64,7 @@ def test_a_clock_that_jumps_does_not_end_the_protection() -> None:
     assert run(table, chosen(0), 1_000 + 20 * KEPT_MS) is Verdict.FORGOTTEN
 
 
-def test_new_keys_wait_while_there_is_no_room(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_new_keys_wait_while_the_table_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(forgotten_keys, "KEYS_MAX", 2)
     table = SessionTable()
     for number in range(SESSIONS + 2):

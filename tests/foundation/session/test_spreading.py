@@ -27,20 +27,20 @@ def test_a_handful_of_clients_stays_where_it_is() -> None:
     assert moves(100, 0, 0)
 
 
-def test_gateways_that_serve_about_as_many_ask_nobody() -> None:
+def test_evenly_loaded_gateways_redirect_no_client() -> None:
     assert not moves(1200, 1000, 1000)
     assert not moves(1200, 1000, 800)
     assert not moves(10_000)
 
 
-def test_a_few_are_asked_at_a_time_and_most_go_where_there_is_most_room() -> None:
+def test_few_clients_are_redirected_at_a_time_and_most_go_to_the_least_loaded_gateway() -> None:
     asked = moves(9000, 3000, 0)
     assert asked.total() == RULES.asked_max
     assert asked["g1"] > 2 * asked["g0"] > 0
     assert moves(9000, 5000, 0).keys() == {"g1"}, "one that has its share gets nobody"
 
 
-def test_who_came_or_was_asked_a_moment_ago_is_left_alone() -> None:
+def test_a_recently_connected_or_redirected_client_is_left_alone() -> None:
     since_ms = {"old": 0.0} | {str(number): 1.0 for number in range(999)}
     asked = clients_to_move(since_ms, [("g", 0)], NOW_MS, random.Random(1))
     assert asked == [("old", "g")]
@@ -52,7 +52,7 @@ def test_gateways_behind_one_load_balancer_count_each() -> None:
 
 
 @given(st.lists(st.integers(0, 3000), min_size=2, max_size=6), st.integers(0, 1000))
-def test_all_gateways_together_come_to_rest_and_are_even_then(counts: list[int], seed: int) -> None:
+def test_all_gateways_converge_to_an_even_load(counts: list[int], seed: int) -> None:
     """Each knows of the others what was true one round ago. The clients may all be asked again at once here."""
     known = list(counts)
     for step in range(200):

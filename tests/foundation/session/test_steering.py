@@ -70,7 +70,7 @@ def test_forwarding_ends_after_one_move_per_page(gateways: str, entries: str) ->
 
 
 @pytest.mark.parametrize(("entries", "at_leader"), [("abc", 250), ("a", 300)])
-def test_steering_and_spreading_come_to_rest_when_one_node_leads_everything(entries: str, at_leader: int) -> None:
+def test_steering_and_spreading_converge_when_one_node_leads_everything(entries: str, at_leader: int) -> None:
     cluster = Cluster()
     cluster.fill(entries, "a")
     cluster.run(20)
@@ -128,7 +128,7 @@ def test_a_page_follows_a_leader_only_once_it_is_stable() -> None:
         assert cluster.served == {leader: 1}
 
 
-def test_a_page_that_cannot_reach_its_leader_is_asked_once() -> None:
+def test_a_page_that_cannot_reach_its_leader_is_redirected_only_once() -> None:
     cluster = Cluster()
     cluster.join("a", "room")
     for leader in "bc":

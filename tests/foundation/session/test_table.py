@@ -122,7 +122,7 @@ def test_many_short_answers_have_that_limit_too(monkeypatch: pytest.MonkeyPatch)
     assert run(table, session(0), WINDOW + 1) is Verdict.RUN
 
 
-def test_who_asks_for_nothing_is_not_remembered() -> None:
+def test_a_request_without_a_session_is_not_remembered() -> None:
     table = SessionTable()
     assert run(table, b"", 0) is Verdict.RUN
     assert run(table, b"", 0) is Verdict.RUN
@@ -161,7 +161,7 @@ def test_a_table_survives_its_record_byte_for_byte(steps: list[tuple[int, int, i
 
 
 @given(st.lists(st.tuples(st.integers(0, 9), st.sampled_from((0, 1, 1, 2, 3)), st.booleans()), max_size=80))
-def test_a_table_decides_alike_however_often_its_record_is_written(steps: list[tuple[int, int, bool]]) -> None:
+def test_a_table_decides_the_same_however_often_its_record_is_written(steps: list[tuple[int, int, bool]]) -> None:
     """Each replica writes records at moments of its own. More sessions and keys write here than are remembered."""
     often, never = SessionTable(), SessionTable()
     often.now_ms = never.now_ms = 1
@@ -175,7 +175,7 @@ def test_a_table_decides_alike_however_often_its_record_is_written(steps: list[t
     assert msgspec.msgpack.encode(often.encodable()) == msgspec.msgpack.encode(never.encodable())
 
 
-def test_a_negative_sequence_is_judged_and_never_runs() -> None:
+def test_a_negative_sequence_is_classified_and_never_runs() -> None:
     """Recording it would break the table's order, on every replica that applies it."""
     table, who = SessionTable(), session(1)
     assert run(table, who, -1) is Verdict.INVALID

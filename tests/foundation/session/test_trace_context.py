@@ -7,7 +7,7 @@ from cluster.foundation.session.trace_context import parent_of, text_of, tracepa
 TRACE, SPAN = "4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7"
 
 
-def test_a_context_is_read_and_written():
+def test_a_trace_context_is_parsed_and_formatted():
     parent = parent_of(f"00-{TRACE}-{SPAN}-01")
     assert parent == (bytes.fromhex(TRACE + SPAN), True)
     assert text_of(parent.context) == f"00-{TRACE}-{SPAN}-01"
@@ -30,11 +30,11 @@ def test_a_context_is_read_and_written():
         f"cc-{TRACE}-{SPAN}-01-{'x' * 1_000}",
     ],
 )
-def test_a_malformed_one_is_none(text):
+def test_a_malformed_trace_context_is_ignored(text):
     assert parent_of(text) is None
 
 
-def test_it_is_found_among_headers_and_metadata():
+def test_a_trace_context_is_found_in_headers_and_metadata():
     assert traceparent_in([(b"host", b"a"), (b"traceparent", b"00")]) == "00"
     assert traceparent_in((("moot-principal", "ann@acme"), ("traceparent", "01"))) == "01"
     assert traceparent_in([]) == ""

@@ -106,7 +106,7 @@ def grant(who: str, role: str, space: str = "", authority: str = "") -> Row:
     return {"principal": who, "role": role, "space": space, "authority": authority, "reason": "on call"}
 
 
-async def test_a_new_token_counts_right_after_the_old_ones_were_revoked(monkeypatch) -> None:
+async def test_a_new_token_is_valid_right_after_the_old_ones_were_revoked(monkeypatch) -> None:
     node = Node()
     # The fake cluster's clock stands still, so a token that was stamped by the real clock could postdate its revocation.
     monkeypatch.setattr(access, "time", SimpleNamespace(time=lambda: node.cluster.now_ms / 1000))
@@ -142,7 +142,7 @@ async def test_a_token_of_a_known_authority_and_what_its_user_needs() -> None:
     assert made["authority"] == "PEM"
 
 
-async def test_who_has_no_token_is_the_only_user_of_an_anonymous_authority() -> None:
+async def test_a_caller_without_a_token_is_the_only_user_of_an_anonymous_authority() -> None:
     node = Node()
     public = {"name": "public", "reason": "", "issuer": "", "anonymous": True, "spaces": ["chat"]}
     assert await access.add_authority(node.context, public) == {"changed": True}
@@ -167,7 +167,7 @@ async def test_a_token_may_be_for_some_spaces_only() -> None:
 
 
 @pytest.mark.parametrize("who", ["alice@acme", "operator@moot", "n1@node"])
-async def test_nobody_else_gets_a_token(who: str) -> None:
+async def test_no_other_principal_gets_a_token(who: str) -> None:
     node = Node()
     await node.add()
     with pytest.raises(InvalidRequest, match="authority"):
@@ -175,7 +175,7 @@ async def test_nobody_else_gets_a_token(who: str) -> None:
 
 
 @pytest.mark.parametrize("duration_ms", [0, 999, 366 * DAY_MS])
-async def test_a_token_has_an_end(duration_ms: int) -> None:
+async def test_a_token_expires(duration_ms: int) -> None:
     node = Node()
     await node.add()
     with pytest.raises(InvalidRequest, match="365 days"):
@@ -184,7 +184,7 @@ async def test_a_token_has_an_end(duration_ms: int) -> None:
         await node.token("alice")
 
 
-async def test_roles_are_given_and_taken_away() -> None:
+async def test_roles_are_granted_and_revoked() -> None:
     node = Node()
     await node.add()
     given = grant("alice@staff", "ROLE_OWNER", "chat")
@@ -220,7 +220,7 @@ async def test_delegates_wait_until_every_node_knows_them_and_keep_older_ones_ou
     assert (required_version(node.current), node.current.semantics) == (3, 3)
 
 
-async def test_a_removed_authority_keeps_its_name_and_takes_its_roles_along() -> None:
+async def test_a_removed_authority_keeps_its_name_reserved_and_loses_its_roles() -> None:
     node = Node()
     for name in ("staff", "acme"):
         await node.add(name)
@@ -319,7 +319,7 @@ async def test_owners_get_the_code_of_their_spaces() -> None:
             await access.get_bundle(node.context, {"code_hash": code}, "owen@staff")
 
 
-async def test_a_plain_cluster_says_how_a_secure_one_is_made() -> None:
+async def test_a_plain_cluster_explains_how_to_create_a_secure_one() -> None:
     node = Node(secure=False)
     assert await access.get_bundle(node.context, {"code_hash": b"1"}, "alice@acme") == {"bundle": b"code"}
     calls = [
@@ -335,7 +335,7 @@ async def test_a_plain_cluster_says_how_a_secure_one_is_made() -> None:
             await call
 
 
-async def test_invitations_that_have_ended_make_room_after_a_clock_was_far_ahead() -> None:
+async def test_expired_invitations_free_capacity_after_a_clock_was_far_ahead() -> None:
     """They end by the cluster's time, which stays ahead, and were forgotten only by the time of the system document."""
     node, ahead_ms = Node(), 365 * DAY_MS
     context = cast(Any, node.context)

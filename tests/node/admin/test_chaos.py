@@ -36,12 +36,12 @@ async def cause(
         ("kill", "NODE_FAULT_UNSPECIFIED"),
     ],
 )
-async def test_what_is_not_allowed_does_not_happen(allowed: str, fault: str) -> None:
+async def test_a_disallowed_fault_is_not_injected(allowed: str, fault: str) -> None:
     with pytest.raises(InvalidRequest, match=f"its setting `chaos`, intended for staging clusters, is {allowed}"):
         await cause(allowed, fault, 1000)
 
 
-async def test_no_fault_lasts_for_long() -> None:
+async def test_fault_duration_is_bounded() -> None:
     await cause("pause", chaos.PAUSE)
     with pytest.raises(InvalidRequest, match="at most 30000 ms"):
         await cause("pause", chaos.PAUSE, 30_001)
@@ -62,7 +62,7 @@ async def test_a_link_fails_only_to_the_peers_that_are_named(monkeypatch: pytest
     assert cut.leaves_s("n3", now_s) == late.leaves_s("n3", now_s) == now_s
 
 
-async def test_a_node_stands_still_after_its_answer(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_node_pauses_after_it_responds(monkeypatch: pytest.MonkeyPatch) -> None:
     slept: asyncio.Future[float] = asyncio.get_running_loop().create_future()
     monkeypatch.setattr(time, "sleep", slept.set_result)
     await cause("pause", chaos.PAUSE, 1500)

@@ -37,7 +37,7 @@ def test_new_rules_wait_until_every_node_has_them() -> None:
 
 
 @pytest.mark.parametrize("keep_fields", [True, False])
-async def test_a_rollback_that_is_held_back_names_the_fields_and_changes_nothing(keep_fields: bool) -> None:
+async def test_a_rollback_that_is_blocked_names_the_fields_and_changes_nothing(keep_fields: bool) -> None:
     node = SimulatedNode(0, 1_900_000_000_000, None)
     public = FIRST.replace("anyone\n\n", "anyone, field\n\n").replace("''", "field.public('')")
     node.deploy("note", bundle.from_source(public).encode())
@@ -57,7 +57,7 @@ async def test_a_rollback_that_is_held_back_names_the_fields_and_changes_nothing
     assert node.core.metadata.space("note") == before
 
 
-async def test_code_of_another_project_is_told_whose_space_it_has_come_to() -> None:
+async def test_deploying_to_the_space_of_another_project_reports_the_conflict() -> None:
     node = SimulatedNode(0, 1_900_000_000_000, None)
     for space in ("note", "note2"):
         node.deploy(space, bundle.from_source(FIRST, name="note").encode())
@@ -76,7 +76,7 @@ async def test_code_of_another_project_is_told_whose_space_it_has_come_to() -> N
     assert (await refused("todo")).endswith(f"write version=2{other} deploy it under another name, such as note3")
 
 
-async def test_heartbeats_go_on_while_a_node_compiles_code(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_heartbeats_continue_while_a_node_compiles_code(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Code of 50 kB takes seconds. The others took the node for dead, and its shards got other leaders."""
     async with a_cluster(tmp_path, placement="off") as (n1, address):
         n2 = prepared(tmp_path / "n2", join=(address,))

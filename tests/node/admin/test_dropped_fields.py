@@ -57,7 +57,7 @@ FIRST, RENAMED = code(1, "name", "title"), code(2, "label", "headline")
 KEEPING = code(3, "label", "headline", "name", "title")
 
 
-async def test_a_deployment_that_drops_what_documents_hold_needs_a_yes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_deployment_that_drops_stored_data_needs_confirmation(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with (
         a_cluster(tmp_path, placement="off") as (node, _),
         connect(f"127.0.0.1:{node.config.client_port}", principal="ann@acme", call_timeout_ms=60_000) as client,
@@ -135,7 +135,7 @@ async def test_dropped_values_come_back_from_the_history_unless_there_are_newer_
         assert (await restored())["documents"] == 0, "a repetition changes nothing"
 
 
-async def test_a_node_that_has_not_heard_of_a_split_misses_nothing_in_the_new_shard(tmp_path: Path) -> None:
+async def test_a_node_that_is_unaware_of_a_split_misses_nothing_in_the_new_shard(tmp_path: Path) -> None:
     """It asked only the old shard, which said that no document holds a value or waits for a handler."""
     async with (
         a_cluster(tmp_path, placement="off") as (node, _),

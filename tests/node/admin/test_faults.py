@@ -30,7 +30,7 @@ async def halted(node: SimulatedNode, *, down: SimulatedNode | None = None) -> l
     return rows
 
 
-async def test_the_document_whose_command_ends_processes_is_named() -> None:
+async def test_the_document_whose_command_crashes_processes_is_named() -> None:
     """An operator has to repair it after the command was isolated."""
     world = World(shards=1)
     client = world.start()
@@ -60,7 +60,7 @@ SECURE = Access(
         ("obs@staff", NO_ACCESS, "members/ann@acme"),
     ],
 )
-async def test_observers_are_told_which_field_differs_and_not_what_is_in_it(who: str, access: Access, field: str) -> None:
+async def test_observers_see_which_field_differs_but_not_its_value(who: str, access: Access, field: str) -> None:
     n1 = NodeId("n1")
     what = ("chat", "lobby", 1, 2, 3, 0, "join", ("state",), "members/ann@acme")
     report = Divergence(SHARD, *what, (), (n1,), n1, False, Resolution.HEALED, 1)
@@ -71,7 +71,7 @@ async def test_observers_are_told_which_field_differs_and_not_what_is_in_it(who:
     assert [row["field"] for row in rows] == [field]
 
 
-async def test_a_voter_that_takes_nothing_is_listed_by_its_leader_too() -> None:
+async def test_a_voter_that_accepts_no_entries_is_also_listed_by_its_leader() -> None:
     """Its own node may not know of a problem, or not answer."""
     world = World(shards=1)
     client = world.start()

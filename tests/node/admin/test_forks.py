@@ -32,7 +32,7 @@ async def fork(client: Client, space: str, code: bytes, state: bytes = b"") -> A
     return await fork_document(context, request | {"source": "album/wall", "code_hash": code, "state": state}, "ann@moot")
 
 
-async def test_a_node_that_has_not_heard_of_a_deployment_asks_before_it_refuses() -> None:
+async def test_a_node_unaware_of_a_deployment_checks_before_rejecting() -> None:
     world, client = opened()
     client.result(Kind.SEND, "wall", "close", {}, **ALBUM)
     replica = world.leader("wall", "album").core.replicas[world.shard_of("wall", "album")]
@@ -48,7 +48,7 @@ async def test_a_node_that_has_not_heard_of_a_deployment_asks_before_it_refuses(
 
 
 @pytest.mark.parametrize(("space", "error"), [("album", InvalidRequest), ("other", UnknownSpace)])
-async def test_a_fork_with_code_that_was_never_deployed_is_refused_for_good(space: str, error: type[Exception]) -> None:
+async def test_a_fork_with_code_that_was_never_deployed_is_rejected_permanently(space: str, error: type[Exception]) -> None:
     _, client = opened()
     with pytest.raises(error, match="deployed"):
         await fork(client, space, bytes(32))

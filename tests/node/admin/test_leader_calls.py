@@ -89,7 +89,7 @@ async def test_the_leader_answers_itself() -> None:
     assert response == TransferLeaderResponse("n2", "n3", "n3", 5, True)
 
 
-async def test_another_node_passes_the_call_on_and_gets_response_or_error() -> None:
+async def test_another_node_forwards_the_call_and_gets_the_response_or_error() -> None:
     leader = LeaderCalls(Loop("n2", "n2"), never)  # type: ignore[arg-type]
     calls = node_beside(leader)
     with pytest.raises(InvalidRequest, match="does not support the method TransferLeader"):
@@ -102,7 +102,7 @@ async def test_another_node_passes_the_call_on_and_gets_response_or_error() -> N
     assert refused.value.details["leader"] == "n3"
 
 
-async def test_a_leader_that_does_not_answer_may_have_done_it() -> None:
+async def test_a_call_to_a_silent_leader_may_have_been_applied() -> None:
     calls = LeaderCalls(Loop("n1", "n2"), never)  # type: ignore[arg-type]
     with pytest.raises(OutcomeUnknown):
         await calls.call(TRANSFER_LEADER, SHARD, TransferLeaderRequest(SHARD, "n3"))

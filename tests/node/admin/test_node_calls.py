@@ -53,7 +53,7 @@ def to_n2(*, knows: bool = True) -> AskNode:
     return ask
 
 
-async def test_the_answer_of_another_node_comes_back_as_it_is() -> None:
+async def test_the_response_of_another_node_is_relayed_unchanged() -> None:
     got = await call_node(to_n2(), NodeId("n2"), "InspectDocument", {"hash": b"\x00\xff"}, ALICE)
     assert got == {"method": "InspectDocument", "record": b"\xff\x00", "by": ALICE, "none": None}
 
@@ -72,7 +72,7 @@ async def test_an_older_node_gets_no_field_that_its_gateway_would_refuse(call: d
     assert told == {"nodes": [{"node_id": "n2", "vitals": vitals}, {"node_id": "n3"}]}
 
 
-async def test_its_error_comes_back_too() -> None:
+async def test_the_error_of_another_node_is_relayed_too() -> None:
     with pytest.raises(NotLeader, match="not me") as raised:
         await call_node(to_n2(), NodeId("n2"), "MoveReplica", {}, ALICE)
     assert raised.value.details["leader"] == "n3"

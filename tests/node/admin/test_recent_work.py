@@ -70,7 +70,7 @@ def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: in
 
 
 @pytest.mark.parametrize(("access", "caller"), [(SECURE, "olga@staff"), (SECURE, "n1@node"), (Access(), "anybody@acme")])
-def test_operators_are_told_names(access: Access, caller: str) -> None:
+def test_operators_see_names(access: Access, caller: str) -> None:
     told = asked(access, caller)
     assert told["documents"] == [{"name": "burn/hot", "ms": 4_000, "principal": "eve@acme", "reads": True}]
     assert [each["name"] for each in told["principals"]] == ["eve@acme", "ann@acme"]
@@ -94,7 +94,7 @@ def test_a_deployment_is_named_if_it_replaced_code_before_the_last_failure(ago_m
 
 
 @pytest.mark.parametrize("caller", ["oscar@staff", "owen@staff"])
-def test_others_are_told_times(caller: str) -> None:
+def test_other_callers_see_only_durations(caller: str) -> None:
     told = asked(SECURE, caller)
     p99_ms = told.pop("p99_ms")
     assert 2_000 <= p99_ms < 2_400

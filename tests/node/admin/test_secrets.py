@@ -15,7 +15,7 @@ from tests.node.admin.test_access import Node
 PLANNED = {"stolen": False, "reason": "a year has passed"}
 
 
-async def test_a_node_that_runs_for_the_first_time_gets_a_moment_to_tell_its_key() -> None:
+async def test_a_node_on_its_first_run_gets_time_to_report_its_key() -> None:
     node = Node()
     assert node.context.security is not None
     node.context.security.secrets = SimulatedSecrets("n1")

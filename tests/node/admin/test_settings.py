@@ -24,7 +24,7 @@ from cluster.shard.system.program import CONFIGURE_CHANNEL
         (ACCOUNTS, {"steps_max": "5000"}, SEMANTICS, "built-in space"),
     ],
 )
-async def test_what_cannot_be_set_is_refused_before_it_is_decided(
+async def test_an_invalid_setting_is_rejected_before_it_is_committed(
     space: str, settings: dict[str, str], semantics: int, told: str
 ) -> None:
     metadata = SimpleNamespace(space=lambda name: SimpleNamespace(name=name), semantics=semantics)

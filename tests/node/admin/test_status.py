@@ -69,7 +69,7 @@ def test_a_node_without_a_replica_knows_the_voters_from_the_map() -> None:
 
 
 @given(st.integers(min_value=0, max_value=1 << 32))
-def test_a_coarse_figure_is_a_little_less_than_the_true_one(figure: int) -> None:
+def test_a_coarse_value_is_slightly_below_the_true_one(figure: int) -> None:
     assert figure * 7 / 8 <= coarse(figure) <= figure
     assert coarse(coarse(figure)) == coarse(figure)
 
@@ -82,7 +82,7 @@ def test_cached_files_are_free_memory_in_a_container(tmp_path: Path, monkeypatch
     assert measure(str(tmp_path)).memory_free_mib == 48
 
 
-def test_gossip_can_tell_of_a_disk_of_any_size(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_gossip_can_report_a_disk_of_any_size(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Network file systems have 8 EiB. Nodes drop every packet with a figure above the limit."""
     monkeypatch.setattr(resource_usage.shutil, "disk_usage", lambda path: SimpleNamespace(total=1 << 63, used=0, free=1 << 63))
     load = Load(NodeId("n1"), 1, 1, disk_free_mib=measure(str(tmp_path)).disk_free_mib)
@@ -90,7 +90,7 @@ def test_gossip_can_tell_of_a_disk_of_any_size(tmp_path: Path, monkeypatch: pyte
     assert load.disk_free_mib == MEBIBYTES_MAX
 
 
-def test_a_node_measures_itself_and_silence_is_not_zero(tmp_path: Path) -> None:
+def test_a_node_measures_itself_and_a_missing_report_is_not_zero(tmp_path: Path) -> None:
     found = measure(str(tmp_path))
     assert min(found.disk_free_mib, found.memory_mib, found.memory_free_mib) > 0
     said = resource_usage_row(Load(NodeId("n1"), 1, 1, disk_free_mib=5, disk_free_mib_min=0, memory_mib=3, memory_free_mib=7))
@@ -205,7 +205,7 @@ async def test_nodes_that_refuse_each_other_are_not_healthy() -> None:
     )
 
 
-async def test_the_clock_of_a_node_is_known_while_it_is_connected_also_if_gossip_takes_it_for_dead() -> None:
+async def test_the_clock_of_a_connected_node_is_known_even_if_gossip_considers_it_dead() -> None:
     world = World(shards=1)
     world.start()
     wrong = NodeId("n3")
@@ -225,7 +225,7 @@ async def test_the_clock_of_a_node_is_known_while_it_is_connected_also_if_gossip
     assert (await ahead_ms())["n3"] is None
 
 
-async def test_documents_that_are_ahead_of_clocks_that_were_set_right_are_told() -> None:
+async def test_documents_ahead_of_corrected_clocks_are_reported() -> None:
     world = World(shards=1)
     client = world.start()
     leader = world.leader("a")
@@ -243,7 +243,7 @@ async def test_documents_that_are_ahead_of_clocks_that_were_set_right_are_told()
 
 
 @pytest.mark.slow
-async def test_an_operator_has_documents_that_are_ahead_right_sooner() -> None:
+async def test_an_operator_can_speed_up_the_correction_of_documents_that_are_ahead() -> None:
     world, client = clocks(shards=1)
     make(client, "a")
     for ahead_ms in (60_000, 0):
@@ -268,7 +268,7 @@ async def test_an_operator_has_documents_that_are_ahead_right_sooner() -> None:
             await set_document_speed(contexts[0], {"speed_percent": speed})
 
 
-async def test_a_node_with_an_archive_tells_how_far_that_is() -> None:
+async def test_a_node_with_an_archive_reports_its_lag() -> None:
     world, store, client = archived(ArchiveConfig(every_ms=100, backlog_bytes=2_000))
     leader = leader_in(world, shard_of(world))
     store.run(500)
@@ -300,7 +300,7 @@ async def test_a_node_with_an_archive_tells_how_far_that_is() -> None:
     assert (await status(deaf_world()[1]))["archive"] is None
 
 
-async def test_a_look_at_thousands_of_shards_lets_others_run_in_between() -> None:
+async def test_inspecting_thousands_of_shards_yields_to_the_event_loop() -> None:
     looked_at = 0
     served_after = -1
 
@@ -319,7 +319,7 @@ async def test_a_look_at_thousands_of_shards_lets_others_run_in_between() -> Non
     assert (served_after, looked_at) == (PIECE, 2 * PIECE + 1)
 
 
-async def test_a_list_of_thousands_of_shards_lets_others_run_in_between(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_listing_thousands_of_shards_yields_to_the_event_loop(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(admin_context, "PIECE", 1)
     world = World(shards=3)
     core = next(iter(world.nodes.values())).core

@@ -26,7 +26,7 @@ def line(key: bytes) -> str:
 
 
 @pytest.mark.parametrize("size", [0, 1, PIECE_BYTES - 1, PIECE_BYTES, PIECE_BYTES + 1, 3 * PIECE_BYTES])
-def test_an_object_comes_back_and_shows_nothing_meanwhile(size: int) -> None:
+def test_an_encrypted_object_round_trips_and_reveals_no_plaintext(size: int) -> None:
     body = (SECRET * size)[:size]
     one, other = KEYS.encrypt("log/1", body), KEYS.encrypt("log/1", body)
     assert one != other
@@ -34,12 +34,12 @@ def test_an_object_comes_back_and_shows_nothing_meanwhile(size: int) -> None:
     assert KEYS.decrypt("log/1", one) == KEYS.decrypt("log/1", other) == body
 
 
-def test_no_object_takes_the_place_of_another_one() -> None:
+def test_an_object_cannot_be_substituted_for_another() -> None:
     with pytest.raises(ArchiveDamaged, match="log/2 is corrupt"):
         KEYS.decrypt("log/2", KEYS.encrypt("log/1", OBJECT))
 
 
-def test_what_is_damaged_is_never_decrypted() -> None:
+def test_a_corrupt_object_is_never_decrypted() -> None:
     stored = KEYS.encrypt("log/1", OBJECT)
     for at in range(len(stored)):
         damaged = stored[:at] + bytes((stored[at] ^ 1,)) + stored[at + 1 :]
@@ -55,7 +55,7 @@ def test_the_first_bytes_are_enough_to_see_whose_entries_an_object_has() -> None
     assert KEYS.decrypt("log/1", stored[:500], whole=False) == b""
 
 
-def test_a_new_key_reads_what_older_ones_have_encrypted_and_what_nobody_has() -> None:
+def test_a_new_key_set_reads_objects_of_older_keys_and_unencrypted_ones() -> None:
     before = ArchiveKeys([OLD]).encrypt("log/1", OBJECT)
     both = ArchiveKeys([NEW, OLD])
     assert both.decrypt("log/1", before) == both.decrypt("log/1", OBJECT) == OBJECT
@@ -74,7 +74,7 @@ def test_a_new_key_reads_what_older_ones_have_encrypted_and_what_nobody_has() ->
         f"{line(NEW)}\r\n".encode("utf-16"),
     ],
 )
-def test_a_key_file_is_read_as_people_save_it(saved: bytes, tmp_path: Path) -> None:
+def test_a_key_file_is_read_as_editors_save_it(saved: bytes, tmp_path: Path) -> None:
     (tmp_path / "archive.key").write_bytes(saved)
     keys = ArchiveKeys.load(str(tmp_path / "archive.key"))
     assert KEYS.decrypt("log/1", keys.encrypt("log/1", OBJECT)) == OBJECT

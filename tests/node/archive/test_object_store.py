@@ -102,7 +102,7 @@ def test_each_cluster_has_its_own_folder(url):
     assert ObjectStore(url, "c2").read("log/1") == b"c2"
 
 
-def test_names_are_sorted_and_begin_as_asked(url):
+def test_names_are_sorted_and_filtered_by_prefix(url):
     store = ObjectStore(url, "c1")
     for name in ("log/2026-02-01/b", "log/2026-01-31/a", "log/2026-02-01/a", "base/1/end"):
         store.create(name, b"")
@@ -165,7 +165,7 @@ def test_an_object_in_a_folder_gets_its_name_only_when_the_disk_has_its_bytes(ur
 
 
 @pytest.mark.parametrize("url", ["s3"], indirect=True)
-def test_a_cluster_comes_back_from_a_service_that_lists_some_objects_at_a_time(url, tmp_path, monkeypatch):
+def test_a_cluster_is_restored_from_a_service_with_paginated_listings(url, tmp_path, monkeypatch):
     """`tests/cli/backup/test_backup.py` has more, from folders."""
     monkeypatch.setenv("MOTO_S3_DEFAULT_MAX_KEYS", "2")
     cluster = "0123456789abcdef" * 2
@@ -189,7 +189,7 @@ def test_a_cluster_comes_back_from_a_service_that_lists_some_objects_at_a_time(u
 # -- encryption ------------------------------------------------------------------------------------------------------
 
 
-def test_an_encrypted_object_is_known_again_and_read_in_part(url):
+def test_an_encrypted_object_is_recognized_and_read_in_part(url):
     store = ObjectStore(url, "c1", keys=ArchiveKeys([b"1" * 32]))
     assert store.create("log/1", b"first") is Created.NEW
     assert store.create("log/1", b"first") is Created.THERE
@@ -211,7 +211,7 @@ def test_what_was_stored_before_encryption_began_counts_and_stays_readable(tmp_p
     assert store.read("code/1") == b"bundle"
 
 
-def test_who_has_not_the_key_of_the_others_finds_out_before_it_stores_anything(tmp_path):
+def test_a_node_with_the_wrong_key_fails_before_it_stores_anything(tmp_path):
     first, second, other = [ArchiveKeys(keys) for keys in ([b"1" * 32], [b"2" * 32, b"1" * 32], [b"2" * 32])]
     ObjectStore(str(tmp_path), "c1").check_keys()
     for keys in (first, first, second):
@@ -224,7 +224,7 @@ def test_who_has_not_the_key_of_the_others_finds_out_before_it_stores_anything(t
 # -- failures --------------------------------------------------------------------------------------------------------
 
 
-def test_a_folder_that_is_not_there_is_never_made(tmp_path):
+def test_a_missing_directory_is_never_created(tmp_path):
     """It may be a disk that is not mounted yet."""
     store = ObjectStore(f"file://{tmp_path}/my%20disk", "c1")
     for call in (lambda: store.create("a", b""), lambda: store.read("a"), lambda: store.names(""), store.clusters):
@@ -286,7 +286,7 @@ def test_a_name_cannot_leave_its_folder(tmp_path):
         ObjectStore(str(tmp_path), "c1").delete("../c2/a")
 
 
-def test_a_percent_sign_stands_for_itself_in_a_path_and_begins_a_code_in_a_url(tmp_path):
+def test_a_percent_sign_is_literal_in_a_path_and_an_escape_in_a_url(tmp_path):
     for folder in ("a%41", "aA"):
         (tmp_path / folder).mkdir()
     ObjectStore(f"{tmp_path}/a%41", "path").create("a", b"")
@@ -295,7 +295,7 @@ def test_a_percent_sign_stands_for_itself_in_a_path_and_begins_a_code_in_a_url(t
     assert (tmp_path / "aA" / "url" / "a").exists()
 
 
-def test_the_error_says_what_the_service_said(service, monkeypatch):
+def test_the_error_includes_the_message_of_the_service(service, monkeypatch):
     monkeypatch.setenv("AWS_ENDPOINT_URL", service)
     store = ObjectStore("s3://forgotten/x", "c1")
     for call in (lambda: store.create("a", b""), lambda: store.names("")):
@@ -321,7 +321,7 @@ def test_one_of_many_writers_creates_an_object(url):
     assert set(made) == {Created.NEW, Created.OTHER}
 
 
-def test_a_writer_that_ended_in_between_is_named(tmp_path, monkeypatch):
+def test_an_interrupted_writer_is_reported(tmp_path, monkeypatch):
     monkeypatch.setattr(os, "link", no_links)
     store = ObjectStore(str(tmp_path), "c1")
     store.create("log/1", b"")
@@ -334,7 +334,7 @@ def test_a_writer_that_ended_in_between_is_named(tmp_path, monkeypatch):
     assert store.create("log/2", b"x") is Created.NEW
 
 
-def test_the_draft_of_a_killed_writer_is_removed_by_a_later_one(tmp_path, monkeypatch):
+def test_the_temporary_file_of_a_killed_writer_is_removed_by_a_later_one(tmp_path, monkeypatch):
     """Nothing lists it, so it would outlive the erasure of what it holds."""
     store = ObjectStore(str(tmp_path), "c1")
     with monkeypatch.context() as killed:
@@ -367,7 +367,7 @@ def test_a_subfolder_may_be_on_another_file_system(tmp_path, monkeypatch):
     assert [path.name for path in tmp_path.rglob("*") if path.is_file()] == ["1"]
 
 
-def test_a_folder_that_may_only_be_read_is_named_with_the_line_of_the_unit(tmp_path, monkeypatch):
+def test_a_read_only_directory_is_reported_with_the_systemd_unit_line(tmp_path, monkeypatch):
     def refused(*names):
         raise OSError(errno.EROFS, "Read-only file system")
 
@@ -405,7 +405,7 @@ def test_a_service_without_conditional_writes_is_named_as_the_cause(monkeypatch,
         server.shutdown()
 
 
-def test_a_bucket_that_keeps_deleted_objects_is_found_out(service, monkeypatch, tmp_path):
+def test_a_bucket_that_keeps_deleted_objects_is_detected(service, monkeypatch, tmp_path):
     monkeypatch.setenv("AWS_ENDPOINT_URL", service)
     assert not ObjectStore(str(tmp_path), "c1").keeps_versions()
     buckets = boto3.client("s3", endpoint_url=service, region_name="us-east-1")
@@ -540,7 +540,7 @@ async def test_an_erasure_says_that_the_bucket_keeps_old_versions(service, monke
         assert erased.archive_clear_ms
 
 
-def test_a_name_that_is_taken_and_not_there_is_no_success(monkeypatch):
+def test_a_name_that_conflicts_but_does_not_exist_is_an_error(monkeypatch):
     """S3 answers so when two puts meet and it has taken neither."""
 
     class Store:
@@ -562,7 +562,7 @@ def test_a_name_that_is_taken_and_not_there_is_no_success(monkeypatch):
 @pytest.mark.parametrize(
     "url", ["", "backups", "s3:/bucket", "ftp://host/x", "s3://key:secret@bucket/x", "file://host", "s3://b?x"]
 )
-def test_what_is_no_archive_is_refused(url):
+def test_an_invalid_archive_is_rejected(url):
     with pytest.raises(ConfigurationInvalid, match=r"not a valid archive location.*/path"):
         ObjectStore(url, "c1")
 

@@ -16,7 +16,7 @@ from cluster.node.core.archiving.downloads import Downloads
 from cluster.shard.archive.objects import Download
 
 
-async def test_an_object_that_hangs_holds_up_no_other_and_errors_are_passed_on() -> None:
+async def test_a_hanging_read_blocks_no_other_and_errors_propagate() -> None:
     hangs, told = threading.Event(), asyncio.Event()
     downloads, got = Downloads(), {}
 
@@ -52,7 +52,7 @@ async def test_an_object_that_hangs_holds_up_no_other_and_errors_are_passed_on()
     reads.stop()
 
 
-async def test_what_nobody_waits_for_any_more_is_not_read_when_the_store_is_back() -> None:
+async def test_abandoned_reads_are_skipped_when_the_store_recovers() -> None:
     away, answers = threading.Event(), asyncio.Semaphore(0)
     downloads, read = Downloads(), []
 
@@ -77,7 +77,7 @@ async def test_what_nobody_waits_for_any_more_is_not_read_when_the_store_is_back
     reads.stop()
 
 
-async def test_operators_get_an_answer_an_error_or_the_word_that_none_comes(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_operators_get_a_result_an_error_or_a_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     away = threading.Event()
     archiver: Any = SimpleNamespace(downloads=Downloads())
     loop: Any = SimpleNamespace(on_turn=[])

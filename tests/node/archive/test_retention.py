@@ -158,9 +158,7 @@ def test_an_erased_key_leaves_the_archive(monkeypatch: pytest.MonkeyPatch, tmp_p
     assert traces <= {name for name, is_outdated in verdicts if is_outdated}
 
 
-def test_packs_go_when_nothing_needs_them_and_documents_that_rest_come_back(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
+def test_unneeded_packs_are_deleted_and_cold_documents_can_be_restored(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """One document rests from the first day on, the others are used each day and left to the archive again."""
     monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
     cold = ArchiveConfig(every_ms=200, base_every_ms=500, cold_after_ms=1_000, cold_bytes_min=0)
@@ -236,7 +234,7 @@ def test_nothing_is_deleted_while_code_is_damaged_or_missing(written: Written, f
 
 @pytest.mark.parametrize(("shard", "line"), [(3, 0), (1, 1)])
 @pytest.mark.parametrize("kind", [BASES, LOGS])
-def test_nothing_is_deleted_beside_another_history(
+def test_nothing_is_deleted_while_another_history_exists(
     written: Written, folder: ObjectStore, kind: str, shard: int, line: int
 ) -> None:
     base = oldest_kept(written, folder)
@@ -264,7 +262,7 @@ def test_a_hint_keeps_an_old_file_for_as_long_as_a_new_one_would_stay(written: W
     assert sorted(name for name in outdated(written, folder) if name.startswith((FILES, HINTS))) == deleted
 
 
-def test_old_commands_go_when_they_are_as_old_as_the_rest(written: Written, folder: ObjectStore) -> None:
+def test_old_commands_are_deleted_at_the_same_age_as_other_data(written: Written, folder: ObjectStore) -> None:
     names = []
     for ago in (0, KEPT, DAYS - 1, DAYS):
         day = day_of(written.now_ms - ago * DAY_MS)
@@ -276,7 +274,7 @@ def test_old_commands_go_when_they_are_as_old_as_the_rest(written: Written, fold
     assert list(verify(Archive(folder, CLUSTER)).problems) == ["history/x"]
 
 
-def test_large_files_go_some_days_after_their_last_document(tmp_path: Path) -> None:
+def test_large_files_are_deleted_some_days_after_their_last_document(tmp_path: Path) -> None:
     world, store, client = archived()
     gone, _ = hung(client, 1)
     kept, _ = hung(client, 2)
@@ -326,12 +324,12 @@ class Reader:
         return [name for name in self._listed if name.startswith(prefix)]
 
 
-def test_what_is_deleted_while_somebody_reads_is_no_problem(written: Written, folder: ObjectStore) -> None:
+def test_deletion_during_a_read_is_harmless(written: Written, folder: ObjectStore) -> None:
     reader = Reader(folder, outdated(written, folder))
     check_sound(verify(Archive(reader, CLUSTER)))
 
 
-def test_remains_of_a_base_go_and_what_cannot_be_read_stays(
+def test_remains_of_a_base_are_deleted_and_unreadable_objects_are_kept(
     written: Written, folder: ObjectStore, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     names = outdated(written, folder)

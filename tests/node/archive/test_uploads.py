@@ -105,7 +105,7 @@ async def test_an_outage_is_logged_when_it_begins_and_when_it_ends(begun, told):
     assert [(record.levelname, "down" in record.message) for record in told.records] == [("WARNING", True), ("INFO", False)]
 
 
-async def test_a_store_that_hangs_is_told_and_gets_each_object_once(begun, monkeypatch):
+async def test_a_store_that_hangs_is_reported_and_gets_each_object_once(begun, monkeypatch):
     monkeypatch.setattr(uploads, "PATIENCE_S", 0.01)
     rig = begun(Created.THERE, Created.THERE)
     rig.open.clear()
@@ -119,7 +119,7 @@ async def test_a_store_that_hangs_is_told_and_gets_each_object_once(begun, monke
     assert (rig.uploads.trouble, rig.created) == ("", ["a", "b"])
 
 
-async def test_an_answer_that_comes_too_late_is_asked_for_again(begun, monkeypatch):
+async def test_a_request_whose_response_is_too_late_is_retried(begun, monkeypatch):
     """The pump has planned to ship the object anew, and does so."""
     monkeypatch.setattr(uploads, "PATIENCE_S", 0.01)
     rig = begun(Created.THERE, Created.THERE, Created.THERE)
@@ -141,7 +141,7 @@ async def test_a_copied_data_directory_ends_archiving(begun, told):
 
 
 @pytest.mark.parametrize(("again", "warned"), [(Created.THERE, False), (Created.NEW, True), (Unavailable("busy"), False)])
-async def test_a_service_that_replaces_objects_is_found_with_the_first_one(begun, again, warned, told):
+async def test_a_service_that_overwrites_objects_is_detected_on_the_first_object(begun, again, warned, told):
     rig = begun(Created.NEW, again, Created.NEW, Created.THERE)
     await rig.ship("a")
     assert ("conditional writes" in told.text) == warned
@@ -163,7 +163,7 @@ async def test_a_node_without_the_key_of_the_archive_stores_nothing_until_it_has
     assert (rig.uploads.trouble, rig.created) == ("", ["a"])
 
 
-async def test_a_mistake_of_ours_is_logged_with_its_place_and_stops_nothing(begun, told):
+async def test_an_internal_error_is_logged_with_its_location_and_stops_nothing(begun, told):
     rig = begun(ZeroDivisionError("our mistake"), Created.THERE)
     await rig.ship("a")
     assert told.records[0].exc_info is not None
@@ -181,7 +181,7 @@ async def test_a_node_stops_while_its_store_hangs(begun):
     assert rig.created == []
 
 
-async def test_a_node_finds_out_once_a_day_what_the_store_does_with_deleted_objects(begun):
+async def test_a_node_checks_daily_how_the_store_handles_deleted_objects(begun):
     rig = begun(Unavailable("down"), Created.THERE, Created.THERE, Created.THERE)
     await rig.ship("a")
     assert (rig.looks, rig.uploads.keeps_versions) == (0, False)
@@ -190,7 +190,7 @@ async def test_a_node_finds_out_once_a_day_what_the_store_does_with_deleted_obje
     assert (rig.looks, rig.uploads.keeps_versions) == (1, True)
 
 
-async def test_a_look_at_the_store_that_fails_stops_nothing(begun, monkeypatch):
+async def test_a_failed_store_check_stops_nothing(begun, monkeypatch):
     """A folder on a network disk raises OSError when it is looked for. That ended the thread for good."""
     monkeypatch.setattr(uploads, "PATIENCE_S", 5)
     rig = begun(Created.THERE, Created.THERE)

@@ -77,7 +77,7 @@ def test_a_leader_with_a_slow_clock_follows_the_median() -> None:
     assert abs(shard_ahead_ms(world) + CLOCK_OFF_MS_MAX) <= TOLERANCE_MS
 
 
-def test_a_leader_whose_clock_is_far_off_hands_over_and_the_time_goes_on() -> None:
+def test_a_leader_whose_clock_is_far_off_hands_over_and_time_keeps_advancing() -> None:
     world, leader = started()
     before = world.leader("a").core.replicas[SHARD].time_ms
     leader.clock_ahead_ms = 3_600_000
@@ -100,7 +100,7 @@ def test_leadership_stays_when_no_voters_clock_is_close_to_the_median() -> None:
     assert world.leader("a") is leader
 
 
-def test_the_time_never_falls_when_a_wrong_clock_is_set_right() -> None:
+def test_time_never_decreases_when_a_wrong_clock_is_corrected() -> None:
     world, leader = started()
     world.set_clocks(60_000)
     sent(world)
@@ -127,7 +127,7 @@ def stamped_ahead_ms(clocks: Clocks) -> int:
     return clocks.stamp(some_replica(), clocks.read_ms(NOW_MS)) - TRUE_MS
 
 
-def test_a_leader_that_has_never_heard_a_clock_uses_its_own() -> None:
+def test_a_leader_without_clock_samples_uses_its_own_clock() -> None:
     assert stamped_ahead_ms(clocks_of(42, {})) == 42
 
 
@@ -139,7 +139,7 @@ def test_of_two_clocks_the_earlier_one_counts(own_ms: int, other_ms: int) -> Non
 
 @pytest.mark.parametrize("own_ms", [YEAR_MS, -YEAR_MS])
 @pytest.mark.parametrize("gone", [["n2"], ["n2", "n3"]])
-def test_a_leader_whose_connections_break_does_not_believe_its_wrong_clock(own_ms: int, gone: list[str]) -> None:
+def test_a_leader_whose_connections_break_does_not_trust_its_wrong_clock(own_ms: int, gone: list[str]) -> None:
     clocks = clocks_of(own_ms, {"n2": 0, "n3": 0})
     for node in gone:
         clocks.forget(NodeId(node))
@@ -147,7 +147,7 @@ def test_a_leader_whose_connections_break_does_not_believe_its_wrong_clock(own_m
 
 
 @pytest.mark.parametrize(("own_ms", "stamped_ms"), [(YEAR_MS, 5_000 + CLOCK_OFF_MS_MAX), (0, 0), (3_000, 3_000)])
-def test_slow_answers_hold_the_time_roughly_and_call_no_clock_wrong(own_ms: int, stamped_ms: float) -> None:
+def test_slow_responses_keep_the_time_approximate_and_flag_no_clock(own_ms: int, stamped_ms: float) -> None:
     clocks = clocks_of(own_ms, {"n2": 0, "n3": 0}, round_trip_ms=5_000.0)
     assert stamped_ahead_ms(clocks) == stamped_ms
     assert not clocks.off
@@ -178,7 +178,7 @@ AHEAD_MS = 7_200_000
 """All clocks are two hours ahead, and then they are set right."""
 
 
-def test_alarms_ring_in_their_time_after_all_clocks_were_ahead() -> None:
+def test_alarms_fire_on_time_after_all_clocks_were_ahead() -> None:
     world, client = clocks(shards=1)
     world.set_clocks(AHEAD_MS)
     make(client, "a")
@@ -192,7 +192,7 @@ def test_alarms_ring_in_their_time_after_all_clocks_were_ahead() -> None:
     assert sorted(view(client, "a")["rung"]) == ["after", *["beat"] * 5, "before"]
 
 
-def test_alarms_go_on_under_a_new_leader_after_all_clocks_were_ahead() -> None:
+def test_alarms_fire_under_a_new_leader_after_all_clocks_were_ahead() -> None:
     world, client = clocks(shards=1)
     world.set_clocks(AHEAD_MS)
     make(client, "a")
@@ -208,7 +208,7 @@ def test_alarms_go_on_under_a_new_leader_after_all_clocks_were_ahead() -> None:
 
 
 @pytest.mark.parametrize("away", [0, 1])
-def test_a_leader_with_a_wrong_clock_hands_over_to_a_voter_that_answers(away: int) -> None:
+def test_a_leader_with_a_wrong_clock_hands_over_to_a_voter_that_responds(away: int) -> None:
     """It tried the same silent one for as long as nobody wrote."""
     world, _ = tallies("a", nodes=5, shards=1, replication_factor=5)
     world.run(1_000)

@@ -69,7 +69,7 @@ def test_new_clients_can_write_after_all_nodes_were_restarted() -> None:
         assert write(node, told_ms(node)).failure is None
 
 
-def test_a_refused_session_tells_a_time_that_all_nodes_have_lost() -> None:
+def test_a_rejected_session_restores_a_time_that_all_nodes_have_lost() -> None:
     """Sessions were made while it was ahead, and the commands themselves came later."""
     world, _ = tallies("a", shards=1)
     for node in [*world.nodes.values(), *world.nodes.values()]:
@@ -80,7 +80,7 @@ def test_a_refused_session_tells_a_time_that_all_nodes_have_lost() -> None:
         assert write(node, told_ms(node)).failure is None
 
 
-def test_clients_cannot_put_the_time_forward() -> None:
+def test_clients_cannot_advance_the_time() -> None:
     clocks = Clocks()
     time = ClusterTime(clocks, 0)
     clocks.note(5_000.0, 1_000_000)
@@ -89,7 +89,7 @@ def test_clients_cannot_put_the_time_forward() -> None:
     assert time.read(5_000.0) == 1_000_000
 
 
-def test_a_node_that_saw_no_entry_from_then_hears_of_it() -> None:
+def test_a_node_without_entries_from_that_period_learns_the_time_from_peers() -> None:
     world, _ = tallies(nodes=4, shards=1)
     first, last = world.nodes[NodeId("n1")], world.nodes[NodeId("n4")]
     first.core.cluster_time.raise_to(world.wall_ms + AHEAD_MS, world.now_ms)
@@ -97,7 +97,7 @@ def test_a_node_that_saw_no_entry_from_then_hears_of_it() -> None:
     assert told_ms(last) >= world.wall_ms + AHEAD_MS - 100
 
 
-def test_while_the_clocks_are_right_nothing_is_told_or_stored() -> None:
+def test_nothing_is_announced_or_stored_while_clocks_are_correct() -> None:
     clocks = Clocks()
     time = ClusterTime(clocks, 0)
     clocks.note(5_000.0, 1_000_000)
@@ -109,7 +109,7 @@ def test_while_the_clocks_are_right_nothing_is_told_or_stored() -> None:
     assert time.to_store() == 0, "it is stored once"
 
 
-def test_a_time_between_two_clocks_is_told_because_others_may_not_know_both() -> None:
+def test_a_time_between_two_clocks_is_announced_as_peers_may_not_know_both() -> None:
     clocks = Clocks()
     time = ClusterTime(clocks, 0)
     clocks.note(5_000.0, 1_060_000)
@@ -117,7 +117,7 @@ def test_a_time_between_two_clocks_is_told_because_others_may_not_know_both() ->
     assert (time.read(5_000.0), time.news(5_000.0)) == (1_030_000, 1_030_000)
 
 
-def test_one_gateway_with_a_wrong_clock_tells_the_time_of_the_others() -> None:
+def test_one_gateway_with_a_wrong_clock_reports_the_time_of_the_others() -> None:
     world, _ = tallies(shards=1)
     wrong = world.nodes[NodeId("n1")]
     wrong.clock_ahead_ms = AHEAD_MS

@@ -7,7 +7,7 @@ from tests.node.core.replicas.test_quiescence import sleeping_world
 from tests.node.core.world import tallies
 
 
-def test_a_wiped_node_under_an_old_name_is_fenced() -> None:
+def test_a_wiped_node_with_its_old_name_is_fenced() -> None:
     """Trap 11: it would vote and acknowledge as if it knew what it had promised."""
     world, _ = tallies("a")
     victim = world.nodes[NodeId("n3")]
@@ -18,7 +18,7 @@ def test_a_wiped_node_under_an_old_name_is_fenced() -> None:
     assert "new name" in victim.core.fenced
 
 
-def test_the_rounds_of_all_nodes_leave_together_and_idle_nodes_wake_for_nothing_else() -> None:
+def test_all_heartbeat_rounds_are_sent_together_and_idle_nodes_wake_for_nothing_else() -> None:
     """Waking an idle node costs more than the work for which it wakes. So all nodes send their rounds at the same time, at the
     pace of the fastest, and nothing else is due in between. Housekeeping happens together with a round.
     """

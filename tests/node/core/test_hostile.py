@@ -93,7 +93,7 @@ def answers_to(node: SimulatedNode, monkeypatch: pytest.MonkeyPatch) -> list[Rep
         {"kind": Kind.QUERY, "payload": b'{"\xff":"\xff"}'},
     ],
 )
-def test_a_forwarded_operation_that_no_gateway_lets_through_is_refused_and_nothing_ends(
+def test_a_forwarded_operation_that_gateways_would_block_is_rejected_without_a_crash(
     monkeypatch: pytest.MonkeyPatch, more: dict[str, object]
 ) -> None:
     world, leader, follower = started()
@@ -132,7 +132,7 @@ def test_an_operation_for_another_shards_document_is_refused_as_a_stale_route(mo
         TimeoutNow(Term(1), LogIndex(0)),
     ],
 )
-def test_a_malformed_raft_message_costs_nothing_but_itself(message: Message) -> None:
+def test_a_malformed_raft_message_has_no_other_effect(message: Message) -> None:
     world, leader, follower = started()
     for sender, receiver in ((leader, follower), (follower, leader)):
         receiver.core.on_frame(sender.name, Lane.RAFT, raft_item(sender, receiver, message), world.now_ms)
@@ -220,7 +220,7 @@ def test_a_snapshot_ahead_of_what_a_damaged_replica_knows_as_committed_is_not_in
     world.run_until(lambda: len(set(world.records("a"))) == 1)
 
 
-def test_a_damaged_replica_asks_again_when_its_sender_died_in_the_middle() -> None:
+def test_a_corrupt_replica_retries_when_its_sender_dies_mid_transfer() -> None:
     world, leader, follower = started()
     replica = follower.core.replicas[SHARD]
     sender = replica.shard.replica_on(leader.name)
@@ -233,7 +233,7 @@ def test_a_damaged_replica_asks_again_when_its_sender_died_in_the_middle() -> No
     world.run_until(lambda: not replica.health.damaged)
 
 
-def test_a_leader_with_a_rotten_record_hands_over_and_is_reinstalled() -> None:
+def test_a_leader_with_a_corrupt_record_hands_over_and_is_reinstalled() -> None:
     """The other replicas have the document, so its clients are redirected."""
     world, leader, _ = started()
     world.run(7_000)  # idle: the record is written
@@ -258,7 +258,7 @@ def test_a_leader_with_a_rotten_record_hands_over_and_is_reinstalled() -> None:
     world.run_until(lambda: len(set(world.records("a"))) == 1)
 
 
-def test_a_peer_that_asks_for_damaged_code_hears_that_it_is_not_here() -> None:
+def test_a_request_for_corrupt_code_is_answered_as_not_found() -> None:
     """It asks the next node then."""
     _, node, peer = started()
     code_hash = bundle_hash(BUNDLE)
@@ -267,7 +267,7 @@ def test_a_peer_that_asks_for_damaged_code_hears_that_it_is_not_here() -> None:
     assert node.core._turn.bulk[peer.name] == [BundleReply(code_hash, b"")]
 
 
-def test_a_halt_within_an_entry_writes_no_record_that_claims_the_whole_of_it() -> None:
+def test_a_halt_within_an_entry_writes_no_record_that_marks_it_fully_applied() -> None:
     """The record would say applied_through = the entry, and a restart would skip the commands that never ran."""
     world, _ = tallies("a", shards=1)
     world.client("n1").insist(Kind.CREATE, "b")
@@ -293,7 +293,7 @@ def test_a_halt_within_an_entry_writes_no_record_that_claims_the_whole_of_it() -
     assert view == {"numbers": [0, 1, 2]}
 
 
-def test_a_document_deleted_and_created_in_one_entry_has_one_history_row_an_epoch() -> None:
+def test_a_document_deleted_and_created_in_one_entry_has_one_history_row_per_epoch() -> None:
     world, _ = tallies("a", shards=1)
     client = world.client(world.leader("a").name)
     client.node.skip_slow_start("add")
@@ -315,7 +315,7 @@ def test_a_document_deleted_and_created_in_one_entry_has_one_history_row_an_epoc
     assert rows == {1: [(1, 1), (2, 2)], 2: [(1, 2)]}
 
 
-def test_an_unwatch_right_behind_its_watch_leaves_no_viewer() -> None:
+def test_an_unwatch_right_after_its_watch_leaves_no_viewer() -> None:
     world, _ = tallies("a", shards=1)
     for name in world.names:
         client = world.client(name)
@@ -329,7 +329,7 @@ def test_an_unwatch_right_behind_its_watch_leaves_no_viewer() -> None:
     assert all(not len(node.core.replicas[SHARD].fanout) for node in world.nodes.values())
 
 
-def test_a_watch_whose_delta_was_lost_on_the_way_goes_on_from_where_it_stands(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_watch_whose_delta_was_lost_resumes_from_its_position(monkeypatch: pytest.MonkeyPatch) -> None:
     world, leader, follower = started()
     watcher = world.client(follower.name)
     watcher.submit(Kind.WATCH, "a")
@@ -349,7 +349,7 @@ def test_a_watch_whose_delta_was_lost_on_the_way_goes_on_from_where_it_stands(mo
         at = (delta.epoch, delta.index)
 
 
-def test_a_refused_frame_leaves_nobody_waiting() -> None:
+def test_a_rejected_frame_leaves_no_client_waiting() -> None:
     """The lane of a working connection is full, so no disconnect reports the loss."""
     world, leader, follower = started()
     client = world.client(follower.name)
@@ -366,7 +366,7 @@ def test_a_refused_frame_leaves_nobody_waiting() -> None:
     world.run_until(lambda: client.deltas[-1].index == 2)
 
 
-def test_an_answer_owed_to_the_process_before_is_not_taken_for_one_to_this() -> None:
+def test_a_response_for_the_previous_process_is_not_accepted_by_the_new_one() -> None:
     world, leader, follower = started()
     old = world.client(follower.name)
     number = old.submit(Kind.SEND, "a", "add", {"amount": 7})
@@ -382,7 +382,7 @@ def test_an_answer_owed_to_the_process_before_is_not_taken_for_one_to_this() -> 
     assert [reply.failure is None for reply in new.replies[asked]] == [False]
 
 
-def test_answers_larger_than_a_frame_leave_in_several(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_responses_larger_than_a_frame_are_split(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(frames, "FRAME_BYTES_SPLIT", 1000)
     deltas = [Delta(number, 1, 1, 1, 2, False, b"d" * 400) for number in range(5)]
     replies = [Reply(number, 1, 1, b"r" * 400) for number in range(5)]
@@ -402,7 +402,7 @@ def test_answers_larger_than_a_frame_leave_in_several(monkeypatch: pytest.Monkey
     assert events == [CloseItem(1), *deltas, *replies, *operations, CloseItem(2)]
 
 
-def test_asking_for_random_names_leaves_nothing_in_memory() -> None:
+def test_requests_for_random_keys_leave_nothing_in_memory() -> None:
     world, _ = tallies("a", shards=1)
     client = world.client(world.leader("a").name)
     numbers = [client.submit(kind, f"never-{number}", "add") for number in range(50) for kind in (Kind.SEND, Kind.READ)]
@@ -410,7 +410,7 @@ def test_asking_for_random_names_leaves_nothing_in_memory() -> None:
     assert all(len(node.core.replicas[SHARD].cache) == 1 for node in world.nodes.values())
 
 
-def test_a_replica_that_is_behind_says_so_and_not_that_the_position_is_of_another_epoch() -> None:
+def test_a_lagging_replica_reports_lag_rather_than_an_epoch_mismatch() -> None:
     _, client = tallies("a", shards=1)
     client.insist(Kind.DELETE, "a")
     client.insist(Kind.CREATE, "a")
@@ -441,7 +441,7 @@ def test_a_watch_of_a_document_that_does_not_exist_ends_with_that_error() -> Non
         assert len(client.replies) == 1
 
 
-def test_a_watch_that_nobody_can_serve_is_answered_in_the_end() -> None:
+def test_a_watch_that_no_node_can_serve_is_eventually_answered() -> None:
     world, _ = tallies("a", shards=1)
     for node in list(world.nodes.values())[1:]:
         node.crash()
@@ -458,7 +458,7 @@ def test_a_watch_that_nobody_can_serve_is_answered_in_the_end() -> None:
     ],
     ids=["liveness", "raft", "bulk"],
 )
-def test_a_frame_that_is_nested_too_deeply_is_garbage(lane: Lane, frame: bytes) -> None:
+def test_a_frame_that_is_nested_too_deeply_is_rejected(lane: Lane, frame: bytes) -> None:
     """Members that a newer release may have added are skipped, and that fails in another way than reading."""
     world, leader, follower = started()
     one_member_more = frame[:1] + bytes([frame[1] + 1]) + frame[2:] + b"\x91" * TOO_DEEP + b"\xc0"

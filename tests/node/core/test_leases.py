@@ -118,7 +118,7 @@ def answered_at_once(leased: Leased) -> bool:
     return leased.shown(number) == [0, 1]
 
 
-def test_a_read_by_lease_needs_no_other_node() -> None:
+def test_a_lease_read_needs_no_other_node() -> None:
     """Thesis 6.4.1. A leader that is cut off answers until its lease has expired, and not longer."""
     leased = Leased()
     leased.cut_off()
@@ -139,7 +139,7 @@ def test_without_leases_a_read_waits_for_a_round() -> None:
 
 
 @pytest.mark.parametrize("when", ["before", "after"])
-def test_a_deposed_lease_holder_never_answers_stale(when: str) -> None:
+def test_a_deposed_lease_holder_never_serves_a_stale_read(when: str) -> None:
     """Traps 37 and 38: the lease was valid when the read was admitted. Then the process was paused around the computation of
     the answer, and another leader took a write. Reading the clock again after the computation shows it.
     """
@@ -153,7 +153,7 @@ def test_a_deposed_lease_holder_never_answers_stale(when: str) -> None:
     assert numbers(leased.reader.insist(Kind.READ, "a").payload) == [0, 1, 2]
 
 
-def test_a_deposed_leader_does_not_deny_what_others_created() -> None:
+def test_a_deposed_leader_does_not_report_new_documents_as_missing() -> None:
     """It would tell the client that nothing happened, though the message may have run at the next leader."""
     leased = Leased(replace(LEASES, lease_reads=False))
     world, old = leased.world, leased.leader
@@ -190,7 +190,7 @@ def test_a_watch_waits_for_a_round_even_with_leases() -> None:
 
 
 @pytest.mark.parametrize("seed", tiered(share(range(4), 2)))
-def test_a_leader_that_others_take_for_dead_never_answers_stale(seed: int) -> None:
+def test_a_leader_presumed_dead_never_serves_a_stale_read(seed: int) -> None:
     """Trap 39: its port is closed, but its process still answers. The other nodes wait until their promises have expired."""
     leased = Leased(seed=seed)
     world, leader = leased.world, leased.leader
@@ -217,7 +217,7 @@ def succeeded(client: Client, number: int) -> bool:
     return number in client.replies and client.replies[number][0].failure is None
 
 
-def test_nodes_that_differ_in_leases_read_by_rounds() -> None:
+def test_nodes_with_different_lease_settings_read_by_quorum_rounds() -> None:
     """A leader does not count on a promise that was not given. So a mixed configuration only loses the leases."""
     leased = Leased()
     for node in leased.world.others(leased.leader):
@@ -228,7 +228,7 @@ def test_nodes_that_differ_in_leases_read_by_rounds() -> None:
     assert not answered_at_once(leased)
 
 
-def test_a_dead_leader_is_replaced_when_the_promises_end_and_not_much_later() -> None:
+def test_a_dead_leader_is_replaced_soon_after_its_lease_expires() -> None:
     """Followers wait until their promises have expired, but not for a random timeout too. The last heartbeat was at most one
     interval ago.
     """
@@ -243,7 +243,7 @@ def test_a_dead_leader_is_replaced_when_the_promises_end_and_not_much_later() ->
     assert LEASES.election_timeout_ms_min - 150 < waited_ms < LEASES.election_timeout_ms_min + 4 * LEASES.stagger_ms
 
 
-def test_a_leader_that_restarts_ends_the_promise_to_the_process_before() -> None:
+def test_a_restarted_leader_ends_the_lease_of_its_previous_process() -> None:
     """A newer boot generation proves that the old process cannot answer by its lease. Followers wait only for the promises that
     came with appends.
     """

@@ -92,7 +92,7 @@ def test_a_watcher_follows_by_patches_alone_across_a_leader_death() -> None:
     assert numbers == [0, *range(1, 40)]
 
 
-def test_the_delta_at_a_position_never_comes_after_the_answer_at_it() -> None:
+def test_the_delta_for_a_position_never_arrives_after_its_response() -> None:
     world, _ = tallies("a")
     for name in world.names:
         client = world.client(name)
@@ -120,7 +120,7 @@ def test_everything_synced_survives_the_crash_of_all_nodes() -> None:
     world.run_until(lambda: len(set(world.records("a"))) == 1)
 
 
-def test_a_follower_that_missed_the_cut_log_gets_a_snapshot() -> None:
+def test_a_follower_that_missed_the_truncated_log_gets_a_snapshot() -> None:
     world, _ = tallies(*"abc", shards=1, compaction=CompactionConfig(every_entries=20, kept_entries=5, lagging_entries=10))
     late = next(node for node in world.nodes.values() if node is not world.leader("a") and node.name != "n1")
     late.crash()
@@ -136,7 +136,7 @@ def test_a_follower_that_missed_the_cut_log_gets_a_snapshot() -> None:
     world.run_until(lambda: all(len(set(world.records(key))) == 1 for key in "abc"))
 
 
-def test_a_replica_whose_record_rotted_is_reinstalled_from_its_leader_and_keeps_voting() -> None:
+def test_a_replica_with_a_corrupt_record_is_reinstalled_from_its_leader_and_keeps_voting() -> None:
     world, client = tallies("a", shards=1)
     client.insist(Kind.SEND, "a", "add", {"amount": 1})
     sick = next(node for node in world.nodes.values() if node is not world.leader("a"))
@@ -154,7 +154,7 @@ def test_a_replica_whose_record_rotted_is_reinstalled_from_its_leader_and_keeps_
     world.run_until(lambda: len(set(world.records("a"))) == 1)
 
 
-def test_a_full_disk_refuses_commands_and_goes_on_reading() -> None:
+def test_a_full_disk_rejects_commands_but_still_serves_reads() -> None:
     world, client = tallies("a")
     for node in world.nodes.values():
         node.core.routes.storage_full = "full"
@@ -171,7 +171,7 @@ def test_a_full_disk_refuses_commands_and_goes_on_reading() -> None:
     assert client.insist(Kind.SEND, "a", "add", {"amount": 1}).index == 2
 
 
-def test_a_full_follower_takes_no_entries_while_the_others_can_do_without_it_and_catches_up() -> None:
+def test_a_full_follower_rejects_entries_while_it_is_not_needed_and_later_catches_up() -> None:
     world, client = tallies("a")
     leader = world.leader("a")
     full, other = [node for node in world.nodes.values() if node is not leader]
@@ -192,7 +192,7 @@ def test_a_full_follower_takes_no_entries_while_the_others_can_do_without_it_and
     world.run_until(lambda: len(set(world.records("a"))) == 1)
 
 
-def test_full_nodes_take_the_first_entry_of_a_new_leader_and_no_more_than_fits() -> None:
+def test_full_nodes_accept_the_first_entry_of_a_new_leader_and_no_more_than_fits() -> None:
     world, client = tallies("a")
     world.run_until(lambda: len(set(world.records("a"))) == 1)
     leader = world.leader("a")
@@ -205,7 +205,7 @@ def test_full_nodes_take_the_first_entry_of_a_new_leader_and_no_more_than_fits()
     assert [node.core.replicas[shard].raft.last_index - has[node.name] for node in others] == [1, 1]
 
 
-def test_full_nodes_take_a_change_of_members() -> None:
+def test_full_nodes_accept_a_membership_change() -> None:
     """The first entry of the next leader was behind it, so that one was never committed, and reads stood still."""
     world, _ = tallies("a")
     world.run_until(lambda: len(set(world.records("a"))) == 1)
@@ -222,7 +222,7 @@ def test_full_nodes_take_a_change_of_members() -> None:
     assert len(leader.core.changes.status(shard).voters) == 2
 
 
-def test_commands_are_refused_if_only_the_outgoing_voters_have_too_little_room() -> None:
+def test_commands_are_refused_if_only_the_outgoing_voters_have_too_little_space() -> None:
     """They were proposed, and the full follower did not take them, because the new voters could do without it."""
     world, _ = tallies("a", nodes=4)
     leader, shard = world.leader("a"), world.shard_of("a")
@@ -302,7 +302,7 @@ def test_bad_input_gets_a_typed_refusal_and_changes_nothing(  # type: ignore[no-
     assert msgspec.json.decode(view.payload) == {"numbers": [0]}
 
 
-def test_a_deleted_document_keeps_its_sessions_and_comes_back_in_a_later_epoch() -> None:
+def test_a_deleted_document_keeps_its_sessions_and_is_recreated_in_a_later_epoch() -> None:
     _, client = tallies("a")
     first = {"session": session_id(4), "sequence": 1}
     assert client.insist(Kind.SEND, "a", "add", {"amount": 1}, **first).failure is None
@@ -357,7 +357,7 @@ def test_a_suspected_command_halts_only_its_shard_until_it_is_isolated() -> None
     world.run_until(lambda: len(set(world.records("a"))) == 1)
 
 
-def test_halted_replicas_bring_one_with_a_shorter_log_to_the_place_where_they_halted() -> None:
+def test_halted_replicas_catch_up_a_shorter_log_to_their_halt_position() -> None:
     """The two replicas with the newest entries are halted and do not campaign. The third cannot win without those entries."""
     world, _ = tallies("a", shards=1)
     shard = world.nodes[NodeId("n1")].core.router.shard_of("tally", "a")
@@ -389,7 +389,7 @@ def test_a_read_at_a_position_does_not_wait_until_a_follower_has_applied_it() ->
         assert (reply.failure, reply.index) == (None, wrote.index)
 
 
-def test_a_leader_cut_off_from_its_quorum_answers_no_linearizable_read() -> None:
+def test_a_leader_partitioned_from_its_quorum_answers_no_linearizable_read() -> None:
     world, client = tallies("a", seed=11)
     old = world.leader("a")
     inside = world.client(old.name)
@@ -403,7 +403,7 @@ def test_a_leader_cut_off_from_its_quorum_answers_no_linearizable_read() -> None
     assert client.insist(Kind.READ, "a").failure is None
 
 
-def test_commands_gather_into_one_entry_while_the_last_one_is_on_its_way() -> None:
+def test_commands_are_batched_while_the_previous_entry_is_in_flight() -> None:
     world, _ = tallies("a")
     leader = world.leader("a")
     inside = world.client(leader.name)

@@ -88,7 +88,7 @@ def through_a_storm(world: World, speakers: list[Speaker], viewers: list[Viewer]
 
 
 @pytest.mark.parametrize("seed", seeds(range(SEEDS)))
-def test_a_text_that_many_edit_through_a_storm_is_the_same_for_all(seed: int) -> None:
+def test_concurrent_edits_of_a_text_converge_under_random_faults(seed: int) -> None:
     world = deployed(seed, "text", content="start ")
 
     def edit(letter: str):  # type: ignore[no-untyped-def]
@@ -108,7 +108,7 @@ def test_a_text_that_many_edit_through_a_storm_is_the_same_for_all(seed: int) ->
 
 
 @pytest.mark.parametrize("seed", seeds(range(SEEDS)))
-def test_what_members_say_through_a_storm_never_reaches_anybody_else(seed: int) -> None:
+def test_member_messages_never_leak_under_random_faults(seed: int) -> None:
     world = deployed(seed, "chat", title="lobby", members=["bob@acme"])
     secret = b"between us"
 

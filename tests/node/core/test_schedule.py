@@ -59,7 +59,7 @@ class Replica:
         return self.deadline_ms
 
 
-def test_a_deadline_that_moves_back_costs_no_timer_and_still_rings() -> None:
+def test_a_postponed_deadline_adds_no_timer_and_still_fires() -> None:
     schedule = Schedule()
     replica = Replica(ShardId(1), 100.0)
     for later in range(50):
@@ -73,7 +73,7 @@ def test_a_deadline_that_moves_back_costs_no_timer_and_still_rings() -> None:
     assert list(schedule.take_ready()) == [1]
 
 
-def test_what_is_due_rings_by_the_wall_clock_whatever_was_expected_before_it_was_set() -> None:
+def test_a_deadline_fires_by_the_wall_clock_even_after_the_clock_is_changed() -> None:
     schedule = Schedule()
     replica = Replica(ShardId(1), float("inf"), due_ms=5_000.0)
     for _ in range(50):  # nothing can be proposed while entries are on their way
@@ -88,7 +88,7 @@ def test_what_is_due_rings_by_the_wall_clock_whatever_was_expected_before_it_was
     assert list(schedule.take_ready()) == [1]
 
 
-def test_a_backlog_of_one_shard_is_looked_at_again_only_after_a_pause() -> None:
+def test_a_backlog_of_one_shard_is_revisited_only_after_a_pause() -> None:
     schedule = Schedule(ring_pause_ms=10.0)
     replica = Replica(ShardId(1), float("inf"), due_ms=5_000.0)
     rung = []
@@ -105,7 +105,7 @@ def test_a_backlog_of_one_shard_is_looked_at_again_only_after_a_pause() -> None:
     assert list(schedule.take_ready()) == [1]
 
 
-def test_a_deadline_that_moves_forward_rings_in_time() -> None:
+def test_an_advanced_deadline_fires_on_time() -> None:
     schedule = Schedule()
     replica = Replica(ShardId(1), 100.0)
     schedule.look_at(replica)  # type: ignore[arg-type]
@@ -118,7 +118,7 @@ def test_a_deadline_that_moves_forward_rings_in_time() -> None:
     assert not schedule.busy
 
 
-def test_candidates_without_a_majority_leave_room_for_other_elections() -> None:
+def test_candidates_without_a_majority_do_not_block_other_elections() -> None:
     """They held all places for ever, and shards that could elect a leader got none."""
     schedule = Schedule()
     stuck = [Replica(ShardId(number), 100.0, raft=Believer(None, Role.PRE_CANDIDATE)) for number in range(STANDING_MAX)]
@@ -137,7 +137,7 @@ def test_candidates_without_a_majority_leave_room_for_other_elections() -> None:
     assert list(schedule.take_ready()) == [other.id, *[replica.id for replica in stuck[:-1]]]
 
 
-def test_a_node_without_a_replica_learns_from_refusals_who_leads() -> None:
+def test_a_node_without_a_replica_learns_the_leader_from_rejections() -> None:
     """Otherwise it would ask the replicas in turn for every operation, and two of three would be refused."""
     world, _ = tallies("a", nodes=5, shards=5)
     router = world.nodes[NodeId("n1")].core.router
@@ -180,7 +180,9 @@ def test_documents_that_fall_idle_together_are_written_in_slices(monkeypatch: py
     assert all(not node.core.busy for node in world.nodes.values())
 
 
-def test_records_of_documents_in_use_are_written_in_slices_too_before_the_log_is_cut(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_records_of_documents_in_use_are_written_in_slices_too_before_the_log_is_truncated(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """They are never idle, and the log can only be cut where all records have what stood there."""
     world = World(shards=1, compaction=CompactionConfig(every_entries=60, kept_entries=30))
     keys = [f"d{number}" for number in range(15)]
@@ -228,7 +230,7 @@ def test_a_stream_that_ends_concerns_only_the_shards_that_it_watched(monkeypatch
     assert sum(open_now) == 31
 
 
-def test_groups_that_cannot_stand_leave_their_room_to_others() -> None:
+def test_groups_that_cannot_campaign_yield_their_election_slots() -> None:
     """The nodes do not hear each other at first, so groups come to their turn, and fall asleep without an election."""
     world = World(shards=STANDING_MAX + 6)
     world.cut.update(permutations(world.nodes, 2))

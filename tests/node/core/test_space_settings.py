@@ -60,7 +60,7 @@ class Pads:
         return "" if failure is None else failure.details["limit"]
 
 
-def test_limits_hold_for_one_space_from_one_position_on() -> None:
+def test_limits_apply_to_one_space_from_one_position_on() -> None:
     pads = Pads()
     assert pads.send("work", rounds=5_000) == ""
     pads.configure(steps_max=1_000, state_bytes_max=2_048)
@@ -76,7 +76,7 @@ def test_limits_hold_for_one_space_from_one_position_on() -> None:
     assert (verdict.differences, verdict.chain) == ([], "verified")
 
 
-def test_a_repeat_gets_its_first_answer_though_the_limit_was_lowered_since() -> None:
+def test_a_retry_gets_its_original_response_after_the_limit_is_lowered() -> None:
     """It was told TOO_LARGE: that nothing had happened, and to send it in parts."""
     pads, payload, sent = Pads(), {"numbers": [1] * 2_000}, {"space": "mine", "session": session_id(1)}
     first = pads.client.insist(Kind.SEND, "a", "measure", payload, sequence=1, **sent)

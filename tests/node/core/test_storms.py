@@ -100,7 +100,7 @@ def check_healthy(world: World) -> None:
 
 
 @pytest.mark.parametrize("seed", seeds([*share(range(SEEDS), 4), *FOUND]))
-def test_what_was_acknowledged_survives_a_storm(seed: int) -> None:
+def test_acknowledged_writes_survive_random_faults(seed: int) -> None:
     cache_bytes_max = 1 << 24 if seed % 3 else 16_000
     crowds = WatchGroupLimits(1, 1, 1) if seed % 2 else USUAL_CROWDS
     world = World(

@@ -63,7 +63,7 @@ def leads(world: World) -> list[NodeId]:
     return [node.name for node in world.nodes.values() if node.up and node.core.replicas[SHARD].serves]
 
 
-def test_a_leader_whose_state_rots_hands_over_in_a_few_round_trips() -> None:
+def test_a_leader_with_corrupt_state_hands_over_in_a_few_round_trips() -> None:
     world = started()
     leader = world.leader("a")
     client = world.client(next(name for name in world.names if name != leader.name))
@@ -77,7 +77,7 @@ def test_a_leader_whose_state_rots_hands_over_in_a_few_round_trips() -> None:
     world.run_until(lambda: len(set(world.records("a"))) == 1)
 
 
-def test_a_damaged_replica_is_repaired_by_a_sleeping_leader_that_it_had_lost_sight_of() -> None:
+def test_a_corrupt_replica_is_repaired_by_a_quiescent_leader_that_it_had_lost_track_of() -> None:
     """It has no election timer, at which others find their leader again. So it knew nobody to ask until the next write."""
     world = started()
     leader = world.leader("a")
@@ -108,7 +108,7 @@ def test_a_replica_that_was_repaired_takes_over_although_nothing_is_written() ->
     assert leads(world) == [sick.name]
 
 
-def test_an_unwell_leader_tries_the_next_voter_when_the_first_is_unwell_too() -> None:
+def test_an_unhealthy_leader_tries_the_next_voter_if_the_first_is_unhealthy_too() -> None:
     """A damaged voter would only hand over again, so it refuses leadership."""
     world = started()
     leader = world.leader("a")
@@ -124,7 +124,7 @@ def test_an_unwell_leader_tries_the_next_voter_when_the_first_is_unwell_too() ->
     assert world.client(sick.name).insist(Kind.SEND, "a", "add", {"amount": 4}).failure is None
 
 
-def test_damage_that_is_found_while_a_snapshot_is_sent_breaks_it_off_and_the_next_leader_goes_on() -> None:
+def test_corruption_found_while_sending_a_snapshot_aborts_it_and_the_next_leader_resumes() -> None:
     small = CoreConfig(snapshot_chunk_bytes=100)
     world = started(compaction=CompactionConfig(every_entries=10, kept_entries=4, lagging_entries=6), core=small)
     late = next(node for node in world.nodes.values() if node is not world.leader("a") and node.name != "n1")
@@ -147,7 +147,7 @@ def test_damage_that_is_found_while_a_snapshot_is_sent_breaks_it_off_and_the_nex
 # -- code that one node cannot run ---------------------------------------------------------------------------------------
 
 
-def test_an_alarm_rings_although_the_leader_cannot_run_its_document() -> None:
+def test_an_alarm_fires_although_the_leader_cannot_run_its_document() -> None:
     world, client = with_clock(shards=1)
     send(client, "a", "arm", name="x", after_ms=500)
     leader = leader_of(world, "a")
@@ -158,7 +158,7 @@ def test_an_alarm_rings_although_the_leader_cannot_run_its_document() -> None:
     assert view(client, "a")["rung"] == ["x"]
 
 
-def test_alarms_go_on_when_a_leader_has_halted_and_goes_on_in_its_term() -> None:
+def test_alarms_continue_when_a_halted_leader_resumes_in_its_term() -> None:
     """A node without peers stays the leader. It waited for ever for the end of the alarm that it had proposed last."""
     world, client = with_clock(nodes=1, shards=1)
     send(client, "a", "repeat", name="x", every_ms=1_000)
@@ -199,7 +199,7 @@ def test_a_node_that_cannot_run_a_document_does_not_compare_it() -> None:
 # -- disks that hang -----------------------------------------------------------------------------------------------------
 
 
-def test_a_leader_whose_disk_hangs_gives_up_leadership_within_an_election_timeout_and_comes_back() -> None:
+def test_a_leader_whose_disk_hangs_steps_down_within_an_election_timeout_and_rejoins() -> None:
     """Trap 21: if it still sent heartbeats, all clients would wait for its disk."""
     world = started()
     leader = world.leader("a")
@@ -225,7 +225,7 @@ def test_a_leader_whose_disk_hangs_gives_up_leadership_within_an_election_timeou
     assert world.client(leader.name).insist(Kind.SEND, "a", "add", {"amount": 1}).failure is None
 
 
-def test_a_leader_does_not_acknowledge_what_its_hanging_disk_has_not_got() -> None:
+def test_a_leader_does_not_acknowledge_entries_that_its_hung_disk_has_not_stored() -> None:
     """An entry can be committed by the other nodes. The leader does not count itself."""
     world = started()
     leader = world.leader("a")
@@ -243,7 +243,7 @@ def test_a_leader_does_not_acknowledge_what_its_hanging_disk_has_not_got() -> No
     assert stuck not in client.replies
 
 
-def test_a_node_that_stands_still_in_a_sync_is_replaced_and_follows_afterwards() -> None:
+def test_a_node_that_stalls_in_a_sync_is_replaced_and_follows_afterwards() -> None:
     """A sync in the thread of the event loop stops the heartbeats too, so the other nodes elect a leader."""
     world = started()
     leader = world.leader("a")

@@ -49,7 +49,7 @@ def test_a_wildcard_is_no_address_to_advertise() -> None:
         NodeConfig(node_id="n1", data_dir="d", advertise="0.0.0.0")
 
 
-async def test_others_are_told_the_ports_that_a_node_advertises(tmp_path: Path) -> None:
+async def test_peers_learn_the_ports_that_a_node_advertises(tmp_path: Path) -> None:
     async with a_cluster(tmp_path) as (n1, address):
         ports = {"advertise_peer_port": 17401, "advertise_gossip_port": 17402}
         await boot(configured(tmp_path / "d", join=(address,), **ports))
@@ -64,7 +64,7 @@ def test_the_list_of_initial_nodes_has_the_ports_that_others_dial() -> None:
 
 
 @pytest.mark.parametrize("host", ["0.0.0.0", "::"])
-async def test_a_node_with_others_does_not_start_without_an_address_for_them(tmp_path: Path, host: str) -> None:
+async def test_a_node_with_peers_does_not_start_without_an_advertised_address(tmp_path: Path, host: str) -> None:
     with pytest.raises(ConfigurationInvalid, match="`advertise`"):
         await bootstrap(configured(tmp_path / "d", host=host, join=("127.0.0.1:9",)))
     assert not list((tmp_path / "d").iterdir())
@@ -89,7 +89,7 @@ async def test_a_newcomer_is_registered_under_its_advertised_address(tmp_path: P
         assert [each.host for each in kept.peers] == ["127.0.0.1", "127.0.0.2"]
 
 
-async def test_a_lone_node_on_all_addresses_serves_and_tells_newcomers_what_it_lacks(tmp_path: Path) -> None:
+async def test_a_single_node_on_a_wildcard_address_serves_and_tells_joiners_what_is_missing(tmp_path: Path) -> None:
     async with a_cluster(tmp_path, host="0.0.0.0", insecure="on") as (n1, address):
         with pytest.raises(ConfigurationInvalid, match="set `advertise` on n1"):
             await asyncio.wait_for(bootstrap(configured(tmp_path / "d", join=(address,))), 20)
@@ -129,7 +129,7 @@ async def test_an_old_list_of_initial_nodes_does_not_replace_what_the_registry_s
     assert [each.host for each in found.cluster_file.peers] == ["127.0.0.1"]
 
 
-async def test_an_address_for_clients_is_registered_when_no_node_is_of_release_0_1_any_more(tmp_path: Path) -> None:
+async def test_a_client_address_is_registered_once_no_node_runs_release_0_1(tmp_path: Path) -> None:
     """Nodes of 0.1.0 would stop at such a decision, so it waits for them, and then they cannot come back."""
     async with a_cluster(tmp_path) as (n1, address):
         host, port = address.split(":")

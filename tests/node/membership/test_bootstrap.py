@@ -99,13 +99,13 @@ async def standing(node: Node, name: str, *wanted: MembershipState) -> None:
     await comes(lambda: known(node, name).standing is wanted[-1])
 
 
-async def test_an_empty_directory_without_a_beginning_says_what_to_do(tmp_path: Path) -> None:
+async def test_an_empty_directory_without_a_bootstrap_option_explains_what_to_do(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationInvalid, match=r"--join HOST:PEER_PORT.*--init"):
         await bootstrap(configured(tmp_path / "d"))
     assert not (tmp_path / "d" / STORE).exists()
 
 
-async def test_two_beginnings_exclude_each_other(tmp_path: Path) -> None:
+async def test_bootstrap_options_are_mutually_exclusive(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationInvalid, match="cannot be combined"):
         await bootstrap(configured(tmp_path / "d", join=("127.0.0.1:9",), init="on"))
     listed = (InitialNode(NodeId("n2"), "127.0.0.1", *PORTS),)
@@ -151,7 +151,7 @@ async def test_a_list_with_other_addresses_of_the_same_nodes_is_ignored_and_one_
     [(0, socket.SOCK_STREAM), (1, socket.SOCK_STREAM), (2, socket.SOCK_STREAM), (2, socket.SOCK_DGRAM)],
     ids=["client", "peer", "gossip TCP", "gossip UDP"],
 )
-async def test_a_first_start_on_a_taken_port_does_not_decide_the_id_of_the_cluster(
+async def test_a_first_start_on_a_port_in_use_does_not_fix_the_cluster_id(
     tmp_path: Path, place: int, kind: socket.SocketKind
 ) -> None:
     ports, others = choose_ports(2, 3)
@@ -172,7 +172,7 @@ async def test_a_first_start_on_a_taken_port_does_not_decide_the_id_of_the_clust
     assert (await boot(corrected)).cluster_file.cluster_id == cluster_id_of(corrected.initial_nodes)
 
 
-async def test_a_node_that_joins_is_registered_and_begins_with_what_was_decided_and_no_replica(tmp_path: Path) -> None:
+async def test_a_joining_node_is_registered_and_starts_with_the_metadata_and_no_replica(tmp_path: Path) -> None:
     async with a_cluster(tmp_path) as (n1, address):
         config = configured(tmp_path / "d", join=(address,), labels={"zone": "z9"})
         found = await asyncio.wait_for(bootstrap(config), 20)
@@ -188,7 +188,7 @@ async def test_a_node_that_joins_is_registered_and_begins_with_what_was_decided_
         assert (own.directory, own.zone, own.peer_port) == (store, "z9", PORTS[1])
 
 
-async def test_a_crash_after_the_question_was_asked_makes_no_second_node(tmp_path: Path) -> None:
+async def test_a_crash_after_the_join_request_creates_no_second_node(tmp_path: Path) -> None:
     """The identity is durable before it is shown to anybody."""
     async with a_cluster(tmp_path) as (n1, address):
         config = configured(tmp_path / "d", join=(address,))
@@ -202,7 +202,7 @@ async def test_a_crash_after_the_question_was_asked_makes_no_second_node(tmp_pat
         assert known(n1, "n2").directory == identity.store
 
 
-async def test_a_crash_before_the_store_was_made_goes_on_without_being_told_whom_to_ask(tmp_path: Path) -> None:
+async def test_a_join_resumes_without_seeds_after_a_crash_before_the_store_was_created(tmp_path: Path) -> None:
     async with a_cluster(tmp_path) as (_, address):
         path, identity = tmp_path / "d", identity_for_joining(tmp_path / "d", NodeId("n2"))
         await boot(configured(path, join=(address,)))
@@ -225,7 +225,7 @@ async def cluster_file_of(path: Path) -> ClusterFile:
     return found
 
 
-async def test_a_newcomer_waits_for_a_cluster_that_does_not_answer_and_says_so(
+async def test_a_joining_node_waits_for_an_unresponsive_cluster_and_reports_it(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     ports = choose_ports(1, 3)[0]
@@ -241,13 +241,13 @@ async def test_a_newcomer_waits_for_a_cluster_that_does_not_answer_and_says_so(
             await node.stop()
 
 
-async def test_a_gateway_is_no_place_to_join_and_the_message_says_which_port_is(tmp_path: Path) -> None:
+async def test_joining_at_a_gateway_port_fails_and_names_the_right_port(tmp_path: Path) -> None:
     async with a_cluster(tmp_path) as (n1, _):
         with pytest.raises(Unavailable, match="peer_port"):
             await introduce_to("127.0.0.1", n1.config.client_port, configured(tmp_path / "d"), b"", b"\7" * 16)
 
 
-async def test_a_wiped_disk_is_refused_under_its_old_name_and_taken_under_a_new_one(tmp_path: Path) -> None:
+async def test_a_wiped_disk_is_rejected_under_its_old_name_and_accepted_under_a_new_one(tmp_path: Path) -> None:
     async with a_cluster(tmp_path) as (n1, address):
         await boot(configured(tmp_path / "old", join=(address,)))
         epoch = n1.core.metadata.current.members_epoch
@@ -275,7 +275,7 @@ async def test_a_wiped_initial_node_is_refused_before_it_stores_anything(tmp_pat
         assert [each.name for each in (tmp_path / "wiped").iterdir()] == ["lost+found"]
 
 
-async def test_a_removed_node_is_told_so_when_it_comes_back(tmp_path: Path) -> None:
+async def test_a_removed_node_is_notified_when_it_returns(tmp_path: Path) -> None:
     async with a_cluster(tmp_path) as (n1, address):
         await boot(configured(tmp_path / "d", join=(address,)))
         await standing(n1, "n2", MembershipState.DECOMMISSIONING, MembershipState.REMOVED)
@@ -306,7 +306,7 @@ async def test_join_of_a_directory_that_has_joined_is_ignored(tmp_path: Path) ->
         assert n1.core.metadata.current.members_epoch == epoch
 
 
-async def test_a_clock_that_is_off_keeps_a_newcomer_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_clock_skew_blocks_a_join(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with a_cluster(tmp_path) as (n1, address):
         now_ms = wall_ms()  # both clocks stand still, or the time that a question takes would count too
         monkeypatch.setattr(n1.network.join_server, "_clock_ms", lambda: now_ms)
@@ -340,7 +340,7 @@ async def test_a_release_without_a_common_protocol_is_refused_and_the_numbers_ar
         {"host": ""},
     ],
 )
-async def test_an_introduction_of_what_can_not_be_a_node_changes_nothing(tmp_path: Path, fields: dict[str, Any]) -> None:
+async def test_an_invalid_introduction_changes_nothing(tmp_path: Path, fields: dict[str, Any]) -> None:
     async with a_cluster(tmp_path) as (n1, address):
         host, port = address.split(":")
         whole = {
@@ -365,7 +365,7 @@ async def test_an_introduction_of_what_can_not_be_a_node_changes_nothing(tmp_pat
 
 
 @pytest.mark.parametrize("named", [False, True], ids=["alone", "with --join"])
-async def test_a_node_that_joined_goes_on_by_its_store_when_its_identity_cannot_be_read(tmp_path: Path, named: bool) -> None:
+async def test_a_joined_node_falls_back_to_its_store_if_its_identity_is_unreadable(tmp_path: Path, named: bool) -> None:
     """As a node does with which the cluster began."""
     async with a_cluster(tmp_path) as (n1, address):
         first = await boot(configured(tmp_path / "d", join=(address,)))
@@ -387,7 +387,7 @@ async def test_a_directory_without_its_identity_and_its_store_is_no_member_any_m
             await bootstrap(configured(tmp_path / "d", join=(address,)))
 
 
-def test_an_answer_without_the_id_of_a_cluster_is_no_answer() -> None:
+def test_a_response_without_a_cluster_id_is_invalid() -> None:
     with pytest.raises(Unavailable, match="cannot decode"):
         check_answer(IntroductionResponse("no id", b"", 0, "1"), 1, "127.0.0.1:1", b"")
 

@@ -41,7 +41,7 @@ async def test_a_copy_does_not_start_while_the_original_runs(tmp_path: Path) -> 
             await original.stop()
 
 
-async def test_of_two_copies_that_start_together_one_goes_on(tmp_path: Path) -> None:
+async def test_only_one_of_two_copies_that_start_together_continues(tmp_path: Path) -> None:
     async with a_cluster(tmp_path, placement="off") as (n1, address):
         first = prepared(tmp_path / "first", join=(address,))
         await first.start()

@@ -154,7 +154,7 @@ async def test_a_join_that_was_interrupted_may_use_its_invitation_again(tmp_path
         assert [each.node for each in n1.core.metadata.current.nodes] == ["n1", "n2"]
 
 
-async def test_strangers_and_late_or_foreign_invitations_change_nothing(tmp_path: Path) -> None:
+async def test_unauthenticated_nodes_and_late_or_foreign_invitations_change_nothing(tmp_path: Path) -> None:
     async with a_cluster(tmp_path, init="secure") as (n1, address):
         late, foreign = await invite(n1, 1), Invitation.create(bytes(32)).text
         unknown = Invitation.create(Invitation.parse(late).authority).text
@@ -218,7 +218,7 @@ async def test_a_node_that_was_refused_for_old_secrets_joins_with_new_ones_or_an
             assert found.secrets.encode() == own.text
 
 
-async def test_a_node_with_the_secrets_of_the_cluster_joins_in_spite_of_an_invitation_that_is_worth_nothing(
+async def test_a_node_with_the_cluster_secrets_joins_despite_an_invalid_invitation(
     tmp_path: Path,
 ) -> None:
     async with a_cluster(tmp_path, init="secure") as (n1, address):
@@ -276,7 +276,7 @@ def secrets_of(node: Node) -> NodeSecurity:
     return node._security
 
 
-async def test_secrets_are_replaced_while_the_cluster_runs_and_strand_nobody(tmp_path: Path, three: Three) -> None:
+async def test_secrets_are_rotated_online_without_stranding_a_node(tmp_path: Path, three: Three) -> None:
     n1, n2, n3 = three.running
     await three.stop(n3)
     answer = await ask_one(three.way("n2").places[0], "RotateSecrets", timeout_s=20, reason="a year has passed")
@@ -297,7 +297,7 @@ async def test_secrets_are_replaced_while_the_cluster_runs_and_strand_nobody(tmp
     assert len({secrets_of(node).text for node in three.running}) == 1
 
 
-async def test_a_stolen_node_is_shut_out_with_all_that_it_knew(tmp_path: Path, three: Three) -> None:
+async def test_a_stolen_node_is_fenced_with_all_its_credentials(tmp_path: Path, three: Three) -> None:
     n1, n2, n3 = three.running
     invitation, thief = await invite(n1), tmp_path / "thief"
     shutil.copytree(tmp_path / "n3" / SECRETS, thief / SECRETS)
@@ -339,7 +339,7 @@ async def test_a_stolen_node_is_shut_out_with_all_that_it_knew(tmp_path: Path, t
     assert (answer.metadata.access.distrusted, answer.secrets) == (frozenset(), "")
 
 
-async def test_a_stolen_node_is_dead_as_soon_as_that_is_decided(three: Three) -> None:
+async def test_a_stolen_node_is_dead_as_soon_as_that_is_committed(three: Three) -> None:
     """It helps no majority when the next one is distrusted or removed, although gossip has heard it just now."""
     n1 = three.running[0]
 
@@ -354,7 +354,7 @@ async def test_a_stolen_node_is_dead_as_soon_as_that_is_decided(three: Three) ->
     n1.core.metadata.current = before
 
 
-async def test_secrets_that_nobody_has_are_replaced_by_others(tmp_path: Path) -> None:
+async def test_secrets_that_no_node_has_are_replaced(tmp_path: Path) -> None:
     """The node that made them is gone. Until then the stolen ones count, and clients do not go on with them."""
     async with a_cluster(tmp_path, init="secure") as (node, _):
         lost = {"number": 1, "fingerprint": "ab" * 8, "made_by": "n9", "stolen": True}
@@ -369,7 +369,7 @@ async def test_secrets_that_nobody_has_are_replaced_by_others(tmp_path: Path) ->
         assert (answer.number, answer.clients_until_ms) == (2, 0)
 
 
-async def test_of_secrets_that_a_node_makes_at_once_it_uses_those_that_were_decided(tmp_path: Path) -> None:
+async def test_a_node_that_generates_secrets_concurrently_uses_the_committed_ones(tmp_path: Path) -> None:
     """Two operators replace them in the same moment."""
     async with a_cluster(tmp_path, init="secure") as (node, _):
         own = secrets_of(node)
@@ -391,7 +391,7 @@ async def replace_at_full_disk(node: Node, monkeypatch: pytest.MonkeyPatch, writ
 
 
 @pytest.mark.parametrize("writing", ["cluster.foundation.security.secrets.replace_file", "tempfile.NamedTemporaryFile"])
-async def test_a_node_whose_disk_is_full_takes_new_secrets_when_there_is_room(
+async def test_a_node_with_a_full_disk_adopts_new_secrets_once_space_is_free(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, writing: str
 ) -> None:
     """It ended."""
@@ -407,7 +407,7 @@ async def test_a_node_whose_disk_is_full_takes_new_secrets_when_there_is_room(
         assert own.proof.authority_pem == own.admin.client_authority
 
 
-async def test_a_node_whose_disk_is_full_does_not_go_on_with_stolen_secrets(
+async def test_a_node_whose_disk_is_full_does_not_continue_with_stolen_secrets(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with a_cluster(tmp_path, init="secure") as (node, _):
@@ -436,7 +436,7 @@ def test_a_node_that_was_away_takes_the_newer_secrets_of_its_file(tmp_path: Path
     assert newest_credentials(config, data) is not None, "whoever has secrets needs no file"
 
 
-def test_what_most_nodes_say_about_the_secrets_counts() -> None:
+def test_the_majority_of_nodes_decides_which_secrets_are_current() -> None:
     def answer(number: int, fingerprint: str, *, gives: bool = True) -> JoinResponse:
         access = Access(secrets=CurrentSecrets(number, fingerprint, "n1", number))
         return JoinResponse(b"", ClusterMetadata(access=access), b"", fingerprint if gives else "")

@@ -81,7 +81,7 @@ def test_a_damaged_store_is_set_aside_and_the_node_begins_blank_under_its_name_i
     assert boot(path) == (name, generation + 1, True)
 
 
-def test_a_second_damaged_store_is_for_people(tmp_path: Path) -> None:
+def test_a_second_corrupt_store_needs_an_operator(tmp_path: Path) -> None:
     """Each store that is set aside takes room, and a disk that does it twice should not be trusted a third time."""
     path = tmp_path / "d"
     boot(path)
@@ -94,7 +94,7 @@ def test_a_second_damaged_store_is_for_people(tmp_path: Path) -> None:
     assert boot(path)[2]
 
 
-def test_where_nobody_else_has_what_is_lost_damage_stays_an_error(tmp_path: Path) -> None:
+def test_corruption_stays_an_error_if_no_other_node_has_the_data(tmp_path: Path) -> None:
     path = tmp_path / "d"
     boot(path)
     damage_log(path)
@@ -104,7 +104,7 @@ def test_where_nobody_else_has_what_is_lost_damage_stays_an_error(tmp_path: Path
 
 
 @pytest.mark.parametrize("emptied", [True, False])
-def test_where_nobody_else_has_it_a_store_that_is_gone_is_an_error(tmp_path: Path, emptied: bool) -> None:
+def test_a_missing_store_is_an_error_if_no_other_node_has_the_data(tmp_path: Path, emptied: bool) -> None:
     """A node that began empty would wait for ever to be told what it had."""
     path = tmp_path / "d"
     boot(path)
@@ -130,7 +130,7 @@ def test_what_the_node_remembers_of_itself_and_its_peers_is_part_of_the_store(tm
 
 
 @pytest.mark.parametrize("crash_after", ["set aside", "empty store", "marked blank"])
-def test_beginning_anew_that_was_interrupted_is_done_again(tmp_path: Path, crash_after: str) -> None:
+def test_an_interrupted_reset_is_repeated(tmp_path: Path, crash_after: str) -> None:
     path = tmp_path / "d"
     name, generation, _ = boot(path)
     (path / STORE).rename(path / DAMAGED)
@@ -152,7 +152,7 @@ def test_a_wiped_directory_has_another_name_and_is_not_blank(tmp_path: Path) -> 
     assert (generation, blank) == (1, False)
 
 
-def test_another_nodes_identity_is_no_excuse_for_an_empty_store(tmp_path: Path) -> None:
+def test_the_identity_of_another_node_does_not_justify_an_empty_store(tmp_path: Path) -> None:
     path = tmp_path / "d"
     boot(path)
     with pytest.raises(WrongCluster):

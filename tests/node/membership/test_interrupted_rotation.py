@@ -35,9 +35,7 @@ async def rotate(node: Node, *, stolen: bool) -> int:
     return await admin.replace_secrets(context_of(node), 1_000, {"stolen": stolen, "reason": ""})
 
 
-async def test_the_decision_about_new_secrets_is_durable_before_they_are(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_the_rotation_is_durable_before_the_new_secrets_are(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """After a power cut in between, their maker heard only who had them, and that was nobody."""
     async with a_cluster(tmp_path, init="secure") as (node, _):
         own, engine, now = secrets_of(node), node.storage.engine, node.core.metadata.current
@@ -59,7 +57,7 @@ async def test_the_decision_about_new_secrets_is_durable_before_they_are(
         assert steps[-2:] == ["decision 1", "secrets 1"]
 
 
-async def test_a_node_that_knows_of_no_theft_but_by_its_secrets_hears_those_who_have_later_ones(
+async def test_a_node_that_knows_of_a_theft_only_from_its_secrets_accepts_peers_with_later_ones(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Nobody answered while it started. After that it refused all others for as long as it ran."""
@@ -83,7 +81,7 @@ async def test_a_node_that_knows_of_no_theft_but_by_its_secrets_hears_those_who_
             await n2.stop()
 
 
-async def test_a_node_that_knows_of_no_theft_but_by_its_secrets_asks_nobody_who_has_the_stolen_ones(tmp_path: Path) -> None:
+async def test_a_node_that_knows_of_a_theft_only_from_its_secrets_queries_no_peer_with_stolen_ones(tmp_path: Path) -> None:
     async with a_cluster(tmp_path, init="secure", placement="off") as (n1, address):
         config = configured(tmp_path / "n2", "n2", choose_ports(1, 3)[0], join=(address,), invitation=await invite(n1))
         await boot(config)
@@ -97,7 +95,7 @@ async def test_a_node_that_knows_of_no_theft_but_by_its_secrets_asks_nobody_who_
             await n2.stop()
 
 
-def test_a_node_whose_secrets_nobody_else_got_takes_the_newer_ones_of_its_file(tmp_path: Path) -> None:
+def test_a_node_whose_secrets_no_peer_received_adopts_the_newer_ones_from_its_file(tmp_path: Path) -> None:
     """It made them and stopped, so the others made theirs from the ones before. It went on believing the thief."""
     first, data, file = Secrets.create(), tmp_path / "n2", tmp_path / "moot.secrets"
     SecretsDirectory(data).store(first.successor(1, 1_000))
@@ -107,7 +105,7 @@ def test_a_node_whose_secrets_nobody_else_got_takes_the_newer_ones_of_its_file(t
     assert found.secrets.number == 2
 
 
-async def test_distrusting_a_node_again_replaces_secrets_that_nobody_got(
+async def test_distrusting_a_node_again_replaces_secrets_that_no_node_received(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The node that was asked first is gone. The stolen secrets went on, and the command reported success."""

@@ -92,7 +92,7 @@ async def test_nodes_find_each_other_again_when_all_addresses_changed(tmp_path: 
         assert await seen_at_last(nodes, peer_ports(third)) == [peer_ports(third)] * 3
 
 
-def test_an_address_that_a_node_told_counts_until_the_registry_has_a_newer_one() -> None:
+def test_a_self_reported_address_is_used_until_the_registry_has_a_newer_one() -> None:
     def at(host: str) -> RegisteredNode:
         return RegisteredNode(NodeId("n1"), MembershipState.ACTIVE, b"", host, 7401, 7402, 7400)
 
@@ -126,7 +126,7 @@ async def test_a_node_is_found_at_its_old_address_after_a_start_with_a_wrong_one
                 await comes(lambda: all(seen_by(node) == peer_ports(places) for node in (n1, n2)))
 
 
-async def test_a_node_whose_disk_is_full_goes_on_when_another_one_joins(
+async def test_a_node_whose_disk_is_full_continues_when_another_one_joins(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It ended, because it could not write the addresses of its peers for its next start."""

@@ -28,7 +28,7 @@ def test_each_answer_is_counted_from_the_arrival_of_its_call() -> None:
         assert longest / 1.2 < took <= longest
 
 
-def test_calls_that_could_not_be_taken_are_counted_apart() -> None:
+def test_rejected_calls_are_counted_separately() -> None:
     """A cluster without a leader refuses in no time, and would look fast."""
     times = LatencyHistogram()
     calls = InFlightCalls(times)
@@ -38,7 +38,7 @@ def test_calls_that_could_not_be_taken_are_counted_apart() -> None:
 
 
 @pytest.mark.parametrize("took_ms", [0.0, BOUNDS_MS[0], BOUNDS_MS[-1], 1e9])
-def test_every_duration_has_its_range(took_ms: float) -> None:
+def test_every_duration_has_its_bucket(took_ms: float) -> None:
     times = LatencyHistogram()
     times.note(took_ms, 3, 0.0)
     assert [count for _, count in times.ranges()] == [3]

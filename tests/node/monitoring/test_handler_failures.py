@@ -27,7 +27,7 @@ def test_the_log_names_an_error_as_the_client_does_and_counts_the_rest(caplog):
     assert (failures.by_space, len(failures.recent)) == ({"shop": 5}, 5)
 
 
-def test_a_huge_text_is_kept_without_its_middle():
+def test_a_huge_message_is_truncated_in_the_middle():
     failures = HandlerFailures(lambda: 0.0)
     failures.note(HandlerFailure("e", DocumentId("shop", "a"), 0, 1, "buy", "ann@acme", 0, f"line 3{'x' * 3_000_000}end"))
     text = next(iter(failures.recent)).traceback
@@ -61,7 +61,7 @@ def test_the_total_is_bounded_in_bytes_and_for_any_number_of_spaces():
     assert [each.document.space for each in failures.recent] == [f"s{number}" for number in range(5, KEPT_MAX + 5)]
 
 
-def test_flows_that_do_not_go_on_are_counted_apart():
+def test_stuck_flows_are_counted_separately():
     parcel = simulate(Parcel)
     parcel.visitor("ann@acme").pack()
     parcel.advance(timedelta(seconds=8))

@@ -15,7 +15,7 @@ from cluster.shard.accounting.recent_work import SLICE_S, SLICES
 N2 = NodeId("n2")
 
 
-def test_the_kernel_is_asked_once_a_slice_and_what_is_old_stays_in_the_totals_only() -> None:
+def test_the_kernel_is_polled_once_per_slice_and_old_counts_stay_only_in_the_totals() -> None:
     answers = [{N2: Packets(100, 10)}, {N2: Packets(50, 1)}]
     packets = PeerPackets(lambda: answers.pop(0))
     for now_s in (0.0, 0.1, SLICE_S, SLICE_S + 0.1):
@@ -24,7 +24,7 @@ def test_the_kernel_is_asked_once_a_slice_and_what_is_old_stays_in_the_totals_on
     assert packets.recent(SLICES * SLICE_S) == {N2: (50, 1)}
 
 
-def test_counts_of_the_kernel_may_begin_anew() -> None:
+def test_kernel_counters_may_reset() -> None:
     assert Packets(3, 7).since(Packets(WRAP - 2, 6)) == (5, 1)
 
 

@@ -49,7 +49,7 @@ def test_a_long_turn_is_logged_once_and_later_ones_are_counted(caplog: pytest.Lo
     assert second.endswith("(earlier slow turns not logged: 2)")
 
 
-def test_short_turns_are_neither_logged_nor_looked_at(caplog: pytest.LogCaptureFixture) -> None:
+def test_short_turns_are_neither_logged_nor_inspected(caplog: pytest.LogCaptureFixture) -> None:
     turns = SlowTurnProfiler()
     turns.begin(0)
     look_from_another_thread(turns, 100)

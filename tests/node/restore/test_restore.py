@@ -72,7 +72,7 @@ def recover_from_the_first(world, store) -> None:
     store.run(500)
 
 
-def test_documents_that_had_left_the_disks_come_back_too(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cold_documents_are_restored_too(monkeypatch: pytest.MonkeyPatch) -> None:
     """Some are shelved in a base, others by the entries behind it. Their last commands had left the disks, too."""
     monkeypatch.setattr(history, "EVERY_MS", 300.0)
     monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
@@ -104,7 +104,7 @@ def last_command(world: World, key: str) -> StoredCommands | None:
     return core.replicas[core.router.shard_of("tally", key)].stored.history.last(DocumentId("tally", key))
 
 
-def test_every_document_comes_back_and_its_session_goes_on() -> None:
+def test_every_document_is_restored_and_its_session_continues() -> None:
     world, store, client = started(ArchiveConfig(every_ms=100, base_commands=50))
     store.run(200)
     fill(client, store, 10)
@@ -159,7 +159,7 @@ def test_other_nodes_join_and_get_equal_replicas() -> None:
             after.nodes[NODE].crash()
 
 
-def test_alarms_and_asks_are_held_until_somebody_releases_them() -> None:
+def test_alarms_and_asks_are_held_until_they_are_released() -> None:
     world, client = clocks(core=CoreConfig(archive=ArchiveConfig(every_ms=100, base_commands=3)))
     store = Store(world)
     make(client, "b")
@@ -194,7 +194,7 @@ def test_alarms_and_asks_are_held_until_somebody_releases_them() -> None:
     assert view(client, "a")["answers"] == ["bob:7", "bob:8"]
 
 
-def test_missed_alarms_ring_at_the_rate_that_was_set_and_later_ones_at_their_time() -> None:
+def test_missed_alarms_fire_at_the_configured_rate_and_later_ones_on_time() -> None:
     world, client = clocks(core=CoreConfig(archive=ArchiveConfig(every_ms=100)), shards=1)
     store = Store(world)
     keys = [f"d{number}" for number in range(40)]
@@ -278,7 +278,7 @@ def test_an_isolation_after_a_recovery_is_restored(padding: int, monkeypatch: py
     assert [each.index for each in plan_restore(Archive(store, ""), math.inf).metadata.isolated] == [index]
 
 
-def test_an_earlier_moment_comes_back_whatever_happened_later() -> None:
+def test_an_earlier_time_is_restored_whatever_happened_later() -> None:
     world, store, client = started(ArchiveConfig(every_ms=100, base_commands=20))
     fill(client, store, 3)
     before, at_ms = {key: record(world, key) for key in KEYS}, world.wall_ms
@@ -329,7 +329,7 @@ def split(world: World, store: Store) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("lost", ["", "its base", "what the system shard heard of it"])
-def test_a_shard_that_was_split_off_comes_back(lost: str) -> None:
+def test_a_shard_that_was_split_off_is_restored(lost: str) -> None:
     world, store, client = started(ArchiveConfig(every_ms=100, base_commands=10))
     fill(client, store, 3)
     store.run(500)
@@ -361,7 +361,7 @@ def lose(store: Store, shard: ShardId, behind: int) -> None:
         store.objects[name] = encode_log("", 1, kept)
 
 
-def test_a_split_that_did_not_come_into_the_archive_is_undone() -> None:
+def test_a_split_that_was_not_archived_is_undone() -> None:
     """The log of the system shard, which tells of it, arrived sooner than that of the shard."""
     world, store, client = started()
     fill(client, store, 3)
@@ -379,7 +379,7 @@ def test_a_split_that_did_not_come_into_the_archive_is_undone() -> None:
     assert {key: record(after, key) for key in KEYS} == before
 
 
-def test_a_base_behind_a_split_that_did_not_come_into_the_archive_is_not_used() -> None:
+def test_a_base_after_a_split_that_was_not_archived_is_not_used() -> None:
     """It arrived sooner than the log. The documents that had left were in no shard of the restored cluster."""
     world, store, client = started(ArchiveConfig(every_ms=100, base_commands=30))
     fill(client, store, 3)
@@ -469,7 +469,7 @@ def crash_and_recover(world: World, store: Store, *, dated: bool = True) -> None
 
 
 @pytest.mark.parametrize("based", [True, False], ids=["with a base of the new line", "without one"])
-def test_a_shard_that_was_recovered_before_comes_back_in_a_later_epoch(based: bool) -> None:
+def test_a_shard_that_was_recovered_before_is_restored_in_a_later_epoch(based: bool) -> None:
     world, store, client = started()
     fill(client, store, 3)
     store.run(500)
@@ -504,7 +504,7 @@ def test_a_moment_before_a_recovery_has_what_the_survivor_lacked() -> None:
     check_equal(restored(store, at_ms=world.wall_ms), world)
 
 
-def test_a_moment_before_a_recovery_has_no_later_commands_of_shards_that_rested() -> None:
+def test_a_time_before_a_recovery_has_no_later_commands_of_idle_shards() -> None:
     """The log of the survivor was empty, so nothing in the new line told that it began later."""
     world, store, client = started()
     fill(client, store, 2)
@@ -564,7 +564,7 @@ def test_a_shard_that_was_restored_from_the_log_of_another_one_can_be_restored_a
     check_equal(restored(second), world)
 
 
-def test_a_shard_that_the_restored_cluster_never_had_is_not_missed() -> None:
+def test_a_shard_that_the_restored_cluster_never_had_is_not_reported_missing() -> None:
     """The split of a shard that rested has no time, and comes back. That with the id before it does not."""
     world, store, client = started()
     fill(client, store, 1)
@@ -581,7 +581,7 @@ def test_a_shard_that_the_restored_cluster_never_had_is_not_missed() -> None:
 
 
 @pytest.mark.parametrize("base_commands", [3, 1_000_000], ids=["in a base", "in the log"])
-def test_code_that_only_documents_name_is_missed(base_commands: int) -> None:
+def test_code_that_only_documents_reference_is_reported_missing(base_commands: int) -> None:
     """The log of the system shard, which has the deployment, did not arrive. The restored shards waited for ever."""
     world, store, client = started(ArchiveConfig(every_ms=100, base_commands=base_commands))
     store.run(300)
@@ -602,7 +602,7 @@ def test_code_that_only_documents_name_is_missed(base_commands: int) -> None:
         assert record(restored(store, at_ms=moment.timestamp() * 1000), "a").alive
 
 
-def test_commands_come_into_the_archive_behind_their_code() -> None:
+def test_commands_are_archived_after_their_code() -> None:
     """The log of the system shard, which has the deployment, may come from another node, and later."""
     world, store, client = started(ArchiveConfig(every_ms=100))
     store.run(300)

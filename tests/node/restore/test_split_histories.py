@@ -170,7 +170,7 @@ def child_on_lost_nodes(cluster: Cluster) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("later", [[], [8]])
-def test_an_erasure_that_a_recovered_child_ships_again_is_no_later_one(later: list[int]) -> None:
+def test_an_erasure_that_a_recovered_child_ships_again_does_not_count_as_later(later: list[int]) -> None:
     """A split has no time. Without a later command it belongs to the moment, and the child has no base of that moment."""
     cluster = Cluster(nodes=5)
     for key in (LOW, HIGH):
@@ -232,7 +232,7 @@ def test_a_restore_keeps_the_child_of_a_parent_that_was_recovered_without_its_ra
 
 
 @pytest.mark.slow
-def test_a_base_from_after_a_split_counts_only_with_latest_while_it_is_all_that_its_line_has() -> None:
+def test_a_base_from_after_a_split_counts_only_with_latest_while_it_is_all_that_its_timeline_has() -> None:
     cluster = Cluster(base_commands=4)
     lose_nodes(cluster.world, "n1", "n3")
     cluster.store.refuses = lambda name: name.startswith(LOGS)

@@ -181,7 +181,7 @@ def test_a_log_from_the_first_entry_is_no_source_for_the_range_of_a_neighbour() 
     assert [each.origin for each in plan] == [Origin.ARCHIVE, Origin.NOTHING]
 
 
-def test_entries_are_sent_in_portions() -> None:
+def test_entries_are_sent_in_batches() -> None:
     half = PORTION_BYTES // 2
     payloads = [b"", b"a" * half, b"b" * half, b"c", b"d" * 3 * half, b""]
     runs = {

@@ -45,7 +45,7 @@ def path(past) -> list[tuple[int, int, int, int]]:
     return [(each.shard, each.line, each.first, each.last) for each in past.entries]
 
 
-def test_the_parent_line_fills_no_gap_from_the_fork_on() -> None:
+def test_the_parent_timeline_fills_no_gap_from_the_fork_on() -> None:
     bucket, lineage = Bucket(), UNFORKED.forked(25, FIRST)
     log(bucket, 1, 60)
     log(bucket, 26, 40, lineage)
@@ -54,7 +54,7 @@ def test_the_parent_line_fills_no_gap_from_the_fork_on() -> None:
     assert path(bucket.past()) == [(1, 0, 1, 24), (1, FIRST, 25, 25), (1, FIRST, 26, 40)]
 
 
-def test_two_lines_with_one_parent_never_mix() -> None:
+def test_two_timelines_with_one_parent_never_mix() -> None:
     bucket = Bucket()
     log(bucket, 1, 30)
     log(bucket, 5, 50, UNFORKED.forked(10, FIRST))
@@ -62,7 +62,7 @@ def test_two_lines_with_one_parent_never_mix() -> None:
     assert path(bucket.past()) == [(1, 0, 1, 19), (1, SECOND, 20, 22)]
 
 
-def test_a_moment_in_an_abandoned_line_is_restored_from_that_line() -> None:
+def test_a_time_in_an_abandoned_timeline_is_restored_from_that_timeline() -> None:
     bucket = Bucket()
     log(bucket, 1, 30)
     log(bucket, 25, 40, UNFORKED.forked(25, FIRST), day=1)
@@ -81,7 +81,7 @@ def test_a_moment_in_an_abandoned_line_is_restored_from_that_line() -> None:
         pytest.param(5, 24, 2, [(1, 0, 1, 20)], id="of another term"),
     ],
 )
-def test_a_line_that_ends_before_its_fork_can_only_continue_its_parent(first: int, last: int, term: int, expected) -> None:
+def test_a_timeline_that_ends_before_its_fork_can_only_continue_its_parent(first: int, last: int, term: int, expected) -> None:
     bucket = Bucket()
     log(bucket, 1, 20)
     log(bucket, first, last, UNFORKED.forked(30, FIRST), term=term)
@@ -92,14 +92,14 @@ def test_a_line_that_ends_before_its_fork_can_only_continue_its_parent(first: in
     assert bucket.catalog().highest_line == FIRST
 
 
-def test_a_gap_before_the_entries_of_such_a_line_is_reported() -> None:
+def test_a_gap_before_the_entries_of_a_timeline_that_ends_before_its_fork_is_reported() -> None:
     bucket = Bucket()
     log(bucket, 1, 20)
     log(bucket, 23, 24, UNFORKED.forked(30, FIRST))
     assert bucket.missing() == "shard 1 is missing entries 21 to 22"
 
 
-def test_such_a_line_does_not_hide_a_parent_that_ended_days_before() -> None:
+def test_a_timeline_that_ends_before_its_fork_does_not_hide_a_parent_that_ended_days_before() -> None:
     bucket = Bucket()
     log(bucket, 1, 20)
     for day in (4, 5, 6):
@@ -108,7 +108,7 @@ def test_such_a_line_does_not_hide_a_parent_that_ended_days_before() -> None:
     assert path(bucket.past()) == [(1, 0, 1, 20)]
 
 
-def test_such_a_line_does_not_hide_one_that_has_begun() -> None:
+def test_a_timeline_that_ends_before_its_fork_does_not_hide_one_that_has_begun() -> None:
     bucket = Bucket()
     log(bucket, 1, 20)
     log(bucket, 21, 22, UNFORKED.forked(21, FIRST))
@@ -147,7 +147,9 @@ def test_a_partly_archived_second_recovery_keeps_the_state_before_it(shipped: in
         pytest.param(33, 40, UNFORKED.forked(30, FIRST).forked(35, SECOND), id="in a descendant"),
     ],
 )
-def test_a_stranded_line_that_resumes_after_a_gap_keeps_the_state_before_it(first: int, last: int, lineage: Lineage) -> None:
+def test_a_stranded_timeline_that_resumes_after_a_gap_keeps_the_state_before_it(
+    first: int, last: int, lineage: Lineage
+) -> None:
     bucket = Bucket()
     log(bucket, 1, 20, shard=0)
     log(bucket, 5, 24, UNFORKED.forked(30, FIRST), shard=0)
@@ -160,7 +162,7 @@ def test_a_stranded_line_that_resumes_after_a_gap_keeps_the_state_before_it(firs
 
 
 @pytest.mark.parametrize(("term", "is_filled"), [(1, True), (2, False)])
-def test_a_stranded_line_fills_the_gap_of_a_sibling_only_if_the_terms_match(term: int, is_filled: bool) -> None:
+def test_a_stranded_timeline_fills_the_gap_of_a_sibling_only_if_the_terms_match(term: int, is_filled: bool) -> None:
     bucket = Bucket()
     log(bucket, 1, 20)
     log(bucket, 5, 24, UNFORKED.forked(30, FIRST))
@@ -169,7 +171,7 @@ def test_a_stranded_line_fills_the_gap_of_a_sibling_only_if_the_terms_match(term
 
 
 @pytest.mark.parametrize(("fork", "term", "last"), [(10, 1, 24), (21, 1, 24), (23, 1, 24), (23, 2, 20), (25, 1, 20)])
-def test_a_stranded_line_keeps_the_entries_that_a_later_recovery_abandoned(fork: int, term: int, last: int) -> None:
+def test_a_stranded_timeline_keeps_the_entries_that_a_later_recovery_abandoned(fork: int, term: int, last: int) -> None:
     bucket = Bucket()
     log(bucket, 1, 20)
     log(bucket, 5, 24, UNFORKED.forked(30, FIRST))
@@ -178,7 +180,7 @@ def test_a_stranded_line_keeps_the_entries_that_a_later_recovery_abandoned(fork:
     assert path(bucket.past(1)) == [(1, SECOND, 1, 28)]
 
 
-def test_entries_that_a_child_has_from_its_parent_are_no_history_of_its_own() -> None:
+def test_entries_that_a_child_inherits_are_not_its_own_history() -> None:
     bucket = Bucket()
     log(bucket, 1, 20)
     log(bucket, 1, 9, UNFORKED.forked(21, FIRST), shard=2)
@@ -186,7 +188,9 @@ def test_entries_that_a_child_has_from_its_parent_are_no_history_of_its_own() ->
 
 
 @pytest.mark.parametrize(("point", "term", "is_used"), [(12, 1, True), (12, 2, False), (21, 1, False)])
-def test_a_base_of_the_parent_line_serves_among_entries_that_were_shipped_again(point: int, term: int, is_used: bool) -> None:
+def test_a_base_of_the_parent_timeline_serves_among_entries_that_were_shipped_again(
+    point: int, term: int, is_used: bool
+) -> None:
     bucket = Bucket()
     bucket.base(point, point)
     log(bucket, 9, 25, UNFORKED.forked(21, FIRST), term=term)
@@ -213,7 +217,7 @@ def test_a_child_that_ships_all_its_entries_again_keeps_its_base() -> None:
     assert path(bucket.past(2)) == [(2, FIRST, 19, 22)]
 
 
-def test_a_child_that_is_split_off_again_begins_in_the_new_line() -> None:
+def test_a_child_that_is_split_off_again_begins_in_the_new_timeline() -> None:
     bucket, lineage = lost_split()
     split(bucket, 11, lineage)
     inherited = [(1, 0, 1, 9), (1, FIRST, 10, 10), (1, FIRST, 11, 11)]
@@ -262,7 +266,7 @@ def lose_two(world, store) -> None:
     store.run(3_000)
 
 
-def test_a_gap_in_a_new_line_is_refused_until_it_has_a_base() -> None:
+def test_a_gap_in_a_new_timeline_is_refused_until_it_has_a_base() -> None:
     world, store, client = started(ArchiveConfig(every_ms=100, backlog_bytes=2_000))
     add(client, store, 3)
     add(world.go_on_without(world.nodes[NODE]), store, 60)
@@ -319,7 +323,7 @@ def test_a_restore_begins_a_later_epoch_than_a_recovery_that_the_archive_missed(
     assert after.nodes[NODE].core.metadata.current.protocol == 4
 
 
-def test_only_objects_with_line_numbers_have_format_2() -> None:
+def test_only_objects_with_timeline_numbers_have_format_2() -> None:
     def formats(*folders: str) -> set[int]:
         return {store.objects[name][len(MAGIC)] for folder in folders for name in store.names(folder)}
 
@@ -338,7 +342,7 @@ def test_only_objects_with_line_numbers_have_format_2() -> None:
     assert record(restored(store), "a") == record(world, "a")
 
 
-def test_an_order_with_an_impossible_line_changes_nothing() -> None:
+def test_an_order_with_an_impossible_timeline_changes_nothing() -> None:
     world, store, _ = started()
     lose_two(world, store)
     core = world.nodes[NODE].core

@@ -3,7 +3,7 @@
 from cluster.node.telemetry.labelled_metrics import LABELS_MAX, OTHER, BoundedCounter
 
 
-def test_what_comes_late_is_counted_together():
+def test_labels_beyond_the_limit_are_counted_together():
     counter = BoundedCounter()
     for number in range(LABELS_MAX + 5):
         counter.total_is(f"s{number}", 2)
@@ -13,14 +13,14 @@ def test_what_comes_late_is_counted_together():
     assert counter.values[OTHER] == 13
 
 
-def test_a_count_that_began_anew_is_added():
+def test_a_counter_that_was_reset_keeps_accumulating():
     counter = BoundedCounter()
     for total in (7, 7, 3, 4):
         counter.total_is("1", total)
     assert counter.values == {"1": 11}
 
 
-def test_a_label_can_begin_with_0_while_there_is_room():
+def test_a_label_can_be_initialized_to_0_below_the_limit():
     counter = BoundedCounter()
     for number in range(LABELS_MAX + 5):
         counter.begin(f"s{number}")

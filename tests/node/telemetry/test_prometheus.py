@@ -28,7 +28,7 @@ def read(port: int) -> dict[str, float]:
         return {sample.name: sample.value for sample in samples if sample.name not in LABELLED}
 
 
-def test_prometheus_can_add_up_and_rank_what_it_reads() -> None:
+def test_prometheus_can_sum_and_rank_the_metrics() -> None:
     """One NaN makes a sum of all nodes NaN, and percentiles need a last bucket of this spelling."""
     node_metrics = SimpleNamespace(latest={"moot_nodes_alive": 3, "moot_archive_lag_seconds": math.nan, "moot_fsyncs_total": 7})
     node_metrics.labelled = SimpleNamespace(
@@ -48,7 +48,7 @@ def test_prometheus_can_add_up_and_rank_what_it_reads() -> None:
     assert "nan" not in shown.lower()
 
 
-async def test_a_node_tells_what_it_has_and_did(tmp_path: Path) -> None:
+async def test_a_node_reports_its_state_and_activity(tmp_path: Path) -> None:
     port = free_port()
     async with LiveCluster(tmp_path / "cluster", 1, shards=2, settings={"metrics_port": port}) as live:
         await live.deploy("ledger", LEDGER)

@@ -218,7 +218,7 @@ def test_what_a_document_sends_to_another_one_belongs_to_the_trace():
     assert channels == {"order": 3, "-deliver": 3, "-sent": 3}
 
 
-def test_an_alarm_belongs_to_the_trace_and_one_that_repeats_does_once():
+def test_an_alarm_joins_the_trace_and_a_repeating_alarm_only_once():
     shops = Shops()
     leader = shops.world.leader_of(1).name
     for channel in ("later", "repeat"):
@@ -228,7 +228,7 @@ def test_an_alarm_belongs_to_the_trace_and_one_that_repeats_does_once():
 
 
 @pytest.mark.parametrize("crashes", [False, True])
-def test_the_next_leader_goes_on_with_the_trace(crashes):
+def test_the_next_leader_continues_the_trace(crashes):
     """And a node that starts again exports nothing that it has exported before."""
     shops = Shops()
     world, before = shops.world, shops.world.leader_of(1)
@@ -253,7 +253,7 @@ def test_the_next_leader_goes_on_with_the_trace(crashes):
     assert {f"{span.context.trace_id:032x}" for span in spans} == {TRACE}
 
 
-def test_without_a_trace_nothing_is_noted():
+def test_without_a_trace_nothing_is_recorded():
     shops = Shops()
     shops.send("a", "order", other="b", parent="")
     shops.send("a", "later", parent=f"00-{TRACE}-{CALLER}-00")
@@ -287,7 +287,7 @@ def test_faults_and_slow_calls_are_always_recorded():
     assert slow.end_time - slow.start_time >= 200_000_000
 
 
-def test_a_part_of_the_calls_is_recorded():
+def test_a_sample_of_the_calls_is_recorded():
     sampler = Sampler(100, random.Random(1))
     chosen = [place + 64 * batch for batch in range(1_000) for place in sampler.choose(64)]
     assert 0.09 < len(chosen) / 64_000 < 0.11

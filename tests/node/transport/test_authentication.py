@@ -60,7 +60,7 @@ async def answer_to(port: int, tls: ssl.SSLContext | None, opening: bytes) -> by
     return answer
 
 
-async def test_proven_nodes_exchange_frames() -> None:
+async def test_authenticated_nodes_exchange_frames() -> None:
     async with secure("n1") as n1, secure("n2") as n2:
         await join(n1, n2)
         source = random.Random(7)
@@ -77,7 +77,7 @@ async def test_proven_nodes_exchange_frames() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("who", IMPOSTORS)
-async def test_who_does_not_prove_to_be_a_node_is_refused_and_changes_nothing(
+async def test_a_peer_that_does_not_authenticate_as_a_node_is_rejected_and_changes_nothing(
     who: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     """One false Hello with a high boot generation locked the real node out until a restart."""
@@ -125,7 +125,7 @@ async def listening(tls: ssl.SSLContext | None, answer: bytes) -> AsyncIterator[
     ],
     ids=["another authority", "a gateway", "another node", "a thief of the authority's key", "without TLS"],
 )
-async def test_who_answers_a_dial_without_being_the_node_hears_nothing_and_is_not_believed(
+async def test_an_impostor_that_answers_a_dial_receives_nothing_and_is_not_trusted(
     tls: Callable[[], ssl.SSLContext | None], refusal: Refusal
 ) -> None:
     """A false `removed` would end the node."""
@@ -137,13 +137,13 @@ async def test_who_answers_a_dial_without_being_the_node_hears_nothing_and_is_no
         assert CLUSTER.encode() not in b"".join(heard)
 
 
-async def test_a_node_whose_key_is_not_registered_yet_is_heard() -> None:
+async def test_a_node_whose_key_is_not_registered_yet_is_accepted() -> None:
     async with secure("n1") as n1, secure("n8") as n8:
         assert registered_key(n8.name) == b""
         await join(n1, n8)
 
 
-async def test_a_former_authority_counts_for_registered_keys_only() -> None:
+async def test_a_former_ca_is_trusted_only_for_registered_keys() -> None:
     """A node that was away still has it, and so may somebody who stole it."""
     newest = CertificateAuthority.create()
     own = peer_contexts(certificate("n1", authority=newest), newest.certificate_pem, AUTHORITY.certificate_pem)
@@ -167,7 +167,7 @@ async def test_a_former_authority_counts_for_registered_keys_only() -> None:
         assert decode_opening(answer[HEADER.size :]) == Refused(Refusal.UNPROVEN)
 
 
-async def test_a_removed_node_is_told_so_by_a_proven_node() -> None:
+async def test_a_removed_node_is_notified_by_an_authenticated_node() -> None:
     async with secure("n1") as n1, secure("n2") as n2:
         n1.transport.bar(n2.name)
         n2.connect(n1)
@@ -217,7 +217,7 @@ class Sponsor:
         return IntroductionResponse(CLUSTER, b"decisions", 7, "1", secrets="of the cluster")
 
 
-async def test_a_newcomer_checks_the_authority_before_it_shows_its_invitation() -> None:
+async def test_a_joining_node_verifies_the_ca_before_it_presents_its_invitation() -> None:
     sponsor = Sponsor()
     async with secure("n1", on_introduction=sponsor.answer) as n1:
         authority = await fetch_authority(HOST, n1.port)
@@ -247,7 +247,7 @@ async def test_a_false_server_never_sees_the_invitation(tls: ssl.SSLContext) -> 
         assert b"".join(heard) == b""
 
 
-async def test_a_node_without_secrets_or_invitation_is_told_what_it_needs() -> None:
+async def test_a_node_without_secrets_or_invitation_learns_what_it_needs() -> None:
     sponsor = Sponsor()
     async with secure("n1", on_introduction=sponsor.answer) as n1:
         answer, _ = await introduce(HOST, n1.port, replace(NEWCOMER, invitation=""))
@@ -256,7 +256,7 @@ async def test_a_node_without_secrets_or_invitation_is_told_what_it_needs() -> N
         assert sponsor.asked == []
 
 
-async def test_a_plain_node_has_no_authority_to_tell() -> None:
+async def test_a_plain_node_has_no_ca_to_present() -> None:
     async with Peer("n1") as plain:
         with pytest.raises(Unavailable, match="does not use TLS"):
             await fetch_authority(HOST, plain.port)
@@ -264,7 +264,7 @@ async def test_a_plain_node_has_no_authority_to_tell() -> None:
             await introduce(HOST, plain.port, NEWCOMER, without_certificate())
 
 
-async def test_strangers_leave_room_for_nodes_with_a_certificate() -> None:
+async def test_unauthenticated_connections_leave_capacity_for_nodes_with_a_certificate() -> None:
     waiting = asyncio.Event()
 
     async def slow(introduction: Introduction, shown: CertificateIdentity | None) -> IntroductionResponse:
@@ -287,7 +287,7 @@ async def test_strangers_leave_room_for_nodes_with_a_certificate() -> None:
 
 
 @pytest.mark.parametrize("tls", [None, without_certificate()], ids=["before the handshake", "after the handshake"])
-async def test_who_says_nothing_is_closed(tls: ssl.SSLContext | None, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_silent_connection_is_closed(tls: ssl.SSLContext | None, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tcp_inbound, "HANDSHAKE_TIMEOUT_MS", 300)
     async with secure("n1") as n1:
         assert await answer_to(n1.port, tls, b"") == b""

@@ -20,7 +20,7 @@ def decoder(*, takes_compressed: bool = True) -> FrameDecoder:
     return made
 
 
-def test_a_large_frame_comes_back_from_fewer_bytes() -> None:
+def test_a_large_frame_is_compressed_and_round_trips() -> None:
     packed = compress(PLAIN)
     assert packed is not None
     assert len(packed) < len(PLAIN) / 4
@@ -28,7 +28,7 @@ def test_a_large_frame_comes_back_from_fewer_bytes() -> None:
 
 
 @pytest.mark.parametrize("frame", [os.urandom(BYTES_MIN), bytes(BYTES_MAX + 1)])
-def test_a_frame_that_gains_nothing_or_takes_long_is_sent_as_it_is(frame: bytes) -> None:
+def test_a_frame_that_is_incompressible_or_slow_to_compress_is_sent_uncompressed(frame: bytes) -> None:
     assert compress(frame) is None
 
 
@@ -44,7 +44,7 @@ def test_a_frame_that_gains_nothing_or_takes_long_is_sent_as_it_is(frame: bytes)
     ],
     ids=["garbage", "cut", "longer", "too large", "of unknown size", "empty"],
 )
-def test_anything_else_ends_the_connection(sent: bytes) -> None:
+def test_an_invalid_compressed_frame_ends_the_connection(sent: bytes) -> None:
     assert decompress(sent) is None
     receiving = decoder()
     assert receiving.feed(frame_header(b"first") + b"first" + frame_header(sent, COMPRESSED) + sent) == [b"first"]

@@ -8,7 +8,7 @@ from cluster.node.transport.peer import Refusal
 from tests.node.transport.recorder import Peer, join
 
 
-async def test_the_later_of_two_copies_is_refused_and_told_so() -> None:
+async def test_the_later_of_two_copies_is_refused_and_notified() -> None:
     async with Peer("n1") as n1, Peer("n2", process="1-a") as first, Peer("n2", process="2-b") as second:
         await join(n1, first)
         second.connect(n1)
@@ -30,7 +30,7 @@ async def test_the_earlier_of_two_copies_takes_over_when_it_comes_later() -> Non
 
 
 @pytest.mark.parametrize("process", ["", "3-c"])
-async def test_an_older_state_of_a_directory_is_told_that_a_newer_one_runs(process: str) -> None:
+async def test_an_older_state_of_a_directory_is_notified_that_a_newer_one_runs(process: str) -> None:
     async with (
         Peer("n1") as n1,
         Peer("n2", boot_generation=2, process=process) as newer,

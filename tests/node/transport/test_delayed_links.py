@@ -12,7 +12,7 @@ from tests.node.transport.recorder import Peer, join
 LONG_S = 1_000.0
 
 
-async def test_a_held_link_lets_nothing_through_but_the_other_direction() -> None:
+async def test_a_held_link_blocks_only_its_own_direction() -> None:
     links = DelayedLinks()
     async with Peer("n1", delayed_links=links) as n1, Peer("n2") as n2:
         await join(n1, n2)
@@ -26,7 +26,7 @@ async def test_a_held_link_lets_nothing_through_but_the_other_direction() -> Non
         assert n1.transport.queued_bytes(n2.name, Lane.RAFT) > len(b"held"), "what waits counts for the bound of the lane"
 
 
-async def test_what_was_held_arrives_in_order_when_the_fault_ends_by_itself() -> None:
+async def test_held_frames_arrive_in_order_when_the_fault_expires() -> None:
     links = DelayedLinks()
     async with Peer("n1", delayed_links=links) as n1, Peer("n2") as n2:
         await join(n1, n2)

@@ -131,7 +131,7 @@ async def test_a_stopped_node_is_declared_dead_and_a_restarted_one_alive_again()
     assert [state for state in states if state is not State.SUSPECT] == [State.ALIVE, State.DEAD, State.ALIVE]
 
 
-async def test_what_a_node_says_about_itself_reaches_the_others() -> None:
+async def test_the_metadata_of_a_node_reaches_its_peers() -> None:
     n0, n1, n2 = trio()
     async with n0, n1, n2:
         await all_see_all(n0, n1, n2)
@@ -149,7 +149,7 @@ async def test_what_a_node_says_about_itself_reaches_the_others() -> None:
         assert (seen.address.peer_port, seen.address.client_port, seen.tags) == (1, 2, Tags("host", "zone"))
 
 
-async def test_a_node_that_says_good_bye_has_left() -> None:
+async def test_a_node_that_announces_its_leave_is_marked_as_left() -> None:
     n0, n1, n2 = trio()
     async with n0, n1:
         async with n2:
@@ -159,7 +159,7 @@ async def test_a_node_that_says_good_bye_has_left() -> None:
         assert n0.holds(n1) is n1.holds(n0) is State.ALIVE
 
 
-async def test_who_is_alone_leaves_without_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_node_without_peers_leaves_without_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(gossip, "LEAVE_MS_MAX", 3_600_000)
     n0, _, _ = trio()
     async with n0:
@@ -167,7 +167,7 @@ async def test_who_is_alone_leaves_without_waiting(monkeypatch: pytest.MonkeyPat
         assert n0.transport.core.news_waiting, "nobody was told"
 
 
-async def test_removed_ids_are_forgotten_for_good() -> None:
+async def test_removed_ids_are_forgotten_permanently() -> None:
     n0, n1, n2 = trio()
     async with n0, n1, n2:
         await all_see_all(n0, n1, n2)
@@ -190,7 +190,7 @@ async def test_streams_keep_a_node_alive_whose_datagrams_are_lost() -> None:
         assert State.DEAD not in [change.member.state for change in n0.changes + n1.changes]
 
 
-async def test_a_node_that_only_the_data_path_reaches_is_alive_and_the_broken_ways_are_told() -> None:
+async def test_a_node_that_only_the_data_path_reaches_is_alive_and_the_broken_paths_are_reported() -> None:
     """Gossip that is filtered and a data path that is not are told apart."""
     n0, n1, n2 = trio()
     async with n0, n1:
@@ -238,7 +238,7 @@ async def test_an_address_of_the_other_family_costs_its_datagrams_and_nothing_el
             await all_see_all(n0, n1, n2)
 
 
-async def test_garbage_is_counted_and_harms_nobody() -> None:
+async def test_garbage_is_counted_and_harmless() -> None:
     n0, n1, n2 = trio()
     async with n0, n1, n2:
         await all_see_all(n0, n1, n2)
@@ -280,7 +280,7 @@ def test_probes_of_a_load_balancer_leave_nothing_in_the_log(caplog: pytest.LogCa
 
 
 @pytest.mark.parametrize("kind", [socket.SOCK_STREAM, socket.SOCK_DGRAM], ids=["stream", "datagram"])
-async def test_an_address_that_is_taken_leaves_nothing_running(kind: socket.SocketKind) -> None:
+async def test_an_address_in_use_leaves_nothing_running(kind: socket.SocketKind) -> None:
     n0, n1, _ = trio()
     other = socket.SOCK_DGRAM if kind is socket.SOCK_STREAM else socket.SOCK_STREAM
     with socket.socket(socket.AF_INET, kind) as taken:
@@ -309,7 +309,7 @@ async def test_nothing_is_reported_after_stop() -> None:
         assert n0.transport.core.deadline_ms == deadline_ms
 
 
-async def test_sealed_gossip_tells_the_members_and_nobody_else() -> None:
+async def test_sealed_gossip_is_readable_only_by_members() -> None:
     n0, n1, n2 = members = trio(keys=(KEY, KEY, KEY))
     async with n0, n1, n2:
         await all_see_all(*members)
@@ -320,7 +320,7 @@ async def test_sealed_gossip_tells_the_members_and_nobody_else() -> None:
 
 
 @pytest.mark.parametrize("key", [b"", bytes(32)], ids=["plain", "another key"])
-async def test_whoever_has_not_the_key_is_not_heard_and_hears_nothing(key: bytes, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_node_without_the_key_can_neither_send_nor_read_gossip(key: bytes, caplog: pytest.LogCaptureFixture) -> None:
     n0, stranger, _ = trio(keys=(KEY, key, KEY))
     async with n0, stranger:
         await eventually(lambda: n0.seal.dropped[DropReason.OTHER_KEY] > 1)
@@ -328,7 +328,7 @@ async def test_whoever_has_not_the_key_is_not_heard_and_hears_nothing(key: bytes
     assert caplog.text.count(DropReason.OTHER_KEY) == 1
 
 
-async def test_recorded_gossip_does_nothing_when_it_is_sent_again() -> None:
+async def test_replayed_gossip_has_no_effect() -> None:
     n0, n1, _ = trio(keys=(KEY, KEY, KEY))
     async with n0, n1:
         await all_see_all(n0, n1)

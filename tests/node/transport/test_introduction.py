@@ -60,7 +60,7 @@ async def member() -> AsyncIterator[Member]:
         await found.transport.stop()
 
 
-async def test_an_introduction_is_answered_whole_and_nothing_is_said_to_peers() -> None:
+async def test_an_introduction_gets_a_complete_response_and_nothing_is_sent_to_peers() -> None:
     async with member() as n1:
         answer, took_ms = await introduce(HOST, n1.transport.port, NEWCOMER)
         assert n1.asked == [NEWCOMER]
@@ -69,18 +69,18 @@ async def test_an_introduction_is_answered_whole_and_nothing_is_said_to_peers() 
         assert not n1.transport.counters.refusals
 
 
-async def test_who_answers_nobody_hangs_up() -> None:
+async def test_a_node_that_serves_no_introductions_hangs_up() -> None:
     async with Peer("n1") as n1:
         with pytest.raises(Unavailable, match="peer_port"):
             await introduce(HOST, n1.port, NEWCOMER)
 
 
-async def test_nobody_there_is_no_answer() -> None:
+async def test_an_introduction_to_a_closed_port_is_unavailable() -> None:
     with pytest.raises(Unavailable):
         await introduce(HOST, free_port(), NEWCOMER)
 
 
-async def test_what_listens_and_is_no_member_is_told_apart() -> None:
+async def test_a_listener_that_is_not_a_member_is_recognized() -> None:
     async def other(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"HTTP/1.1 400 Bad Request\r\n\r\n")
         writer.close()
@@ -96,7 +96,7 @@ async def test_what_listens_and_is_no_member_is_told_apart() -> None:
     [(b"\xa1Q", b"\xa1\xff"), (b"\xa1Q", b"\x07"), (b"\xa1Z", b"\x91" * TOO_DEEP + b"\x07")],
     ids=["not UTF-8", "wrong type", "too deep"],
 )
-async def test_an_answer_that_cannot_be_read_is_no_answer(text: bytes, changed: bytes) -> None:
+async def test_an_unreadable_response_counts_as_no_response(text: bytes, changed: bytes) -> None:
     """Z: a field of a later release."""
     payload = MAGIC + msgspec.msgpack.encode(["Q", b"", 0, "1", None, "", "Z"]).replace(text, changed)
 
@@ -134,7 +134,7 @@ async def test_a_connection_introduces_itself_once() -> None:
 
 
 @pytest.mark.slow
-async def test_more_newcomers_than_can_be_answered_are_hung_up_on_and_ask_again() -> None:
+async def test_joining_nodes_beyond_the_limit_are_disconnected_and_retry() -> None:
     async with member() as n1:
         n1.wait.clear()
         asking = [asyncio.ensure_future(introduce(HOST, n1.transport.port, NEWCOMER)) for _ in range(INTRODUCTIONS_MAX)]
@@ -146,7 +146,7 @@ async def test_more_newcomers_than_can_be_answered_are_hung_up_on_and_ask_again(
         await introduce(HOST, n1.transport.port, NEWCOMER)
 
 
-async def test_who_is_barred_is_neither_dialled_nor_heard_any_more() -> None:
+async def test_a_fenced_node_is_neither_dialled_nor_accepted() -> None:
     """Trap 27: a removed node must not go on as if it were one."""
     async with Peer("n1") as n1, Peer("n2") as n2:
         await join(n1, n2)

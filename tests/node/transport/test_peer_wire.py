@@ -47,7 +47,7 @@ def hello(**changes: object) -> Hello:
 
 
 @given(frames=frames_strategy, cuts=st.lists(st.integers(min_value=1, max_value=700), max_size=30))
-def test_frames_survive_any_cutting_of_the_stream(frames: list[bytes], cuts: list[int]) -> None:
+def test_frames_survive_any_splitting_of_the_stream(frames: list[bytes], cuts: list[int]) -> None:
     stream = wire(frames)
     decoder = FrameDecoder(1024)
     received: list[bytes] = []
@@ -94,7 +94,7 @@ def test_zeros_are_not_a_stream_of_empty_frames() -> None:
     assert decoder.failure is Refusal.MALFORMED
 
 
-def test_opening_messages_come_back_as_they_were_sent() -> None:
+def test_opening_messages_round_trip() -> None:
     for message in (hello(), Refused("wrong_cluster")):
         (frame,) = FrameDecoder(HELLO_BYTES_MAX).feed(encode_opening(message))
         assert decode_opening(frame) == message
@@ -122,7 +122,7 @@ def test_an_opening_message_that_is_not_utf_8_is_malformed() -> None:
         ({"boot_generation": -1}, Refusal.MALFORMED),
     ],
 )
-def test_a_hello_is_judged_with_a_typed_reason(changes: dict[str, object], refusal: Refusal | None) -> None:
+def test_a_hello_is_validated_with_a_typed_reason(changes: dict[str, object], refusal: Refusal | None) -> None:
     assert check_hello(hello(**changes), cluster_id="c", own_node=NodeId("n1")) is refusal
 
 

@@ -210,7 +210,7 @@ async def test_a_peer_that_does_not_read_fills_its_lane_and_no_more() -> None:
     await eventually(lambda: len(ended) == len(Lane))
 
 
-async def test_a_flush_sends_at_once_although_the_loop_is_blocked_afterwards() -> None:
+async def test_a_flush_sends_immediately_even_if_the_loop_is_blocked_afterwards() -> None:
     """Frames leave before a local fsync that blocks the loop, not after it."""
     async with Peer("n1") as n1, Peer("n2") as n2:
         await join(n1, n2)
@@ -261,7 +261,7 @@ def noted_pauses(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     return begun
 
 
-async def test_refusal_is_evidence_within_a_few_retries_of_the_loss(pauses: list[int]) -> None:
+async def test_connection_refused_is_evidence_of_death_within_a_few_retries(pauses: list[int]) -> None:
     """Fast failover: connection reset and reconnect refused ends a voter's belief in its leader."""
     async with Peer("n1") as n1:
         async with Peer("n2") as n2:
@@ -270,7 +270,7 @@ async def test_refusal_is_evidence_within_a_few_retries_of_the_loss(pauses: list
         assert len(pauses) <= 3 * len(Lane)
 
 
-async def test_a_killed_process_is_refused_evidence_at_once(pauses: list[int]) -> None:
+async def test_a_killed_process_gives_connection_refused_evidence_immediately(pauses: list[int]) -> None:
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-m", "tests.node.transport.benchmark", "tcp-echo", stdin=PIPE, stdout=PIPE
     )
@@ -360,7 +360,7 @@ async def test_a_newer_process_of_a_peer_ends_connections_to_the_former_one() ->
             assert n1.transport.counters.refusals.get(Refusal.STALE_GENERATION, 0) >= 1
 
 
-async def test_a_frame_cut_into_single_bytes_is_delivered_whole() -> None:
+async def test_a_frame_split_into_single_bytes_is_delivered_whole() -> None:
     async with Peer("n1") as n1:
         reader, writer = await asyncio.open_connection(HOST, n1.port)
         frame = b"one frame in many pieces"
@@ -400,7 +400,7 @@ async def test_a_frame_whose_rest_never_came_is_not_delivered() -> None:
         (hello_bytes("n1") + framed(b"early"), Refusal.MALFORMED),
     ],
 )
-async def test_what_does_not_belong_is_closed_with_a_reason_and_harms_nobody(
+async def test_invalid_input_closes_its_connection_with_a_reason_and_harms_no_peer(
     written: bytes, refusal: Refusal, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with Peer("n1") as n1, Peer("n2") as n2:
@@ -443,7 +443,7 @@ async def test_an_oversize_frame_after_the_handshake_ends_its_connection_before_
         (b"HTTP/1.1 400 Bad Request\r\n\r\n", Refusal.FRAME_TOO_LARGE),
     ],
 )
-async def test_whoever_answers_a_dial_without_being_the_peer_is_not_connected(answer: bytes, refusal: Refusal) -> None:
+async def test_an_impostor_that_answers_a_dial_is_not_connected(answer: bytes, refusal: Refusal) -> None:
     async def impostor(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(answer)
         await reader.read()
@@ -471,7 +471,7 @@ async def test_a_newer_process_silences_the_former_one_on_every_lane() -> None:
         writer.close()
 
 
-async def test_a_newer_process_silences_the_former_one_also_if_it_was_dialled_first() -> None:
+async def test_a_newer_process_silences_the_former_one_even_if_it_was_dialled_first() -> None:
     async with Peer("n1") as n1, Peer("n2") as former, Peer("n2", boot_generation=2) as newer:
         former.connect(n1)
         await former.events.until(lambda: bool(former.events.connected))
@@ -599,7 +599,7 @@ async def test_the_same_refusal_is_logged_once(caplog: pytest.LogCaptureFixture)
     assert sorted(record.name.rpartition("_")[2] for record in caplog.records) == ["inbound", "outbound"]
 
 
-async def test_a_peer_that_answers_no_more_is_not_said_to_refuse(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_peer_that_stops_responding_is_no_longer_reported_as_refusing(monkeypatch: pytest.MonkeyPatch) -> None:
     """`moot status` went on saying that two nodes do not understand each other when the host of one was gone."""
     monkeypatch.setattr(tcp_outbound, "HANDSHAKE_TIMEOUT_MS", 200)
     async with Peer("n1") as n1, Peer("n2", cluster_id="cluster-two") as n2:
@@ -611,7 +611,7 @@ async def test_a_peer_that_answers_no_more_is_not_said_to_refuse(monkeypatch: py
             assert n1.transport.refusals == {}
 
 
-async def test_peers_of_the_first_release_are_heard_until_a_newer_version_is_required() -> None:
+async def test_peers_of_the_first_release_are_accepted_until_a_newer_version_is_required() -> None:
     """A cluster that has decisions which an old release can not read must not let it lead."""
     hellos: list[Hello | Refused | object] = []
     lengths: list[int] = []

@@ -61,7 +61,7 @@ def records(data: bytes) -> int:
     return count
 
 
-def test_both_ends_show_who_they_are() -> None:
+def test_both_ends_authenticate() -> None:
     dialler, acceptor = connected()
     assert dialler.tls.shown is not None
     assert acceptor.tls.shown is not None
@@ -73,7 +73,7 @@ def test_both_ends_show_who_they_are() -> None:
     sizes=st.lists(st.sampled_from([0, 1, 8, 200, RECORD_BYTES_MAX - 1, RECORD_BYTES_MAX, 600_000]), max_size=8),
     cuts=st.lists(st.integers(1, 40_000), max_size=12),
 )
-def test_what_is_written_arrives_however_it_is_cut(sizes: list[int], cuts: list[int]) -> None:
+def test_written_data_arrives_however_it_is_split(sizes: list[int], cuts: list[int]) -> None:
     dialler, acceptor = connected()
     buffers = [bytes([number]) * size for number, size in enumerate(sizes)]
     dialler.tls.writelines(buffers)
@@ -90,7 +90,7 @@ def test_small_buffers_share_a_record() -> None:
     assert records(dialler.below.take()) == 1
 
 
-def test_the_end_is_announced_and_nothing_is_heard_after_it() -> None:
+def test_the_close_is_announced_and_nothing_is_delivered_after_it() -> None:
     dialler, acceptor = connected()
     dialler.tls.write(b"last")
     dialler.tls.close()
@@ -117,7 +117,7 @@ def test_garbage_is_an_error_of_tls_or_nothing(garbage: bytes, after: bool) -> N
         assert end.tls.receive(b"\x16\x03\x01" + garbage) == b""
 
 
-def test_a_certificate_of_another_authority_is_refused_and_its_owner_is_told() -> None:
+def test_a_certificate_of_another_ca_is_rejected_and_its_owner_is_notified() -> None:
     dialler, acceptor = End(N2.dialling, server_side=False), End(STRANGER.accepting, server_side=True)
     acceptor.tls.receive(dialler.below.take())
     with pytest.raises(ssl.SSLCertVerificationError):

@@ -21,7 +21,7 @@ class Disk:
         return self.room
 
 
-def test_commands_are_refused_before_entries_and_a_disk_that_does_not_tell_is_as_full_as_before() -> None:
+def test_commands_are_rejected_before_entries_and_unknown_free_space_keeps_the_last_state() -> None:
     disk = Disk()
     space = DiskSpace(NodeId("n1"), disk, LEAST)
     found = []
@@ -32,7 +32,7 @@ def test_commands_are_refused_before_entries_and_a_disk_that_does_not_tell_is_as
     assert found == [(False, False), (True, False), (True, False), (True, True), (True, True), (False, False)]
 
 
-def test_half_of_the_reserve_is_kept_from_entries() -> None:
+def test_half_of_the_reserve_is_unavailable_to_entries() -> None:
     disk, reserve = Disk(), reserve_bytes(LEAST)
     space = DiskSpace(NodeId("n1"), disk, LEAST)
     found = []
@@ -43,7 +43,7 @@ def test_half_of_the_reserve_is_kept_from_entries() -> None:
     assert found == [reserve // 16, 100, 0, 0]
 
 
-def test_the_disk_is_looked_at_after_a_time_or_after_many_bytes() -> None:
+def test_free_space_is_checked_after_an_interval_or_many_bytes() -> None:
     space = DiskSpace(NodeId("n1"), Disk(), LEAST)
     assert space.is_due(0.0)
     space.look(0.0)
@@ -64,7 +64,7 @@ def test_small_disks_get_small_memtables_and_the_reserve_holds_what_they_flush()
     assert small.wal_bytes_max < 20 * MIB
 
 
-def test_others_are_told_what_the_node_does_and_not_a_rounded_figure() -> None:
+def test_reported_free_space_agrees_with_the_behavior_of_the_node_despite_rounding() -> None:
     """A leader that takes two followers for full refuses all commands. They would make no room, because they have some."""
     disk, least = Disk(), 69_905_066
     space = DiskSpace(NodeId("n1"), disk, least)
@@ -76,7 +76,7 @@ def test_others_are_told_what_the_node_does_and_not_a_rounded_figure() -> None:
     assert told == [[None, 66, 66, 72], [None, 64, 65, 65]]
 
 
-def test_a_node_makes_room_while_it_has_too_little_but_enough_to_write() -> None:
+def test_a_node_reclaims_space_while_it_is_low_but_still_writable() -> None:
     """And not while another program is just filling the disk."""
     disk, asked = Disk(), []
     space = DiskSpace(NodeId("n1"), disk, LEAST, lambda _: asked.append(disk.room))

@@ -31,7 +31,7 @@ FILES = 256
 
 
 @given(st.integers(min_value=64, max_value=1 << 30))
-def test_the_shares_leave_a_sixth_for_everything_else(limit: int) -> None:
+def test_the_file_descriptor_budgets_leave_a_sixth_spare(limit: int) -> None:
     shares = divide(limit)
     assert sum(getattr(shares, field.name) for field in fields(shares)) <= limit * 5 / 6
 
@@ -54,7 +54,7 @@ def start_node(folder: Path, **ports: int) -> subprocess.Popen[bytes]:
         return subprocess.Popen(["sh", "-c", start], cwd=folder, env=variables, stdout=log, stderr=log)
 
 
-async def test_more_sockets_than_a_node_may_open_do_not_end_it(tmp_path: Path) -> None:
+async def test_exceeding_the_socket_limit_does_not_crash_the_node(tmp_path: Path) -> None:
     client, peer, gossip = choose_ports(1, 3)[0]
     node = start_node(tmp_path, client_port=client, peer_port=peer, gossip_port=gossip)
     opened: list[asyncio.StreamWriter] = []

@@ -15,7 +15,7 @@ def die_while_running(directory: Path, index: int) -> None:
     PageMarker(directory).note(3, index, 1, COMMAND)
 
 
-def test_a_command_that_ended_the_process_twice_is_a_suspect(tmp_path: Path) -> None:
+def test_a_command_that_crashed_the_process_twice_is_a_suspect(tmp_path: Path) -> None:
     die_while_running(tmp_path, 7)
     assert PageMarker(tmp_path).suspected(3, 7) is None
     die_while_running(tmp_path, 7)
@@ -31,7 +31,7 @@ def test_two_different_commands_are_no_suspects(tmp_path: Path) -> None:
     assert PageMarker(tmp_path).suspects() == []
 
 
-def test_a_process_that_ends_between_commands_accuses_nobody(tmp_path: Path) -> None:
+def test_a_crash_between_commands_blames_no_command(tmp_path: Path) -> None:
     for _ in range(3):
         marker = PageMarker(tmp_path)
         marker.note(3, 7, 1, COMMAND)

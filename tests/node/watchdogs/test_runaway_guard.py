@@ -38,7 +38,7 @@ def machine():
 
 
 @pytest.mark.parametrize(("used", "limit"), [({"seconds": 0.6}, "time"), ({"mebibytes": 60}, "memory")])
-def test_code_is_interrupted_at_its_limit_and_cannot_go_on(machine, used, limit):
+def test_code_is_interrupted_at_its_limit_and_cannot_continue(machine, used, limit):
     machine.use(**used)
     with pytest.raises(Interrupt) as raised:
         machine.use(**used)

@@ -30,7 +30,7 @@ class Wire:
         return len(self.sent) - before
 
 
-def test_heartbeats_are_repeated_in_a_long_step_until_it_ends() -> None:
+def test_heartbeats_are_repeated_during_a_long_step_until_it_ends() -> None:
     wire = Wire()
     assert wire.look_at(5_000) == 0, "the loop is in no step"
     wire.steps.begin(5_000, ROUND)

@@ -9,7 +9,7 @@ import pytest
 from cluster.router.auth import audit
 
 
-def test_whoever_watches_a_cluster_does_not_fill_the_log(caplog: pytest.LogCaptureFixture) -> None:
+def test_monitoring_a_cluster_does_not_flood_the_log(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO, "cluster.audit")
     calls = [
         ("GetStatus", "ok"),
@@ -24,7 +24,7 @@ def test_whoever_watches_a_cluster_does_not_fill_the_log(caplog: pytest.LogCaptu
     assert len(caplog.records) == 5
 
 
-def test_a_caller_who_goes_on_watching_has_a_line_every_ten_minutes() -> None:
+def test_a_caller_that_keeps_monitoring_is_logged_every_ten_minutes() -> None:
     looks, caller = audit.RecentEvents(), ("wendy@staff", "10.0.0.7", "GetStatus")
     assert [looks.is_new(caller, now_s) for now_s in (100.0, 101.0, 699.0, 700.0, 701.0)] == [True, False, False, True, False]
 
@@ -42,7 +42,7 @@ def test_a_line_names_the_spaces_that_a_token_is_for(caplog: pytest.LogCaptureFi
     assert '"target": "ann@acme chat,polls"' in caplog.text
 
 
-def test_refusals_do_not_fill_the_log_and_hide_no_failed_proofs(
+def test_denials_do_not_flood_the_log_or_hide_authentication_failures(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     caplog.set_level(logging.INFO, "cluster.audit")

@@ -42,7 +42,7 @@ def shown(who: str, user: str, *, spaces: tuple[str, ...] = ()) -> list[tuple[st
     return [("authorization", f"Bearer {token}"), ("moot-principal", user)]
 
 
-def test_a_delegate_is_who_it_says() -> None:
+def test_a_delegate_acts_as_the_user_it_names() -> None:
     assert Node().caller("shop@acme", "ann@acme") == Caller("ann@acme", delegate="shop@acme")
     assert Node().caller("shop@acme", "ann@acme", spaces=("chat",)).spaces == {"chat"}
 
@@ -62,7 +62,7 @@ def test_a_delegate_is_who_it_says() -> None:
         ("olga@staff", "ann@acme", Unauthenticated, "only delegates"),
     ],
 )
-def test_nobody_else_can_be_represented(who: str, user: str, error: type[ClusterError], told: str) -> None:
+def test_other_principals_cannot_be_impersonated(who: str, user: str, error: type[ClusterError], told: str) -> None:
     with pytest.raises(error, match=told):
         Node().caller(who, user)
 
@@ -72,7 +72,7 @@ def test_a_delegate_names_one_user() -> None:
         Node().identity.authenticate(PEER, [*shown("shop@acme", "ann@acme"), ("moot-principal", "ben@acme")])
 
 
-def test_users_are_heard_where_their_authority_is() -> None:
+def test_delegated_users_are_limited_to_the_spaces_of_their_authority() -> None:
     node = Node()
     acme = Authority("acme", "n1@node", 0, Issuer("https://login.example/", "chat", (), spaces=("chat", "cards")))
     node.access = replace(

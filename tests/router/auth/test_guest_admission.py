@@ -42,7 +42,7 @@ def test_a_token_is_the_same_guest_in_every_cluster_and_release() -> None:
             caller.from_site("https://app.example", frozenset(["office"])).check("office")
 
 
-def test_nothing_but_its_token_proves_a_guest() -> None:
+def test_only_its_token_authenticates_a_guest() -> None:
     access = replace(ACCESS, authorities=(Authority("guest", "", 0),), grants=(Grant("shop@guest", Role.DELEGATE, "guest"),))
     secure = identity(lambda: access)
     secure.guests = GuestAdmission(OneSpace())

@@ -37,7 +37,7 @@ CREATE = wire.CreateRequest(document=wire.Document(space="text", key="a"))
         ("127.0.0.1.example.org", False),
     ],
 )
-def test_loopback_hosts_are_told_from_others(host: str, loopback: bool) -> None:
+def test_loopback_hosts_are_distinguished_from_others(host: str, loopback: bool) -> None:
     assert is_loopback_host(host) is loopback
 
 
@@ -54,23 +54,23 @@ def test_loopback_hosts_are_told_from_others(host: str, loopback: bool) -> None:
         ("", False),
     ],
 )
-def test_loopback_peers_are_told_from_others(peer: str, loopback: bool) -> None:
+def test_loopback_peers_are_distinguished_from_others(peer: str, loopback: bool) -> None:
     assert is_loopback_peer(peer) is loopback
 
 
-def test_the_insecure_header_is_announced_loudly(caplog: pytest.LogCaptureFixture) -> None:
+def test_the_insecure_header_logs_a_warning(caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.WARNING):
         InsecureHeader("127.0.0.1")
     assert "INSECURE" in caplog.text
 
 
-def test_a_gateway_beyond_loopback_believes_nobody() -> None:
+def test_a_gateway_beyond_loopback_trusts_no_caller() -> None:
     """Security checklist, plain-text mode: loopback only, refuse beyond."""
     with pytest.raises(Unauthenticated):
         InsecureHeader("0.0.0.0").authenticate(LOOPBACK, [("moot-principal", "alice@acme")])
 
 
-def test_a_caller_beyond_loopback_is_not_believed() -> None:
+def test_a_caller_beyond_loopback_is_not_trusted() -> None:
     with pytest.raises(Unauthenticated):
         InsecureHeader("127.0.0.1").authenticate("ipv4:10.0.0.7:1", [("moot-principal", "alice@acme")])
 
@@ -92,12 +92,12 @@ def test_a_missing_double_or_malformed_principal_is_unauthenticated(metadata: li
         InsecureHeader("127.0.0.1").authenticate(LOOPBACK, metadata)
 
 
-def test_nobody_can_pass_for_a_document_of_the_cluster() -> None:
+def test_no_caller_can_impersonate_a_document_of_the_cluster() -> None:
     with pytest.raises(Unauthenticated):
         InsecureHeader("127.0.0.1").authenticate(LOOPBACK, [("moot-principal", "document:chat/lobby@moot")])
 
 
-def test_sessions_and_keys_of_two_principals_never_meet() -> None:
+def test_sessions_and_keys_of_two_principals_never_collide() -> None:
     """Invariant 4: a repeated sequence is answered with its first answer, which belongs to who sent it first."""
     assert scoped_session("alice@acme", SESSION) != scoped_session("mallory@acme", SESSION)
     assert scoped_idempotency_key("alice@acme", b"k") != scoped_idempotency_key("mallory@acme", b"k")
@@ -112,7 +112,7 @@ def test_a_scoped_session_keeps_its_time_and_is_the_same_at_every_gateway() -> N
 
 @pytest.mark.slow
 @pytest.mark.parametrize("metadata", [(), (("moot-principal", "nobody"),)])
-async def test_every_way_in_asks_who_calls(caller: Caller, metadata: tuple[tuple[str, str], ...]) -> None:
+async def test_every_entry_point_authenticates_the_caller(caller: Caller, metadata: tuple[tuple[str, str], ...]) -> None:
     for service, method in [("DocumentService", "Create"), ("AdminService", "GetStatus")]:
         error = await caller.refusal(method, CREATE, service=f"cluster.v1.{service}", metadata=metadata)
         assert error.code() is grpc.StatusCode.UNAUTHENTICATED

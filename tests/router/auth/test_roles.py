@@ -48,7 +48,7 @@ def test_every_method_of_the_proto_file_has_its_role() -> None:
     assert NEEDS.keys() == METHODS.keys()
 
 
-def test_a_method_that_is_missing_needs_an_operator() -> None:
+def test_an_unlisted_method_requires_the_operator_role() -> None:
     with pytest.raises(PermissionDenied, match="role operator"):
         check_role(ACCESS, OBSERVER, "Surprise", {})
     check_role(ACCESS, OPERATOR, "Surprise", {})
@@ -103,7 +103,7 @@ def test_an_owner_needs_both_spaces_of_a_fork() -> None:
 
 
 @pytest.mark.parametrize("method", [name for name, needs in NEEDS.items() if needs is RequiredRole.OWNER])
-def test_an_owner_names_what_it_is_about(method: str) -> None:
+def test_an_owner_must_name_the_target_of_a_request(method: str) -> None:
     with pytest.raises(PermissionDenied):
         check_role(ACCESS, OWNER, method, {"space": "", "document": None})
 
@@ -115,7 +115,7 @@ async def refused(caller: Caller, who: str, method: str, request: Any) -> Any:
     return await caller.refusal(method, request, service=ADMIN, metadata=bearer(who))
 
 
-async def test_a_node_that_knows_no_decisions_yet_asks_for_roles_too() -> None:
+async def test_a_node_without_cluster_metadata_still_requires_roles() -> None:
     """At its first start it has none, and only tokens signed with the secrets of a node count."""
     known = Access(authorities=ACCESS.authorities)
     async with serving_securely(identity=identity(lambda: known), access=lambda: NO_ACCESS) as caller:

@@ -94,7 +94,7 @@ async def test_a_request_is_a_dict_with_plain_values() -> None:
         ]
 
 
-async def test_an_answer_is_the_message_that_the_dict_describes() -> None:
+async def test_a_response_is_the_message_that_the_dict_describes() -> None:
     answer: dict[str, Any] = {
         "hash": 2**32 - 1,
         "shard": {
@@ -127,7 +127,7 @@ def test_an_unset_message_or_optional_field_is_none_and_comes_back_unset() -> No
         assert from_dict(admin_pb2.CheckpointRequest, to_dict(request)) == request
 
 
-def test_a_message_survives_the_way_through_a_dict() -> None:
+def test_a_message_round_trips_through_a_dict() -> None:
     history = admin_pb2.ReadHistoryResponse(
         commands=[
             admin_pb2.HistoryCommand(
@@ -140,7 +140,7 @@ def test_a_message_survives_the_way_through_a_dict() -> None:
     assert from_dict(admin_pb2.ReadHistoryResponse, to_dict(history)) == history
 
 
-async def test_an_answer_with_thousands_of_rows_is_whole_and_lets_others_run_in_between() -> None:
+async def test_a_response_with_thousands_of_rows_is_complete_and_yields_to_the_event_loop() -> None:
     rows = [{"shard_id": shard, "replicas": [{"node_id": "n1"}], "split": None} for shard in range(2 * PIECE + 1)]
     fields = {"shards": rows, "shard_map_version": 7}
     converting = asyncio.create_task(_from_large_dict(admin_pb2.ListShardsResponse, fields))
@@ -149,7 +149,7 @@ async def test_an_answer_with_thousands_of_rows_is_whole_and_lets_others_run_in_
     assert await converting == from_dict(admin_pb2.ListShardsResponse, fields)
 
 
-async def test_an_answer_that_the_proto_file_does_not_declare_is_our_fault_and_told_by_its_id(caller: Caller) -> None:
+async def test_a_response_that_violates_the_proto_file_is_an_internal_error_reported_by_id(caller: Caller) -> None:
     caller.backend.admin_answers["GetStatus"] = {"surprise": 1}
     error = await caller.refusal("GetStatus", b"", service=ADMIN)
     assert error.code() is grpc.StatusCode.INTERNAL
@@ -181,7 +181,7 @@ async def health(caller: Caller, service: str = "") -> int:
 
 
 @pytest.mark.parametrize("service", ["", "cluster.v1.DocumentService", ADMIN])
-async def test_health_is_what_the_backend_says_and_needs_no_principal(caller: Caller, service: str) -> None:
+async def test_health_reflects_the_backend_and_needs_no_principal(caller: Caller, service: str) -> None:
     assert await health(caller, service) == health_pb2.HealthCheckResponse.SERVING
     caller.backend.ready = False
     assert await health(caller, service) == health_pb2.HealthCheckResponse.NOT_SERVING
@@ -217,12 +217,12 @@ async def test_reflection_names_the_public_services(caller: Caller) -> None:
     assert described.file_descriptor_response.file_descriptor_proto
 
 
-async def test_an_address_that_is_taken_is_said_so(caller: Caller) -> None:
+async def test_an_address_in_use_is_reported(caller: Caller) -> None:
     with pytest.raises(Unavailable):
         await Gateway(EchoBackend(), port=caller.port).start()
 
 
-async def test_the_largest_bundle_fits_into_a_message_and_a_larger_one_is_refused_for_good() -> None:
+async def test_the_largest_bundle_fits_into_a_message_and_a_larger_one_is_rejected_permanently() -> None:
     backend = EchoBackend()
     backend.admin_answers["DeploySpace"] = {}
     async with serving(backend) as caller:

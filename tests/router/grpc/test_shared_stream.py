@@ -72,7 +72,7 @@ async def hear(call: Any, count: int) -> dict[int, list[wire.Event | str]]:
     return heard
 
 
-async def test_each_user_is_who_they_are_and_all_answers_leave_in_one_frame(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_users_keep_their_identities_and_all_responses_share_one_frame(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shared_stream, "TURN_S", 60)
     async with serving() as caller:
         call = shared(caller)
@@ -106,7 +106,7 @@ WRONG = {
 
 
 @pytest.mark.parametrize("wrong", WRONG)
-async def test_a_mistake_ends_one_user_with_a_typed_error(wrong: str) -> None:
+async def test_a_protocol_error_ends_one_user_session_with_a_typed_error(wrong: str) -> None:
     part, number, reason = WRONG[wrong]
     async with serving() as caller:
         call = shared(caller)
@@ -121,7 +121,7 @@ async def test_a_mistake_ends_one_user_with_a_typed_error(wrong: str) -> None:
         assert not any(each.principal == "eve@acme" for each in caller.backend.seen)
 
 
-async def test_what_was_on_its_way_when_a_session_ended_does_nothing(caller: Caller) -> None:
+async def test_frames_in_flight_when_a_session_ends_have_no_effect(caller: Caller) -> None:
     call = shared(caller)
     await call.write(frame(opens(1, "", operation(1, "a", 1, create=CREATE)), opens(2)))
     await hear(call, 1)
@@ -132,7 +132,7 @@ async def test_what_was_on_its_way_when_a_session_ended_does_nothing(caller: Cal
 
 
 @pytest.mark.parametrize("limit", ["users_max", "calls_max"])
-async def test_one_user_too_many_is_told_so_and_served_when_another_one_has_left(limit: str) -> None:
+async def test_a_user_over_the_limit_is_rejected_and_served_once_another_leaves(limit: str) -> None:
     async with serving(limits=Limits(**{limit: 3})) as caller:
         call = shared(caller)
         await call.write(frame(*(opens(number) for number in range(1, 5))))
@@ -170,7 +170,7 @@ async def greedy() -> AsyncIterator[tuple[Caller, Any, asyncio.Event]]:
         await eventually(lambda: stream._held_bytes == 0)
 
 
-async def test_a_greedy_user_is_held_back_and_the_others_are_served() -> None:
+async def test_a_greedy_user_is_throttled_and_the_others_are_served() -> None:
     """While much waits for the greedy one, others are heard, and have their answers with the next frames."""
     async with greedy() as (caller, call, gate):
         seen = caller.backend.seen
@@ -186,7 +186,7 @@ async def test_a_greedy_user_is_held_back_and_the_others_are_served() -> None:
         assert [identifier for user, identifier in order if user == 1] == [*range(3, 103), 200, 201]
 
 
-async def test_nothing_that_was_held_back_runs_after_a_mistake() -> None:
+async def test_no_throttled_operation_runs_after_a_protocol_error() -> None:
     async with greedy() as (caller, call, gate):
         await call.write(frame(sends(1, session=b"short"), sends(1, echo(200, 3)), sends(2, echo(1, 1, b"5"))))
         await eventually(lambda: caller.backend.seen[-1].principal == "u2@acme")
@@ -196,7 +196,7 @@ async def test_nothing_that_was_held_back_runs_after_a_mistake() -> None:
         assert caller.backend.documents["text", "a"].count == 2
 
 
-async def test_who_sends_on_and_on_while_much_waits_is_ended_alone() -> None:
+async def test_only_the_user_who_keeps_sending_despite_a_backlog_is_disconnected() -> None:
     limits = Limits(frame_bytes_max=20_000, payload_bytes_max=15_000, outgoing_bytes_pause=50_000, response_frame_bytes=20_000)
     async with serving(limits=limits) as caller:
         call = shared(caller)
@@ -219,7 +219,7 @@ async def test_who_sends_on_and_on_while_much_waits_is_ended_alone() -> None:
         await eventually(lambda: stream._held_bytes == 0)
 
 
-async def test_a_stream_is_not_read_while_too_much_waits_for_all_and_ends_if_nobody_reads(
+async def test_a_stream_pauses_while_its_total_backlog_is_too_large_and_ends_if_never_read(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     limits = Limits(outgoing_bytes_pause=100_000, outgoing_bytes_max=1_000_000, write_timeout_ms=500)
@@ -249,7 +249,7 @@ async def test_a_stream_without_users_ends() -> None:
             assert (code, info.reason) == (grpc.StatusCode.INVALID_ARGUMENT, "INVALID_REQUEST")
 
 
-async def test_users_are_sent_elsewhere_one_by_one_and_all_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_users_are_redirected_individually_and_all_together(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shared_stream, "MOVING_S", 0.01)
     async with serving() as caller:
         call = shared(caller)
@@ -308,7 +308,7 @@ async def test_mutated_frames_are_answered_and_never_reach_another_user(caplog: 
         no_fault_of_ours(caplog)
 
 
-async def test_bytes_that_are_no_frame_end_the_stream_with_a_typed_error(caller: Caller) -> None:
+async def test_an_undecodable_frame_ends_the_stream_with_a_typed_error(caller: Caller) -> None:
     call = shared(caller)
     await call.write(frame(opens(1)))
     await arrived(call, 1)
@@ -317,7 +317,7 @@ async def test_bytes_that_are_no_frame_end_the_stream_with_a_typed_error(caller:
     assert (code, info.reason) == (grpc.StatusCode.INVALID_ARGUMENT, "INVALID_REQUEST")
 
 
-async def test_users_do_what_they_would_on_streams_of_their_own() -> None:
+async def test_users_behave_as_on_dedicated_streams() -> None:
     """Random users send random operations in random frames. Each gets the same answers in the same order either way."""
     randomness = random.Random(5)
     plan = []

@@ -19,7 +19,7 @@ from tests.router.test_hostile_input import no_fault_of_ours
 SERVING = health_pb2.HealthCheckResponse.SERVING
 
 
-async def test_strangers_are_told_health_and_protocol_and_nothing_else() -> None:
+async def test_unauthenticated_clients_get_only_health_and_reflection() -> None:
     async with serving_securely() as caller:
         health = health_pb2_grpc.HealthStub(caller.channel)
         assert (await health.Check(health_pb2.HealthCheckRequest())).status == SERVING
@@ -32,7 +32,7 @@ async def test_strangers_are_told_health_and_protocol_and_nothing_else() -> None
         assert refused.value.code() is grpc.StatusCode.UNAUTHENTICATED
 
 
-async def test_streams_without_a_token_have_few_places(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_streams_without_a_token_have_few_slots(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "UnauthenticatedStreamLimiter", lambda: UnauthenticatedStreamLimiter(2))
     async with serving_securely() as caller:
         health = health_pb2_grpc.HealthStub(caller.channel)
@@ -59,7 +59,7 @@ async def test_streams_without_a_token_have_few_places(monkeypatch: pytest.Monke
         "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
     ],
 )
-async def test_bytes_that_are_no_request_are_refused_and_fill_no_log(path: str, caplog: pytest.LogCaptureFixture) -> None:
+async def test_undecodable_requests_are_rejected_and_do_not_flood_the_log(path: str, caplog: pytest.LogCaptureFixture) -> None:
     async with serving_securely() as caller:
         code, info = await ending_of(caller.channel.unary_stream(path)(b"\xff"))
     assert (code, info.reason) == (grpc.StatusCode.INVALID_ARGUMENT, "INVALID_REQUEST")

@@ -39,7 +39,7 @@ def finished(*asks: str) -> wire.WorkRequest:
     return request
 
 
-async def test_a_worker_has_at_most_what_it_takes_from_whatever_part_and_gets_more_when_it_has_finished() -> None:
+async def test_a_worker_holds_at_most_its_capacity_across_shards_and_gets_more_as_it_finishes() -> None:
     backend = Parts()
     async with serving(backend) as caller:
         call = await opened(caller)
@@ -68,7 +68,7 @@ async def test_only_a_worker_that_takes_undo_asks_gets_them(undoes: bool) -> Non
         call.cancel()
 
 
-async def test_an_ask_is_postponed_by_an_order_that_has_nothing_else() -> None:
+async def test_an_order_with_only_a_postponement_postpones_the_ask() -> None:
     """Leaders of the last release refuse it, and must not refuse more."""
     backend = Parts()
     async with serving(backend) as caller:
@@ -89,7 +89,7 @@ async def test_an_ask_is_postponed_by_an_order_that_has_nothing_else() -> None:
         assert refused.value.code() is grpc.StatusCode.INVALID_ARGUMENT
 
 
-async def test_many_large_asks_come_in_frames_that_every_client_takes() -> None:
+async def test_many_large_asks_come_in_frames_that_every_client_accepts() -> None:
     """Clients take 4 MiB by default. A larger frame ended the stream of a worker, again and again."""
     parts = Parts()
     parts.free[1] = [f"{n}".zfill(100_000) for n in range(48)]
@@ -103,7 +103,7 @@ async def test_many_large_asks_come_in_frames_that_every_client_takes() -> None:
         assert max(sizes) <= 1024 * 1024 + 100
 
 
-async def test_what_a_worker_had_is_handed_back_when_its_stream_ends() -> None:
+async def test_the_leases_of_a_worker_are_released_when_its_stream_ends() -> None:
     backend = Parts()
     async with serving(backend) as caller:
         call = await opened(caller)
@@ -115,7 +115,7 @@ async def test_what_a_worker_had_is_handed_back_when_its_stream_ends() -> None:
         assert (backend.given[2], sorted(backend.free[2])) == ([], ["a", "b"])
 
 
-async def test_what_was_on_its_way_to_a_worker_is_handed_back_too() -> None:
+async def test_leases_in_flight_to_a_worker_are_also_released() -> None:
     """A worker that ends after an answer has just made room for the next ask. That one waited until its lease had ended."""
     late: asyncio.Future[tuple[EchoStream, int, Operation]] = asyncio.get_running_loop().create_future()
     released = asyncio.Event()
@@ -141,7 +141,7 @@ async def test_what_was_on_its_way_to_a_worker_is_handed_back_too() -> None:
         assert (backend.given[2], backend.free[2], taking[0].closed) == ([], ["a"], True)
 
 
-async def test_a_worker_is_sent_elsewhere_when_the_gateway_stops() -> None:
+async def test_a_worker_is_redirected_when_the_gateway_stops() -> None:
     async with serving(Parts()) as caller:
         call = await opened(caller)
         stopping = asyncio.ensure_future(caller.gateway.stop(grace_ms=2_000))
@@ -161,7 +161,7 @@ async def test_a_worker_is_sent_elsewhere_when_the_gateway_stops() -> None:
         wire.WorkRequest(open=wire.WorkOpen(space="chat", lease_ms=3_600_001)),
     ],
 )
-async def test_what_opens_no_work_is_refused(frame: wire.WorkRequest | bytes) -> None:
+async def test_an_invalid_worker_open_is_rejected(frame: wire.WorkRequest | bytes) -> None:
     async with serving(Parts()) as caller:
         call = caller.stream("Work")
         await call.write(frame)

@@ -20,7 +20,7 @@ COMPRESSED_BYTES_MAX = 15_100
 
 @pytest.mark.slow
 @pytest.mark.skipif(shutil.which("npm") is None, reason="npm is not installed; this test builds the client again")
-def test_it_is_built_of_the_modules(tmp_path: Path) -> None:
+def test_the_client_script_is_built_from_the_modules(tmp_path: Path) -> None:
     for name in ("package.json", "package-lock.json"):
         shutil.copy(STATIC / name, tmp_path)
     shutil.copytree(STATIC / "moot", tmp_path / "moot")
@@ -30,7 +30,7 @@ def test_it_is_built_of_the_modules(tmp_path: Path) -> None:
         assert (tmp_path / name).read_bytes() == (STATIC / name).read_bytes(), "run `make client`"
 
 
-async def test_it_is_sent_compressed_and_only_when_it_is_new() -> None:
+async def test_the_client_script_is_sent_compressed_and_only_if_modified() -> None:
     async with browsing() as browser:
         asked = {"accept-encoding": "gzip, deflate, br"}
         sent = await browser.get("/-/moot.js", asked)
@@ -56,6 +56,6 @@ async def test_a_debugger_finds_the_modules() -> None:
             assert (await browser.get(urljoin(place, source))).body == (STATIC / source).read_bytes()
 
 
-async def test_a_browser_that_asks_for_an_icon_has_no_error_to_show() -> None:
+async def test_a_favicon_request_causes_no_browser_error() -> None:
     async with browsing() as browser:
         assert (await browser.get("/favicon.ico")).status == 204

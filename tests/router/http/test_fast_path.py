@@ -156,7 +156,7 @@ async def over_http2(browser: Browser, asked: Asked) -> bytes:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("ask", [over_http1, over_http2])
-async def test_a_direct_answer_is_that_of_the_application(
+async def test_a_direct_response_equals_that_of_the_application(
     ask: Callable[[Browser, Asked], Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asgi: list[str] = []
@@ -236,7 +236,7 @@ async def test_a_first_attempt_that_fails_is_repeated_within_the_time_of_the_req
             assert b'"OUTCOME_UNKNOWN"' in await send(browser, ask)
 
 
-async def test_what_comes_before_an_answer_waits_for_it(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_pipelined_requests_are_answered_in_order(monkeypatch: pytest.MonkeyPatch) -> None:
     """Clients may send the next requests early. Answers keep their order."""
     heard: list[bytes] = []
     hear = http_server.Connection.data_received
@@ -261,7 +261,7 @@ async def test_what_comes_before_an_answer_waits_for_it(monkeypatch: pytest.Monk
         writer.close()
 
 
-async def test_a_broken_request_that_came_early_ends_only_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_malformed_pipelined_request_ends_only_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
     """It is read with the answer before, in a turn of the node. uvicorn raises for this one, and the node ended."""
     heard: list[bytes] = []
     hear = http_server.Connection.data_received
@@ -289,7 +289,7 @@ async def test_a_broken_request_that_came_early_ends_only_its_connection(monkeyp
 
 
 @pytest.mark.parametrize("leaves", [True, False])
-async def test_a_gateway_that_stops_gives_the_answer_and_closes_the_connection(leaves: bool) -> None:
+async def test_a_stopping_gateway_responds_and_closes_the_connection(leaves: bool) -> None:
     """leaves: the client has left before its answer came, and nobody minds."""
     async with serving(Limits(unary_timeout_ms=200)) as browser:
         browser.backend.mute = True
@@ -305,7 +305,7 @@ async def test_a_gateway_that_stops_gives_the_answer_and_closes_the_connection(l
         writer.close()
 
 
-async def test_a_header_cannot_add_others(monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_header_cannot_inject_other_headers(monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
     async with serving() as browser:
         for value in (b"now\r\nset-cookie: a=b", b"now\nset-cookie: a=b", b"now\rset-cookie: a=b"):
             monkeypatch.setattr(fast_path, "date", lambda value=value: value)
@@ -327,7 +327,7 @@ async def test_a_connection_without_further_requests_is_closed(monkeypatch: pyte
         writer.close()
 
 
-async def test_a_head_that_does_not_end_closes_its_connection_also_after_a_direct_answer(
+async def test_an_unfinished_head_closes_its_connection_even_after_a_direct_response(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(http_server, "HEAD_TIMEOUT_MS", 100)
@@ -340,7 +340,7 @@ async def test_a_head_that_does_not_end_closes_its_connection_also_after_a_direc
         writer.close()
 
 
-async def test_requests_under_way_have_a_bound(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_requests_in_flight_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http_service, "RULES", replace(app.RULES, requests_max=2))
     async with serving(Limits(unary_timeout_ms=300)) as browser:
         browser.backend.mute = True

@@ -18,7 +18,7 @@ from tests.router.serving import serving
 
 
 @pytest.mark.parametrize("served", [serving, serving_securely])
-async def test_a_node_says_whether_it_serves_its_clients(served: Callable[[], Any]) -> None:
+async def test_a_node_reports_whether_it_serves_its_clients(served: Callable[[], Any]) -> None:
     async with served() as caller:
         for address in (f"127.0.0.1:{caller.port}", f"localhost:{caller.port}"):
             assert await asyncio.to_thread(check, address) == ""
@@ -50,6 +50,6 @@ async def test_the_check_is_a_program_with_an_exit_code() -> None:
             assert (ended.returncode, bool(ended.stderr)) == (code, bool(code)), ended.stderr
 
 
-def test_the_check_loads_nothing_that_takes_long() -> None:
+def test_the_check_imports_no_slow_modules() -> None:
     code = "import sys, cluster.health; print([name for name in ('typer', 'grpc', 'msgspec', 'uvloop') if name in sys.modules])"
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.strip() == "[]"

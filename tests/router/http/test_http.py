@@ -119,7 +119,7 @@ async def notes(browser: Browser) -> Browser:
     return browser
 
 
-async def test_a_page_is_read_with_a_tag_by_which_it_is_not_sent_twice() -> None:
+async def test_a_page_has_an_etag_and_is_not_sent_twice() -> None:
     async with browsing() as browser:
         await notes(browser)
         page = await browser.get("/notes/one/")
@@ -137,7 +137,7 @@ async def test_a_page_is_read_with_a_tag_by_which_it_is_not_sent_twice() -> None
         assert (head.status, head.body, head.headers["content-length"]) == (200, b"", "17")
 
 
-async def test_every_answer_forbids_frames_foreign_scripts_and_guesses_of_its_type() -> None:
+async def test_every_response_forbids_framing_foreign_scripts_and_mime_sniffing() -> None:
     async with browsing() as browser:
         await notes(browser)
         answers = [
@@ -176,7 +176,7 @@ async def test_a_write_is_one_command_and_its_answer_json() -> None:
         assert (await browser.get("/notes/one/notes")).json == []
 
 
-async def test_under_one_idempotency_key_a_request_runs_once_and_another_under_it_is_refused() -> None:
+async def test_an_idempotency_key_runs_a_request_once_and_rejects_a_different_one() -> None:
     async with browsing() as browser:
         await notes(browser)
         named = {**JSON, "idempotency-key": "k1"}
@@ -217,7 +217,7 @@ def same(one: Answered, other: Answered) -> bool:
     return (one.status, one.headers | {"date": ""}, one.body) == (other.status, other.headers | {"date": ""}, other.body)
 
 
-async def test_whom_the_gate_does_not_admit_finds_what_whoever_asks_for_nothing_finds() -> None:
+async def test_a_caller_denied_by_the_gate_gets_the_same_response_as_for_a_missing_document() -> None:
     """Byte for byte, whatever is asked: pages, files, hooks, paths and methods that the class has and has not."""
     async with browsing() as browser:
         await notes(browser)
@@ -235,7 +235,7 @@ async def test_whom_the_gate_does_not_admit_finds_what_whoever_asks_for_nothing_
         assert same(await browser.post("/notes/one/none"), nothing)
 
 
-async def test_who_is_admitted_is_told_what_methods_a_path_has() -> None:
+async def test_an_admitted_caller_learns_which_methods_a_path_allows() -> None:
     async with browsing() as browser:
         await notes(browser)
         for method, path, allow in (
@@ -253,7 +253,7 @@ async def test_who_is_admitted_is_told_what_methods_a_path_has() -> None:
         assert after.headers["moot-position"] == "1.1", "nothing of it was logged"
 
 
-async def test_who_is_admitted_is_told_that_a_policy_refuses_the_request() -> None:
+async def test_an_admitted_caller_learns_that_a_policy_denies_the_request() -> None:
     async with browsing() as browser:
         await notes(browser)
         for answer in (await browser.get("/notes/one/closed"), await browser.post("/notes/one/closed")):
@@ -302,7 +302,7 @@ async def test_files_are_served_by_their_exact_path_and_never_run() -> None:
         ("bytes=" + "9" * 5_000, ""),
     ],
 )
-async def test_a_part_of_a_file_is_sent_as_a_part(asked: str, told: str) -> None:
+async def test_a_range_request_gets_partial_content(asked: str, told: str) -> None:
     """Safari plays no sound whose first two bytes it does not get alone."""
     path = "/notes/one/static/page.css"
     async with browsing() as browser:
@@ -318,7 +318,7 @@ async def test_a_part_of_a_file_is_sent_as_a_part(asked: str, told: str) -> None
         assert part.headers["content-length"] == str(len(part.body))
 
 
-async def test_parts_are_of_the_bytes_that_the_client_has() -> None:
+async def test_range_requests_honor_if_range_and_if_none_match() -> None:
     path, part = "/notes/one/static/page.css", {"range": "bytes=0-1"}
     async with browsing() as browser:
         await notes(browser)
@@ -330,7 +330,7 @@ async def test_parts_are_of_the_bytes_that_the_client_has() -> None:
         assert (head.status, head.headers["accept-ranges"], head.headers["content-length"]) == (200, "bytes", "16")
 
 
-async def test_a_key_is_one_part_of_the_path_whatever_is_in_it() -> None:
+async def test_a_key_is_one_path_segment_whatever_it_contains() -> None:
     async with browsing() as browser:
         browser.backend.deploy("notes", Bundle("notes", FILES))
         for key, written in (("a/b", "a%2Fb"), ("é ?&#", "%C3%A9%20%3F%26%23"), ("%41", "%2541")):
@@ -354,7 +354,7 @@ async def test_a_key_is_one_part_of_the_path_whatever_is_in_it() -> None:
         assert (await browser.get("/notes/" + "k" * 600 + "/")).status == 404
 
 
-async def test_who_asks_is_named_once_and_is_not_the_cluster() -> None:
+async def test_the_principal_is_given_once_and_cannot_be_the_cluster() -> None:
     async with browsing() as browser:
         await notes(browser)
         browser.who = ""
@@ -377,7 +377,7 @@ async def test_a_principal_beyond_ascii_is_the_same_in_the_header_as_in_the_quer
         assert answer.body.decode() == "<p>jürgen@acme</p>"
 
 
-async def test_what_a_page_names_is_asked_for_by_whom_the_page_was_for() -> None:
+async def test_subresources_are_requested_as_the_principal_of_the_referring_page() -> None:
     async with browsing() as browser:
         await notes(browser)
         browser.who = ""
@@ -431,14 +431,14 @@ async def test_a_proxy_on_this_machine_may_add_tls() -> None:
             assert (await browser.post("/notes/one/notes", NOTE, {**JSON, **page})).status == status, host
 
 
-async def test_a_proxy_that_drops_the_upgrade_is_told() -> None:
+async def test_a_proxy_that_drops_the_upgrade_header_is_reported() -> None:
     async with browsing() as browser:
         refused = await browser.get("/-/session")
         assert (refused.status, refused.reason) == (400, "INVALID_REQUEST")
         assert "`Upgrade`" in refused.error["message"]
 
 
-async def test_senders_of_cloudevents_may_ask_and_deliver() -> None:
+async def test_cloudevents_senders_can_validate_and_deliver() -> None:
     """They name their host in `Origin`, alone. Browsers name a site there, or "null"."""
     async with browsing() as browser:
         await notes(browser)
@@ -473,7 +473,7 @@ async def test_a_link_in_a_mail_or_a_chat_opens_the_page() -> None:
         assert (await browser.post("/notes/one/notes", NOTE, {**JSON, **link})).status == 403, "a form is no link"
 
 
-async def test_what_is_too_large_is_refused_by_the_limit_that_it_exceeds() -> None:
+async def test_an_oversized_request_is_rejected_with_the_limit_it_exceeds() -> None:
     async with browsing() as browser:
         await notes(browser)
         assert (await browser.post("/notes/one/raw", b"\xff" * (256 * 1024))).body == b"262144  alice@acme"
@@ -494,7 +494,7 @@ async def test_what_is_too_large_is_refused_by_the_limit_that_it_exceeds() -> No
         assert chunked.status == 413
 
 
-async def test_waiting_is_worth_it_where_retry_after_says_so() -> None:
+async def test_retryable_errors_have_a_retry_after_header() -> None:
     async with browsing(Limits(unary_timeout_ms=200)) as browser:
         await notes(browser)
         browser.backend.failing = [NotLeader("not here"), NotLeader("nor here")]
@@ -549,7 +549,7 @@ async def test_odd_requests_leave_nothing_in_the_log(caplog: pytest.LogCaptureFi
     assert not caplog.records
 
 
-async def test_a_connection_that_brings_no_request_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_connection_without_a_request_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
     """Slow senders of a head hold nothing for long."""
     monkeypatch.setattr(http_server, "HEAD_TIMEOUT_MS", 100)
     async with browsing() as browser:
@@ -560,7 +560,7 @@ async def test_a_connection_that_brings_no_request_is_closed(monkeypatch: pytest
             writer.close()
 
 
-async def test_a_second_head_that_does_not_end_closes_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_unfinished_second_request_head_closes_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
     gateway = http_server.HttpGateway(MemoryBackend())
     reader, writer = await asyncio.open_connection("127.0.0.1", await gateway.start())
     writer.write(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n")
@@ -576,7 +576,7 @@ async def test_a_second_head_that_does_not_end_closes_its_connection(monkeypatch
     await gateway.stop()
 
 
-async def test_stopping_answers_what_is_under_way() -> None:
+async def test_shutdown_responds_to_requests_in_flight() -> None:
     async with browsing(Limits(unary_timeout_ms=300)) as browser:
         await notes(browser)
         browser.backend.mute = True

@@ -55,11 +55,11 @@ async def browser() -> AsyncIterator[SecureBrowser]:
         yield SecureBrowser(caller.port)
 
 
-async def test_a_token_says_who_asks(browser: SecureBrowser) -> None:
+async def test_a_token_identifies_the_caller(browser: SecureBrowser) -> None:
     assert (await browser.get("/pages/a/")).body == b"alice@staff sees 0"
 
 
-async def test_nothing_else_does(browser: SecureBrowser) -> None:
+async def test_only_a_token_identifies_the_caller(browser: SecureBrowser) -> None:
     own = f"https://localhost:{browser.port}/pages/a/?as=alice@staff"
     assert (await browser.get("/pages/a/?as=alice@staff")).error["details"] == {"cause": "header"}
     assert (await browser.get("/pages/a/", moot_principal="alice@staff")).error["details"] == {"cause": "header"}
@@ -120,7 +120,7 @@ async def test_a_stream_of_events_ends_with_its_token(browser: SecureBrowser) ->
     assert (refused.status, refused.reason) == (401, "UNAUTHENTICATED")
 
 
-async def test_spaces_may_be_open_to_all_who_have_no_token() -> None:
+async def test_spaces_can_be_open_to_anonymous_callers() -> None:
     """Their pages follow documents too. When the space is closed again, that ends at once."""
     known = opened_to("pages")
     backend = MemoryBackend()

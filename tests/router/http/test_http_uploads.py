@@ -64,7 +64,7 @@ async def test_a_leader_of_release_0_3_never_yields_a_truncated_file(monkeypatch
 
 
 @pytest.mark.parametrize(("headers", "last"), [({}, "http.disconnect"), ({"content-length": "4"}, "http.request")])
-async def test_a_body_that_is_cut_off_is_not_a_file(headers, last):
+async def test_a_truncated_body_is_not_stored_as_a_file(headers, last):
     messages = [{"type": "http.request", "body": b"tea", "more_body": True}, {"type": last}]
 
     async def receive():

@@ -34,14 +34,14 @@ async def scraper() -> AsyncIterator[SecureBrowser]:
 
 
 @pytest.mark.parametrize("who", ["oscar@staff", "olga@staff", "n1@node"])
-async def test_observers_and_operators_see_them_by_any_name_of_the_node(scraper: SecureBrowser, who: str) -> None:
+async def test_observers_and_operators_get_metrics_under_any_host_name_of_the_node(scraper: SecureBrowser, who: str) -> None:
     scraper.who = who
     for host in (f"localhost:{scraper.port}", "10.1.2.3:7400"):
         answer = await scraper.get(METRICS, host=host)
         assert (answer.status, answer.body) == (200, SHOWN)
 
 
-async def test_others_are_told_what_they_lack(scraper: SecureBrowser, caplog: pytest.LogCaptureFixture) -> None:
+async def test_other_callers_learn_which_role_they_need(scraper: SecureBrowser, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO, "cluster.audit")
     for who in ("alice@staff", "owen@staff"):
         scraper.who = who
@@ -57,7 +57,7 @@ async def test_others_are_told_what_they_lack(scraper: SecureBrowser, caplog: py
     assert outcomes == ["PERMISSION_DENIED", "PERMISSION_DENIED", "UNAUTHENTICATED missing", "PERMISSION_DENIED"]
 
 
-async def test_a_plain_cluster_has_none_there() -> None:
+async def test_a_plain_cluster_serves_no_metrics_on_the_http_port() -> None:
     backend = MemoryBackend()
     async with serving(backend, metrics=metrics) as caller:
         assert (await Browser(caller.port, backend).get(METRICS)).status == 404

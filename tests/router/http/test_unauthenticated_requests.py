@@ -57,7 +57,7 @@ async def ended(stream: Stream) -> None:
     await eventually(lambda: stream.closed, 20_000)
 
 
-async def test_requests_without_their_body_take_no_place_of_others() -> None:
+async def test_requests_with_pending_bodies_do_not_take_slots_from_others() -> None:
     async with with_open_pages() as port:
         strangers = [await stranger_at(port) for _ in range(2)]
         for stranger in strangers:
@@ -72,7 +72,7 @@ async def test_requests_without_their_body_take_no_place_of_others() -> None:
 
 
 @pytest.mark.parametrize(("whole", "status"), [(True, 204), (False, 429)])
-async def test_a_request_that_is_whole_needs_no_place(whole: bool, status: int) -> None:
+async def test_a_complete_request_needs_no_slot(whole: bool, status: int) -> None:
     unfinished = RequestBudget()
     unfinished.requests = unfinished.bytes = ClientQuota(0, 0, 0)
     told = []
@@ -95,7 +95,7 @@ async def test_a_request_that_is_whole_needs_no_place(whole: bool, status: int) 
     assert (told[0], unfinished.held_bytes, unfinished.bytes.all) == (status, 0, 0)
 
 
-async def test_unfinished_messages_of_websockets_take_no_memory_of_others() -> None:
+async def test_unfinished_websocket_messages_do_not_take_memory_from_others() -> None:
     """A stranger may leave half a MiB over a connection. Users, who have shown a token, share what all have."""
     begun = struct.pack(">BBQ4x", 0x81, 0xFF, 1_000_000)  # a text of a million bytes, with a mask of zeros
     async with serving_securely() as caller:
@@ -117,7 +117,7 @@ async def test_unfinished_messages_of_websockets_take_no_memory_of_others() -> N
         await eventually(lambda: unfinished.held_bytes == 0)
 
 
-async def test_event_streams_take_no_place_of_others() -> None:
+async def test_event_streams_do_not_take_slots_from_others() -> None:
     async with with_open_pages() as port:
         strangers = [await stranger_at(port) for _ in range(2)]
         for stranger in strangers:
@@ -158,7 +158,7 @@ async def test_a_body_is_not_awaited_from_a_caller_who_may_not_send_it() -> None
         stranger.leave()
 
 
-async def test_a_long_message_without_a_token_is_refused_before_it_is_whole() -> None:
+async def test_a_long_message_without_a_token_is_rejected_before_it_is_complete() -> None:
     async with with_open_pages() as port:
         stranger = await stranger_at(port)
         refused = stranger.begin(b"POST", SEND, BEGUN, GRPC)
@@ -167,7 +167,7 @@ async def test_a_long_message_without_a_token_is_refused_before_it_is_whole() ->
         stranger.leave()
 
 
-async def test_a_message_whose_rest_does_not_come_ends_its_call(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_message_that_is_never_completed_ends_its_call(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(call, "REST_S", -1_000.0, raising=False)
     async with with_open_pages() as port:
         stranger = await stranger_at(port)
@@ -178,7 +178,7 @@ async def test_a_message_whose_rest_does_not_come_ends_its_call(monkeypatch: pyt
         stranger.leave()
 
 
-async def test_health_checks_are_answered_beside_any_number_of_calls() -> None:
+async def test_health_checks_are_answered_despite_any_number_of_calls() -> None:
     async with serving(limits=Limits(calls_max=1)) as caller:
         call = await caller.session()
         async with aio.insecure_channel(f"127.0.0.1:{caller.port}", options=[("grpc.use_local_subchannel_pool", 1)]) as channel:
@@ -188,7 +188,9 @@ async def test_health_checks_are_answered_beside_any_number_of_calls() -> None:
 
 
 @pytest.mark.parametrize("idle", [True, False])
-async def test_health_checks_are_answered_beside_any_number_of_connections(monkeypatch: pytest.MonkeyPatch, idle: bool) -> None:
+async def test_health_checks_are_answered_despite_any_number_of_connections(
+    monkeypatch: pytest.MonkeyPatch, idle: bool
+) -> None:
     """Others have an answer too, if some connection is idle."""
     monkeypatch.setattr(http_server, "settings_of", partial(http_server.settings_of, connections_max=2))
     monkeypatch.setattr(http_server, "IDLE_S", 0.0 if idle else 1e9, raising=False)
@@ -206,7 +208,7 @@ async def test_health_checks_are_answered_beside_any_number_of_connections(monke
             writer.close()
 
 
-async def test_health_checks_are_answered_beside_connections_that_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_health_checks_are_answered_despite_rejected_connections(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rejection, "CONNECTIONS_MAX", 1)
     monkeypatch.setattr(rejection, "LIFE_S", 1e9)
     async with serving(limits=Limits(connections_max=1)) as caller:

@@ -130,7 +130,7 @@ async def test_a_document_is_shown_with_its_changes(alice: Browser) -> None:
     assert positions == sorted(set(positions))
 
 
-async def test_whoever_comes_back_gets_what_was_missed(alice: Browser) -> None:
+async def test_a_reconnecting_client_gets_the_missed_changes(alice: Browser) -> None:
     alice.backend.deploy("counter", COUNTER)
     async with watching(alice, "/counter/one/-watch") as stream:
         last = (await stream.next())["id"]
@@ -147,7 +147,7 @@ async def test_views_take_arguments(alice: Browser) -> None:
         assert (await stream.next())["data"]["above"] is False
 
 
-async def test_what_nobody_may_see_looks_like_what_is_not_there(alice: Browser) -> None:
+async def test_a_forbidden_document_looks_like_a_missing_one(alice: Browser) -> None:
     missing = await alice.get("/scores/two/-watch")
     alice.who = "eve@elsewhere"
     hidden = await alice.get(WATCH)
@@ -155,7 +155,7 @@ async def test_what_nobody_may_see_looks_like_what_is_not_there(alice: Browser) 
     assert missing.body == hidden.body
 
 
-async def test_after_a_strange_position_the_stream_begins_with_the_view(alice: Browser) -> None:
+async def test_after_an_unknown_position_the_stream_begins_with_the_view(alice: Browser) -> None:
     """Browsers repeat the id of another stream, or from before a restore, for ever."""
     for strange in ("garbage", "1", "1.-2", "9" * 30 + ".1", "9999999999999999.1", "9.1", "1.99"):
         async with watching(alice, last_event_id=strange) as stream:
@@ -181,14 +181,12 @@ async def test_an_event_source_follows_a_page_of_an_index(alice: Browser) -> Non
     assert wrong.reason == "INVALID_REQUEST"
 
 
-async def test_arguments_that_make_no_sense_are_refused(alice: Browser) -> None:
+async def test_invalid_arguments_are_rejected(alice: Browser) -> None:
     assert (await alice.get(WATCH + "?arguments=garbage")).status == 400
 
 
 @pytest.mark.parametrize("passing", [Unavailable("no leader\nis known"), Overloaded(retry_after_ms=60_000)])
-async def test_an_event_source_is_told_to_come_back_by_the_only_status_that_it_survives(
-    alice: Browser, passing: ClusterError
-) -> None:
+async def test_an_event_source_gets_the_only_status_after_which_it_reconnects(alice: Browser, passing: ClusterError) -> None:
     alice.backend.failing = [passing] * 2
     told = await alice.get(WATCH, {"accept": "text/event-stream"})
     assert (told.status, told.headers["content-type"]) == (200, "text/event-stream")
@@ -201,7 +199,7 @@ async def test_an_event_source_is_told_to_come_back_by_the_only_status_that_it_s
     assert missing.status == 404, "it would come back for nothing"
 
 
-async def test_whoever_leaves_before_the_document_has_answered_leaves_nothing_behind(alice: Browser) -> None:
+async def test_a_client_that_disconnects_before_the_first_response_leaks_nothing(alice: Browser) -> None:
     """While a document has no leader, clients come back every few seconds."""
     alice.backend.mute = True
     _, writer = await asyncio.open_connection("127.0.0.1", alice.port)
@@ -240,7 +238,7 @@ async def test_a_change_that_comes_while_a_comment_is_written_is_not_lost(monkey
     await serve_until(shown, backend, send)
 
 
-async def test_a_large_view_is_written_in_parts_that_each_have_their_time() -> None:
+async def test_a_large_view_is_written_in_chunks_with_a_timeout_each() -> None:
     """Written at once, it never reached a client that needed longer than the time limit for all of it."""
     backend, shown = EchoBackend(), asyncio.Event()
     writer = backend.open(lambda events: None)

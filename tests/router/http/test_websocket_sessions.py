@@ -87,7 +87,7 @@ async def test_a_closed_tab_leaves_nothing_behind(caller: Caller) -> None:
         (json.dumps({"operations": 2 * asked(9, read={})["operations"]}).encode(), "in use"),
     ],
 )
-async def test_what_is_no_frame_ends_the_session_with_a_reason(text: bytes, said: str) -> None:
+async def test_an_invalid_frame_ends_the_session_with_a_reason(text: bytes, said: str) -> None:
     async with serving() as caller, session(caller.port) as page:
         page.frame(text)
         error = await page.refusal()
@@ -106,7 +106,7 @@ async def test_a_frame_of_very_many_operations_is_not_read_to_its_end(caller: Ca
         assert "`sends`" in (await page.refusal())["message"]
 
 
-async def test_frames_that_break_the_rules_of_websockets_get_a_reason(caller: Caller) -> None:
+async def test_websocket_protocol_violations_get_a_reason(caller: Caller) -> None:
     for payload, options in [
         (b"{}", {"opcode": BINARY}),
         (b"{}", {"opcode": 0}),  # a continuation of nothing
@@ -120,7 +120,7 @@ async def test_frames_that_break_the_rules_of_websockets_get_a_reason(caller: Ca
             assert (await page.refusal())["reason"] == "INVALID_REQUEST", options
 
 
-def test_very_many_frames_at_once_are_not_read_to_their_end() -> None:
+def test_a_burst_of_very_many_frames_is_not_read_to_the_end() -> None:
     incoming = FrameParser(1000)
     ping = bytes([0x80 | PING, 0x80, *bytes(4)])
     assert list(incoming.receive(ping * 4000)) == []
@@ -130,7 +130,7 @@ def test_very_many_frames_at_once_are_not_read_to_their_end() -> None:
     assert len(incoming.answers()) < 2 * 5000
 
 
-async def test_a_message_may_come_in_parts_with_pings_between() -> None:
+async def test_a_message_may_be_fragmented_with_interleaved_pings() -> None:
     async with serving() as caller, session(caller.port) as page:
         text = json.dumps(asked(1, sequence=1, create={})).encode()
         page.frame(text[:10], TEXT, first=0)
@@ -141,7 +141,7 @@ async def test_a_message_may_come_in_parts_with_pings_between() -> None:
         assert (await page.reply(1))["position"] == {"epoch": 1, "index": 1}
 
 
-async def test_a_message_has_a_bound_in_however_many_frames_it_comes() -> None:
+async def test_the_message_size_limit_applies_across_fragments() -> None:
     async with serving(limits=Limits(frame_bytes_max=1000, payload_bytes_max=500)) as caller:
         for parts in ([b"x" * 1001], [b"x" * 600, b"x" * 600]):
             async with session(caller.port) as page:
@@ -151,7 +151,7 @@ async def test_a_message_has_a_bound_in_however_many_frames_it_comes() -> None:
                 assert (error["reason"], error["details"]["limit"]) == ("TOO_LARGE", "frame_bytes_max")
 
 
-async def test_who_may_not_come_in_is_told_why(caller: Caller) -> None:
+async def test_a_rejected_client_gets_the_reason(caller: Caller) -> None:
     """Also pages of other sites: their authors have to learn what to set. Other hosts are refused before the handshake."""
     own = f"http://localhost:{caller.port}"
     async with session(caller.port, origin=own):
@@ -191,7 +191,7 @@ async def test_pages_of_other_nodes_and_of_listed_sites_may_connect() -> None:
         assert (await browser.get("/-/moot.js", elsewhere | {"origin": "https://evil.example"})).reason == "PERMISSION_DENIED"
 
 
-async def test_owners_let_the_pages_of_other_sites_use_their_space_alone() -> None:
+async def test_owners_can_allow_cross_origin_pages_for_their_space_only() -> None:
     sites = {"https://shop.example": frozenset({"shop"})}
     async with serving(dependencies=lambda: Dependencies("c1", sites=sites), limits=Limits(ping_ms=200)) as caller:
         elsewhere = {"origin": "https://shop.example", "sec-fetch-site": "cross-site"}
@@ -204,7 +204,7 @@ async def test_owners_let_the_pages_of_other_sites_use_their_space_alone() -> No
             assert (await page.refusal())["reason"] == "PERMISSION_DENIED"
 
 
-async def test_the_port_for_http_alone_lets_in_the_same_sites() -> None:
+async def test_the_http_only_port_allows_the_same_origins() -> None:
     known = Dependencies("c1", sites={"https://shop.example": frozenset({"shop"})})
     gateway = HttpGateway(MemoryBackend(), dependencies=lambda: known, origins=["https://app.example"], clock_ms=lambda: NOW_MS)
     browser = Browser(await gateway.start(), MemoryBackend())
@@ -221,7 +221,7 @@ async def test_the_port_for_http_alone_lets_in_the_same_sites() -> None:
         await gateway.stop()
 
 
-async def test_the_port_for_http_alone_has_sessions_too() -> None:
+async def test_the_http_only_port_also_serves_sessions() -> None:
     async with browsing() as browser:
         assert (await browser.get("/-/moot.js")).status == 200
         first = {**HELLO, "open": {"session": new_identity(1, bytes(10)).hex()}}
@@ -229,7 +229,7 @@ async def test_the_port_for_http_alone_has_sessions_too() -> None:
             assert "opened" in await page.message()
 
 
-async def test_sockets_are_bounded_in_all_and_for_each_principal() -> None:
+async def test_sockets_are_limited_in_total_and_per_principal() -> None:
     async with serving(limits=Limits(sockets_max=3, principal_streams_max=2)) as caller:
         async with session(caller.port), session(caller.port), socket(caller.port, first=HELLO) as third:
             assert (await third.refusal())["details"]["bound"] == "principal_streams_max"
@@ -247,7 +247,7 @@ async def test_a_socket_that_never_opens_a_session_ends(monkeypatch: pytest.Monk
         await page.ended()
 
 
-async def test_a_page_that_neither_speaks_nor_answers_pings_ends() -> None:
+async def test_a_silent_page_that_ignores_pings_is_disconnected() -> None:
     async with serving() as caller, session(caller.port) as page:
         (connection,) = caller.gateway.clients
         connection._ping()
@@ -263,7 +263,7 @@ async def test_a_page_that_neither_speaks_nor_answers_pings_ends() -> None:
             await page.receive()
 
 
-async def test_pages_are_pinged_again_and_again() -> None:
+async def test_pages_are_pinged_periodically() -> None:
     async with serving(limits=Limits(ping_ms=50)) as caller, session(caller.port) as page:
         while (await page.receive())[0] != PING:
             pass
@@ -284,7 +284,7 @@ async def reading_nothing(caller: Caller, page: Socket) -> Any:
     return connection
 
 
-async def test_a_page_that_reads_nothing_is_not_read_and_ends() -> None:
+async def test_a_page_that_never_reads_is_paused_and_disconnected() -> None:
     """Otherwise answers to its questions would pile up without end."""
     async with serving() as caller, session(caller.port) as page:
         connection = await reading_nothing(caller, page)
@@ -298,7 +298,7 @@ async def test_a_page_that_reads_nothing_is_not_read_and_ends() -> None:
 
 
 @pytest.mark.skipif(not hasattr(system, "TCP_INFO"), reason="only Linux tells what a client has taken")
-async def test_a_page_that_reads_slowly_stays_though_as_much_waits_for_it_as_before() -> None:
+async def test_a_slowly_reading_page_stays_connected_although_its_backlog_does_not_shrink() -> None:
     async with serving() as caller, session(caller.port) as page:
         connection = await reading_nothing(caller, page)
         for _ in range(4):
@@ -308,14 +308,14 @@ async def test_a_page_that_reads_slowly_stays_though_as_much_waits_for_it_as_bef
             await asyncio.wait_for(page.reader.readexactly(256 * 1024), 10)
 
 
-async def test_a_page_that_reads_again_is_read_again() -> None:
+async def test_a_paused_page_is_resumed_when_it_reads_again() -> None:
     async with serving() as caller, session(caller.port) as page:
         await reading_nothing(caller, page)
         page.send(asked(15, read={}))
         assert (await page.reply(15))["payload"]["count"] == 1
 
 
-async def test_stopping_sends_pages_elsewhere() -> None:
+async def test_shutdown_redirects_pages() -> None:
     async with serving() as caller, session(caller.port) as page:
         stopping = asyncio.create_task(caller.gateway.stop(grace_ms=2_000))
         assert (await page.message())["goaway"]["reason"] == "STOPPING"
@@ -323,7 +323,7 @@ async def test_stopping_sends_pages_elsewhere() -> None:
         await stopping
 
 
-async def test_whoever_has_not_opened_a_session_is_told_of_no_other_node() -> None:
+async def test_a_client_without_a_session_learns_of_no_other_node() -> None:
     known = Dependencies("c1", gateways=("10.0.0.2:7400",))
     async with serving(dependencies=lambda: known) as caller, socket(caller.port) as stranger, session(caller.port) as page:
         assert len(caller.gateway.clients) == 1, "nobody else is asked to go to another node"
@@ -340,7 +340,7 @@ async def test_whoever_has_not_opened_a_session_is_told_of_no_other_node() -> No
     [(True, "http://127.0.0.1:{port}", False), (True, "", False), (False, "http://127.0.0.1:{port}", False), (False, "", True)],
     ids=["a page", "a program", "a page of a plain cluster", "a program there"],
 )
-async def test_the_port_for_http_names_only_nodes_that_would_take_the_client(secure: bool, origin: str, told: bool) -> None:
+async def test_the_port_for_http_names_only_nodes_that_would_accept_the_client(secure: bool, origin: str, told: bool) -> None:
     backend, others = MemoryBackend(), ["10.0.0.2:7400"]
     known = Dependencies("c1", gateways=others)
     gateway = HttpGateway(backend, identity=identity() if secure else None, dependencies=lambda: known, clock_ms=lambda: NOW_MS)
@@ -360,7 +360,7 @@ async def test_the_port_for_http_names_only_nodes_that_would_take_the_client(sec
         await gateway.stop()
 
 
-async def test_a_page_that_is_asked_to_go_elsewhere_is_served_until_it_had_time_for_that(
+async def test_a_redirected_page_is_served_for_a_grace_period(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     first = {**HELLO, "open": {"session": SESSION.hex(), "resumes": True}}
@@ -400,7 +400,7 @@ async def test_a_page_is_sent_to_the_leader_of_its_room_unless_it_uses_a_proxy(p
         assert await page.message() == {}
 
 
-async def test_a_secure_cluster_takes_a_token_and_newer_ones(
+async def test_a_secure_cluster_accepts_a_token_and_its_renewals(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.DEBUG)
@@ -426,7 +426,7 @@ async def test_a_secure_cluster_takes_a_token_and_newer_ones(
     assert '{"open"' not in caplog.text, "the first frame has a token"
 
 
-async def test_a_page_is_told_whether_its_next_token_may_count() -> None:
+async def test_a_page_learns_whether_a_new_token_could_be_accepted() -> None:
     """Clients in Python know the same causes, and end for no other one that is theirs."""
     now = int(time.time())
     ahead, old = SIGNER.create("ann@staff", 60, now + 3_600), SIGNER.create("ann@staff", 60, now - 3_600)

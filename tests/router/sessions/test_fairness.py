@@ -54,7 +54,7 @@ def fair_backend(clock: Clock, operations: int = 100, size: int = WAY_MORE, stre
     return FairBackend(Silent(), limits, clock)  # type: ignore[arg-type]
 
 
-def test_a_flood_is_refused_with_the_time_after_which_it_would_be_taken() -> None:
+def test_a_flood_is_rejected_with_a_retry_delay() -> None:
     clock = Clock()
     fair = fair_backend(clock)
     flood, other = Asker(fair, "flood@acme"), Asker(fair, "ann@acme")
@@ -90,14 +90,14 @@ def test_large_payloads_are_bounded_by_their_bytes() -> None:
     assert refused.failure.details["bound"] == "principal_bytes_per_second"
 
 
-def test_calls_of_many_over_one_stream_are_charged_to_whoever_made_them() -> None:
+def test_calls_on_a_shared_stream_are_charged_to_their_own_principal() -> None:
     fair = fair_backend(Clock(), operations=10)
     flood, other = Asker(fair, "flood@acme", ""), Asker(fair, "ann@acme", "")
     assert len(flood.send(50)) == 50 - 11, "single operations are taken until one is over the second"
     assert not other.send(1)
 
 
-def test_what_ends_a_watch_is_never_refused() -> None:
+def test_an_unwatch_is_never_rejected() -> None:
     fair = fair_backend(Clock(), operations=1)
     flood = Asker(fair, "flood@acme")
     flood.send(100)
@@ -107,7 +107,7 @@ def test_what_ends_a_watch_is_never_refused() -> None:
 
 
 @pytest.mark.slow
-def test_principals_who_did_nothing_lately_are_forgotten_and_floods_are_not() -> None:
+def test_idle_principals_are_evicted_and_flooding_ones_are_not() -> None:
     clock = Clock()
     fair = fair_backend(clock, operations=10)
     flood = Asker(fair, "flood@acme")
@@ -122,7 +122,7 @@ def test_principals_who_did_nothing_lately_are_forgotten_and_floods_are_not() ->
     assert Asker(fair, "flood@acme").send(1)
 
 
-async def test_sessions_and_watches_share_a_bound_and_give_their_places_back() -> None:
+async def test_sessions_and_watches_share_a_limit_and_release_their_slots() -> None:
     async with serving(limits=Limits(principal_streams_max=2)) as caller:
         await caller.unary("Create", wire.CreateRequest(document=wire.Document(space="text", key="a")), wire.CreateResponse)
         session = await caller.session()
@@ -138,7 +138,7 @@ async def test_sessions_and_watches_share_a_bound_and_give_their_places_back() -
         await session.done_writing()
 
 
-async def test_a_session_goes_on_after_a_refusal() -> None:
+async def test_a_session_continues_after_a_rejection() -> None:
     async with serving(limits=Limits(principal_operations_per_second=20)) as caller:
         call = await caller.session()
         first = await ask(call, [operation(n, read=wire.Read()) for n in range(1, 31)])
@@ -150,7 +150,7 @@ async def test_a_session_goes_on_after_a_refusal() -> None:
         assert taken[31].error.reason != "OVERLOADED"
 
 
-def test_who_is_refused_a_stream_is_named_in_the_log_once(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_principal_that_is_denied_a_stream_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     fair = fair_backend(Clock(), streams=2)
     for principal in ("eve@acme", "eve@acme", "ann@acme"):
         Asker(fair, principal)

@@ -153,7 +153,7 @@ WAYS: dict[str, Callable[[Ports, str], Awaitable[list[Any]]]] = {
 
 
 @pytest.mark.parametrize("way", WAYS)
-async def test_a_closed_document_looks_like_none(ports: Ports, way: str) -> None:
+async def test_a_denied_document_looks_like_a_missing_one(ports: Ports, way: str) -> None:
     closed, missing = [await WAYS[way](ports, key) for key in ("ann", "bob")]
     assert closed == missing
     assert len(closed) == 3

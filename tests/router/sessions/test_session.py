@@ -81,7 +81,7 @@ async def test_every_kind_of_operation_runs_over_a_session(caller: Caller) -> No
     assert replies[5].error.code == grpc.StatusCode.NOT_FOUND.value[0]
 
 
-async def test_operations_may_come_in_the_frame_that_opens(caller: Caller) -> None:
+async def test_the_opening_frame_may_carry_operations(caller: Caller) -> None:
     call = caller.stream()
     frame = wire.SessionRequest(open=wire.Open(session=SESSION), operations=[operation(1, "a", 1, create=CREATE)])
     await call.write(frame)
@@ -89,7 +89,7 @@ async def test_operations_may_come_in_the_frame_that_opens(caller: Caller) -> No
     assert (await call.read()).events[0].reply.position.epoch == 1
 
 
-async def test_a_repeated_sequence_is_answered_with_its_first_answer_also_on_another_stream(caller: Caller) -> None:
+async def test_a_repeated_sequence_gets_its_first_response_even_on_another_stream(caller: Caller) -> None:
     call = await caller.session()
     await ask(call, [operation(1, "a", 1, create=CREATE), echo(2, 2, b"7")])
     call.cancel()
@@ -108,7 +108,7 @@ async def test_a_gap_names_the_expected_sequence(caller: Caller) -> None:
     assert dict(replies[2].error.details) == {"expected": "2"}
 
 
-async def test_a_later_open_moves_what_follows_to_another_session(caller: Caller) -> None:
+async def test_a_later_open_switches_subsequent_operations_to_another_session(caller: Caller) -> None:
     call = await created(caller)
     await call.write(wire.SessionRequest(open=wire.Open(session=OTHER_SESSION), operations=[echo(2, 1)]))
     assert (await call.read()).events[0].reply.position.index == 2
@@ -137,7 +137,7 @@ async def test_a_stream_that_does_not_begin_with_a_proper_open_is_refused(caller
     assert caller.backend.submitted == 0
 
 
-async def test_a_session_from_the_future_is_told_by_how_much(caller: Caller) -> None:
+async def test_a_session_from_the_future_is_rejected_with_the_clock_skew(caller: Caller) -> None:
     """A document that forgets such a session would refuse everybody's younger ones until that time."""
     call = caller.stream()
     await call.write(wire.SessionRequest(open=wire.Open(session=new_identity(NOW_MS + 90_000, b"0123456789"))))
@@ -156,7 +156,7 @@ GARBAGE = [b"\xff\xff", b"\x12\x05abc", b"\x12\x08\x08\x01\x12\x04\x0a\x02\xff\x
 
 
 @pytest.mark.parametrize("data", GARBAGE, ids=range(len(GARBAGE)))
-async def test_a_frame_that_is_no_message_ends_the_stream_with_a_reason(caller: Caller, data: bytes) -> None:
+async def test_an_undecodable_frame_ends_the_stream_with_a_reason(caller: Caller, data: bytes) -> None:
     call = await caller.session()
     await call.write(data)
     code, info = await ending_of(call)
@@ -164,14 +164,14 @@ async def test_a_frame_that_is_no_message_ends_the_stream_with_a_reason(caller: 
     assert info.reason == "INVALID_REQUEST"
 
 
-async def test_a_first_frame_that_is_no_message_is_refused_as_that(caller: Caller) -> None:
+async def test_an_undecodable_first_frame_is_rejected_as_such(caller: Caller) -> None:
     call = caller.stream()
     await call.write(GARBAGE[0])
     await ending_of(call)
     assert "2 bytes as cluster.v1.SessionRequest" in await call.details()
 
 
-async def test_a_stream_ends_with_its_reason_also_while_its_first_frame_is_on_its_way(caller: Caller) -> None:
+async def test_a_stream_ends_with_its_reason_even_while_its_first_frame_is_in_flight(caller: Caller) -> None:
     for _ in range(20):
         call = caller.stream()
         await call.write(wire.SessionRequest(open=wire.Open(session=SESSION)))
@@ -201,7 +201,7 @@ REFUSED = [
 
 
 @pytest.mark.parametrize(("bad", "reason"), REFUSED, ids=range(len(REFUSED)))
-async def test_a_bad_operation_is_refused_alone_and_nothing_of_it_happens(bad: wire.Operation, reason: str) -> None:
+async def test_an_invalid_operation_is_rejected_alone_and_has_no_effect(bad: wire.Operation, reason: str) -> None:
     async with serving(limits=Limits(payload_bytes_max=1000)) as caller:
         call = await caller.session()
         replies = await ask(call, [operation(1, "a", 1, create=CREATE), bad, operation(9, "a", read=READ)])
@@ -240,7 +240,7 @@ async def test_a_frame_with_too_many_operations_is_refused_operation_by_operatio
         assert (await ask(call, [operation(9, "a", 1, create=CREATE)]))[9].position.index == 1
 
 
-async def test_operations_beyond_the_open_bound_are_refused_until_replies_have_left() -> None:
+async def test_operations_beyond_the_open_limit_are_rejected_until_replies_are_sent() -> None:
     async with serving(limits=Limits(open_operations_max=10)) as caller:
         call = await caller.session()
         caller.backend.mute = True
@@ -252,7 +252,7 @@ async def test_operations_beyond_the_open_bound_are_refused_until_replies_have_l
         assert caller.backend.submitted == 10
 
 
-async def test_a_slot_is_free_again_when_its_reply_has_left() -> None:
+async def test_a_slot_is_free_again_when_its_reply_is_sent() -> None:
     async with serving(limits=Limits(open_operations_max=10)) as caller:
         call = await created(caller)
         for round_ in range(5):
@@ -270,7 +270,7 @@ async def test_watches_beyond_their_bound_are_refused() -> None:
         assert not (await ask(call, [operation(5, "a", watch=WATCH)]))[5].HasField("error")
 
 
-async def test_a_watch_makes_room_for_one_other_as_soon_as_it_is_ended() -> None:
+async def test_ending_a_watch_immediately_frees_one_slot() -> None:
     async with serving(limits=Limits(watches_max=1)) as caller:
         call = await created(caller)
         await ask(call, [operation(2, "a", watch=WATCH)])
@@ -280,7 +280,7 @@ async def test_a_watch_makes_room_for_one_other_as_soon_as_it_is_ended() -> None
             assert [replies[old + step].HasField("error") for step in (2, 3)] == [False, True]
 
 
-async def test_the_delta_of_a_position_is_not_after_the_reply_at_it(caller: Caller) -> None:
+async def test_the_delta_for_a_position_never_follows_the_reply_at_that_position(caller: Caller) -> None:
     call = await created(caller)
     await call.write(wire.SessionRequest(operations=[operation(2, "a", watch=WATCH), echo(3, 2), echo(4, 3)]))
     seen: list[tuple[str, int]] = []
@@ -403,7 +403,7 @@ async def test_a_stream_with_much_to_write_is_not_read() -> None:
         assert caller.backend.submitted == 103
 
 
-async def test_a_client_that_has_said_all_gets_its_replies_and_a_clean_end(caller: Caller) -> None:
+async def test_a_client_that_half_closes_gets_its_replies_and_a_clean_end(caller: Caller) -> None:
     call = await caller.session()
     await call.write(wire.SessionRequest(operations=[operation(1, "a", 1, create=CREATE), echo(2, 2)]))
     await call.done_writing()
@@ -412,7 +412,7 @@ async def test_a_client_that_has_said_all_gets_its_replies_and_a_clean_end(calle
     assert await call.code() is grpc.StatusCode.OK
 
 
-async def test_a_client_that_goes_leaves_nothing_behind(caller: Caller) -> None:
+async def test_a_disconnected_client_leaks_nothing(caller: Caller) -> None:
     call = await caller.session()
     await ask(call, [operation(1, "a", 1, create=CREATE), operation(2, "a", watch=WATCH)])
     assert caller.backend.documents["text", "a"].watchers
@@ -421,7 +421,7 @@ async def test_a_client_that_goes_leaves_nothing_behind(caller: Caller) -> None:
     await eventually(lambda: not any(_is_session(stream) for stream in caller.backend.streams))
 
 
-async def test_stopping_sends_the_clients_of_all_sessions_elsewhere(caller: Caller) -> None:
+async def test_shutdown_redirects_the_clients_of_all_sessions(caller: Caller) -> None:
     call = await created(caller)
     stopping = asyncio.ensure_future(caller.gateway.stop(grace_ms=1000))
     frame = await call.read()
@@ -447,7 +447,7 @@ async def test_a_frame_of_very_many_operations_ends_the_stream(caller: Caller, f
     assert info.metadata["limit"] == "operations_max"
 
 
-async def test_a_client_that_is_asked_to_go_elsewhere_is_served_until_it_had_time_for_that(
+async def test_a_redirected_client_is_served_for_a_grace_period(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async with serving() as caller:
@@ -465,7 +465,7 @@ async def test_a_client_that_is_asked_to_go_elsewhere_is_served_until_it_had_tim
         assert await call.read() is EOF
 
 
-async def test_a_client_that_does_not_even_take_the_request_to_leave_is_ended_after_a_time() -> None:
+async def test_a_client_that_does_not_read_the_goaway_is_disconnected_after_a_timeout() -> None:
     async with serving(limits=Limits(write_timeout_ms=50)) as caller:
         call = await caller.session()
         client: Any
@@ -481,7 +481,7 @@ def session_over(call: Any, limits: Limits) -> session_grpc.GrpcSession:
     return session_grpc.GrpcSession(entrance, identity.Caller("alice@acme"), call, None)
 
 
-async def test_a_client_has_more_time_for_a_frame_as_long_as_it_takes_some_of_it() -> None:
+async def test_the_write_timeout_is_extended_while_the_client_keeps_reading() -> None:
     """A view of some MiB never reached a client that needed longer than the time limit for all of it."""
     left = [900, 500, 100, 100]
 
@@ -503,7 +503,7 @@ async def test_a_client_has_more_time_for_a_frame_as_long_as_it_takes_some_of_it
     assert not left
 
 
-async def test_a_client_that_does_not_even_take_the_first_frame_is_ended_after_a_time() -> None:
+async def test_a_client_that_does_not_read_the_first_frame_is_disconnected_after_a_timeout() -> None:
     frames = [wire.SessionRequest(open=wire.Open(session=SESSION))]
 
     async def read() -> object:
@@ -515,7 +515,7 @@ async def test_a_client_that_does_not_even_take_the_first_frame_is_ended_after_a
         await asyncio.wait_for(session.run(), 60)
 
 
-async def test_operations_reach_the_backend_as_they_were_asked() -> None:
+async def test_operations_reach_the_backend_unchanged() -> None:
     async with serving() as caller:
         seen = caller.backend.seen
         call = await caller.session()
@@ -561,7 +561,7 @@ async def replies_to(call: Any, *runs: wire.SendRun, count: int) -> dict[int, st
     return found
 
 
-async def test_a_run_of_messages_is_as_many_operations() -> None:
+async def test_a_run_of_messages_counts_as_one_operation_each() -> None:
     """This client has not said that it takes runs of replies, so it gets none."""
     async with serving(limits=Limits(payload_bytes_max=100, operations_max=20)) as caller:
         call = await created(caller)
@@ -604,7 +604,7 @@ class Reader:
         return taken
 
 
-def test_a_reader_is_not_slow_because_much_arrives_in_one_turn() -> None:
+def test_a_burst_in_one_turn_does_not_mark_a_reader_as_slow() -> None:
     reader = Reader()
     reader.deliver(100)
     for _ in range(10):  # it takes 5 MB a second
@@ -615,7 +615,7 @@ def test_a_reader_is_not_slow_because_much_arrives_in_one_turn() -> None:
     assert reader.take(20) == 10
 
 
-def test_a_reader_that_takes_little_of_much_is_slow() -> None:
+def test_a_reader_that_drains_little_of_a_large_backlog_is_slow() -> None:
     reader = Reader()
     reader.deliver(100)
     reader.now_ms += 1_999
@@ -626,13 +626,13 @@ def test_a_reader_that_takes_little_of_much_is_slow() -> None:
     assert [error.details["limit"] for error in reader.refused] == ["outgoing_bytes_max"]
 
 
-def test_what_waits_has_a_bound_however_fast_a_reader_is() -> None:
+def test_the_backlog_is_bounded_however_fast_the_reader_is() -> None:
     reader = Reader()
     reader.deliver(135)
     assert [error.details["limit"] for error in reader.refused] == ["outgoing_bytes_max"]
 
 
-async def test_a_part_of_a_file_that_is_nested_too_deep_is_refused(caller: Caller) -> None:
+async def test_a_file_chunk_that_is_nested_too_deeply_is_rejected(caller: Caller) -> None:
     """It ended the whole session with an internal error."""
     deep = wire.Operation(id=1, document=wire.Document(space="text", key="a"), read=wire.Read(upload=b'{"x":' + b"[" * 100_000))
     session = caller.stream()

@@ -42,7 +42,7 @@ async def test_a_document_is_created_sent_to_read_listed_and_deleted(caller: Cal
 
 
 @pytest.mark.parametrize("hash", ["", "tea", "../etc/passwd", "A" * 64, "a" * 65, "é" * 64])
-async def test_what_can_not_be_the_hash_of_a_blob_is_refused_at_the_gateway(caller: Caller, hash: str) -> None:
+async def test_an_invalid_blob_hash_is_rejected_at_the_gateway(caller: Caller, hash: str) -> None:
     await create(caller)
     error = await caller.refusal("ReadBlob", wire.ReadBlobRequest(document=A, hash=hash))
     assert error.code() == grpc.StatusCode.INVALID_ARGUMENT
@@ -98,14 +98,14 @@ async def test_a_key_with_another_payload_is_refused(caller: Caller) -> None:
     assert info_of(error).metadata["applied"] == "no"
 
 
-async def test_a_failure_that_passes_is_not_seen_by_the_caller(caller: Caller) -> None:
+async def test_a_transient_failure_is_hidden_from_the_caller(caller: Caller) -> None:
     await create(caller)
     caller.backend.failures.extend([UNAVAILABLE, UNAVAILABLE])
     await caller.unary("Send", send(b"1"), wire.SendResponse, timeout=30)
     assert caller.backend.documents["text", "a"].count == 1
 
 
-async def test_an_unknown_outcome_is_found_out_under_the_same_key(caller: Caller) -> None:
+async def test_an_unknown_outcome_is_resolved_under_the_same_key(caller: Caller) -> None:
     """testing.md 31 and 32: clients that repeat without an identity apply twice; here the gateway gives every write one."""
     await create(caller)
     caller.backend.failures.append(Failure("OUTCOME_UNKNOWN", "lost sight", False, "unknown"))
@@ -122,7 +122,9 @@ async def test_an_unknown_outcome_is_found_out_under_the_same_key(caller: Caller
     ],
     ids=["its time is over", "its time is over and the leader is known", "its answer is forgotten"],
 )
-async def test_a_call_is_not_repeated_when_its_key_protects_no_more(failure: Failure, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_call_is_not_retried_after_its_idempotency_key_expires(
+    failure: Failure, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("cluster.router.sessions.unary.repeatable_ms", lambda key: 0)
     async with serving() as caller:
         await create(caller)
@@ -132,7 +134,7 @@ async def test_a_call_is_not_repeated_when_its_key_protects_no_more(failure: Fai
     assert info_of(error).metadata["applied"] == "unknown"
 
 
-async def test_a_failure_that_stays_is_told_before_the_deadline() -> None:
+async def test_a_persistent_failure_is_reported_before_the_deadline() -> None:
     backend = EchoBackend()
     backend.failures.extend([UNAVAILABLE] * 1000)
     calls = UnaryCalls(backend, Limits(), random.Random(1))
@@ -142,7 +144,7 @@ async def test_a_failure_that_stays_is_told_before_the_deadline() -> None:
     assert backend.submitted > 1
 
 
-async def test_a_hint_to_wait_beyond_the_deadline_ends_the_call_at_once() -> None:
+async def test_a_retry_hint_beyond_the_deadline_ends_the_call_immediately() -> None:
     """The caller's deadline counts, not the gateway's limit for calls without one."""
     async with serving(limits=Limits(unary_timeout_ms=600_000)) as caller:
         caller.backend.failures.append(Failure("OVERLOADED", "full", True, "no", 60_000))
@@ -152,7 +154,7 @@ async def test_a_hint_to_wait_beyond_the_deadline_ends_the_call_at_once() -> Non
 
 
 @pytest.mark.parametrize(("method", "reason"), [("Send", "OUTCOME_UNKNOWN"), ("Read", "UNAVAILABLE")])
-async def test_a_backend_that_never_answers_is_reported_by_what_may_have_happened(method: str, reason: str) -> None:
+async def test_a_backend_timeout_reports_whether_the_call_may_have_been_applied(method: str, reason: str) -> None:
     request = send() if method == "Send" else wire.ReadRequest(document=A)
     async with serving(limits=Limits(unary_timeout_ms=100)) as caller:
         caller.backend.mute = True
@@ -235,7 +237,7 @@ async def test_requests_beyond_a_bound_are_refused_with_a_reason(method: str, re
 
 @pytest.mark.parametrize("data", [b"\xff", b"\x0a\x05ab", b"\x0a\x04\x0a\x02\xff\xfe", b"\x0a" * 100])
 @pytest.mark.parametrize("method", ["Create", "Send", "Read", "Delete", "List"])
-async def test_bytes_that_are_no_message_are_an_invalid_request(caller: Caller, method: str, data: bytes) -> None:
+async def test_undecodable_bytes_are_an_invalid_request(caller: Caller, method: str, data: bytes) -> None:
     """Broken tags, cut lengths, and text that is not UTF-8: gRPC itself would call them internal errors."""
     error = await caller.refusal(method, data)
     assert error.code() is grpc.StatusCode.INVALID_ARGUMENT
@@ -250,7 +252,7 @@ async def test_a_message_beyond_the_frame_bound_never_reaches_a_decoder() -> Non
         await create(caller)
 
 
-async def test_reads_reach_the_backend_with_what_was_asked(caller: Caller) -> None:
+async def test_reads_reach_the_backend_with_their_parameters(caller: Caller) -> None:
     await create(caller)
     seen = caller.backend.seen
     seen.clear()
@@ -271,7 +273,7 @@ async def test_reads_reach_the_backend_with_what_was_asked(caller: Caller) -> No
     assert {each.principal for each in seen} == {"alice@acme"}
 
 
-async def test_unary_calls_of_one_moment_are_one_submit() -> None:
+async def test_simultaneous_unary_calls_share_one_submit() -> None:
     backend = EchoBackend()
     calls = UnaryCalls(backend, Limits(), random.Random(1))
     reads = [Operation(0, Kind.READ.value, "text", "a", "alice@acme") for _ in range(50)]
@@ -280,7 +282,7 @@ async def test_unary_calls_of_one_moment_are_one_submit() -> None:
     assert {failure.reason for failure in results if isinstance(failure, Failure)} == {"UNKNOWN_DOCUMENT"}
 
 
-async def test_one_timer_ends_all_calls_however_many_came_one_by_one() -> None:
+async def test_one_timer_expires_all_calls_even_if_they_arrived_separately() -> None:
     class Counted(UnaryCalls):
         sweeps = 0
 
@@ -321,7 +323,7 @@ async def test_a_late_call_ends_before_its_caller_gives_up(monkeypatch: pytest.M
         assert len(answered) == ended
 
 
-async def test_calls_under_way_are_told_that_the_gateway_stops() -> None:
+async def test_calls_in_flight_are_notified_of_shutdown() -> None:
     backend = EchoBackend()
     backend.mute = True
     calls = UnaryCalls(backend, Limits(), random.Random(1))
@@ -365,7 +367,7 @@ async def test_calls_are_bounded_in_bytes_until_they_end(fast: bool) -> None:
     assert calls.start(large(), 60_000, print)
 
 
-async def test_a_write_that_may_have_run_says_so_if_its_repeat_finds_no_room() -> None:
+async def test_a_write_that_may_have_run_reports_that_if_its_retry_is_over_capacity() -> None:
     """Calls pile up when a leader is lost. The caller was told that nothing had happened, and could send its message twice."""
     backend = EchoBackend()
     backend.mute = True
@@ -379,7 +381,7 @@ async def test_a_write_that_may_have_run_says_so_if_its_repeat_finds_no_room() -
     other.cancel()
 
 
-async def test_a_watch_begins_with_the_view_and_goes_on_with_patches(caller: Caller) -> None:
+async def test_a_watch_begins_with_the_view_and_continues_with_patches(caller: Caller) -> None:
     await create(caller)
     call = caller.watch(wire.WatchRequest(document=A))
     first = await call.read()
@@ -404,7 +406,7 @@ async def test_a_watch_resumes_after_a_position(caller: Caller) -> None:
     ]
 
 
-async def test_a_watch_of_nothing_fails_with_the_documents_error(caller: Caller) -> None:
+async def test_a_watch_of_a_missing_document_fails_with_the_document_error(caller: Caller) -> None:
     error = await error_of(caller.watch(wire.WatchRequest(document=A)).read())
     assert error.code() is grpc.StatusCode.NOT_FOUND
     assert info_of(error).reason == "UNKNOWN_DOCUMENT"
@@ -430,7 +432,7 @@ async def test_a_watcher_that_does_not_read_holds_a_bounded_amount_and_catches_u
 AWAY = Failure("LEADER_OUT_OF_REACH", "cut off", True, "no", 250, {"gateways": "10.0.0.2:7400,10.0.0.3:7400"})
 
 
-async def test_a_caller_that_does_better_at_another_gateway_is_told_so_at_once(caller: Caller) -> None:
+async def test_a_caller_better_served_by_another_gateway_is_redirected_immediately(caller: Caller) -> None:
     await create(caller)
     caller.backend.failures.append(AWAY)
     error = await caller.refusal("Send", send(), timeout=30)
@@ -442,7 +444,7 @@ async def test_a_caller_that_does_better_at_another_gateway_is_told_so_at_once(c
 
 
 @pytest.mark.parametrize("refusal", [AWAY, Failure("DOCUMENT_NOT_FOUND", "there is none", False, "no")], ids=["away", "final"])
-async def test_a_refusal_after_an_attempt_that_may_have_run_does_not_say_that_nothing_was_applied(
+async def test_a_rejection_after_an_attempt_that_may_have_run_does_not_claim_not_applied(
     caller: Caller, refusal: Failure
 ) -> None:
     await create(caller)
@@ -463,7 +465,7 @@ async def test_an_operation_that_went_to_the_wrong_node_is_repeated_once_without
         assert info_of(error).reason == "NOT_LEADER"
 
 
-async def test_the_time_of_a_call_without_a_deadline_begins_with_its_first_attempt() -> None:
+async def test_the_timeout_of_a_call_without_a_deadline_starts_at_its_first_attempt() -> None:
     loop = asyncio.get_running_loop()
     calls = UnaryCalls(EchoBackend(), Limits(unary_timeout_ms=60_000), random.Random(1))
     operation = Operation(0, Kind.READ.value, "text", "a", "alice@acme")

@@ -36,7 +36,7 @@ class Measured:
         return {name: pytest.approx(took_s) for name, took_s in self.work.summary().most(lambda part: part[place], 9)}
 
 
-def test_a_batch_counts_for_those_whose_handlers_used_it() -> None:
+def test_a_batch_is_charged_to_the_principals_whose_handlers_ran() -> None:
     measured = Measured()
     measured.run(HOT, 1.0, {"ann@acme": 0, "eve@acme": 999_700, "ben@acme": 0})
     measured.run(CALM, 0.0005, {"ben@acme": 50, "ann@acme": 50})
@@ -48,7 +48,7 @@ def test_a_batch_counts_for_those_whose_handlers_used_it() -> None:
     assert longest[1] == (HOT, "eve@acme", False)
 
 
-def test_what_is_over_is_forgotten() -> None:
+def test_old_work_is_forgotten() -> None:
     measured = Measured()
     measured.run(HOT, 1.0, {"eve@acme": 1_000_000})
     measured.work.turned(1.0)
@@ -78,13 +78,13 @@ def test_of_many_documents_those_with_most_work_are_kept() -> None:
     assert spaces["calm"] == pytest.approx(0.0001 * 20 * NAMES_MAX), "whoever reads it"
 
 
-def test_nobody_is_blamed_while_the_machine_stands_still() -> None:
+def test_a_machine_stall_is_not_charged_to_any_document() -> None:
     measured = Measured(cpu_s=0.002)
     measured.read(CALM, 5.0, "ann@acme")
     assert measured.work.summary().longest == (0.002, (CALM, "ann@acme", True))
 
 
-def test_a_simulation_notes_nothing() -> None:
+def test_a_simulation_records_nothing() -> None:
     work = RecentWork()
     work.read(work.clock(), HOT, "ann@acme")
     assert work.summary().parts == {}

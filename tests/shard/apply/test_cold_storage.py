@@ -28,7 +28,7 @@ def created() -> Parts:
     return parts
 
 
-def test_a_document_comes_back_as_it_was_but_for_the_last_entry() -> None:
+def test_a_rehydrated_document_is_unchanged_except_for_its_last_entry() -> None:
     parts = created()
     before, (away, back) = decode_record(parts.live("a").record()), shelved(parts)
     parts.replay(away)
@@ -46,7 +46,7 @@ def test_a_document_comes_back_as_it_was_but_for_the_last_entry() -> None:
     )
 
 
-def test_what_has_changed_since_it_was_packed_stays() -> None:
+def test_a_document_that_changed_since_it_was_packed_is_not_offloaded() -> None:
     parts = created()
     away, _ = shelved(parts)
     parts.apply(parts.add("a", 1))
@@ -54,7 +54,7 @@ def test_what_has_changed_since_it_was_packed_stays() -> None:
     assert parts.live("a").alive
 
 
-def test_a_second_leader_that_brings_a_document_back_replaces_nothing_newer() -> None:
+def test_a_second_leader_that_rehydrates_a_document_overwrites_nothing_newer() -> None:
     parts = created()
     away, back = shelved(parts)
     parts.replay(away)
@@ -65,7 +65,7 @@ def test_a_second_leader_that_brings_a_document_back_replaces_nothing_newer() ->
     assert parts.live("a").record() == newer
 
 
-def test_a_document_that_leaves_and_comes_back_in_one_turn_keeps_its_whole_history() -> None:
+def test_a_document_that_is_offloaded_and_rehydrated_in_one_turn_keeps_its_whole_history() -> None:
     twin = created()
     twin.apply(twin.add("a", 1))
     live = twin.live("a")
@@ -84,7 +84,7 @@ def test_a_document_that_leaves_and_comes_back_in_one_turn_keeps_its_whole_histo
     assert kept == list(twin.history.read(live.id, 1, 1, 10))
 
 
-def test_listings_and_aggregates_see_the_last_change_of_a_document_that_was_shelved_in_this_turn() -> None:
+def test_listings_and_aggregates_see_the_last_change_of_a_document_offloaded_in_this_turn() -> None:
     parts = created()
     parts.apply(parts.add("a", 1))
     parts.commit([shelved(parts)[0]], ReadyBuilder(), awaited=False)  # the disk has neither the message nor the stub yet
@@ -99,14 +99,14 @@ def test_listings_and_aggregates_see_the_last_change_of_a_document_that_was_shel
     )
 
 
-def test_the_log_of_another_cluster_shelves_nothing() -> None:
+def test_the_log_of_another_cluster_offloads_nothing() -> None:
     parts = created()
     away, _ = shelved(parts, b"the lost one")
     parts.replay(away)
     assert parts.live("a").alive
 
 
-def test_a_command_that_meets_a_shelved_document_changes_nothing_and_has_it_brought_back() -> None:
+def test_a_command_for_a_cold_document_changes_nothing_and_triggers_rehydration() -> None:
     parts = created()
     away, _ = shelved(parts)
     parts.replay(away)

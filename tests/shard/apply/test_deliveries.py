@@ -21,7 +21,7 @@ from tests.node.core.world import failure_of
 from tests.shard.parts import Parts, with_tally
 
 
-def test_what_came_of_an_item_of_a_deleted_document_needs_no_code() -> None:
+def test_concluding_an_outbox_item_of_a_deleted_document_needs_no_code() -> None:
     parts = Parts()
     parts.apply(parts.create("a"), parts.command(CommandKind.DELETE, "a"))
     live = parts.live("a")
@@ -45,7 +45,7 @@ def test_an_item_that_comes_late_does_not_create_its_target_again() -> None:
     assert parts.apply(parts.create("a"))[0].failure is None
 
 
-def test_a_document_that_forgets_somebody_is_not_written_for_that() -> None:
+def test_forgetting_a_sender_does_not_force_a_checkpoint() -> None:
     parts = with_tally()
     live = parts.live("a")
     live.heard = DedupTable([DedupEntry("tally/b", (1, 2, 1), 0, b"")])
@@ -54,7 +54,7 @@ def test_a_document_that_forgets_somebody_is_not_written_for_that() -> None:
     assert (len(live.heard), list(parts.cache.unsaved)) == (0, [("tally", "a")])
 
 
-def test_a_document_cannot_be_deleted_again_while_too_much_is_left_of_earlier_times() -> None:
+def test_a_document_cannot_be_deleted_again_while_earlier_epochs_have_too_large_an_outbox() -> None:
     parts = with_tally()
     live, most = parts.live("a"), Settings().outbox_bytes_max // (ITEM_BYTES + len(b"{}"))
     before = live.size_bytes()

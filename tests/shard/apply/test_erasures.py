@@ -59,7 +59,7 @@ def reason(reply: Reply) -> str:
 
 
 @pytest.mark.parametrize("history", [False, True])
-def test_nothing_of_an_erased_past_is_stored(history: bool) -> None:
+def test_nothing_of_an_erased_history_is_stored(history: bool) -> None:
     parts = told()
     assert holds_secret(parts)
     (reply,) = parts.apply(erase(parts, history=history))
@@ -77,7 +77,7 @@ def test_an_erased_document_can_be_created_again() -> None:
     assert (created.failure, created.epoch, created.index) == (None, 2, 1)
 
 
-def test_clients_go_on_and_nothing_runs_again() -> None:
+def test_clients_continue_and_nothing_runs_again() -> None:
     parts = told()
     parts.apply(parts.add("a", 5, session=b"a key of 16 byte", sequence=0))
     parts.apply(erase(parts, history=True))
@@ -97,7 +97,7 @@ def test_what_came_before_in_the_same_entry_is_erased_too() -> None:
     assert restarted.live("a").record() == parts.live("a").record()
 
 
-def test_a_deleted_document_still_has_a_past_to_erase() -> None:
+def test_a_deleted_document_still_has_a_history_to_erase() -> None:
     parts = told()
     parts.apply(parts.command(CommandKind.DELETE, "a"))
     assert holds_secret(parts)
@@ -125,7 +125,7 @@ def test_replicas_that_differed_before_still_differ() -> None:
     assert one.live("a").chain == other.live("a").chain
 
 
-def test_the_chain_tells_nothing_of_the_past() -> None:
+def test_the_chain_reveals_nothing_about_erased_history() -> None:
     """The seeds of old commands are in other histories, so a chain that was made from them could be guessed."""
     one, other = told(), Parts()
     other.apply(other.create("a", session=SESSION, sequence=1), other.add("a", 0, session=SESSION, sequence=2))
@@ -137,7 +137,7 @@ def test_the_chain_tells_nothing_of_the_past() -> None:
 
 
 @pytest.mark.parametrize("semantics", [2, 3])
-def test_the_chain_tells_nothing_of_an_epoch_that_ended_in_the_same_entry(semantics: int) -> None:
+def test_the_chain_reveals_nothing_about_an_epoch_that_ended_in_the_same_entry(semantics: int) -> None:
     """Its last commands were added to the new chain. In logs of version 2 they still are, as on the nodes that wrote those."""
     chains = set()
     for secret in (SECRET, SECRET + 1):
@@ -189,7 +189,7 @@ def test_a_leader_erases_nothing_while_older_nodes_may_take_part(monkeypatch: py
     assert (refusals, command.kind, command.channel) == ([], CommandKind.ERASE, ERASE_CHANNEL)
 
 
-def test_what_never_was_cannot_be_erased() -> None:
+def test_a_document_that_never_existed_cannot_be_erased() -> None:
     parts = Parts()
     assert reason(parts.apply(erase(parts))[0]) == "UNKNOWN_DOCUMENT"
     assert stored(parts) == b""

@@ -61,7 +61,7 @@ def test_a_viewer_without_credit_misses_events_and_gets_the_state(monkeypatch: p
     assert (delta.index, delta.emitted) == (2, None)
 
 
-def test_the_policy_of_an_event_is_asked_once_per_principal(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_policy_of_an_event_is_evaluated_once_per_principal(monkeypatch: pytest.MonkeyPatch) -> None:
     asked: list[Principal] = []
 
     def admits(who: Principal) -> bool:

@@ -27,7 +27,7 @@ REPAIR = b'{"patch":[],"reason":"test","thaw":true}'
         (CommandKind.REPAIR, runtime.REPAIR_CHANNEL, REPAIR, "INVALID_REQUEST"),
     ],
 )
-def test_a_document_without_the_part_takes_no_command_for_it(
+def test_a_document_without_the_feature_rejects_its_commands(
     kind: CommandKind, channel: str, payload: bytes, reason: str
 ) -> None:
     parts = with_tally()
@@ -38,7 +38,7 @@ def test_a_document_without_the_part_takes_no_command_for_it(
 
 
 @pytest.mark.parametrize(("channel", "reason"), [(runtime.HTTP_CHANNEL, "UNKNOWN_ROUTE"), ("0" * 64, "UNKNOWN_BLOB")])
-def test_a_document_without_the_part_answers_no_read_for_it(channel: str, reason: str) -> None:
+def test_a_document_without_the_feature_rejects_its_reads(channel: str, reason: str) -> None:
     parts = with_tally()
     assert failure_of(parts.read(parts.operation(Kind.READ, "a", channel))).reason == reason
 
@@ -48,5 +48,5 @@ def test_every_kind_of_command_has_a_row() -> None:
     assert KINDS.keys() == set(CommandKind) - {CommandKind.SHELVE, CommandKind.UNSHELVE, CommandKind.PURGE}
 
 
-def test_operations_that_go_through_the_log_are_those_that_ask_for_a_kind() -> None:
+def test_logged_operations_are_exactly_those_with_a_command_kind() -> None:
     assert ASKED.keys() == COMMAND_KINDS

@@ -39,7 +39,7 @@ def refused(replies: list[Reply]) -> Counter[str]:
     return Counter(reply.failure.reason for reply in replies if reply.failure is not None)
 
 
-def test_each_of_thousands_of_users_may_go_on() -> None:
+def test_each_of_thousands_of_users_may_continue() -> None:
     parts = with_tally()
     for sequence in (1, 2):
         assert not refused(commit(parts, sent(parts, range(USERS), sequence), SEMANTICS))
@@ -56,7 +56,7 @@ def test_entries_of_earlier_releases_keep_their_result(semantics: int) -> None:
     assert blake2b(record + str(again).encode(), digest_size=8).hexdigest() == OF_0_2_0
 
 
-def test_calls_with_a_key_each_fill_no_record() -> None:
+def test_calls_with_distinct_keys_do_not_fill_the_checkpoint() -> None:
     """Otherwise every document that is used for long would have a large one."""
     parts = with_tally()
     commit(parts, sent(parts, range(100), 1), SEMANTICS)
@@ -67,7 +67,7 @@ def test_calls_with_a_key_each_fill_no_record() -> None:
 
 
 @pytest.mark.slow
-def test_a_leader_that_does_not_know_the_newest_semantics_yet_makes_nobody_forgotten() -> None:
+def test_a_leader_unaware_of_the_newest_log_version_does_not_shrink_the_session_table() -> None:
     """Its entries come after those of a leader that knows them."""
     parts = with_tally()
     commit(parts, sent(parts, range(USERS), 1), SEMANTICS)

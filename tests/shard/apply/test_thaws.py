@@ -12,7 +12,7 @@ from tests.shard.parts import Parts
 SESSION = new_identity(1_000, b"0123456789")
 
 
-def test_a_message_behind_a_thaw_is_a_gap_if_the_record_lacks_the_ones_before() -> None:
+def test_a_message_after_a_thaw_is_a_gap_if_the_checkpoint_lacks_its_predecessors() -> None:
     """The session had sent two messages, and the record that is taken over knows of one. So the third must not run, and the
     client sends from the second on again.
     """

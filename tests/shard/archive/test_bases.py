@@ -23,20 +23,20 @@ END = BaseEnd(2, Term(5), LogIndex(80), 1_700_000_000_000, 0, 1 << 32, (LogIndex
 RECORDS = [(b"space\0a", b"one"), (b"space\0b", b"two")]
 
 
-def test_a_base_is_read_as_it_was_written() -> None:
+def test_a_base_backup_round_trips() -> None:
     assert decode_records(encode_records("c", 2, BASE, 1, RECORDS), "c", BASE, 1) == RECORDS
     assert decode_end(encode_end("c", 2, BASE, END), "c", BASE) == END
     assert decode_code(encode_code("c", b"bundle"), "c", b"\1") == b"bundle"
 
 
-def test_an_object_under_the_name_of_another_is_found() -> None:
+def test_an_object_stored_under_the_wrong_name_is_detected() -> None:
     with pytest.raises(ArchiveDamaged, match="content of another object"):
         decode_records(encode_records("c", 2, BASE, 1, RECORDS), "c", BASE, 2)
     with pytest.raises(ArchiveDamaged, match="content of another object"):
         decode_end(encode_end("c", 2, BASE, END), "c", OTHER)
 
 
-def test_names_say_what_a_base_is_of() -> None:
+def test_object_names_identify_their_base_backup() -> None:
     for name in (BASE.records(0), BASE.end):
         assert parse_base_name(name) == BASE
     assert parse_base_name(code_name(b"\1")) is None

@@ -27,11 +27,11 @@ def piece(first: int, *runs: tuple[int, list[bytes]], last: int | None = None) -
 PIECES = [piece(5, (2, [b"a", b""]), (3, [b"b" * 1000])), piece(1, (1, [b"c"]))]
 
 
-def test_log_entries_are_read_as_they_were_written() -> None:
+def test_log_entries_round_trip() -> None:
     assert decode_log("log/x", encode_log(CLUSTER, 2, PIECES), CLUSTER) == PIECES
 
 
-def test_every_damaged_byte_is_found() -> None:
+def test_every_corrupt_byte_is_detected() -> None:
     body = encode_log(CLUSTER, 2, PIECES)
     for at in range(len(body)):
         damaged = body[:at] + bytes((body[at] ^ 1,)) + body[at + 1 :]
@@ -39,14 +39,14 @@ def test_every_damaged_byte_is_found() -> None:
             decode_log("log/x", damaged, CLUSTER)
 
 
-def test_every_missing_end_is_found() -> None:
+def test_every_truncation_is_detected() -> None:
     body = encode_log(CLUSTER, 2, PIECES)
     for size in range(len(body)):
         with pytest.raises(ArchiveDamaged, match="digest"):
             decode_log("log/x", body[:size], CLUSTER)
 
 
-def test_the_parts_are_known_from_the_start_of_an_object() -> None:
+def test_the_part_list_decodes_from_a_prefix_of_the_object() -> None:
     body, known = encode_log(CLUSTER, 2, PIECES), 0
     for size in range(len(body)):
         with suppress(ArchiveDamaged):
@@ -71,12 +71,12 @@ def test_an_object_of_another_cluster_is_refused() -> None:
         ((PIECES[0][0], [Run(LogIndex(5), Term(1), [])]), "entry 5 is missing"),
     ],
 )
-def test_a_part_has_all_its_entries(wrong: Piece, why: str) -> None:
+def test_a_part_must_contain_all_its_entries(wrong: Piece, why: str) -> None:
     with pytest.raises(ArchiveDamaged, match=why):
         decode_log("log/x", encode_log(CLUSTER, 2, [wrong]), CLUSTER)
 
 
-def test_names_say_who_shipped_what() -> None:
+def test_object_names_identify_the_uploader_and_the_contents() -> None:
     name = log_name(1_700_000_000_000, NodeId("eu-west-1"), 7, 12)
     assert name == "log/2023-11-14/eu-west-1-00000007-0000000012"
     assert parse_log_name(name) == ("2023-11-14", "eu-west-1", 7, 12)

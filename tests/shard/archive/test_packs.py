@@ -15,14 +15,14 @@ NAME = "cold/2026-12-01/n1-1-1"
 RECORDS = [(b"a", b"the record")]
 
 
-def test_a_pack_is_read_as_it_was_written_and_the_first_ones_had_no_rows() -> None:
+def test_a_pack_round_trips_and_the_old_format_has_no_rows() -> None:
     pack = Pack(RECORDS, [(b"a", 1, 7, 1, b"the last row")])
     assert decode_pack(NAME, encode_pack("c", 2, NAME, pack), "c") == pack
     first = seal("c", 2, NAME, [msgspec.msgpack.encode(RECORDS)])
     assert decode_pack(NAME, first, "c") == Pack(RECORDS, [])
 
 
-def test_a_pack_with_other_content_than_its_name_says_is_damaged() -> None:
+def test_a_pack_that_does_not_match_its_name_is_corrupt() -> None:
     pack = Pack(RECORDS, [])
     name = pack_name(0, NodeId("n1"), 1, 1, pack.digest)
     assert decode_pack(name, encode_pack("c", 2, name, pack), "c") == pack

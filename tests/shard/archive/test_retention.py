@@ -50,7 +50,7 @@ def has_entries(needed: RetainedObjects, first: int, last: int, shard: int = 1, 
     return needed.has_log([LogPart(ShardId(shard), (LogIndex(1),) * line, LogIndex(first), LogIndex(last))])
 
 
-def test_the_newest_base_that_is_old_enough_is_kept_with_all_that_follows_it() -> None:
+def test_the_newest_old_enough_base_and_everything_after_it_are_retained() -> None:
     bases = Bases()
     for days_ago in range(30):
         bases.add(1, 1000 - 10 * days_ago, days_ago)
@@ -107,7 +107,7 @@ def test_everything_is_kept_while_a_shard_has_no_base_that_is_old_enough() -> No
     assert bases.kept(1, 2) == {20, 11, 15}
 
 
-def test_a_shard_that_was_split_off_lately_needs_the_base_from_before() -> None:
+def test_a_recently_split_shard_needs_the_base_from_before_the_split() -> None:
     bases = Bases()
     whole = bases.add(1, 10, 40)
     bases.add(1, 20, 3, owns=(0, HALF))
@@ -129,7 +129,7 @@ def test_a_hole_between_bases_is_found_although_an_older_one_spans_it() -> None:
     assert bases.needed() is not None
 
 
-def test_what_was_before_a_recovery_is_kept_until_the_shard_has_an_old_base_behind_it() -> None:
+def test_pre_recovery_objects_are_retained_until_a_later_base_is_old_enough() -> None:
     bases = Bases()
     bases.add(1, 10, 40)
     bases.add(1, 20, 13, line=1)
@@ -144,7 +144,7 @@ def test_what_was_before_a_recovery_is_kept_until_the_shard_has_an_old_base_behi
     assert has_entries(needed, 1, 1, line=2)
 
 
-def test_the_base_before_the_newest_stays_a_day_longer() -> None:
+def test_the_second_newest_base_is_retained_one_more_day() -> None:
     bases = Bases()
     bases.add(1, 10, 40)
     bases.add(1, 20, 14.5)
@@ -153,7 +153,7 @@ def test_the_base_before_the_newest_stays_a_day_longer() -> None:
     assert bases.needed(now_ms=NOW_MS + DAY_MS).oldest[1].point == 20
 
 
-def test_a_shard_whose_split_was_lost_stands_in_for_no_other() -> None:
+def test_a_shard_whose_split_was_lost_covers_no_other_shard() -> None:
     """Shard 3 took its place, and until its first base its past is in the older base of shard 1."""
     bases = Bases()
     bases.add(2, 15, 40, owns=(HALF, HASH_SPACE))
@@ -174,7 +174,7 @@ def test_a_shard_that_is_not_in_the_map_covers_no_documents() -> None:
     assert needed_for(14, bases, NOW_MS, {0: 0, 1: 1, 3: 1}).oldest.keys() == {0, 1, 3}
 
 
-def test_without_the_system_shard_nothing_is_outdated() -> None:
+def test_nothing_expires_without_the_system_shard() -> None:
     assert needed_for(14, {}, NOW_MS, {}) is None
     bases = Bases()
     bases.add(1, 10, 40)
@@ -183,7 +183,7 @@ def test_without_the_system_shard_nothing_is_outdated() -> None:
     assert bases.needed() is None
 
 
-def test_a_wrong_clock_and_a_long_pause_make_nothing_outdated() -> None:
+def test_a_wrong_clock_and_a_long_pause_expire_nothing() -> None:
     bases = Bases()
     for days_ago in range(30):
         bases.add(1, 1000 - 10 * days_ago, days_ago)
@@ -193,7 +193,7 @@ def test_a_wrong_clock_and_a_long_pause_make_nothing_outdated() -> None:
     assert bases.needed(now_ms=NOW_MS - 5000 * DAY_MS) is None
 
 
-def test_the_log_of_the_last_days_is_not_even_looked_at() -> None:
+def test_recent_log_objects_are_not_examined() -> None:
     bases = Bases()
     bases.add(1, 10, 40)
     needed = bases.needed(days=1)
@@ -201,7 +201,7 @@ def test_the_log_of_the_last_days_is_not_even_looked_at() -> None:
     assert needed.day == day_of(NOW_MS - 2 * DAY_MS)
 
 
-def test_what_is_needed_does_not_depend_on_what_is_deleted() -> None:
+def test_the_needed_objects_do_not_depend_on_the_deleted_ones() -> None:
     bases = Bases()
     for days_ago in range(30):
         bases.add(1, 1000 - 10 * days_ago, days_ago, through=1003 - 10 * days_ago)

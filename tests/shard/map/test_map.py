@@ -34,7 +34,7 @@ def test_every_key_has_exactly_one_shard(nodes: int, shards: int, copies: int, s
 
 
 @given(node_counts, st.integers(1, 64), st.sampled_from([1, 3, 5]))
-def test_every_node_computes_the_same_first_map(nodes: int, shards: int, copies: int) -> None:
+def test_every_node_computes_the_same_initial_map(nodes: int, shards: int, copies: int) -> None:
     forward, backward = bootstrap(NODES[:nodes], shards, copies), bootstrap(NODES[:nodes][::-1], shards, copies)
     assert forward.encode() == backward.encode()
     assert ShardMap.decode(forward.encode()).state == forward.state
@@ -62,13 +62,13 @@ def test_intervals_meet_without_gap_and_cover_everything() -> None:
 
 
 @pytest.mark.parametrize(("nodes", "shards", "copies"), [([], 1, 3), (NODES[:1] * 2, 1, 3), (NODES, 0, 3), (NODES, 1, 0)])
-def test_an_impossible_first_map_is_refused(nodes: list[NodeId], shards: int, copies: int) -> None:
+def test_an_impossible_initial_map_is_refused(nodes: list[NodeId], shards: int, copies: int) -> None:
     with pytest.raises(ConfigurationInvalid):
         bootstrap(nodes, shards, copies)
 
 
 @given(st.integers(1, 64), st.integers(0, HASH_SPACE), st.integers(0, HASH_SPACE))
-def test_the_shards_that_start_in_an_interval_are_found_without_a_look_at_all(shards: int, start: int, end: int) -> None:
+def test_the_shards_that_start_in_an_interval_are_found_without_a_full_scan(shards: int, start: int, end: int) -> None:
     shard_map = bootstrap(NODES[:3], shards, 3)
     found = tuple([shard for shard in shard_map.shards[1:] if start <= shard.start < end])
     assert shard_map.starting_in(start, end) == found
@@ -76,7 +76,7 @@ def test_the_shards_that_start_in_an_interval_are_found_without_a_look_at_all(sh
 
 
 @given(st.integers(1, 64), st.data())
-def test_a_change_of_one_shard_is_found_without_a_look_at_the_others(shards: int, data: st.DataObject) -> None:
+def test_a_change_of_one_shard_is_found_without_scanning_the_others(shards: int, data: st.DataObject) -> None:
     """Every node compares its replicas with each new map."""
     before = bootstrap(NODES[:3], shards, 3)
     shard = ShardId(data.draw(st.integers(0, shards)))

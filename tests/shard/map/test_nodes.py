@@ -32,7 +32,7 @@ def test_nodes_are_kept_by_name() -> None:
     assert [each.node for each in cluster("n3", "n1", "n2")] == ["n1", "n2", "n3"]
 
 
-def test_another_address_is_taken_from_the_directory_that_was_registered_and_keeps_the_standing() -> None:
+def test_a_new_address_is_accepted_from_the_registered_directory_and_keeps_the_node_state() -> None:
     nodes = registry.with_standing(cluster("n1", "n2"), "n2", MembershipState.DRAINING, 7)
     moved = registry.get(registry.registered(nodes, node("n2", 2, port=9000, since_ms=50)), "n2")
     assert (moved.peer_port, moved.standing, moved.since_ms) == (9000, MembershipState.DRAINING, 7)
@@ -49,7 +49,7 @@ def test_one_directory_is_never_two_nodes() -> None:
         registry.registered(cluster("n1", "n2"), node("n3", 2))
 
 
-def test_a_first_node_tells_its_directory_once() -> None:
+def test_an_initial_node_reports_its_directory_once() -> None:
     unknown = RegisteredNode(NodeId("n1"), MembershipState.ACTIVE, b"", "127.0.0.1", 7000, 7001, 7002)
     told = registry.registered((unknown,), node("n1", 1))
     assert registry.get(told, "n1").directory == bytes([1]) * 16
@@ -57,7 +57,7 @@ def test_a_first_node_tells_its_directory_once() -> None:
         registry.registered(told, node("n1", 2))
 
 
-def test_neither_name_nor_directory_of_a_removed_node_comes_back() -> None:
+def test_neither_the_name_nor_the_directory_of_a_removed_node_can_be_reused() -> None:
     """Trap 27; nats-server#6403 counted such ids twice."""
     nodes = registry.with_standing(cluster("n1", "n2"), "n2", MembershipState.DECOMMISSIONING, 1)
     nodes = registry.with_standing(nodes, "n2", MembershipState.REMOVED, 2)
@@ -74,13 +74,13 @@ def test_a_removal_is_announced_first() -> None:
         registry.with_standing(cluster("n1", "n2"), "n2", MembershipState.REMOVED, 1)
 
 
-def test_the_same_standing_again_changes_nothing() -> None:
+def test_setting_the_same_node_state_again_changes_nothing() -> None:
     nodes = registry.with_standing(cluster("n1"), "n1", MembershipState.DRAINING, 5)
     assert registry.with_standing(nodes, "n1", MembershipState.DRAINING, 9) is nodes
     assert registry.get(nodes, "n1").since_ms == 5
 
 
-def test_an_unknown_node_is_told_who_there_is() -> None:
+def test_the_error_for_an_unknown_node_lists_the_known_ones() -> None:
     with pytest.raises(UnknownNode, match="n1, n2"):
         registry.with_standing(cluster("n1", "n2"), "n7", MembershipState.DRAINING, 1)
 

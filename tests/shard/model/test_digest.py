@@ -60,7 +60,7 @@ def test_beginning_to_count_later_is_like_never_having_known_the_entries_before(
 
 
 @given(steps=STEPS, data=st.data())
-def test_one_other_chain_changes_every_sum_over_its_entry_and_no_other(
+def test_one_different_chain_changes_exactly_the_sums_that_cover_its_entry(
     steps: list[tuple[int, bytes]], data: st.DataObject
 ) -> None:
     place = data.draw(st.integers(0, len(steps) - 1))
@@ -86,7 +86,7 @@ def test_an_entry_that_is_too_old_or_unknown_has_no_sum() -> None:
     assert between(digest, digest.index - 1, digest.index) != 0
 
 
-def test_replay_gives_the_same_sums_and_begins_again_after_an_entry_that_a_record_contains() -> None:
+def test_replay_gives_the_same_sums_and_begins_again_after_an_entry_that_a_checkpoint_contains() -> None:
     """The sum of an entry with skipped commands is unknown, because the record has a later state of the document."""
 
     def entries(parts: Parts) -> list[list[LogCommand]]:

@@ -22,7 +22,9 @@ from tests.shard.parts import Parts, with_tally
 
 
 @given(st.lists(st.integers(0, 99), max_size=8), st.integers(0, 3), st.booleans())
-def test_a_record_read_back_gives_the_same_document_and_the_same_record(amounts: list[int], sends: int, deleted: bool) -> None:
+def test_a_checkpoint_round_trips_to_the_same_document_and_the_same_bytes(
+    amounts: list[int], sends: int, deleted: bool
+) -> None:
     parts = with_tally()
     for amount in amounts:
         parts.apply(parts.add("a", amount))
@@ -36,7 +38,7 @@ def test_a_record_read_back_gives_the_same_document_and_the_same_record(amounts:
     assert (again.position, again.alive, again.chain) == (live.position, not deleted, live.chain)
 
 
-def test_a_restart_in_the_middle_gives_the_record_of_an_uninterrupted_run() -> None:
+def test_a_restart_in_the_middle_gives_the_checkpoint_of_an_uninterrupted_run() -> None:
     """By replay or from a record, one position has one record, sessions included (traps 13 and 54)."""
     entries = [("create", 0), ("add", 3), ("add", 4), ("add", 5)]
 
@@ -56,7 +58,7 @@ def test_a_restart_in_the_middle_gives_the_record_of_an_uninterrupted_run() -> N
         assert second.live("a").record() == straight.live("a").record()
 
 
-def test_replay_skips_entries_that_the_record_contains() -> None:
+def test_replay_skips_entries_that_the_checkpoint_contains() -> None:
     """Trap 13: the state, and the entry up to which it goes, are stored as one value."""
     parts = Parts()
     parts.apply(parts.create("a"), parts.add("a", 1))
@@ -83,7 +85,7 @@ def test_remembered_answers_are_limited_and_entries_of_the_first_release_keep_th
     assert parts.live("a").record() == record, "only a command that runs changes a document"
 
 
-def test_remembered_answers_count_as_memory_and_as_bytes_of_the_record() -> None:
+def test_remembered_answers_count_as_memory_and_as_bytes_of_the_checkpoint() -> None:
     live, answer = LiveDocument(DocumentId("tally", "a")), Answer(1, b"", 0, bytes(100_000), 1, 1)
     before = live.size_bytes(), live.record_bytes()
     live.sessions.record(session_id(1), 0, answer, 8, 8, 8)
@@ -91,7 +93,7 @@ def test_remembered_answers_count_as_memory_and_as_bytes_of_the_record() -> None
 
 
 @pytest.mark.parametrize("decode", [decode_record, decode_head])
-def test_a_record_that_cannot_be_read_is_damaged(decode: Callable[[bytes], object]) -> None:
+def test_an_unreadable_checkpoint_is_corruption(decode: Callable[[bytes], object]) -> None:
     parts = with_tally()
     parts.live("a").frozen = "!"
     record = parts.live("a").record()
@@ -145,7 +147,7 @@ def test_the_chain_changes_with_every_part_of_its_input(change: dict[str, object
     assert chain(**change) != chain()
 
 
-def test_the_chain_tells_the_commands_of_one_entry_apart() -> None:
+def test_the_chain_distinguishes_the_commands_of_one_entry() -> None:
     def chain(*payloads: bytes, answers: tuple[bytes, ...] = (b"1", b"2"), writes: tuple[bytes, ...] = (b"", b"w")) -> bytes:
         live = LiveDocument(DocumentId("tally", "a"))
         commands = [Parts().command(CommandKind.SEND, "a", "add", payload) for payload in payloads]
@@ -163,7 +165,7 @@ def test_the_chain_tells_the_commands_of_one_entry_apart() -> None:
     assert len(told) == 5
 
 
-def test_bytes_that_are_no_record_are_damage() -> None:
+def test_an_invalid_checkpoint_is_corruption() -> None:
     parts = with_tally()
     good = msgspec.msgpack.decode(parts.live("a").record())
     for bad in (b"", b"\xc1", msgspec.msgpack.encode([1, 2]), msgspec.msgpack.encode([9, *good[1:]])):
@@ -171,7 +173,7 @@ def test_bytes_that_are_no_record_are_damage() -> None:
             decode_record(bad)
 
 
-def test_the_ring_gives_changes_from_where_it_reaches_and_nothing_before() -> None:
+def test_the_ring_buffer_returns_changes_only_as_far_back_as_it_reaches() -> None:
     live = LiveDocument(DocumentId("tally", "a"))
     for number in range(1, 6):
         live.index = number

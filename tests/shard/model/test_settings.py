@@ -61,14 +61,14 @@ def test_values_are_read_as_people_write_them(name: str, written: str, value: ob
         ("colour", "5000", "the settings are steps_max"),
     ],
 )
-def test_whatever_else_is_refused_with_what_would_be_legal(name: str, written: str, told: str) -> None:
+def test_invalid_values_are_rejected_with_the_legal_ones(name: str, written: str, told: str) -> None:
     with pytest.raises(InvalidSetting, match=r".") as refused:
         parse(name, written)
     assert told in refused.value.message
     assert refused.value.details["setting"] == name
 
 
-def test_what_is_set_is_shown_as_it_is_read() -> None:
+def test_a_setting_is_shown_in_the_form_in_which_it_is_parsed() -> None:
     known = SpaceSettings("chat", steps_max=5_000, history_days=0, http_origins=("https://app.example",))
     shown = given_settings(known)
     assert {name: parse(name, value) for name, value in shown.items()} == {

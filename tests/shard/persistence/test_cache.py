@@ -49,7 +49,7 @@ def test_creation_and_deletion_are_written_at_once_and_a_message_is_not() -> Non
 
 
 @pytest.mark.parametrize(("indexed", "recorded"), [(True, True), (True, False), (False, True)])
-def test_a_document_is_listed_as_frozen_if_the_index_and_its_record_agree(indexed: bool, recorded: bool) -> None:
+def test_a_document_is_listed_as_frozen_if_the_index_and_its_checkpoint_agree(indexed: bool, recorded: bool) -> None:
     parts = with_tally()
     parts.apply(parts.add("a", 1))
     live, batch = parts.live("a"), Batch()
@@ -62,7 +62,7 @@ def test_a_document_is_listed_as_frozen_if_the_index_and_its_record_agree(indexe
     assert parts.cache.frozen(10) == ([A] if indexed and recorded else [])
 
 
-def test_a_record_is_written_when_the_commands_since_outweigh_it() -> None:
+def test_a_checkpoint_is_written_when_the_commands_since_outweigh_it() -> None:
     parts = with_tally()
     live = parts.live("a")
     command_bytes = 0
@@ -144,7 +144,7 @@ def test_documents_that_need_no_writing_leave_memory_in_slices_of_time_too() -> 
     assert held[-1] <= 4
 
 
-def test_the_memory_of_all_documents_is_always_known() -> None:
+def test_the_memory_use_of_all_documents_is_always_known() -> None:
     parts = Parts()
 
     def taken() -> int:
@@ -197,7 +197,7 @@ def test_without_checkpoints_nothing_unsaved_is_written_or_dropped() -> None:
     assert parts.cache.oldest_unsaved() == 2
 
 
-def test_records_that_keep_the_log_from_being_cut_are_written() -> None:
+def test_checkpoints_that_block_log_truncation_are_written() -> None:
     parts = Parts()
     for key in "ab":
         parts.apply(parts.create(key))
@@ -239,7 +239,7 @@ def test_a_document_without_its_code_is_not_loaded_and_the_code_is_asked_for() -
     assert len(restarted.cache) == 0
 
 
-def test_a_state_that_does_not_load_is_damage() -> None:
+def test_a_state_that_does_not_load_is_corruption() -> None:
     parts = with_tally()
     batch = Batch()
     parts.records.put(batch, 0, A, parts.live("a").record().replace(b"\x91\x00", b"\xc1\x00"))
@@ -262,7 +262,7 @@ def test_a_state_that_does_not_load_is_damage() -> None:
     ],
     ids=["alarms", "asks", "connections", "links", "a walk", "upgrades"],
 )
-def test_the_leaders_own_work_passes_over_a_document_that_this_node_cannot_run_and_says_so(
+def test_background_work_of_the_leader_skips_and_reports_a_document_that_this_node_cannot_run(
     look_at: Callable[[Parts], object], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     first = Parts()

@@ -55,7 +55,7 @@ def test_a_replica_that_skips_the_erasure_learns_of_it_from_the_history() -> Non
     assert history_of(away) == history_of(parts)
 
 
-def test_so_it_does_from_one_that_froze_early_and_erased_at_an_earlier_position() -> None:
+def test_a_replica_learns_of_an_erasure_from_one_that_froze_and_erased_at_an_earlier_position() -> None:
     away, early = told(), told()
     early.live("a").frozen = FREEZE_AFTER_DIVERGENCE
     for parts in (away, early):
@@ -93,20 +93,20 @@ def erased_and_shelved() -> tuple[Parts, LogCommand]:
     return away, back
 
 
-def test_what_was_erased_leaves_a_replica_that_was_away_while_only_the_archive_has_the_erasure() -> None:
+def test_erased_data_leaves_a_replica_that_was_down_while_only_the_archive_has_the_erasure() -> None:
     away, _ = erased_and_shelved()
     drop(away)
     assert history_of(away) == []
 
 
-def test_so_it_does_if_the_document_comes_back_while_others_are_asked_for_history() -> None:
+def test_erased_data_leaves_a_replica_if_the_document_is_rehydrated_during_a_history_fetch() -> None:
     away, back = erased_and_shelved()
     away.cache.awaits_history = True
     away.replay(back)
     assert kept(away) == [CommandKind.ERASE]
 
 
-def test_a_message_that_speaks_of_erasing_erases_nothing() -> None:
+def test_a_message_that_mentions_erasure_erases_nothing() -> None:
     parts, other = told(), told()
     other.apply(other.add("a", 1, principal="-erase@acme"))
     get(parts, history_of(other)[-1:])

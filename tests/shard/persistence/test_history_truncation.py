@@ -41,7 +41,7 @@ def numbers(parts: Parts) -> list[int]:
     return msgspec.msgpack.decode(decode_record(record).state, type=list[int])
 
 
-def test_a_document_that_is_used_again_can_be_seen_as_it_was_before() -> None:
+def test_a_document_that_is_used_again_keeps_its_earlier_state_viewable() -> None:
     parts = resting()
     before = numbers(parts)
     assert before[-1] == SECRET
@@ -52,7 +52,7 @@ def test_a_document_that_is_used_again_can_be_seen_as_it_was_before() -> None:
     assert len(kept(parts)) == 3
 
 
-def test_so_can_one_whose_history_was_deleted_while_the_archive_had_it() -> None:
+def test_the_earlier_state_is_viewable_if_the_history_was_deleted_while_the_document_was_cold() -> None:
     parts = told()
     parts.save_all()
     away, back = shelved(parts)
@@ -67,7 +67,7 @@ def test_so_can_one_whose_history_was_deleted_while_the_archive_had_it() -> None
     assert numbers(parts) == before
 
 
-def test_so_can_one_that_the_archive_gives_back_in_the_turn_in_which_it_is_used() -> None:
+def test_the_earlier_state_is_viewable_if_the_document_is_rehydrated_and_used_in_one_turn() -> None:
     """After a restart, a turn has many entries, and the disk has nothing of them yet."""
     parts = told()
     parts.save_all()
@@ -107,7 +107,7 @@ def test_a_history_never_begins_with_a_state_that_other_replicas_have_replaced()
 
 
 @pytest.mark.parametrize("earlier", [False, True], ids=["same batch", "earlier"])
-def test_so_can_one_that_has_moved_to_a_new_shard_and_is_used_there_before_its_history_comes(earlier: bool) -> None:
+def test_the_earlier_state_is_viewable_if_a_new_shard_uses_the_document_before_its_history_arrives(earlier: bool) -> None:
     """In one batch, neither shard saw what the other one wrote. So each left the copy of the record to the other."""
     parts = resting()
     before = parts.cache.stored(A)
@@ -135,7 +135,7 @@ def test_an_erasure_leaves_no_copy(history: bool) -> None:
     assert not holds_secret(parts)
 
 
-def test_a_replica_knows_what_history_it_lacks_by_the_records_that_it_gets() -> None:
+def test_a_replica_infers_missing_history_from_the_checkpoints_it_receives() -> None:
     """Who sends them may have been restarted, and not have applied again what its records have."""
     parts, other = told(), Parts()
     parts.save_all()

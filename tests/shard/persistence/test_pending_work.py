@@ -38,14 +38,14 @@ def test_documents_in_memory_come_first_and_then_those_of_the_index(parts: Parts
     assert walk.due_ms == math.inf
 
 
-def test_between_two_parts_there_is_a_pause(parts: Parts) -> None:
+def test_there_is_a_pause_between_two_batches(parts: Parts) -> None:
     walk = PendingWorkScanner(parts.cache, index, list)
     assert keys(walk.take(100.0, pause_ms=10.0)) == "cd"
     assert (walk.due_ms, walk.take(109.0)) == (110.0, [])
     assert keys(walk.take(110.0)) == "e"
 
 
-def test_a_walk_begins_again_if_something_was_passed_over(parts: Parts, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_scan_restarts_if_a_document_was_skipped(parts: Parts, monkeypatch: pytest.MonkeyPatch) -> None:
     def find(space: str, key: str) -> object:
         if key == "d":
             raise CodeMissing("not yet")
@@ -60,7 +60,7 @@ def test_a_walk_begins_again_if_something_was_passed_over(parts: Parts, monkeypa
     assert keys(walk.take(LATER_MS)) == "cde"
 
 
-def test_a_finished_walk_can_be_taken_up_again(parts: Parts) -> None:
+def test_a_finished_scan_can_be_resumed(parts: Parts) -> None:
     walk = PendingWorkScanner(parts.cache, lambda after, most: [], lambda: [("tally", "a")])
     assert [keys(walk.take(0.0)) for _ in range(2)] == ["a", ""]
     walk.again(50.0)
@@ -68,7 +68,7 @@ def test_a_finished_walk_can_be_taken_up_again(parts: Parts) -> None:
     assert keys(walk.take(1_000.0)) == "a"
 
 
-def test_documents_that_left_with_a_split_are_passed_over(parts: Parts, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_documents_that_left_with_a_split_are_skipped(parts: Parts, monkeypatch: pytest.MonkeyPatch) -> None:
     def gone(*_: object) -> None:
         raise StaleRoute("it left", shard_map_version=1, split=None)
 
@@ -78,7 +78,7 @@ def test_documents_that_left_with_a_split_are_passed_over(parts: Parts, monkeypa
     assert walk.due_ms == math.inf
 
 
-def test_damage_is_noted_and_the_walk_goes_on_later(parts: Parts) -> None:
+def test_corruption_is_recorded_and_the_scan_continues_later(parts: Parts) -> None:
     def damaged(after: bytes, most: int) -> list[bytes]:
         raise StorageDamaged("a page of the index")
 

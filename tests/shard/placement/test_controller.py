@@ -45,7 +45,7 @@ def test_nothing_is_ordered_until_most_shards_have_reported() -> None:
     assert not cluster.plan.standstill
 
 
-def test_nothing_is_ordered_for_so_long_after_an_election_if_shards_stay_silent() -> None:
+def test_after_an_election_orders_wait_a_bounded_time_for_silent_shards() -> None:
     cluster = three_of_four()
     cluster.elect_controller()
     cluster.silent = {ShardId(1), ShardId(2)}
@@ -106,7 +106,7 @@ def test_one_observer_is_not_enough_to_rebuild_replicas() -> None:
     assert "can still reach it" in cluster.why(1)
 
 
-def test_a_leader_that_hears_nothing_is_not_enough_to_rebuild_replicas() -> None:
+def test_an_isolated_leader_is_not_enough_to_rebuild_replicas() -> None:
     cluster = three_of_four()
     cluster.run(1)
     view = cluster.view()
@@ -123,7 +123,7 @@ def test_leaders_leave_a_suspect_node_at_once() -> None:
     assert not cluster.moves["moves"], "its replicas stay"
 
 
-def test_leaders_leave_a_node_with_a_full_disk_and_return_when_it_has_room() -> None:
+def test_leaders_leave_a_node_with_a_full_disk_and_return_when_it_has_free_space() -> None:
     cluster = three_of_four()
     cluster.fill("a")
     cluster.run(1)
@@ -148,7 +148,7 @@ def test_a_node_with_a_wrong_clock_gets_no_leadership_until_it_is_right() -> Non
     assert cluster.leads()[NodeId("a")] == 1
 
 
-def test_leaders_that_must_go_do_not_go_to_a_wrong_clock() -> None:
+def test_evicted_leaders_do_not_move_to_a_node_with_a_wrong_clock() -> None:
     cluster = Executor(nodes("abc"), {1: list("abc"), 2: list("abc")})
     cluster.set_clocks(b=-60_000.0)
     cluster.change("a", standing=MembershipState.DRAINING)
@@ -175,7 +175,7 @@ def test_clocks_are_judged_by_the_voters_of_the_shard() -> None:
     assert all(cluster.shards[ShardId(shard)].leader in ("a", "b", "c") for shard in (2, 3, 4, 5))
 
 
-def test_leaderships_stay_where_they_are_when_no_disk_has_room() -> None:
+def test_leaders_stay_when_all_disks_are_full() -> None:
     cluster = three_of_four()
     cluster.run(1)
     before = cluster.leads(), cluster.moves.copy()
@@ -198,7 +198,7 @@ def test_nothing_is_ordered_while_more_than_a_third_of_the_nodes_look_dead() -> 
     assert all("d" not in shard.nodes for shard in cluster.shards.values())
 
 
-def test_removing_dead_nodes_lets_repairs_go_on_when_too_many_look_dead() -> None:
+def test_removing_dead_nodes_lets_repairs_resume_when_too_many_look_dead() -> None:
     cluster = Executor(nodes("abcde"), {1: list("abc"), 2: list("bcd"), 3: list("cde")})
     cluster.kill("a", "d")
     cluster.run(3 * DEAD_STEPS)
@@ -282,7 +282,7 @@ def test_replicas_leave_a_host_that_they_share_without_need() -> None:
     assert len({cluster.nodes[node].host for node in cluster.shards[ShardId(1)].voters}) == 3
 
 
-def test_three_voters_in_two_zones_stand_two_and_one() -> None:
+def test_three_voters_in_two_zones_are_split_two_and_one() -> None:
     cluster = Executor(nodes("abcde", zones="xxxyy"), {1: list("abc")})
     cluster.settle()
     assert sorted(cluster.nodes[node].zone for node in cluster.shards[ShardId(1)].voters) in (["x", "x", "y"], ["x", "y", "y"])
@@ -306,7 +306,7 @@ def test_a_draining_node_gets_no_new_replicas() -> None:
     assert cluster.counts()[NodeId("d")] > 0
 
 
-def test_a_decommissioned_node_is_left_by_everything() -> None:
+def test_a_decommissioned_node_is_fully_evacuated() -> None:
     cluster = three_of_four()
     cluster.change("a", standing=MembershipState.DECOMMISSIONING)
     cluster.settle()
@@ -315,7 +315,7 @@ def test_a_decommissioned_node_is_left_by_everything() -> None:
     assert cluster.plan.nodes[NodeId("a")].why == "no replicas left"
 
 
-def test_what_blocks_a_decommission_is_said_for_each_shard() -> None:
+def test_decommission_blockers_are_reported_per_shard() -> None:
     """cockroach#76249 and cockroachdb/docs#4435: stuck, and nobody says on what."""
     cluster = Executor(nodes("abc"), {1: list("abc"), 2: list("bca")})
     cluster.change("a", standing=MembershipState.DECOMMISSIONING)
@@ -353,7 +353,7 @@ def test_a_shard_shrinks_when_the_replication_factor_does() -> None:
     assert all(len(shard.voters) == 3 for shard in cluster.shards.values())
 
 
-def test_a_frozen_cluster_and_a_frozen_shard_stand_still_and_say_so() -> None:
+def test_a_frozen_cluster_or_shard_gets_no_moves_and_reports_it() -> None:
     cluster = three_of_four()
     cluster.settings = replace_settings(cluster, frozen=True)
     cluster.change("a", standing=MembershipState.DECOMMISSIONING)
@@ -367,7 +367,7 @@ def test_a_frozen_cluster_and_a_frozen_shard_stand_still_and_say_so() -> None:
     assert "frozen" in cluster.why(3)
 
 
-def test_a_shard_that_somebody_moves_by_hand_is_left_to_him() -> None:
+def test_a_manually_moved_shard_is_left_alone() -> None:
     cluster = three_of_four()
     cluster.shards[ShardId(1)].held = "somebody moves it by hand"
     cluster.change("a", standing=MembershipState.DECOMMISSIONING)
@@ -412,7 +412,7 @@ def test_leaders_are_balanced_one_at_a_time() -> None:
 
 
 @pytest.mark.slow
-def test_hundreds_of_leaders_are_balanced_a_share_at_a_time() -> None:
+def test_hundreds_of_leaders_are_balanced_in_batches() -> None:
     """One by one this took a plan a second for as long as a node led too many, each over all shards."""
     cluster = Executor(nodes("abc"), {number: list("abc") for number in range(1, 601)})
     busy = 0
@@ -433,7 +433,7 @@ def test_leaders_are_balanced_through_others_where_no_shard_is_shared() -> None:
     assert max(cluster.leads().values()) - min(cluster.leads().values()) <= 1
 
 
-def test_who_lacks_too_much_does_not_get_a_leadership() -> None:
+def test_a_lagging_replica_does_not_get_leadership() -> None:
     cluster = Executor(nodes("abc"), {number: list("abc") for number in range(1, 4)})
     cluster.run(10)
     view = cluster.view()
@@ -448,7 +448,7 @@ def test_who_lacks_too_much_does_not_get_a_leadership() -> None:
     assert {each.state for each in plan.shards.values()} == {State.WAITING}
 
 
-def test_who_does_not_take_over_is_asked_last() -> None:
+def test_a_replica_that_failed_to_take_over_is_tried_last() -> None:
     """A node with a hung disk is heard, and never becomes leader."""
     cluster = Executor(nodes("abc"), {1: list("abc"), 2: list("abc"), 3: list("abc")})
     cluster.run(1)
@@ -465,7 +465,7 @@ def test_who_does_not_take_over_is_asked_last() -> None:
     assert first != last
 
 
-def test_a_useless_learner_does_not_hold_the_room_that_its_shard_waits_for() -> None:
+def test_a_useless_learner_does_not_hold_the_slot_that_its_shard_waits_for() -> None:
     cluster = Executor(nodes("abcde"), {1: list("abc"), 2: list("abc")})
     cluster.run(1)
     for number in (1, 2):
@@ -492,7 +492,7 @@ def test_a_learner_that_no_move_needs_is_removed() -> None:
     assert "e" not in shard.nodes
 
 
-def test_another_controller_goes_on_with_what_the_one_before_began() -> None:
+def test_a_new_controller_continues_the_moves_of_its_predecessor() -> None:
     cluster = three_of_four()
     cluster.change("a", standing=MembershipState.DECOMMISSIONING)
     for _ in range(400):
@@ -567,7 +567,7 @@ def test_a_plan_pauses_after_each_shard(what: str) -> None:
 
 
 @pytest.mark.slow
-def test_shards_of_one_place_are_compared_once() -> None:
+def test_shards_with_the_same_placement_are_compared_once() -> None:
     """Zones of different sizes can never have even counts, so each plan looks for moves that would help."""
     cluster = Executor(nodes("abcde", "xxyyz"), {number: ["ab"[number % 2], "cd"[number % 2], "e"] for number in range(1, 501)})
     cluster.settle()

@@ -74,7 +74,7 @@ def test_from_any_state_the_controller_reaches_a_fixpoint_and_then_orders_nothin
 
 @given(clusters(labels=True))
 @settings(max_examples=30 // stride(2), deadline=None, phases=PHASES)
-def test_at_the_fixpoint_no_single_exchange_would_stand_further_apart(cluster: Executor) -> None:
+def test_at_the_fixpoint_no_single_swap_would_improve_the_spread(cluster: Executor) -> None:
     cluster.settle()
     if cluster.plan.standstill:
         return
@@ -139,7 +139,7 @@ def test_a_rolling_decommission_never_leaves_a_shard_short(order: list[str], sha
 
 @given(clusters(labels=True))
 @settings(max_examples=40 // stride(2), deadline=None, phases=PHASES)
-def test_the_same_plan_comes_again_while_nothing_happens(cluster: Executor) -> None:
+def test_the_plan_is_stable_while_nothing_changes(cluster: Executor) -> None:
     view = cluster.view()
     plans = [made(cluster.controller.plan(view, cluster.now_ms)) for _ in range(3)]
     assert all(one == other for one, other in pairwise(plans))

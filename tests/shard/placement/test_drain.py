@@ -23,11 +23,11 @@ def lacks(found: list[Blocker]) -> list[tuple[int, Impairment]]:
     return [(each.shard, each.lack) for each in found]
 
 
-def test_with_a_spare_node_nothing_stands_in_the_way() -> None:
+def test_with_a_spare_node_nothing_blocks_a_drain() -> None:
     assert blocks_decommission({N1}, [shard(1, N1, N2, N3)], others(N2, N3, N4), answering={N1}) == []
 
 
-def test_without_a_spare_node_each_shard_is_named_that_would_be_short() -> None:
+def test_without_a_spare_node_each_shard_that_would_be_under_replicated_is_named() -> None:
     """cockroach#76249: a decommission that cannot end must say what blocks it, before it begins."""
     found = blocks_decommission({N1}, [shard(1, N1, N2, N3), shard(2, N2, N3, N4)], others(N2, N3), answering={N1})
     assert lacks(found) == [(1, Impairment.REPLICAS)]

@@ -108,7 +108,7 @@ def test_a_learner_that_is_far_behind_is_waited_for() -> None:
     assert drive(model, B, D)[:2] == [Action.CHANGE, Action.WAIT]
 
 
-def test_a_leader_hands_over_to_the_voter_that_lacks_least_before_it_is_demoted() -> None:
+def test_a_leader_hands_over_to_the_voter_that_lags_least_before_it_is_demoted() -> None:
     """Trap 45."""
     model = Model(A, B, C)
     model.behind = {B}
@@ -149,7 +149,7 @@ def test_a_replica_that_comes_back_has_another_id() -> None:
 
 
 @pytest.mark.parametrize(("leaving", "joining"), [(A, A), (None, None), (A, None)])
-def test_a_move_that_can_not_be_is_refused(leaving: NodeId | None, joining: NodeId | None) -> None:
+def test_an_impossible_move_is_rejected(leaving: NodeId | None, joining: NodeId | None) -> None:
     with pytest.raises(InvalidRequest):
         next_step(Model(A).status, leaving, joining)
 
@@ -173,7 +173,7 @@ def test_nothing_is_begun_on_a_configuration_that_may_be_rolled_back() -> None:
 
 
 @given(st.data())
-def test_a_move_ends_the_same_from_wherever_another_driver_left_it(data: st.DataObject) -> None:
+def test_a_move_ends_the_same_wherever_another_driver_left_off(data: st.DataObject) -> None:
     """Drivers die, and leadership wanders: only the configuration says how far a move is."""
     model = Model(A, B, C)
     leaving = data.draw(st.sampled_from([A, B, C]))
@@ -244,7 +244,7 @@ def status_with(
         (status_with(learners="45"), N5, N4, "is not a voter"),
     ],
 )
-def test_what_fits_nothing_that_stands_there_is_refused(
+def test_a_move_that_does_not_match_the_configuration_is_rejected(
     now: ConfigurationStatus, leaving: NodeId, joining: NodeId, word: str
 ) -> None:
     with pytest.raises(InvalidMove, match=word):
@@ -267,7 +267,7 @@ def test_what_fits_nothing_that_stands_there_is_refused(
         (status_with("234"), Stage.RECORDING),
     ],
 )
-def test_every_place_of_a_move_from_n1_to_n4_is_taken_up_and_has_its_stage(now: ConfigurationStatus, stage: Stage) -> None:
+def test_every_state_of_a_move_from_n1_to_n4_is_resumable_and_has_a_stage(now: ConfigurationStatus, stage: Stage) -> None:
     check_move(now, N1, N4)
     assert stage_of(now, N1, N4) is stage
 
@@ -281,7 +281,7 @@ def test_leadership_is_not_handed_over_for_a_learner_that_has_nothing_yet() -> N
     assert stage_of(now, N1, N4) is Stage.CATCHING_UP
 
 
-def test_a_move_is_taken_back_by_moving_from_the_learner_to_who_still_votes() -> None:
+def test_a_move_is_reverted_by_moving_from_the_learner_to_the_remaining_voter() -> None:
     now = status_with(learners="4")
     check_move(now, N4, N1)
     step = next_step(now, N4, N1)

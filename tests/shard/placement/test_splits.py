@@ -41,7 +41,7 @@ def three(**weights: Weight) -> Executor:
     return cluster
 
 
-def test_a_shard_that_holds_too_much_is_divided_where_its_leader_says() -> None:
+def test_an_oversized_shard_is_split_at_the_point_its_leader_reports() -> None:
     cluster = three(s2=FULL)
     cluster.step()
     (split,) = cluster.splits
@@ -53,7 +53,7 @@ def test_a_shard_that_holds_too_much_is_divided_where_its_leader_says() -> None:
     assert cluster.moves["splits"] == 1
 
 
-def test_too_many_documents_and_too_much_work_are_reasons_too() -> None:
+def test_document_count_and_load_also_trigger_splits() -> None:
     for weight, why in (
         (Weight(END, documents=RULES.split_documents + 1, at=HALF), "it holds more than 1,000,000 documents"),
         (HOT, "its commands use 60 % of a core"),
@@ -63,7 +63,7 @@ def test_too_many_documents_and_too_much_work_are_reasons_too() -> None:
         assert cluster.why(1) == f"dividing: {why}"
 
 
-def test_what_is_within_the_rules_is_left_alone() -> None:
+def test_a_shard_within_the_limits_is_not_split() -> None:
     least = Weight(END, RULES.split_documents, RULES.split_bytes, HALF, round(1000 * RULES.split_load) - 1, HALF)
     cluster = three(s1=least)
     cluster.settle()
@@ -71,7 +71,7 @@ def test_what_is_within_the_rules_is_left_alone() -> None:
     assert not cluster.moves
 
 
-def test_one_shard_is_divided_at_a_time_the_fullest_first() -> None:
+def test_one_shard_is_split_at_a_time_the_fullest_first() -> None:
     cluster = three(s1=FULL, s2=FULL, s3=msgspec.structs.replace(FULL, bytes=5 * FULL.bytes))
     cluster.run(3)
     assert [split.shard for split in cluster.splits] == [3]
@@ -82,7 +82,7 @@ def test_one_shard_is_divided_at_a_time_the_fullest_first() -> None:
     assert [split.shard for split in cluster.splits] == [1]
 
 
-def test_a_division_of_a_shard_without_a_leader_does_not_hold_up_the_others() -> None:
+def test_a_split_of_a_leaderless_shard_does_not_block_others() -> None:
     cluster = three(s1=FULL)
     cluster.step()
     cluster.silent = {ShardId(1)}
@@ -91,7 +91,7 @@ def test_a_division_of_a_shard_without_a_leader_does_not_hold_up_the_others() ->
     assert [split.shard for split in cluster.splits] == [1, 2]
 
 
-def test_nothing_is_divided_that_is_frozen_held_or_not_whole() -> None:
+def test_frozen_held_or_degraded_shards_are_not_split() -> None:
     cluster = three(s1=FULL)
     cluster.settings = msgspec.structs.replace(cluster.settings, frozen_shards=(ShardId(1),))
     cluster.run(3)
@@ -109,7 +109,7 @@ def test_nothing_is_divided_that_is_frozen_held_or_not_whole() -> None:
     assert cluster.splits
 
 
-def test_one_busy_document_can_not_be_divided_and_that_is_said() -> None:
+def test_a_single_hot_document_cannot_be_split_and_is_reported() -> None:
     """It is nothing that the cluster waits for: a load that stays would keep it from ever being settled."""
     cluster = three(s1=msgspec.structs.replace(HOT, load_at=0))
     cluster.settle()
@@ -119,7 +119,7 @@ def test_one_busy_document_can_not_be_divided_and_that_is_said() -> None:
     assert cluster.plan.settled
 
 
-def test_load_is_no_reason_where_nobody_could_take_half_of_it() -> None:
+def test_load_triggers_no_split_if_no_node_could_take_half_of_it() -> None:
     cluster = Executor(nodes("a"), {1: ["a"]}, replication_factor=1)
     cluster.shards[ShardId(1)].weight = HOT
     cluster.settle()
@@ -183,7 +183,7 @@ def test_a_shard_that_grows_becomes_many_and_they_are_spread(seed: int) -> None:
     assert max(leads) - min(leads) <= 1
 
 
-def test_another_controller_goes_on_with_what_is_planned() -> None:
+def test_a_new_controller_continues_planned_splits() -> None:
     cluster = three(s1=FULL)
     cluster.step()
     cluster.controller = Controller(replace(RULES, warm_up_ms=0.0))
@@ -205,14 +205,14 @@ def test_both_halves_of_a_busy_shard_do_not_stay_with_one_leader() -> None:
     assert cluster.moves["transfers"] == moved, "and there it ends"
 
 
-def test_a_busy_shard_that_nothing_could_be_taken_from_stays_where_it_is() -> None:
+def test_a_busy_shard_that_cannot_be_relieved_is_not_moved() -> None:
     cluster = soon(three(s1=msgspec.structs.replace(HOT, load_at=0), s2=msgspec.structs.replace(HOT, load_at=0)))
     cluster.run(int(9 * MEASURED_MS / 1000))
     assert not cluster.moves
 
 
 @pytest.mark.parametrize("seed", tiered(share(range(6), 2)))
-def test_load_is_spread_over_leaders_and_comes_to_rest(seed: int) -> None:
+def test_load_is_spread_over_leaders_and_converges(seed: int) -> None:
     source = random.Random(seed)
     places = {number: source.sample("abcde", 3) for number in range(1, 13)}
     cluster = soon(Executor(nodes("abcde"), places))
@@ -238,7 +238,7 @@ def test_load_is_spread_over_leaders_and_comes_to_rest(seed: int) -> None:
     assert max(leads) - min(leads) <= 1
 
 
-def test_a_transfer_for_load_that_has_to_wait_is_made_without_further_news() -> None:
+def test_a_deferred_load_transfer_happens_without_further_reports() -> None:
     """Plans are made when something is reported, and a steady load is reported once. So the transfer never came."""
     half = Weight(HALF, load_permille=200)
     cluster = soon(Executor(nodes("abc"), {1: list("abc"), 2: list("bca"), 3: list("cab"), 4: list("abc")}))

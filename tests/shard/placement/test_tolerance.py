@@ -35,7 +35,9 @@ clusters = st.tuples(
 
 
 @given(clusters)
-def test_so_many_failures_and_no_more_stop_no_shard_whichever_nodes_fail(case: tuple[list[Voters], frozenset[NodeId]]) -> None:
+def test_the_tolerance_is_the_most_failures_that_stop_no_shard_whichever_nodes_fail(
+    case: tuple[list[Voters], frozenset[NodeId]],
+) -> None:
     shards, alive = case
     fatal = [len(lost) for lost in subsets(sorted(alive)) if not all(runs(each, alive - set(lost)) for each in shards)]
     tolerance = Tolerance(((ShardId(number), each) for number, each in enumerate(shards)), alive)
@@ -45,7 +47,7 @@ def test_so_many_failures_and_no_more_stop_no_shard_whichever_nodes_fail(case: t
 
 
 @given(clusters, st.lists(st.sampled_from(["", "x", "y"]), min_size=len(NODES), max_size=len(NODES)))
-def test_a_place_may_be_lost_when_every_shard_would_run_without_it(
+def test_a_failure_domain_is_expendable_if_every_shard_would_run_without_it(
     case: tuple[list[Voters], frozenset[NodeId]], where: list[str]
 ) -> None:
     shards, alive = case
@@ -60,13 +62,13 @@ def test_a_place_may_be_lost_when_every_shard_would_run_without_it(
         assert loss.failures_tolerated == max(0, min(fatal, default=len(answering) + 1) - 1)
 
 
-def test_what_is_away_already_counts_and_is_named() -> None:
+def test_nodes_that_are_already_down_are_counted_and_named() -> None:
     tolerance = Tolerance([(ShardId(1), voters("abc")), (ShardId(2), voters("bcd"))], map(NodeId, "bcd"))
     assert (tolerance.failures, tolerance.stopped) == (0, ())
     assert tolerance.without([NodeId("b")]) == {1: "1 of its 3 voters would be lost (b), with a already down"}
 
 
-def test_copies_are_those_of_the_shard_that_has_the_fewest() -> None:
+def test_the_copy_count_is_the_minimum_over_all_shards() -> None:
     shards = [(ShardId(1), voters("abc")), (ShardId(2), voters("bcd", "cde"))]
     assert [Tolerance(shards, map(NodeId, alive)).copies for alive in ("abcde", "abcd", "ab", "")] == [3, 2, 0, 0]
     assert Tolerance([], [NodeId("a")]).copies == 0

@@ -113,7 +113,7 @@ def test_a_single_message_overtakes_the_queue_of_a_greedy_sender():
     assert leader.applied_ms[small] - sent_ms <= 2 * (SLICE_MS + ROUND_MS)
 
 
-def test_a_command_that_takes_very_long_has_an_entry_of_its_own_and_is_not_passed_over_for_ever():
+def test_a_very_slow_command_gets_its_own_entry_and_is_not_starved():
     leader = Leader({"greedy": 200.0})
     leader.send("greedy")
     leader.step()
@@ -132,7 +132,7 @@ def test_the_first_entry_has_few_commands_because_their_cost_is_unknown():
     assert len(leader.entries[0]) * 200 <= 1_000
 
 
-def test_repeated_commands_say_nothing_of_how_fast_others_are_done():
+def test_retried_commands_do_not_distort_the_cost_estimate_of_others():
     leader = Leader({"greedy": 200.0})
     numbers = leader.send("greedy", 24)
     leader.finish()
@@ -150,7 +150,7 @@ def with_repeats(count: int, costs: dict[str, float] | None = None) -> Leader:
     return leader
 
 
-def test_commands_that_do_not_run_are_not_refused_for_a_cost_that_nobody_knows():
+def test_commands_that_do_not_run_are_not_rejected_for_an_unknown_cost():
     """They went four to an entry, and the rest was told to come again in seconds. So it was behind a gap in a session."""
     leader = with_repeats(5_000)
     leader.finish()
@@ -199,7 +199,7 @@ def test_a_single_message_overtakes_large_ones_that_fill_an_entry_each():
     assert small in [operation.id for entry in leader.entries[before : before + 2] for operation in entry]
 
 
-def test_who_is_put_back_does_not_pay_twice():
+def test_a_requeued_command_is_not_charged_twice():
     """Each command of one sender is taken in vain once, as if it came behind one that fills the entry."""
     leader = Leader({"ann": 0.6 * SLICE_MS, "bob": 0.6 * SLICE_MS})
     leader.send("ann")
@@ -228,7 +228,7 @@ def test_the_commands_of_a_session_stay_in_order():
     assert first + [operation.id for entry in leader.entries for operation in entry] == numbers
 
 
-def test_what_would_wait_for_too_long_is_refused_and_told_when_its_turn_would_be():
+def test_a_command_that_would_wait_too_long_is_rejected_with_a_retry_delay():
     leader = Leader({f"u{user}": 10.0 for user in range(200)})
     for _ in range(60):  # three times what it can do, for six seconds
         for user in range(30):
@@ -249,7 +249,7 @@ def test_the_retry_delay_is_capped_above_the_default_patience_of_a_client():
     assert max(one.retry_after_ms for one in leader.refused) == RETRY_MS_MAX > OVERLOADED_MS
 
 
-def test_the_greedy_one_is_refused_first():
+def test_the_greedy_principal_is_rejected_first():
     leader = Leader({"greedy": 10.0, "ann": 10.0})
     for _ in range(40):
         leader.send("greedy", 30)
@@ -258,7 +258,7 @@ def test_the_greedy_one_is_refused_first():
     assert {one.operation.principal for one in leader.refused} == {"greedy@acme"}
 
 
-def test_a_cheap_crowd_after_dear_commands_is_not_refused():
+def test_many_cheap_commands_after_expensive_ones_are_not_rejected():
     leader = Leader(dict.fromkeys([f"dear{user}" for user in range(100)], 10.0))
     for user in range(100):
         leader.send(f"dear{user}")
@@ -271,7 +271,7 @@ def test_a_cheap_crowd_after_dear_commands_is_not_refused():
     assert leader.now_ms - began_ms < 2_000
 
 
-def test_a_cheap_crowd_after_a_pause_is_not_refused():
+def test_many_cheap_commands_after_a_pause_are_not_rejected():
     leader = Leader()
     for user in range(100):
         leader.send(f"u{user}")
@@ -283,7 +283,7 @@ def test_a_cheap_crowd_after_a_pause_is_not_refused():
     assert not leader.refused
 
 
-def test_a_disk_that_hangs_once_refuses_nobody():
+def test_a_single_disk_stall_causes_no_rejections():
     leader = Leader(dict.fromkeys([f"u{user}" for user in range(50)], 10.0))
     for _ in range(3):
         for user in range(50):
@@ -295,7 +295,7 @@ def test_a_disk_that_hangs_once_refuses_nobody():
 
 
 @pytest.mark.parametrize("entries", range(8, 16))
-def test_a_process_that_stands_still_once_refuses_nobody(entries: int):
+def test_a_single_process_stall_causes_no_rejections(entries: int):
     """A new leader knows no costs, so at first there seems to be too much. That is over long before the process stands."""
     leader = Leader(commit_ms=1.0)
     leader.send("ann", 300)
@@ -362,7 +362,7 @@ def test_the_size_of_unapplied_proposals_is_bounded():
     assert full == [False, True, False]
 
 
-def test_everything_that_waits_is_given_back_in_order():
+def test_all_queued_commands_are_returned_in_order():
     leader = Leader()
     numbers = [number for user in ("ann", "ben", "ann", "cleo") for number in leader.send(user, 3)]
     waiting = leader.admission.take_all().arrived
@@ -371,7 +371,7 @@ def test_everything_that_waits_is_given_back_in_order():
     assert not leader.admission.ready(LogIndex(0))
 
 
-def test_accounts_that_did_nothing_lately_are_forgotten():
+def test_idle_accounts_are_forgotten():
     leader = Leader()
     space = leader.shares.space("chat", leader.now_ms)
     for batch in range(10):
@@ -381,7 +381,7 @@ def test_accounts_that_did_nothing_lately_are_forgotten():
     assert len(space.principals) <= 2 * KNOWN_MIN
 
 
-def test_a_cheap_crowd_on_a_machine_that_is_slow_is_not_refused():
+def test_many_cheap_commands_on_a_slow_machine_are_not_rejected():
     leader = Leader(commit_ms=400.0)
     for user in range(3_000):
         leader.send(f"u{user}")
@@ -389,7 +389,7 @@ def test_a_cheap_crowd_on_a_machine_that_is_slow_is_not_refused():
     assert not leader.refused
 
 
-def test_one_who_waits_for_each_answer_is_never_refused():
+def test_a_client_that_waits_for_each_response_is_never_rejected():
     leader = Leader({"dear": 1_400.0})
     for _ in range(1_000):
         if not any("dear" in who for who in leader.waiting()):

@@ -273,7 +273,7 @@ def test_an_upgrade_and_its_message_wait_while_another_upgrade_of_unknown_cost_i
     assert list(parts.batcher.upgrades.in_flight) == [("tally", "k000")], "waiting has no side effect"
 
 
-def test_a_message_behind_a_creation_and_a_deletion_in_flight_creates_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_message_after_a_creation_and_a_deletion_in_flight_creates_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(TallyProgram, "creates_missing", True)
     parts = ready()
     send = parts.operation(Kind.SEND, "b", "add")
@@ -322,7 +322,7 @@ def test_a_refusal_waits_for_a_document_that_cannot_be_loaded(error: ClusterErro
     assert bool(parts.cache.unreadable) == isinstance(error, StorageDamaged)
 
 
-def test_operations_wait_for_the_next_step_if_their_documents_take_long_to_load(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_operations_wait_for_the_next_step_if_their_documents_are_slow_to_load(monkeypatch: pytest.MonkeyPatch) -> None:
     """After a restart, thousands of large documents may be used at once."""
     monkeypatch.setattr(cache, "LOADED_BYTES_AT_ONCE", 1)
     before = Parts()
@@ -366,7 +366,7 @@ def decoded(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 MANY = b'{"amount":1' + b"".join([b',"%d":0' % number for number in range(20_000)]) + b"}"
 
 
-def test_what_a_stranger_sends_is_not_decoded(decoded: list[int]) -> None:
+def test_the_payload_of_an_unauthorized_sender_is_not_decoded(decoded: list[int]) -> None:
     parts = ready()
     operation = parts.operation(Kind.SEND, "a", "add", MANY)
     operation.principal = "eve@outside"
@@ -376,7 +376,7 @@ def test_what_a_stranger_sends_is_not_decoded(decoded: list[int]) -> None:
     assert (decoded, entries) == ([], [])
 
 
-def test_who_is_shut_out_still_gets_the_answer_to_what_ran_before(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_denied_principal_still_gets_the_response_to_a_command_that_already_ran(monkeypatch: pytest.MonkeyPatch) -> None:
     parts = ready()
     sent = {"session": session_id(1), "sequence": 1}
     _, (commands,) = parts.make_entries(parts.operation(Kind.SEND, "a", "add", MANY, **sent))
@@ -402,7 +402,7 @@ def test_a_large_message_that_the_gate_refused_in_the_log_gets_that_answer_again
     assert parts.make_entries(send) == ([first], [])
 
 
-def test_a_message_waits_for_what_its_client_sent_before_if_that_may_let_it_in(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_message_waits_for_earlier_ones_of_its_client_that_may_grant_it_access(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its first message may make the client a member."""
     parts = ready()
     monkeypatch.setattr(TallyInstance, "admits", lambda instance, who, channel="": len(instance.numbers) > 1)

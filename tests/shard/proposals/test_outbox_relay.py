@@ -102,14 +102,14 @@ def test_large_documents_are_loaded_one_in_each_step() -> None:
     assert sorted(operation.key for operation in purses.relay.operations) == ["a", "b", "c"]
 
 
-def test_a_document_that_leaves_memory_before_it_is_looked_at_is_loaded() -> None:
+def test_a_document_that_leaves_memory_before_it_is_inspected_is_loaded() -> None:
     purses = Purses("a", "b", "c")
     purses.unsaved = {("purse", key): None for key in "cba"}
     purses.sending = lambda after, limit: []  # type: ignore[method-assign]  # they were not written when it was read
     assert sorted(bank for _, bank in purses.ask()) == ["a", "b", "c"]
 
 
-def test_messages_to_documents_that_are_away_do_not_hold_up_more_than_there_are_lanes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_messages_to_unavailable_documents_do_not_starve_others_when_lanes_run_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(outbox_relay, "LANES_MAX", 2)
     purses = Purses(*"abcde")
     reached = set()

@@ -134,7 +134,7 @@ def test_a_viewer_who_was_behind_while_the_gate_was_closed_gets_a_whole_view(res
     assert b"secret" not in delta.body
 
 
-def test_viewers_who_resume_together_share_no_patch_that_one_of_them_may_not_have() -> None:
+def test_viewers_that_resume_together_share_no_patch_that_one_of_them_may_not_see() -> None:
     """The gate reads nothing for Alice. Bob names a position at which he could not see the document."""
     room = Room(GATE)
     room.batch(CONFER)
@@ -168,7 +168,7 @@ def test_events_arrive_although_their_batch_writes_what_the_rule_reads(rule: dic
 
 
 @pytest.mark.parametrize(("rule", "wanted"), [(GATE, ["before", "after"]), (POLICIES, ["after"]), (ROWS, ["after"])])
-def test_a_viewer_who_could_not_be_asked_about_in_time_misses_the_events_in_doubt(
+def test_a_viewer_whose_access_could_not_be_checked_in_time_misses_the_affected_events(
     monkeypatch: pytest.MonkeyPatch, rule: dict[str, str], wanted: list[str]
 ) -> None:
     monkeypatch.setattr(events, "ASKING_STEPS_MAX", 0)
@@ -178,7 +178,7 @@ def test_a_viewer_who_could_not_be_asked_about_in_time_misses_the_events_in_doub
     assert heard(delta) == wanted
 
 
-def test_a_viewer_is_not_told_who_came_and_left_while_presence_was_hidden_from_it() -> None:
+def test_a_viewer_does_not_learn_of_joins_and_leaves_while_presence_was_hidden_from_it() -> None:
     room = Room({**POLICIES, "presence": "cursors: Presence[Cursor] = field.visible(is_open)"})
     room.open(1, "bob", credit=1)
     room.batch(CLOSE)

@@ -40,7 +40,7 @@ class Viewer:
         return [delta.code for delta in deltas]
 
 
-def test_a_viewer_hears_of_the_code_at_first_and_when_it_is_replaced() -> None:
+def test_a_viewer_is_notified_of_the_code_initially_and_when_it_changes() -> None:
     node = SimulatedNode(0, 1_800_000_000_000, None)
     codes = [
         bundle.from_source(SOURCE.replace("version=1", f"version={version}"), name="clicks").encode() for version in (1, 2)

@@ -109,7 +109,7 @@ def test_a_viewer_that_is_too_far_behind_gets_a_reset() -> None:
     assert (delta.reset, delta.index) == (True, 10)
 
 
-def test_a_viewer_resumes_where_it_stood_and_not_where_it_never_was() -> None:
+def test_a_viewer_resumes_at_its_position_and_not_at_one_it_never_had() -> None:
     parts = watched()
     parts.apply(parts.add("a", 5))
     (delta,) = opened(parts, 1, seen=(1, 1))
@@ -213,7 +213,7 @@ def test_opening_a_watch_asks_for_one_class_however_many_viewers_there_are(monke
     assert len(asked) == 401
 
 
-def test_the_last_view_of_a_class_is_kept_while_somebody_holds_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_last_view_of_a_class_is_kept_while_a_viewer_holds_it(monkeypatch: pytest.MonkeyPatch) -> None:
     parts = watched()
     classified(monkeypatch)
     open_many(parts, 4)
@@ -284,7 +284,7 @@ def test_serving_pauses_when_the_slice_is_over_after_streams_that_are_answered(
     assert sorted(served) == [(NodeId("n1"), number) for number in range(20)]
 
 
-def test_new_code_sends_only_what_it_shows_more_to_each_viewer(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_new_code_sends_each_viewer_only_the_newly_visible_data(monkeypatch: pytest.MonkeyPatch) -> None:
     parts = watched()
     bob = Principal("bob", "acme")
     older = parts.live("a").instance

@@ -13,7 +13,7 @@ from cluster.shard.model.outbox_queries import WAITS_CHANNEL, PendingQuery, enco
 from cluster.shard.reads.items import answer
 
 
-def test_a_question_about_one_item_looks_at_no_other() -> None:
+def test_a_query_for_one_item_reads_no_other() -> None:
     """An outbox of thousands of items would be built for each of them."""
     live = LiveDocument(DocumentId("tally", "a"))
     live.instance = SimpleNamespace(outbox=SimpleNamespace(has=lambda item: item == (2, 7, 1)))  # type: ignore[assignment]

@@ -16,7 +16,7 @@ def question(id: int, name: str = "Market.listed") -> Operation:
     return operation
 
 
-def test_a_row_finds_the_questions_that_it_concerns() -> None:
+def test_a_row_finds_the_queries_that_it_affects() -> None:
     standing = LiveQueryRegistry()
     cheap, closed, total = question(1), question(2), question(3, "Market")
     standing.add((NodeId("n1"), 1), cheap, AffectedRange((False,), (False,), (False, 100)))
@@ -29,7 +29,7 @@ def test_a_row_finds_the_questions_that_it_concerns() -> None:
     assert standing.take_all() == [((NodeId("n2"), 2), closed)]
 
 
-def test_a_question_that_was_overtaken_does_not_replace_the_newer_one() -> None:
+def test_a_superseded_query_does_not_replace_the_newer_one() -> None:
     standing = LiveQueryRegistry()
     newer = question(63)
     standing.add(STREAM, newer, EVERYWHERE)

@@ -87,7 +87,7 @@ def test_an_equal_value_is_no_change_and_the_number_of_connections_is_bounded() 
     assert shown.revision == revision
 
 
-def test_a_connection_is_named_by_its_principal_and_its_place_at_the_gateway() -> None:
+def test_a_connection_is_named_by_its_principal_and_its_slot_at_the_gateway() -> None:
     alice, stream = Principal("alice", "acme"), (NodeId("n1"), 7)
     name = connection_name(alice, stream, 1)
     assert name.startswith("alice@acme#")

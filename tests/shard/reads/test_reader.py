@@ -34,7 +34,7 @@ def listed(parts: Parts, prefix: str = "", page: int = 3) -> list[list[str]]:
         assert len(pages) < 100
 
 
-def test_a_view_that_takes_long_is_made_in_several_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_slow_view_is_computed_over_several_turns(monkeypatch: pytest.MonkeyPatch) -> None:
     parts = with_tally()
     answers = iter([False, False, True])
     monkeypatch.setattr(TallyInstance, "prepare", lambda instance, who: next(answers))
@@ -94,7 +94,9 @@ def test_a_page_with_many_deleted_documents_is_short_and_the_next_one_continues(
     assert len(pages) > 3
 
 
-def test_a_page_ends_when_enough_bytes_of_records_are_read_and_the_next_one_continues(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_page_ends_when_enough_bytes_of_checkpoints_are_read_and_the_next_one_continues(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     parts = Parts()
     keys = [f"k{number}" for number in range(7)]
     for key in keys:
@@ -175,7 +177,7 @@ def test_a_cancelled_watch_is_never_opened_and_a_read_of_the_same_number_stays()
     assert len(reads) == 0
 
 
-def test_reads_under_a_lease_are_kept_apart_and_can_be_given_back() -> None:
+def test_lease_reads_are_tracked_separately_and_can_be_returned() -> None:
     reads = WaitingReads(WaitingWatches())
     for number, kind in ((1, Kind.READ), (2, Kind.WATCH), (3, Kind.LIST)):
         reads.add(STREAM, asked(number, kind))
@@ -227,7 +229,7 @@ def test_of_a_watch_that_was_sent_twice_only_the_newer_one_is_opened() -> None:
     assert (len(reads), list(watches.streams)) == (0, [])
 
 
-def test_many_reads_are_answered_some_at_a_time_and_each_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_many_reads_are_answered_in_batches_and_each_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(reading, "READS_AT_ONCE", 3)
     reads = WaitingReads(WaitingWatches())
     for batch in ((1, 2), (3, 4), (5,)):
@@ -243,7 +245,7 @@ def test_many_reads_are_answered_some_at_a_time_and_each_once(monkeypatch: pytes
     assert [operation.id for _, operation in reads.ready(5)] == [5]
 
 
-def test_clients_hear_nothing_of_damage_and_a_failing_engine_ends_the_node() -> None:
+def test_corruption_is_hidden_from_clients_and_a_failing_engine_stops_the_node() -> None:
     assert failure_for_clients(StorageDamaged("rot")).retryable
     with pytest.raises(StorageError):
         failure_for_clients(StorageError("input/output error"))

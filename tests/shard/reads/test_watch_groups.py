@@ -59,7 +59,7 @@ def test_a_change_costs_one_delta_for_each_node_however_many_viewers_it_has() ->
         assert [(stream, len(deltas)) for stream, deltas in sorted(sent.items())] == [((node, TO_CROWDS), 1) for node in NODES]
 
 
-def test_few_viewers_are_served_one_by_one_and_so_are_those_of_older_nodes() -> None:
+def test_small_audiences_and_viewers_on_older_nodes_are_served_individually() -> None:
     parts = Crowded(3)
     assert set(parts.joined.values()) == {0}
     assert sorted(parts.change()) == sorted(parts.streams)
@@ -70,7 +70,7 @@ def test_few_viewers_are_served_one_by_one_and_so_are_those_of_older_nodes() -> 
     assert older in parts.change()
 
 
-def test_a_crowd_is_asked_about_again_when_a_gate_may_say_something_new(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_watch_group_is_rechecked_when_the_result_of_a_gate_may_change(monkeypatch: pytest.MonkeyPatch) -> None:
     parts = Crowded()
     parts.change()
     assert len(parts.change()) == 2
@@ -83,7 +83,7 @@ def test_a_crowd_is_asked_about_again_when_a_gate_may_say_something_new(monkeypa
     assert len(parts.change()) == 2, "the others have gathered again"
 
 
-def test_a_crowd_whose_node_is_slow_gets_what_it_missed_in_one_patch() -> None:
+def test_a_watch_group_whose_node_is_slow_gets_what_it_missed_in_one_patch() -> None:
     parts = Crowded(limits=WatchGroupLimits(4, 1, 1))
     (sent,) = parts.change()[(NODES[0], TO_CROWDS)]
     assert parts.change() == parts.change() == {}
@@ -93,7 +93,7 @@ def test_a_crowd_whose_node_is_slow_gets_what_it_missed_in_one_patch() -> None:
     assert (later.from_index, later.index, later.reset) == (sent.index, sent.index + 2, False)
 
 
-def test_a_viewer_whose_arguments_are_refused_gets_what_its_crowd_has_missed() -> None:
+def test_a_viewer_whose_arguments_are_refused_gets_what_its_watch_group_has_missed() -> None:
     """It left the crowd and was not served. If it was the only one at its node, it lacked that until the next change."""
     parts = Crowded(4, WatchGroupLimits(4, 1, 1))
     stream = parts.streams[3]
@@ -108,7 +108,7 @@ def test_a_viewer_whose_arguments_are_refused_gets_what_its_crowd_has_missed() -
     assert [delta.index for delta in later] == [sent.index + 1]
 
 
-def test_events_reach_everybody_who_takes_more_also_if_their_node_is_slow(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_events_reach_every_viewer_with_credit_even_if_its_node_is_slow(monkeypatch: pytest.MonkeyPatch) -> None:
     parts = Crowded(limits=WatchGroupLimits(4, 1, 1))
     parts.change()
     assert parts.change() == {}
@@ -124,7 +124,7 @@ def test_events_reach_everybody_who_takes_more_also_if_their_node_is_slow(monkey
     assert all([event.name for event in deltas[0].emitted or ()] == ["Rang"] for deltas in sent.values())
 
 
-def test_whoever_leaves_a_crowd_has_the_credit_that_is_left() -> None:
+def test_a_viewer_that_leaves_a_watch_group_keeps_its_remaining_credit() -> None:
     parts = Crowded()
     parts.change()
     stream, watched = parts.streams[6], parts.fanout._watched[("tally", "a")]
@@ -134,7 +134,7 @@ def test_whoever_leaves_a_crowd_has_the_credit_that_is_left() -> None:
     assert watched.single((stream, 1)).credit_bytes == 10_000 - late.credit_bytes - used
 
 
-def test_nothing_is_left_of_a_crowd_when_everybody_has_gone() -> None:
+def test_an_empty_watch_group_leaves_no_state() -> None:
     parts = Crowded()
     parts.change()
     for stream in parts.streams:

@@ -221,7 +221,7 @@ def test_a_recovery_is_not_done_while_a_child_that_the_map_has_lost_waits_for_it
     assert plan(splits=splits, halted_at=1).done  # waiting would not end the halt
 
 
-def test_a_plan_names_the_entries_behind_the_corruption_in_a_reserve_that_it_does_not_use() -> None:
+def test_a_plan_names_the_entries_after_the_corruption_in_a_reserve_that_it_does_not_use() -> None:
     child = lost_child([*live_parent(), reserve("a", 7), reserve("b", 5, damaged_through=9)])
     assert child.source == "a"
     assert "the log on b is corrupt: its entries 6 to 9 are deleted" in child.caution

@@ -30,7 +30,7 @@ def test_the_pause_ends_when_the_others_have_left():
     assert lane.opens_ms == 100.0 + ACTIVE_MS
 
 
-def test_claimants_take_turns_whoever_asks_first():
+def test_claimants_take_turns_regardless_of_who_asks_first():
     lane, now_ms, served = SlowLane(), 0.0, []
     lane.note_expensive(now_ms, 100)
     while len(served) < 6:

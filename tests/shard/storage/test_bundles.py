@@ -12,7 +12,7 @@ from cluster.shard.storage.engine import Batch, Engine, Family
 from cluster.shard.storage.memory import MemoryEngine
 
 
-def test_a_bundle_comes_back_by_its_hash(engine: Engine) -> None:
+def test_a_bundle_is_retrieved_by_its_hash(engine: Engine) -> None:
     store, batch = BundleStore(engine), Batch()
     bodies = [b"code %d" % number for number in range(3)]
     for body in bodies:
@@ -33,7 +33,7 @@ def test_a_bundle_under_a_wrong_hash_is_refused_and_the_batch_untouched() -> Non
     assert not batch
 
 
-def test_a_rotten_bundle_is_told() -> None:
+def test_a_corrupt_bundle_is_detected() -> None:
     engine, batch = MemoryEngine(), Batch()
     store = BundleStore(engine)
     store.put(batch, bundle_hash(b"code"), b"code")
@@ -43,7 +43,7 @@ def test_a_rotten_bundle_is_told() -> None:
         store.get(bundle_hash(b"code"))
 
 
-def test_a_bundle_is_the_sum_of_its_parts() -> None:
+def test_a_bundle_is_the_concatenation_of_its_chunks() -> None:
     engine, body = MemoryEngine(), b"code in parts"
     store, parts = BundleStore(engine), [body[:5], body[5:]]
     for place in (None, *parts):
@@ -62,7 +62,7 @@ def test_a_bundle_is_the_sum_of_its_parts() -> None:
         store.get(bundle_hash(body))
 
 
-def test_a_part_may_begin_like_a_list_of_parts() -> None:
+def test_a_chunk_may_begin_like_a_chunk_list() -> None:
     engine, batch, part = MemoryEngine(), Batch(), b"parts of the text that the code has"
     store = BundleStore(engine)
     store.put(batch, bundle_hash(part), part)

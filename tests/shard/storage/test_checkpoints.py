@@ -31,7 +31,7 @@ def listed(store: CheckpointStore, space: str, prefix: str = "", after: str | No
     return [key for key, _ in store.scan(0, space, prefix, after, limit)]
 
 
-def test_a_record_comes_back_under_its_generation_only(engine: Engine) -> None:
+def test_a_record_is_readable_only_under_its_generation(engine: Engine) -> None:
     store = CheckpointStore(engine, SHARD)
     put(engine, store, 0, "chat/lobby")
     lobby = DocumentId("chat", "lobby")
@@ -50,7 +50,7 @@ def test_scan_lists_one_space_by_prefix_in_order(engine: Engine) -> None:
     assert dict(store.scan(0, "cha", "", None, 9)) == {"a/1": b"body of cha/a/1"}
 
 
-def test_scan_goes_on_after_a_key_wherever_that_key_lies(engine: Engine) -> None:
+def test_scan_resumes_after_a_key_wherever_that_key_lies(engine: Engine) -> None:
     store = CheckpointStore(engine, SHARD)
     put(engine, store, 0, "chat/a", "chat/b", "chat/b/x", "chat/c")
     assert listed(store, "chat", after="a") == ["b", "b/x", "c"]
@@ -61,7 +61,7 @@ def test_scan_goes_on_after_a_key_wherever_that_key_lies(engine: Engine) -> None
 
 
 @pytest.mark.parametrize("interval", [None, EVERYTHING])
-def test_scan_reads_no_record_before_it_is_taken(interval: Interval | None, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_scan_reads_records_lazily(interval: Interval | None, monkeypatch: pytest.MonkeyPatch) -> None:
     engine = MemoryEngine()
     store = CheckpointStore(engine, SHARD)
     store.interval = interval
@@ -125,7 +125,7 @@ def test_switching_the_generation_installs_a_snapshot(engine: Engine) -> None:
     assert again.get(1, DocumentId("chat", "new")) == b"body of chat/new"
 
 
-def test_the_present_generation_is_not_dropped_and_none_comes_back() -> None:
+def test_the_current_generation_is_not_dropped_and_none_is_reused() -> None:
     store = CheckpointStore(MemoryEngine(), SHARD)
     store.set_generation(Batch(), 2)
     with pytest.raises(AssertionError):
@@ -151,7 +151,7 @@ def test_delete_and_erase(engine: Engine) -> None:
     ]
 
 
-def test_documents_that_wait_are_found_by_time_by_whom_they_ask_and_by_their_connections(engine: Engine) -> None:
+def test_waiting_documents_are_indexed_by_time_asked_principal_and_connection(engine: Engine) -> None:
     store, batch = CheckpointStore(engine, SHARD), Batch()
     waiting = {
         "late": PendingWork(900),
@@ -206,7 +206,7 @@ def test_what_a_dropped_generation_waited_for_is_dropped_with_it(engine: Engine)
     assert (store.due(0, b"", 9, 9), len(store.due(1, b"", 9, 9))) == ([], 1)
 
 
-def test_every_flipped_bit_of_a_record_is_told() -> None:
+def test_every_flipped_bit_of_a_record_is_detected() -> None:
     engine = MemoryEngine()
     store, document = CheckpointStore(engine, SHARD), DocumentId("chat", "a")
     put(engine, store, 0, "chat/a")
@@ -229,7 +229,7 @@ def test_every_flipped_bit_of_a_record_is_told() -> None:
 
 
 @pytest.mark.parametrize("kind", [keys.SHARD_GENERATION, keys.SHARD_METADATA])
-def test_damaged_shard_values_are_told(kind: int) -> None:
+def test_corrupt_shard_values_are_detected(kind: int) -> None:
     engine = MemoryEngine()
     store, batch = CheckpointStore(engine, SHARD), Batch()
     store.set_generation(batch, 4)

@@ -82,7 +82,7 @@ def test_scan_takes_limit_and_direction(engine: Engine) -> None:
     assert listed(engine, b"a", b"d", limit=2, reverse=True) == [b"c", b"b"]
 
 
-def test_scan_shows_the_moment_of_the_call(engine: Engine) -> None:
+def test_a_scan_is_a_snapshot_at_the_time_of_the_call(engine: Engine) -> None:
     fill(engine, [b"a", b"b"])
     pairs = engine.scan(Family.LOG, b"", LAST)
     batch = Batch()

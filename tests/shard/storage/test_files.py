@@ -77,7 +77,7 @@ def test_files_that_arrive_during_a_search_stay(steps):
 
 
 @pytest.mark.parametrize("steps", range(1, 7))
-def test_a_note_that_is_lost_during_a_search_gets_another_one_also_after_a_restart(steps):
+def test_a_note_lost_during_a_search_triggers_another_search_even_after_a_restart(steps):
     disk = Disk()
     search = disk.search()
     list(islice(search, steps))

@@ -30,7 +30,7 @@ def test_an_empty_engine_is_marked_with_this_format_durably() -> None:
     ensure_format(found)
 
 
-def test_content_without_a_version_is_damage(engine: Engine) -> None:
+def test_content_without_a_version_is_corruption(engine: Engine) -> None:
     batch = Batch()
     batch.delete(Family.META, keys.META_FORMAT)
     batch.put(Family.LOG, b"k", b"v")
@@ -60,14 +60,14 @@ def test_a_newer_directory_is_refused_before_any_file_is_touched(tmp_path: Path)
 
 
 @pytest.mark.parametrize("text", ["", "one", "-1", "\x00"])
-def test_a_garbled_format_file_is_damage(tmp_path: Path, text: str) -> None:
+def test_a_garbled_format_file_is_corruption(tmp_path: Path, text: str) -> None:
     RocksEngine.open(tmp_path).close()
     (tmp_path / FORMAT_FILE).write_text(text)
     with pytest.raises(StorageDamaged):
         RocksEngine.open(tmp_path)
 
 
-def test_a_vanished_database_is_damage_and_not_a_new_node(tmp_path: Path) -> None:
+def test_a_vanished_database_is_corruption_and_not_a_new_node(tmp_path: Path) -> None:
     """Trap 11: a wiped node under an old name must not look like a fresh one."""
     RocksEngine.open(tmp_path).close()
     for path in tmp_path.iterdir():
@@ -77,7 +77,7 @@ def test_a_vanished_database_is_damage_and_not_a_new_node(tmp_path: Path) -> Non
         RocksEngine.open(tmp_path)
 
 
-def test_a_creation_that_was_cut_short_is_finished(tmp_path: Path) -> None:
+def test_an_interrupted_creation_is_completed(tmp_path: Path) -> None:
     RocksEngine.open(tmp_path).close()
     (tmp_path / FORMAT_FILE).unlink()
     RocksEngine.open(tmp_path).close()
@@ -111,7 +111,7 @@ def test_a_directory_of_another_cluster_or_node_is_refused(engine: Engine) -> No
     assert load_identity(engine) == mine
 
 
-def test_a_damaged_identity_is_told() -> None:
+def test_a_corrupt_identity_is_detected() -> None:
     engine = MemoryEngine()
     begin_boot(engine, CLUSTER, NodeId("n1"))
     value = bytearray(engine.get(Family.META, keys.META_IDENTITY) or b"")

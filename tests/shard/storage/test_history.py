@@ -43,7 +43,7 @@ def test_reads_begin_with_the_value_that_holds_the_index(engine: Engine) -> None
     assert read(history, 2, limit=302) == everything
 
 
-def test_documents_epochs_and_shards_are_apart(engine: Engine) -> None:
+def test_documents_epochs_and_shards_are_separate(engine: Engine) -> None:
     history = HistoryStore(engine, SHARD)
     append(engine, history, LOBBY, 1, (1, 1))
     append(engine, history, LOBBY, 2, (1, 5))
@@ -63,7 +63,7 @@ def test_appending_again_in_replay_changes_nothing(engine: Engine) -> None:
     assert list(engine.scan(Family.HISTORY, b"", b"\xff")) == before
 
 
-def test_older_than_kept_is_told_with_the_earliest_index(engine: Engine) -> None:
+def test_a_read_before_the_retained_range_reports_the_earliest_index(engine: Engine) -> None:
     history = HistoryStore(engine, SHARD)
     append(engine, history, LOBBY, 1, (3, 2), (5, 2))
     assert history.earliest_index(LOBBY, 1) == 3
@@ -73,7 +73,7 @@ def test_older_than_kept_is_told_with_the_earliest_index(engine: Engine) -> None
     assert told.value.details["earliest"] == "3"
 
 
-def test_a_gap_left_by_a_snapshot_is_told_and_can_be_filled(engine: Engine) -> None:
+def test_a_gap_left_by_a_snapshot_is_reported_and_can_be_filled(engine: Engine) -> None:
     history = HistoryStore(engine, SHARD)
     append(engine, history, LOBBY, 1, (1, 2), (9, 1))
     rows = history.read(LOBBY, 1, 1, 100)
@@ -117,7 +117,7 @@ def test_names_from_other_nodes_are_checked(name: bytes) -> None:
     assert not batch
 
 
-def test_erase_takes_the_shard_only(engine: Engine) -> None:
+def test_erase_affects_only_its_shard(engine: Engine) -> None:
     history, neighbour = HistoryStore(engine, SHARD), HistoryStore(engine, ShardId(4))
     append(engine, history, LOBBY, 1, (1, 1))
     append(engine, neighbour, LOBBY, 1, (1, 1))
@@ -127,7 +127,7 @@ def test_erase_takes_the_shard_only(engine: Engine) -> None:
     assert (read(history, 1), read(neighbour, 1)) == ([], [(1, 1, b"1+1")])
 
 
-def test_every_flipped_bit_of_a_value_is_told() -> None:
+def test_every_flipped_bit_of_a_value_is_detected() -> None:
     engine = MemoryEngine()
     history = HistoryStore(engine, SHARD)
     append(engine, history, LOBBY, 1, (1, 1))

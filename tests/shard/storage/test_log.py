@@ -102,7 +102,7 @@ def test_truncation_replaces_a_conflicting_tail(engine: Engine) -> None:
     assert read(reopened(engine, log)) == [(1, 1, b"a"), (2, 3, b"x")]
 
 
-def test_truncation_at_a_run_boundary_forgets_the_cut_term(engine: Engine) -> None:
+def test_truncation_at_a_run_boundary_forgets_the_truncated_term(engine: Engine) -> None:
     log = ShardLog.open(engine, SHARD)
     store(engine, log, run(1, 1, b"a"), run(2, 2, b"b"))
     store(engine, log, truncate=2)
@@ -110,7 +110,7 @@ def test_truncation_at_a_run_boundary_forgets_the_cut_term(engine: Engine) -> No
     assert read(reopened(engine, log)) == [(1, 1, b"a"), (2, 1, b"again of term 1")]
 
 
-def test_compaction_keeps_the_entries_behind_the_snapshot(engine: Engine) -> None:
+def test_compaction_keeps_the_entries_after_the_snapshot(engine: Engine) -> None:
     log = ShardLog.open(engine, SHARD)
     store(engine, log, run(1, 1, b"a", b"b"), run(3, 2, b"c", b"d", b"e"))
     store(engine, log, snapshot=meta(4, 2))
@@ -121,7 +121,7 @@ def test_compaction_keeps_the_entries_behind_the_snapshot(engine: Engine) -> Non
         again.term(LogIndex(3))
 
 
-def test_compaction_of_the_whole_log_lets_it_go_on(engine: Engine) -> None:
+def test_the_log_continues_after_it_is_fully_compacted(engine: Engine) -> None:
     log = ShardLog.open(engine, SHARD)
     store(engine, log, run(1, 1, b"a", b"b"))
     store(engine, log, snapshot=meta(2, 1))
@@ -193,7 +193,7 @@ def test_long_logs_are_read_across_scan_boundaries(engine: Engine) -> None:
 
 
 @pytest.mark.parametrize("missing", [1, 500, 1000])
-def test_a_missing_entry_is_damage_and_never_a_shorter_log(engine: Engine, missing: int) -> None:
+def test_a_missing_entry_is_corruption_and_never_a_shorter_log(engine: Engine, missing: int) -> None:
     """Trap 10: a hole in the middle is not a torn tail. The newest entry's loss alone shows as a shorter log, which the
     leader's match tells (the term start of a lost newest term is told here)."""
     log = ShardLog.open(engine, SHARD)
@@ -207,7 +207,7 @@ def test_a_missing_entry_is_damage_and_never_a_shorter_log(engine: Engine, missi
 
 @pytest.mark.parametrize("byte", [0, 4, 11, 12, 15])
 @pytest.mark.parametrize("index", [3, TAIL_VERIFIED_ENTRIES + 300])
-def test_one_flipped_bit_of_an_entry_is_told_before_its_payload_is_used(byte: int, index: int) -> None:
+def test_one_flipped_bit_of_an_entry_is_detected_before_its_payload_is_used(byte: int, index: int) -> None:
     engine = MemoryEngine()
     log = ShardLog.open(engine, SHARD)
     store(engine, log, run(1, 1, *[b"good"] * (TAIL_VERIFIED_ENTRIES + 300)))
@@ -219,7 +219,7 @@ def test_one_flipped_bit_of_an_entry_is_told_before_its_payload_is_used(byte: in
         ShardLog.open(engine, SHARD).runs(LogIndex(index), LogIndex(index), EVERYTHING)
 
 
-def test_a_misdirected_read_is_told(engine: Engine) -> None:
+def test_a_misdirected_read_is_detected(engine: Engine) -> None:
     """A whole, well-formed value of another entry or shard does not pass: the checksum covers the key."""
     log, other = ShardLog.open(engine, SHARD), ShardLog.open(engine, ShardId(8))
     store(engine, log, run(1, 1, b"a", b"b"))
@@ -254,7 +254,7 @@ def test_bounds_move_before_the_batch_is_written() -> None:
     assert (log.last_index, log.term(LogIndex(2))) == (2, 1)
 
 
-def test_what_raft_never_asks_for_is_asserted() -> None:
+def test_calls_that_raft_never_makes_fail_an_assertion() -> None:
     engine = MemoryEngine()
     log = ShardLog.open(engine, SHARD)
     store(engine, log, run(1, 2, b"a", b"b"))

@@ -73,7 +73,7 @@ def test_a_failed_sync_is_final_for_every_use() -> None:
 
 
 @pytest.mark.parametrize("refusal", [Overloaded("stall"), StorageFull("full")])
-def test_refused_writes_have_no_effect_and_reads_go_on(refusal: Overloaded | StorageFull) -> None:
+def test_refused_writes_have_no_effect_and_reads_continue(refusal: Overloaded | StorageFull) -> None:
     engine = MemoryEngine()
     put(engine, b"a")
     engine.refuse_writes(refusal)

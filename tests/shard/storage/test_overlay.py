@@ -20,7 +20,7 @@ RECORDS = Family.RECORDS
 @pytest.mark.slow
 @settings(max_examples=300 // stride(2), deadline=None)
 @given(before=st.sets(PLACES), changes=CHANGES)
-def test_reads_see_what_was_changed_and_the_rest_below(before: set[int], changes: list[tuple[str, int, int]]) -> None:
+def test_reads_see_the_overlay_and_fall_through_to_the_engine(before: set[int], changes: list[tuple[str, int, int]]) -> None:
     below, whole, overlay = MemoryEngine(), MemoryEngine(), Overlay()
     first = Batch()
     for place in before:

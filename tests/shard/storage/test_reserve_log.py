@@ -13,7 +13,7 @@ VALUE = 1_000
 """The size of a value that is as long in its batch as one of 10,000 bytes, beside its content."""
 
 
-def test_it_has_the_same_bytes_as_a_log_of_rocksdb(tmp_path: Path) -> None:
+def test_the_reserve_log_has_the_same_bytes_as_a_rocksdb_log(tmp_path: Path) -> None:
     """Batches end at, and a few bytes before, the end of a block, where a header does not fit or fits alone."""
     data = tmp_path / "data"
     RocksEngine.open(data).close()

@@ -52,7 +52,7 @@ class TestReserve:
     def engine(self, path: Path) -> RocksEngine:
         return RocksEngine.open(path, RocksSettings(reserve_bytes=self.SIZE), free_bytes=lambda: self.free)
 
-    def test_it_takes_half_of_the_room_and_stays_on_a_full_disk(self, tmp_path: Path) -> None:
+    def test_the_reserve_takes_half_of_the_free_space_and_stays_on_a_full_disk(self, tmp_path: Path) -> None:
         self.free = self.SIZE
         engine, reserve = self.engine(tmp_path), tmp_path / RESERVE_FILE
         assert reserve.stat().st_blocks * 512 == engine.reserved_bytes == self.SIZE // 2
@@ -66,7 +66,7 @@ class TestReserve:
         assert engine.reserved_bytes == self.SIZE
         engine.close()
 
-    def test_what_was_given_up_is_taken_back_when_there_is_enough_to_be_of_use(self, tmp_path: Path) -> None:
+    def test_a_released_reserve_is_reallocated_once_enough_space_is_free(self, tmp_path: Path) -> None:
         reserve = Reserve(tmp_path, self.SIZE, lambda: self.free)
         self.free = 2 * self.SIZE
         reserve.look()
@@ -77,14 +77,14 @@ class TestReserve:
         self.free = self.SIZE
         assert (reserve.look(), reserve.held) == (self.free, self.SIZE // 2)
 
-    def test_a_file_that_is_too_large_is_cut(self, tmp_path: Path) -> None:
+    def test_an_oversized_reserve_file_is_truncated(self, tmp_path: Path) -> None:
         tmp_path.joinpath(RESERVE_FILE).write_bytes(bytes(3 * self.SIZE))
         self.free = 2 * self.SIZE
         engine = self.engine(tmp_path)
         assert (tmp_path / RESERVE_FILE).stat().st_size == engine.reserved_bytes == self.SIZE
         engine.close()
 
-    def test_a_file_that_somebody_deleted_is_not_counted_and_made_anew(self, tmp_path: Path) -> None:
+    def test_a_deleted_reserve_file_is_not_counted_and_is_recreated(self, tmp_path: Path) -> None:
         self.free = 2 * self.SIZE
         engine, reserve = self.engine(tmp_path), tmp_path / RESERVE_FILE
         reserve.unlink()
@@ -95,7 +95,7 @@ class TestReserve:
         assert (reserve.exists(), engine.reserved_bytes) == (True, self.SIZE)
         engine.close()
 
-    def test_a_file_that_the_disk_compresses_is_counted_as_what_it_takes(
+    def test_a_compressed_reserve_file_counts_with_its_allocated_size(
         self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         monkeypatch.setattr(os, "posix_fallocate", lambda file, _, size: os.ftruncate(file, size))
@@ -131,7 +131,7 @@ class TestReclaim:
         assert engine._reclaimer is not None
         engine._reclaimer.join()
 
-    def test_what_was_deleted_leaves_the_disk(self, tmp_path: Path) -> None:
+    def test_deleted_data_is_reclaimed_from_disk(self, tmp_path: Path) -> None:
         engine = self.engine(tmp_path)
         batch = Batch()
         batch.delete_range(Family.RECORDS, b"010", b"390")
@@ -150,7 +150,7 @@ class TestReclaim:
         assert {file.name for file in tmp_path.glob("*.sst")} == before
         engine.close()
 
-    def test_an_engine_closes_while_it_does_that(self, tmp_path: Path) -> None:
+    def test_an_engine_can_close_while_it_reclaims_space(self, tmp_path: Path) -> None:
         engine = self.engine(tmp_path)
         batch = Batch()
         batch.delete_range(Family.RECORDS, b"010", b"390")
@@ -194,7 +194,7 @@ class TestScrub:
         return False
 
     @pytest.mark.parametrize("where", ["in the log", "in a table", "over a restart"])
-    async def test_an_erased_file_goes_and_others_stay(self, tmp_path: Path, where: str) -> None:
+    async def test_an_erased_file_is_deleted_and_others_stay(self, tmp_path: Path, where: str) -> None:
         engine = RocksEngine.open(tmp_path)
         photo, film = os.urandom(2 * PART_BYTES), os.urandom(3 * PART_BYTES)
         kept, gone = self.stored(engine, photo), self.stored(engine, film)
@@ -230,7 +230,7 @@ class TestScrub:
         ("family", "is_small", "shrinks"),
         [(Family.RECORDS, True, True), (Family.RECORDS, False, False), (Family.LOG, False, True)],
     )
-    def test_a_quiet_node_shrinks(
+    def test_an_idle_node_shrinks(
         self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, family: Family, is_small: bool, shrinks: bool
     ) -> None:
         if not is_small:
@@ -257,7 +257,7 @@ class TestScrub:
         engine.close()
         assert 0 < sum(file.stat().st_size for file in tmp_path.glob("*.sst")) < len(entry) // 10
 
-    async def test_files_that_are_erased_meanwhile_wait_for_the_next_time(self, tmp_path: Path) -> None:
+    async def test_files_erased_meanwhile_wait_for_the_next_reclaim(self, tmp_path: Path) -> None:
         engine = RocksEngine.open(tmp_path)
         photo, film = os.urandom(2 * PART_BYTES), os.urandom(3 * PART_BYTES)
         for data in (photo, film):
@@ -413,7 +413,7 @@ def test_a_stalled_engine_refuses_as_overloaded_without_effect_and_recovers(tmp_
 
 
 @pytest.mark.slow
-def test_a_disk_that_is_really_full_refuses_writes_for_good_and_reads_go_on(shim: Path, tmp_path: Path) -> None:
+def test_a_really_full_disk_rejects_writes_permanently_and_reads_continue(shim: Path, tmp_path: Path) -> None:
     said = run_with_faults(
         shim,
         tmp_path,
@@ -462,7 +462,7 @@ crash()
 
 
 @pytest.mark.slow
-def test_when_the_disk_has_room_again_the_engine_makes_its_reserve_anew(shim: Path, tmp_path: Path) -> None:
+def test_the_engine_recreates_its_reserve_once_the_disk_has_space(shim: Path, tmp_path: Path) -> None:
     said = run_with_faults(
         shim,
         tmp_path,
@@ -483,7 +483,7 @@ engine.close()
 
 
 @pytest.mark.slow
-def test_a_file_that_is_erased_while_the_disk_is_full_leaves_it_too(shim: Path, tmp_path: Path) -> None:
+def test_a_file_erased_while_the_disk_is_full_is_also_deleted(shim: Path, tmp_path: Path) -> None:
     """What went to the reserve was not noted, so its bytes stayed for weeks."""
     said = run_with_faults(
         shim,
@@ -536,7 +536,7 @@ crash()
 
 
 @pytest.mark.slow
-def test_a_sync_beside_a_write_that_did_not_fit_is_not_final(shim: Path, tmp_path: Path) -> None:
+def test_a_sync_concurrent_with_a_write_that_did_not_fit_is_not_final(shim: Path, tmp_path: Path) -> None:
     said = run_with_faults(
         shim,
         tmp_path,
@@ -663,7 +663,7 @@ USES: dict[Family, Callable[[Engine], object]] = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("family", list(Family))
-def test_a_rotten_table_file_is_told_and_never_shortens_a_read(tmp_path: Path, family: Family) -> None:
+def test_a_corrupt_table_file_is_detected_and_never_shortens_a_read(tmp_path: Path, family: Family) -> None:
     """A cursor over a corrupt block ends without an error of its own; only the cursor's status tells it from the end."""
     engine = RocksEngine.open(tmp_path)
     fill(engine)
@@ -703,7 +703,7 @@ def test_a_lost_table_file_keeps_the_engine_from_opening(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize("name", ["CURRENT", "MANIFEST"])
-def test_a_damaged_catalogue_keeps_the_engine_from_opening(tmp_path: Path, name: str) -> None:
+def test_a_corrupt_catalogue_keeps_the_engine_from_opening(tmp_path: Path, name: str) -> None:
     engine = RocksEngine.open(tmp_path)
     fill(engine)
     engine.close()
@@ -715,7 +715,7 @@ def test_a_damaged_catalogue_keeps_the_engine_from_opening(tmp_path: Path, name:
         RocksEngine.open(tmp_path)
 
 
-def test_an_engine_tells_what_it_has_in_memory(tmp_path: Path) -> None:
+def test_an_engine_reports_its_memory_use(tmp_path: Path) -> None:
     engine = RocksEngine.open(tmp_path)
     before = engine.memory_bytes()
     put(engine, b"a", b"v" * 1_000_000)

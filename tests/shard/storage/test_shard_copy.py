@@ -24,7 +24,7 @@ SHARD, NEIGHBOUR = ShardId(1), ShardId(2)
 FIRST = Configuration(())
 
 
-def test_a_copy_has_the_sound_and_the_damaged_values_of_one_shard() -> None:
+def test_a_copy_has_the_intact_and_the_corrupt_values_of_one_shard() -> None:
     engine, batch, target = MemoryEngine(), Batch(), keys.aside(SHARD)
     for family, prefix in keys.shard_prefixes(SHARD) + keys.shard_prefixes(NEIGHBOUR):
         batch.put(family, prefix + b"sound", keys.seal(family, prefix + b"sound", prefix))

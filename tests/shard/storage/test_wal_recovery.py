@@ -133,7 +133,7 @@ def test_a_truncated_end_loses_whole_batches_from_the_end_only(crashed: Path, tm
 
 @pytest.mark.parametrize("record", [0, 8, 28, 29])
 @pytest.mark.parametrize("field", [0, 3, 4, 5, 6, 7, 30])
-def test_one_flipped_bit_anywhere_in_a_record_is_damage(crashed: Path, tmp_path: Path, record: int, field: int) -> None:
+def test_one_flipped_bit_anywhere_in_a_record_is_corruption(crashed: Path, tmp_path: Path, record: int, field: int) -> None:
     """Trap 10: never a shorter log. Bits of every field of a record's header and of its payload, in the first record, the
     middle, and the last one.
     """
@@ -163,7 +163,7 @@ def test_rocksdb_alone_opens_a_damaged_log_as_a_shorter_one(
     database.close()
 
 
-def test_random_flips_are_damage_or_lose_nothing(crashed: Path, tmp_path: Path) -> None:
+def test_random_flips_are_detected_or_lose_nothing(crashed: Path, tmp_path: Path) -> None:
     data, source = the_log(crashed).read_bytes(), random.Random(7)
     told = 0
     for _ in range(40):
@@ -175,14 +175,14 @@ def test_random_flips_are_damage_or_lose_nothing(crashed: Path, tmp_path: Path) 
     assert told > 30
 
 
-def test_a_zeroed_block_in_the_middle_is_damage(crashed: Path, tmp_path: Path) -> None:
+def test_a_zeroed_block_in_the_middle_is_corruption(crashed: Path, tmp_path: Path) -> None:
     data = bytearray(the_log(crashed).read_bytes())
     data[8192:12288] = bytes(4096)
     with pytest.raises(StorageDamaged):
         entries_found(changed(crashed, tmp_path, bytes(data)))
 
 
-def test_a_vanished_log_is_damage(crashed: Path, tmp_path: Path) -> None:
+def test_a_vanished_log_is_corruption(crashed: Path, tmp_path: Path) -> None:
     path = changed(crashed, tmp_path, the_log(crashed).read_bytes())
     for log in path.glob("*.log"):
         log.unlink()
@@ -241,7 +241,7 @@ def test_a_torn_older_log_under_a_newer_one_is_a_hole_and_not_an_end(crashed_wit
         RocksEngine.open(path)
 
 
-def test_a_torn_log_that_a_later_process_went_on_from_is_no_damage(crashed_with_two_logs: Path, tmp_path: Path) -> None:
+def test_a_torn_log_that_a_later_process_continued_from_is_not_corruption(crashed_with_two_logs: Path, tmp_path: Path) -> None:
     """RocksDB deletes a recovered log some time later; a crash in between leaves it beside its successor."""
     path = tmp_path / "data"
     shutil.copytree(crashed_with_two_logs, path)
@@ -335,7 +335,7 @@ def entries_of(path: Path) -> list[int]:
     return found
 
 
-def test_after_a_power_cut_everything_synced_is_there_and_nothing_behind_a_hole(
+def test_after_a_power_cut_everything_synced_is_there_and_nothing_after_a_hole(
     power_cut: tuple[Path, Path], tmp_path: Path
 ) -> None:
     """Any unsynced page may be lost alone or with others. What is left is a prefix, and the store goes on from there."""
@@ -360,7 +360,7 @@ def test_after_a_power_cut_everything_synced_is_there_and_nothing_behind_a_hole(
     assert len(lengths) > 3
 
 
-def test_a_hole_in_what_was_synced_is_damage_also_after_a_power_cut(power_cut: tuple[Path, Path], tmp_path: Path) -> None:
+def test_a_hole_in_synced_data_is_corruption_even_after_a_power_cut(power_cut: tuple[Path, Path], tmp_path: Path) -> None:
     """Trap 10: a later batch says that it was synced, so the file SYNCED is not needed."""
     was, copy = power_cut
     (log,) = copy.glob("*.log")

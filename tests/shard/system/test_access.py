@@ -66,7 +66,7 @@ class Cluster:
         return name
 
 
-def test_decisions_without_access_are_the_bytes_of_release_0_1() -> None:
+def test_metadata_without_access_settings_has_the_bytes_of_release_0_1() -> None:
     plain = Cluster(secure=False).instance.metadata
     assert plain.access == NO_ACCESS
     assert len(msgspec.msgpack.decode(plain.encode())) == 8
@@ -105,7 +105,7 @@ def test_a_late_or_unknown_invitation_registers_nobody(secret: str, at_ms: int) 
     assert cluster.instance.metadata is before
 
 
-def test_roles_are_checked_where_the_document_decides() -> None:
+def test_roles_are_checked_in_the_system_document() -> None:
     cluster = Cluster()
     alice, bob = on_behalf_of("alice@staff"), on_behalf_of("bob@staff")
     deployed = {"space": "chat", "bundle": base64.b64encode(BUNDLE).decode()}
@@ -200,7 +200,7 @@ def test_revoked_tokens_are_remembered_for_as_long_as_one_can_be_valid() -> None
     assert [each.principal for each in cluster.access.revocations] == ["eve@staff", "ann@staff"]
 
 
-def test_in_a_plain_cluster_every_caller_may_decide() -> None:
+def test_in_a_plain_cluster_every_caller_may_change_metadata() -> None:
     cluster = Cluster(secure=False)
     assert cluster.run("access", on_behalf_of("root@local"), do="add_authority", name="staff").code is Code.OK
 
@@ -240,7 +240,7 @@ def test_an_observer_is_no_operator() -> None:
     assert not cluster.access.allows(eve, Role.OWNER, "chat")
 
 
-def test_a_caller_keeps_his_name_behind_the_cluster() -> None:
+def test_a_caller_keeps_its_identity_when_the_cluster_acts_on_its_behalf() -> None:
     sender = Principal.parse(str(on_behalf_of("alice@staff")))
     assert str(represented(sender)) == "alice@staff"
     assert caller_of(str(sender)) == "alice@staff"
@@ -272,7 +272,7 @@ def test_secrets_are_replaced_by_one_node_at_a_time() -> None:
 STOLEN = {"do": "replace_secrets", "number": 1, "fingerprint": "0" * 16, "made_by": "n1", "stolen": True, "distrusted": "n2"}
 
 
-def test_a_stolen_node_is_shut_out_by_the_decision_that_replaces_the_secrets() -> None:
+def test_a_stolen_node_is_fenced_by_the_command_that_rotates_the_secrets() -> None:
     cluster = Cluster()
     assert cluster.join("n2").code is Code.OK
     before = cluster.instance.metadata
@@ -289,7 +289,7 @@ def test_a_stolen_node_is_shut_out_by_the_decision_that_replaces_the_secrets() -
     assert cluster.refusal(undone) == "NodeRemoved"
 
 
-def test_a_node_that_has_stolen_secrets_lets_nobody_in() -> None:
+def test_a_node_with_stolen_secrets_admits_no_node() -> None:
     """It may not know of the theft yet, and take a new node of the thief for one of the cluster."""
     cluster = Cluster()
     assert cluster.join("n2").code is Code.OK

@@ -35,7 +35,7 @@ def standing(instance: SystemInstance, name: str) -> MembershipState:
     return registry.get(instance.metadata.nodes, name).standing
 
 
-def test_first_nodes_are_registered_from_the_beginning() -> None:
+def test_initial_nodes_are_registered_from_the_start() -> None:
     program, instance = begun()
     assert [each.node for each in instance.metadata.nodes] == ["n1", "n2", "n3"]
     assert instance.metadata.members_epoch == 1
@@ -57,7 +57,7 @@ def test_a_repeated_join_changes_neither_version_nor_epoch() -> None:
     assert (before.version, before.members_epoch) == (2, 2)
 
 
-def test_two_nodes_that_join_under_one_name_are_told_apart() -> None:
+def test_two_nodes_that_join_under_one_name_are_distinguished() -> None:
     program, instance = begun()
     assert run(program, instance, "node", **place("n4", "ab" * 16)) is Code.OK
     before = instance.dump()
@@ -65,7 +65,7 @@ def test_two_nodes_that_join_under_one_name_are_told_apart() -> None:
     assert instance.dump() == before
 
 
-def test_a_standing_is_a_compare_and_set_on_the_epoch_of_the_members() -> None:
+def test_a_state_change_is_a_compare_and_set_on_the_membership_epoch() -> None:
     program, instance = begun()
     epoch = instance.metadata.members_epoch
     change: dict[str, Any] = {"do": "standing", "node": "n2", "standing": MembershipState.DRAINING}

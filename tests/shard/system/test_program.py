@@ -41,7 +41,7 @@ def run(program: SystemProgram, instance: SystemInstance, channel: str, who: Pri
     return instance.run(Invocation(channel, payload, who, 5, bytes(32), 1)).code
 
 
-def test_decisions_are_a_function_of_the_commands() -> None:
+def test_the_metadata_is_a_function_of_the_commands() -> None:
     states = set()
     for _ in range(2):
         program, instance = fresh()
@@ -63,7 +63,7 @@ def test_deploying_the_same_code_again_changes_nothing() -> None:
     assert instance.dump() == before
 
 
-def test_large_code_is_decided_after_its_parts(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_large_code_is_committed_after_its_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(system, "PARTS_MAX", 3)
     stored: dict[bytes, bytes] = {}
     program, whole = SystemProgram(TallyLoader(), stored), b"\x93\2" + BUNDLE
@@ -155,7 +155,7 @@ def test_the_map_follows_a_shard_and_takes_only_what_is_newer() -> None:
     assert [place.replica for place in instance.metadata.shard_map.shards[0].replicas] == [1, 10], "the system shard's too"
 
 
-def test_only_the_cluster_itself_decides() -> None:
+def test_only_the_cluster_itself_changes_the_metadata() -> None:
     program, instance = fresh()
     before = instance.dump()
     assert run(program, instance, "deploy", Principal("operator", "acme"), space="a", bundle=code(BUNDLE)) is Code.DENIED
@@ -184,7 +184,7 @@ def test_isolated_commands_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     assert run(program, instance, "isolate", OPERATOR, **place) is Code.REFUSED
 
 
-def test_only_newer_decisions_replace_what_a_node_knows() -> None:
+def test_only_newer_metadata_replaces_what_a_node_knows() -> None:
     parts = Parts()
     older = ClusterMetadata(1, None, (Space("other", b"x" * 32, 1, "", 0),))
     assert not parts.metadata.absorb(older)
@@ -239,7 +239,7 @@ def test_deployed_code_that_this_release_cannot_run_halts_apply() -> None:
         programs.get(old)
 
 
-def test_log_semantics_4_begins_when_protocol_4_is_required() -> None:
+def test_log_version_4_begins_when_protocol_4_is_required() -> None:
     program, instance = fresh()
     run(program, instance, "", shard_map=code(MAP.encode()))
     assert run(program, instance, "require", protocol=4) is Code.OK

@@ -88,7 +88,7 @@ async def test_a_value_that_does_not_fit_is_not_shown_as_one_that_the_document_h
     }
 
 
-async def test_a_function_of_keys_that_fails_is_told_with_its_error(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_failing_key_function_is_reported_with_its_error(monkeypatch: pytest.MonkeyPatch) -> None:
     asked, client = linked(monkeypatch)
     ask(client, Kind.SEND, "a", "look", keys=["", "b"])
     asked.world.run(200)

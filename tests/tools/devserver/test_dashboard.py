@@ -61,7 +61,7 @@ def counting(*answers: dict[int, int], generation: int = 1) -> list[Any]:
 # -- the cluster ---------------------------------------------------------------------------------------------------------
 
 
-async def test_the_page_is_told_what_is_wrong_and_the_command_that_mends_it() -> None:
+async def test_the_page_gets_each_problem_and_the_command_that_fixes_it() -> None:
     async with scripted("n1", "n2") as nodes:
         well(nodes, healthy=False, shards_under_replicated=[3])
         nodes[0].answers["ListNodes"][0]["nodes"][1]["state"] = "NODE_STATE_DEAD"  # type: ignore[index]
@@ -109,7 +109,7 @@ async def test_rates_are_what_all_nodes_answered_since_the_last_second(monkeypat
     assert list(busy["silent"]) == ["n3"], "a node of an older release does not know the call, and the others are shown"
 
 
-async def test_a_restarted_node_begins_to_count_anew() -> None:
+async def test_the_counters_of_a_restarted_node_start_over() -> None:
     async with scripted("n1") as nodes:
         well(nodes)
         nodes[0].answers["GetCounters"] = [*counting({1_000: 900}), *counting({1_000: 1}, {1_000: 3}, generation=2)]
@@ -118,7 +118,7 @@ async def test_a_restarted_node_begins_to_count_anew() -> None:
     assert all(each["calls"] is None or each["calls"] >= 0 for each in samples)
 
 
-async def test_nothing_but_questions_reaches_the_cluster() -> None:
+async def test_only_queries_reach_the_cluster() -> None:
     async with scripted("n1") as nodes:
         well(nodes)
         nodes[0].answers["ListShards"] = [{"shards": []}]
@@ -132,7 +132,7 @@ async def test_nothing_but_questions_reaches_the_cluster() -> None:
         assert {method for method, _ in nodes[0].admin_calls} <= READING
 
 
-def test_a_text_is_found_in_values_and_keys_with_what_stands_around_it() -> None:
+def test_search_finds_text_in_values_and_keys_with_its_context() -> None:
     value = {"a/b": [7, {"text": f"{'x' * 40} the Cellar"}], "cellar": 4711}
     assert list(search.places_of("cellar", value, "")) == [
         {"path": "/a~1b/1/text", "around": f"…{'x' * 25} the Cellar"},
@@ -215,7 +215,7 @@ def test_a_step_names_what_it_has_changed(past: CachedHistory) -> None:
     assert past.at(3, EVE)["changed"] == [], "who is no member sees no messages"
 
 
-def test_commands_that_came_later_are_run_from_where_it_stands(past: CachedHistory) -> None:
+def test_later_commands_are_replayed_from_the_current_position(past: CachedHistory) -> None:
     later = past.commands.pop()
     before = past.at(3, None)["value"]
     past.commands.append(later)
@@ -235,7 +235,7 @@ def test_a_document_is_shown_after_all_its_commands_were_deleted(past: CachedHis
         past.at(0, ANN)
 
 
-async def test_of_a_long_history_the_commands_that_are_left_are_listed() -> None:
+async def test_a_long_history_lists_its_retained_commands() -> None:
     last, earliest = COMMANDS_MAX + 1, COMMANDS_MAX - 2
     position: Any = {"epoch": 1, "index": last}
 
@@ -269,7 +269,7 @@ async def test_pages_of_other_sites_get_nothing() -> None:
         assert inline is None, "the policy refuses scripts within the page"
 
 
-async def test_in_a_secure_cluster_only_who_has_the_whole_address_sees_anything() -> None:
+async def test_in_a_secure_cluster_only_a_client_with_the_full_url_sees_anything() -> None:
     way = ClusterAccess(["127.0.0.1:9"], lambda who: {"principal": "olga@staff"})
     async with dashboard(lambda: way.places, key="sesame") as page:
         for path in ("live", "shards?find=", "spaces?errors=0", "documents?space=a&prefix=", "document?name=a/b&after=0"):
@@ -279,7 +279,7 @@ async def test_in_a_secure_cluster_only_who_has_the_whole_address_sees_anything(
         assert [(await page.get(path)).status for path in FILES] == [200] * len(FILES), "the page itself has no secrets"
 
 
-async def test_wrong_questions_are_refused_with_their_cause() -> None:
+async def test_invalid_queries_are_rejected_with_their_cause() -> None:
     way = ClusterAccess(["127.0.0.1:9"], lambda who: {"principal": "olga@staff"})
     async with dashboard(lambda: way.places) as page:
         for path, told in (

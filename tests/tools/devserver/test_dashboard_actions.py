@@ -58,7 +58,7 @@ def test_no_field_names_a_file_or_another_option(action: str, fields: dict[str, 
         Actions().line(action, {**DOCUMENT, **fields})
 
 
-async def test_only_the_page_itself_may_order_something_and_a_page_for_looking_may_not(
+async def test_only_the_page_itself_may_run_actions_and_a_read_only_page_may_not(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "random.py").write_text("raise SystemExit('a file of the working directory ran')")
@@ -81,7 +81,7 @@ async def test_only_the_page_itself_may_order_something_and_a_page_for_looking_m
         assert (refused.status, refused.reason) == (403, "PERMISSION_DENIED")
 
 
-async def test_an_order_that_is_not_utf_8_is_a_wrong_request() -> None:
+async def test_an_action_that_is_not_utf_8_is_an_invalid_request() -> None:
     """It counted as an error of the dashboard."""
     request = AsyncMock()
     request.body.return_value = b'{"action": "\xff", "fields": {}}'

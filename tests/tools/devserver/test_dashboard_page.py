@@ -81,7 +81,9 @@ async def test_failures_lead_to_documents_with_any_key_and_a_broken_address_stop
             assert (await text(tab, ".failure summary")).endswith("and 1 earlier occurrence"), "the same failure is shown once"
 
 
-async def test_a_page_says_that_it_is_late_until_the_next_status_comes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_page_shows_that_it_is_stale_until_the_next_status_arrives(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     answering = asyncio.Event()
 
     async def late(*arguments: Any) -> Any:

@@ -64,7 +64,7 @@ def test_classes_keep_their_documents_while_others_come_and_go(tmp_path: Path) -
     assert add(node, "table") == 2
 
 
-def test_it_names_the_pages_of_the_author(tmp_path: Path) -> None:
+def test_the_development_node_lists_the_pages_of_the_author(tmp_path: Path) -> None:
     save(tmp_path / "game.py", "Lobby")
     tests = Path(__file__).parent
     for path, pages in ((tmp_path / "game.py", []), (tests / "clicks", ["/clicks/main/"]), (tests / "notes", ["/notes/main/"])):
@@ -160,7 +160,7 @@ def test_a_save_that_drops_values_names_them(tmp_path: Path) -> None:
     ]
 
 
-def test_after_a_night_of_sleep_a_repeated_alarm_rings_once(tmp_path: Path) -> None:
+def test_after_a_night_of_sleep_a_repeated_alarm_fires_once(tmp_path: Path) -> None:
     ticking = """
     @on.construct
     def begin(self, ctx: Command) -> None:

@@ -57,7 +57,7 @@ async def test_a_page_uploads_a_film_over_its_session() -> None:
 
 @pytest.mark.slow
 @pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
-async def test_a_form_sends_a_large_picture_and_everybody_sees_it(tmp_path: Path) -> None:
+async def test_a_form_sends_a_large_picture_and_every_viewer_sees_it(tmp_path: Path) -> None:
     path = tmp_path / "errands.py"
     shutil.copy(ERRANDS, path)
     picture = tmp_path / "large.png"

@@ -97,7 +97,7 @@ async def test_a_page_outlives_its_node(tmp_path: Path) -> None:
         assert page.complaints == []
 
 
-async def test_a_page_that_is_asked_to_go_elsewhere_shows_nothing_of_it(tmp_path: Path) -> None:
+async def test_a_redirect_is_invisible_to_the_page(tmp_path: Path) -> None:
     async with three_gateways(tmp_path, set()) as (gateways, addresses), opened(addresses[0], tmp_path) as page:
         _of(gateways[0]).send_on(addresses[2])
         await eventually(lambda: _of(gateways[2]) is not None and _of(gateways[0]) is None)

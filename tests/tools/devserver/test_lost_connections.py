@@ -25,7 +25,7 @@ notes.subscribe((view) => Object.keys(view.cursors).includes(%r) ? window.shown+
 """
 
 
-async def test_others_see_the_cursor_of_a_page_that_lost_its_connection_until_somebody_leaves_it(
+async def test_the_cursor_of_a_disconnected_page_stays_visible_until_the_user_leaves_the_page(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     opened: list[WebSocketConnection] = []

@@ -127,7 +127,7 @@ async def looked_up(page: Tab) -> None:
     await page.run("new Promise(requestAnimationFrame)")
 
 
-async def test_nobody_sees_or_sends_what_somebody_else_has_left(tmp_path: Path) -> None:
+async def test_no_user_sees_or_sends_what_another_user_left_behind(tmp_path: Path) -> None:
     async with site(tmp_path) as browser:
         page = await browser.open("ann@acme", "secret")
         await page.run("notes.send('say', 'one')")
@@ -159,7 +159,7 @@ async def test_nobody_sees_or_sends_what_somebody_else_has_left(tmp_path: Path) 
         assert await page.run("errors") == []
 
 
-async def test_a_page_ends_when_it_has_messages_of_somebody_else(tmp_path: Path) -> None:
+async def test_a_page_ends_when_it_has_messages_of_another_user(tmp_path: Path) -> None:
     async with site(tmp_path) as browser:
         await saved(await browser.open("ann@acme", "secret"))
         page = await browser.open(None)
@@ -259,7 +259,7 @@ async def test_a_tab_takes_over_the_messages_of_another_one_when_that_is_closed(
         assert await second.run(f"[{OUTBOX}, {ASKS}]") == [["first", "second"], False]
 
 
-async def test_views_are_kept_for_their_arguments(tmp_path: Path) -> None:
+async def test_views_are_stored_for_their_arguments(tmp_path: Path) -> None:
     async with site(tmp_path) as browser:
         for word in ("tea", "cup"):
             await saved(await browser.open("ann@acme", word, arguments={"found": {"word": word}}))
@@ -269,7 +269,7 @@ async def test_views_are_kept_for_their_arguments(tmp_path: Path) -> None:
             assert await page.run("seen.at(-1)") == seen
 
 
-async def test_a_page_works_when_nothing_can_be_kept(tmp_path: Path) -> None:
+async def test_a_page_works_without_storage(tmp_path: Path) -> None:
     """In a private window, with a database that hangs, and when a newer client has another format."""
     private = "Object.defineProperty(window, 'indexedDB', { get() { throw new Error('private'); } })"
     newer = "await new Promise((done) => (indexedDB.open('moot', 99).onsuccess = ({ target }) => done(target.result.close())))"
@@ -282,7 +282,7 @@ async def test_a_page_works_when_nothing_can_be_kept(tmp_path: Path) -> None:
             assert await page.run("[client.outbox, errors]") == [[], []]
 
 
-async def test_messages_go_on_when_the_disk_is_full(tmp_path: Path) -> None:
+async def test_messages_are_still_sent_when_the_disk_is_full(tmp_path: Path) -> None:
     async with site(tmp_path) as browser:
         origin = await browser.tab.run("location.origin")
         await browser.tab.call("Storage.overrideQuotaForOrigin", origin=origin, quotaSize=1)

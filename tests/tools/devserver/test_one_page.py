@@ -239,7 +239,7 @@ LATE_TOKEN = """{
 """The provider's next answer arrives in the middle of a logout."""
 
 
-async def test_a_token_that_arrives_during_the_logout_logs_nobody_in(tmp_path: Path) -> None:
+async def test_a_token_that_arrives_during_the_logout_does_not_log_in(tmp_path: Path) -> None:
     async with (
         secure_with_a_login() as place,
         browsing(place.address, tmp_path, "window.client", trusted_key=place.keys) as page,
@@ -256,7 +256,7 @@ async def test_a_token_that_arrives_during_the_logout_logs_nobody_in(tmp_path: P
         assert status == "login"
 
 
-async def test_tabs_share_a_login_and_after_a_logout_the_provider_asks_until_somebody_has_logged_in(tmp_path: Path) -> None:
+async def test_tabs_share_a_login_and_after_a_logout_the_provider_prompts_until_a_user_logs_in(tmp_path: Path) -> None:
     """The provider still knows who was here, and would let the next one at this computer in under that name."""
     async with logging_in() as (provider, port, keys):
         provider.callbacks.append(f"https://127.0.0.1:{port}/-/login")
@@ -306,7 +306,7 @@ async def test_what_was_written_before_the_login_runs_once(tmp_path: Path, offli
         assert page.complaints == []
 
 
-async def test_whoever_was_revoked_can_log_in_again_at_once(tmp_path: Path) -> None:
+async def test_a_revoked_user_can_log_in_again_immediately(tmp_path: Path) -> None:
     revoked: list[Revocation] = []
     async with logging_in(revoked=revoked) as (provider, port, keys):
         provider.now_s = int(time.time()) - 60
@@ -325,7 +325,7 @@ async def test_whoever_was_revoked_can_log_in_again_at_once(tmp_path: Path) -> N
             await page.until("client.status === 'connected'")
 
 
-async def test_whose_login_is_over_is_not_taken_for_anybody_else(tmp_path: Path) -> None:
+async def test_a_user_whose_login_expired_is_not_treated_as_another_principal(tmp_path: Path) -> None:
     """The space is open to everybody, so the page could go on as `anyone`, with what somebody has written."""
     async with logging_in(EVERYBODY) as (provider, port, keys):
         provider.callbacks.append(f"https://127.0.0.1:{port}/-/login")
@@ -390,7 +390,7 @@ async def test_a_page_that_takes_its_name_from_a_link_sends_once(tmp_path: Path)
         assert await clicks_when_all_are_answered(page) == 2
 
 
-async def test_a_page_where_nobody_can_log_in_is_told_what_the_cluster_lacks(tmp_path: Path) -> None:
+async def test_a_page_without_a_way_to_log_in_learns_what_the_cluster_is_missing(tmp_path: Path) -> None:
     async with secure() as port:
         address = f"https://127.0.0.1:{port}/dev/main/"
         async with browsing(address, tmp_path, "window.client", trusted_key=await key_of(port)) as page:

@@ -140,9 +140,7 @@ async def test_the_form_of_a_constructor_comes_before_a_document_that_its_first_
         assert tab.complaints == []
 
 
-async def test_a_page_whose_first_question_fails_comes_to_life_all_the_same(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_page_recovers_if_its_first_request_fails(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = tmp_path / "errands.py"
     shutil.copy(ERRANDS, path)
     async with serving(path) as page:

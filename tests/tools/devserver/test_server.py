@@ -121,7 +121,7 @@ async def test_each_principal_gets_the_changes_that_it_may_see() -> None:
             assert {held["owner"] for held in state["view"]["hands"].values()} == {name}
 
 
-async def test_one_stream_tells_several_principals_apart() -> None:
+async def test_one_stream_distinguishes_several_principals() -> None:
     async with serving(example("cards")) as page, live(page, "alice&as=ben&as=eve") as stream:
         assert {(await stream.until("view", lambda state: True))["as"] for _ in range(3)} == {"alice", "ben", "eve"}
         for who, channel in (("alice", ""), ("ben", "sit"), ("alice", "deal")):
@@ -231,7 +231,7 @@ async def test_a_blob_is_served_only_to_principals_that_see_it_and_never_as_acti
         assert (await page.get("/api/blob?as=ben&key=main&hash=..")).reason == "INVALID_REQUEST"
 
 
-async def test_alarms_run_by_themselves(notes: Path) -> None:
+async def test_alarms_run_automatically(notes: Path) -> None:
     async with serving(notes) as page, live(page, "alice") as alice:
         await page.send("alice", "")
         await page.send("alice", "ring")
@@ -426,7 +426,7 @@ async def test_the_number_of_viewers_is_limited_and_unused_ones_are_removed(note
             assert (await page.send(f"guest{number}", "ring")).status == 200
 
 
-async def test_only_who_looks_is_connected() -> None:
+async def test_only_viewers_count_as_connected() -> None:
     async with serving(example("lobby")) as page:
         assert (await page.send("alice", "")).status == 200
         assert (await page.send("ben", "nothing")).reason == "UNKNOWN_CHANNEL"

@@ -42,7 +42,7 @@ async def charge(cents: int, ask: Ask) -> str:
 """
 
 
-async def test_functions_answer_and_are_loaded_anew(tmp_path: Path) -> None:
+async def test_functions_answer_and_are_reloaded(tmp_path: Path) -> None:
     (tmp_path / "kiosk.py").write_text(SHOP)
     workers = tmp_path / "till.py"
     workers.write_text(WORKERS.replace("WORD", "paid"))

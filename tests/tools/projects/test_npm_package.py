@@ -38,7 +38,7 @@ def test_the_package_is_packed_and_imported(tmp_path: Path) -> None:
 
 
 @needs_npm
-def test_vite_passes_on_only_its_own_pages_as_those_of_moot_dev(tmp_path: Path) -> None:
+def test_vite_proxies_only_its_own_pages_as_moot_dev_pages(tmp_path: Path) -> None:
     """Whoever `moot dev` takes for its own page can act as anybody."""
     write_package(tmp_path / "made")
     plugin = json.loads((tmp_path / "made" / "package.json").read_text())["exports"]["./vite"]["default"]
@@ -55,5 +55,5 @@ def test_vite_passes_on_only_its_own_pages_as_those_of_moot_dev(tmp_path: Path) 
     assert seen["led"] == ["/dev/main/", "/dev/main/?as=ben", "/main.ts?t=1"]
 
 
-def test_versions_are_spelled_as_npm_wants_them() -> None:
+def test_versions_use_the_npm_format() -> None:
     assert [semantic(each) for each in ("0.1.0", "0.2.0rc1", "1.0.0.dev3")] == ["0.1.0", "0.2.0-rc.1", "1.0.0-dev.3"]

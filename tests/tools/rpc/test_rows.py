@@ -6,7 +6,7 @@ from cluster.tools.rpc.rows import KEYS, LEFT_OUT, NULL_IF_EMPTY, row_of, value_
 from cluster.v1 import admin_pb2
 
 
-def test_the_tables_name_fields_that_there_are() -> None:
+def test_the_tables_name_existing_fields() -> None:
     messages = admin_pb2.DESCRIPTOR.message_types_by_name.values()
     known = {name for kind in messages for field in kind.fields for name in (field.name, f"{kind.name}.{field.name}")}
     named = {f"{kind}.{name}" for table in (NULL_IF_EMPTY, LEFT_OUT) for kind, names in table.items() for name in names}
@@ -23,6 +23,6 @@ def test_values_are_written_as_people_type_them() -> None:
     assert {"shard", "shard_id", "node_id"} & row.keys() == {"shard"}
 
 
-def test_null_is_for_what_is_not_known() -> None:
+def test_unknown_values_are_null() -> None:
     row = row_of(admin_pb2.Member(match_index=0))
     assert (row["match_index"], row["lag_entries"], row["node_id"], row["replica_id"]) == (0, None, None, 0)

@@ -59,5 +59,5 @@ def test_a_blocked_shard_has_a_remedy(voters: str, advice: str) -> None:
         "damaged behind code",
     ],
 )
-def test_no_node_is_given_up_while_another_remedy_works(voters: str) -> None:
+def test_no_node_is_abandoned_while_another_remedy_works(voters: str) -> None:
     assert not remedy(voters)

@@ -50,7 +50,7 @@ def test_no_node_is_blamed_if_one_link_or_all_lose_packets() -> None:
     assert one["next"] == all_of_them["next"] == "check the network between them"
 
 
-def test_what_goes_to_a_dead_node_says_nothing_of_the_network() -> None:
+def test_traffic_to_a_dead_node_is_not_evidence_of_network_loss() -> None:
     assert texts(sending("n1", n2=9, n3=150), sending("n2", n1=0, n3=150)) == []
 
 
@@ -65,7 +65,7 @@ def test_failures_count_once_and_a_recent_deployment_is_named() -> None:
     assert (old["next"], first["next"]) == ("moot space errors chat", "moot space errors dice")
 
 
-def test_workers_that_let_questions_wait_are_named_and_people_are_not() -> None:
+def test_workers_that_let_asks_wait_are_named_and_people_are_not() -> None:
     pay = {"space": "shop", "principal": "pay@acme"}
     ann = {"space": "shop", "principal": "ann@acme", "documents_waiting": 1, "behind_ms": 50_000}
     thinking = {"space": "chat", "principal": "model@acme", "in_work": 3, "oldest_ms": 200_000}
@@ -90,7 +90,7 @@ def test_a_client_is_named_before_it_reaches_a_bound() -> None:
     ]
 
 
-def test_a_process_that_hangs_is_told_from_one_that_is_gone() -> None:
+def test_a_hung_process_is_distinguished_from_a_dead_one() -> None:
     assert texts(told("n2"), state="dead") == ["n1 is dead"]
     assert texts(told("n2", peers_hanging=["n1"]), state="dead")[0].startswith("n1 is dead: its process hangs")
 

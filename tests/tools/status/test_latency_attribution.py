@@ -67,7 +67,7 @@ def test_names_cannot_change_what_a_terminal_shows() -> None:
     assert "a message from r\\u202eta@acme to big/\\u001b[2Jone" in visible(told[0])  # as every command prints it
 
 
-def test_who_is_told_no_names_learns_how_long_it_took() -> None:
+def test_a_caller_who_cannot_see_names_still_sees_the_duration() -> None:
     answer = admin_pb2.GetStatusResponse(node_id="n1")
     assert slowness_row(answer) is None, "release 0.2.0 says nothing"
     answer.recent_work.window_ms = answer.recent_work.busy_ms = 10_000

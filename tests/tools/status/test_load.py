@@ -18,7 +18,7 @@ def test_what_several_nodes_work_on_is_one_row_and_the_busiest_is_first():
     assert found["spaces"] == [{"name": "chat", "busy": 0.8}, {"name": "shop", "busy": 0.15}]
 
 
-def test_a_document_has_the_principal_for_whom_most_of_the_work_was():
+def test_a_document_shows_the_principal_that_caused_most_of_its_work():
     parts = [
         {"name": "chat/a", "ms": ms, "principal": who, "reads": reads}
         for ms, who, reads in ((9, "ann", True), (1, "bob", False))
@@ -27,7 +27,7 @@ def test_a_document_has_the_principal_for_whom_most_of_the_work_was():
     assert found["documents"] == [{"name": "chat/a", "busy": 0.01, "principal": "ann", "reads": True}]
 
 
-def test_no_answer_is_no_work():
+def test_a_missing_response_counts_as_no_work():
     kinds = ("nodes", "shards", "spaces", "documents", "principals", "handlers", "workers", "clients")
     assert added_up([]) == {"window_ms": 0, "named": False, **{kind: [] for kind in kinds}}
 
@@ -39,7 +39,7 @@ def test_a_handler_has_the_time_of_one_call_however_many_replicas_run_it():
     ]
 
 
-def test_who_has_most_open_on_all_nodes_is_first():
+def test_the_client_with_most_open_across_all_nodes_is_first():
     ann, eve = [{"principal": who, "streams": streams, "watches": 1} for who, streams in (("ann", 5), ("eve", 4))]
     found = added_up([told("n1", 0, clients=[ann, eve]), told("n2", 0, clients=[eve])])
     assert found["clients"] == [{"name": "eve", "streams": 8, "watches": 2}, {"name": "ann", "streams": 5, "watches": 1}]

@@ -189,7 +189,7 @@ def test_an_enum_keeps_the_name_of_its_class() -> None:
     assert 'export type Colour = "red" | "blue";' in typescript_stub(schema, "x")
 
 
-def test_parameters_and_messages_that_are_called_as_types_hide_none() -> None:
+def test_parameters_and_messages_named_like_types_do_not_shadow_them() -> None:
     source = (
         "from datetime import date, datetime\nfrom cluster import Command, Document, anyone, on\n"
         "class Diary(Document):\n    gate = anyone\n"
@@ -251,7 +251,7 @@ ADDED = """
 """
 
 
-def test_a_record_that_is_only_seen_has_what_viewers_get() -> None:
+def test_an_output_only_record_has_the_fields_that_viewers_get() -> None:
     schema = BundleLoader().load(from_source(SHARES).encode()).schema()
     python, typescript = python_stub(schema, "x"), typescript_stub(schema, "x")
     assert "\n    owner: str\n    lot: Lot\n    shares: int\n    note: NotRequired[str]\n\n" in python
@@ -260,7 +260,7 @@ def test_a_record_that_is_only_seen_has_what_viewers_get() -> None:
     assert "Input" not in python + typescript
 
 
-def test_a_record_that_is_also_sent_has_a_second_type_with_all_that_may_be_sent() -> None:
+def test_a_record_that_is_also_an_input_has_a_second_type_with_all_input_fields() -> None:
     schema = BundleLoader().load(from_source(SHARES + ADDED).encode()).schema()
     python, typescript = python_stub(schema, "x"), typescript_stub(schema, "x")
     assert (
@@ -273,7 +273,7 @@ def test_a_record_that_is_also_sent_has_a_second_type_with_all_that_may_be_sent(
     assert "{\n  owner: string;\n  lot: Lot;\n  shares: Int;\n  note?: string;\n}" in typescript
 
 
-def test_a_record_that_is_only_sent_has_what_may_be_sent() -> None:
+def test_an_input_only_record_has_the_input_fields() -> None:
     source = (SHARES + ADDED).replace("field.public(key", "field.private(key")
     schema = BundleLoader().load(from_source(source).encode()).schema()
     python, typescript = python_stub(schema, "x"), typescript_stub(schema, "x")
@@ -283,7 +283,7 @@ def test_a_record_that_is_only_sent_has_what_may_be_sent() -> None:
 
 
 @pytest.mark.parametrize("member", ["seal: str = field.private()", "seal: Blob"])
-def test_what_is_seen_of_a_record_is_no_argument_if_something_is_missing(member: str) -> None:
+def test_the_view_type_of_a_record_is_not_an_input_type_if_it_lacks_fields(member: str) -> None:
     schema = BundleLoader().load(from_source((SHARES + ADDED).replace("lot: Lot", member)).encode()).schema()
     assert "async def add(self, *, rows: Sequence[RowInput]) -> None:" in python_stub(schema, "x")
 

@@ -107,7 +107,7 @@ async def test_an_export_of_version_1_is_read() -> None:
     assert (len(states), states["007"]["full_name"], problems) == (3, "Zoë Müller", [])
 
 
-def test_an_export_that_is_cut_or_lacks_any_line_is_refused() -> None:
+def test_an_export_that_is_truncated_or_lacks_any_line_is_refused() -> None:
     whole = SAMPLE.read_text("utf-8")
     cut = [whole[:end] for end in range(len(whole) - 1)]
     for damaged in (*cut, *[whole.replace(line, "") for line in whole.splitlines()], whole + whole):

@@ -163,7 +163,7 @@ async def check_every_path(folder, code, build, damage):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("language", ["python", pytest.param("typescript", marks=needs_node)])
-async def test_every_type_is_put_back_by_every_command(tmp_path, language):
+async def test_every_type_is_restored_by_every_command(tmp_path, language):
     async def fill(client, which):
         for name, recipe in RECIPES.items():
             value = recipe.values[which]
@@ -194,7 +194,7 @@ SIZES = {
 
 @pytest.mark.extended
 @pytest.mark.parametrize("size", SIZES)
-async def test_every_size_is_put_back_by_every_command(tmp_path, size):
+async def test_every_size_is_restored_by_every_command(tmp_path, size):
     async def build(client):
         for channel, arguments in SIZES[size]:
             await client.send("s", "a", channel, arguments)
@@ -206,7 +206,7 @@ async def test_every_size_is_put_back_by_every_command(tmp_path, size):
 
 
 @pytest.mark.extended
-async def test_the_largest_encoding_is_put_back_twice_and_its_history_replays(tmp_path):
+async def test_the_largest_encoding_is_restored_twice_and_its_history_replays(tmp_path):
     async with site(tmp_path) as here:
         await here.live.deploy_bundle("s", from_source(BOOK).encode())
         for _ in range(32):
@@ -307,7 +307,7 @@ async def test_a_dropped_file_comes_from_the_archive_or_the_dry_run_fails(tmp_pa
 
 
 @pytest.mark.parametrize("node_is_old", [False, True])
-async def test_what_release_0_4_could_put_back_works_before_the_upgrade_is_finished(tmp_path, monkeypatch, node_is_old):
+async def test_what_release_0_4_could_restore_works_before_the_upgrade_is_finished(tmp_path, monkeypatch, node_is_old):
     async with wiped_book(tmp_path) as (node, client, snapshot):
         await client.send("s", "a", "type", {"text": "b"})
         semantics = node.core.metadata.semantics
@@ -326,7 +326,7 @@ async def test_what_release_0_4_could_put_back_works_before_the_upgrade_is_finis
         assert (await client.read("s", "a")).value == (await client.read("s", "b")).value
 
 
-async def test_a_file_cannot_be_put_back_while_older_nodes_may_join(tmp_path, monkeypatch):
+async def test_a_file_cannot_be_restored_while_older_nodes_may_join(tmp_path, monkeypatch):
     async with wiped_book(tmp_path) as (node, client, snapshot):
         await client.send("s", "a", "wipe")
         semantics = node.core.metadata.semantics

@@ -59,7 +59,7 @@ def test_every_position_is_checked_and_the_first_broken_one_is_shown() -> None:
     assert broken.before[-1].endswith('1.4  ann@test  add {"amount":1} -> OK')
 
 
-def test_a_handler_that_failed_is_found_with_the_authors_lines() -> None:
+def test_a_failed_handler_is_reported_with_the_authors_lines() -> None:
     simulation = simulate(Counter)
     visitor = simulation.visitor("ann@test")
     visitor.add(amount=1)
@@ -71,7 +71,7 @@ def test_a_handler_that_failed_is_found_with_the_authors_lines() -> None:
     assert found["add"].position == "1.4"
 
 
-def test_time_goes_on_after_the_run_where_the_log_ends() -> None:
+def test_after_the_run_time_advances_from_the_end_of_the_log() -> None:
     began = datetime(2026, 5, 4, tzinfo=UTC)
     closed = []
 
@@ -88,7 +88,7 @@ def test_time_goes_on_after_the_run_where_the_log_ends() -> None:
     assert (closed[0], closed[-1]) == (False, True)
 
 
-def test_alarms_ring_and_workers_answer_after_the_run() -> None:
+def test_alarms_fire_and_workers_answer_after_the_run() -> None:
     simulation = simulate(Auction, by="ann@acme", parameters=dict(Sale.create))
     simulation.visitor("bob@acme").bid(cents=100)
     log, stage = checked(Sale, simulation)

@@ -22,7 +22,7 @@ NODES = ["n1", "n2", "n3"]
 WITHIN_S = 30
 
 
-def test_a_fault_hits_one_direction_or_all_that_a_node_has() -> None:
+def test_a_fault_affects_one_direction_or_all_links_of_a_node() -> None:
     assert ways_of([["n1"], ["n2"]], NODES) == {("n1", "n2")}
     assert ways_of([["n1"]], NODES) == {("n1", "n2"), ("n2", "n1"), ("n1", "n3"), ("n3", "n1")}
     assert ways_of([NODES, ["n3"]], NODES) == {("n1", "n3"), ("n2", "n3")}
@@ -40,14 +40,14 @@ def test_faults_of_one_direction_add_up() -> None:
     assert links_of((fault, frozenset([way])) for fault in planned) == {way: Link(False, 0.05, 1024, 0.5)}
 
 
-def test_a_delay_postpones_everything_and_does_not_slow_it_down() -> None:
+def test_a_delay_adds_latency_without_reducing_throughput() -> None:
     slow, pace = Link(delay_s=0.5), TrafficShaper()
     assert pace.wait_s(slow, arrived_s=10.0, now_s=10.0) == 0.5
     pace.passed(slow, 1 << 20, now_s=10.5)
     assert pace.wait_s(slow, arrived_s=10.01, now_s=10.5) == pytest.approx(0.01)
 
 
-def test_a_slow_link_is_slow_for_all_together() -> None:
+def test_a_slow_link_limits_total_throughput() -> None:
     slow, pace = Link(bytes_per_s=1000), TrafficShaper()
     assert pace.wait_s(slow, 10.0, 10.0) == 0
     pace.passed(slow, 500, 10.0)
@@ -55,11 +55,11 @@ def test_a_slow_link_is_slow_for_all_together() -> None:
     assert pace.wait_s(Link(), 10.0, 10.0) == 0, "it has healed"
 
 
-def test_nothing_passes_a_cut() -> None:
+def test_a_partition_blocks_all_traffic() -> None:
     assert TrafficShaper().wait_s(Link(cut=True), 10.0, 99.0) == math.inf
 
 
-async def test_a_cut_holds_one_direction_and_lets_the_other_through(tmp_path: Path) -> None:
+async def test_a_one_way_partition_passes_the_other_direction(tmp_path: Path) -> None:
     """The nodes are only sockets here, at the ports that nodes would have."""
     local = LocalCluster.create(tmp_path, 2)
     network = Network(local, Random(1))

@@ -88,13 +88,13 @@ def test_no_text_of_a_run_becomes_markup() -> None:
     marked.encode()
 
 
-def test_a_page_loads_nothing() -> None:
+def test_the_report_loads_no_external_resources() -> None:
     source = page(record())
     assert "default-src 'none'" in source
     assert set(re.findall(r'(?:src|href)="(\w+:|)', source)) == {"data:"}
 
 
-def test_the_first_thing_on_the_page_is_what_broke() -> None:
+def test_the_report_shows_the_failure_first() -> None:
     broken = violated(
         check="no_card_is_dealt_twice", what="51 < 51", position="1.17", state={"stock": 3}, before=["deal() -> done"]
     )
@@ -112,7 +112,7 @@ def test_a_run_in_which_nothing_happened_does_not_look_like_a_success() -> None:
     assert "inconclusive" not in page(record())
 
 
-def test_everything_has_its_place_on_one_axis() -> None:
+def test_all_events_share_one_time_axis() -> None:
     source = page(record(violations=[violated()], calls=[call(59, 64)]))
     assert 'data-seconds="64.000"' in source, "the last answer came when the run was over"
     assert set(re.findall(r'viewBox="([\d.]+ \d+ [\d.]+) ', source)) == {"0 0 64.000"}
@@ -121,7 +121,7 @@ def test_everything_has_its_place_on_one_axis() -> None:
     assert 'd="M59.000 3v10h5.000v-10z"' in source
 
 
-def test_the_longest_pause_is_that_between_answers_of_the_document() -> None:
+def test_the_longest_pause_is_measured_between_document_responses() -> None:
     calls = [call(0, 1), call(1, 2, "NotYourTurn"), call(2, 3, "Unavailable"), call(3, 5.5, "unknown"), call(2, 6), call(6, 9)]
     assert longest_pause(calls) == (2, 6)
     assert longest_pause([call(1, 8, "unknown")]) == (1, 8)
@@ -130,7 +130,7 @@ def test_the_longest_pause_is_that_between_answers_of_the_document() -> None:
 
 
 @pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; this test is about a page in a browser")
-async def test_details_are_shown_to_the_pointer_and_to_the_keyboard(tmp_path: Path) -> None:
+async def test_details_are_accessible_by_pointer_and_keyboard(tmp_path: Path) -> None:
     (tmp_path / "report.html").write_text(
         page(record(MARKUP, ran=[], calls=[call(20, 21, text="one"), call(40, 50, text="two")]))
     )

@@ -71,7 +71,7 @@ async def test_no_http_request_is_lost_with_the_store_of_a_node(tmp_path: Path) 
     assert log.count("serves on") == 2
 
 
-async def test_in_a_cluster_that_runs_already_only_what_its_operators_allow_fails(tmp_path: Path) -> None:
+async def test_an_existing_cluster_gets_only_faults_that_its_operators_allow(tmp_path: Path) -> None:
     declaration = read_declaration(Visitors)
     async with LiveCluster(tmp_path / "staging", 3, shards=1, settings={"chaos": "pause"}) as live:
 
@@ -126,7 +126,7 @@ def test_a_test_of_the_guide_runs_as_printed(tmp_path: Path) -> None:
     assert not list((tmp_path / "temporary").iterdir())
 
 
-def test_nothing_is_left_of_a_run_that_is_told_to_stop(tmp_path: Path) -> None:
+def test_a_terminated_run_leaves_nothing_behind(tmp_path: Path) -> None:
     variables = environment(**prepared(tmp_path))
     command = [sys.executable, "-m", "cluster", "chaos", "live", "test_it.py"]
     with subprocess.Popen(command, cwd=tmp_path, env=variables, stderr=subprocess.PIPE, text=True) as process:
@@ -139,7 +139,7 @@ def test_nothing_is_left_of_a_run_that_is_told_to_stop(tmp_path: Path) -> None:
     assert not list((tmp_path / "temporary").iterdir())
 
 
-def test_a_schedule_is_written_down_and_its_mistakes_are_told(tmp_path: Path) -> None:
+def test_a_schedule_is_saved_and_its_errors_are_reported(tmp_path: Path) -> None:
     prepared(tmp_path)
     command = ("chaos", "live", "test_it.py")
     assert called(*command, "--seed", "7", "--write", "faults.toml", cwd=tmp_path).code == 0
@@ -151,7 +151,7 @@ def test_a_schedule_is_written_down_and_its_mistakes_are_told(tmp_path: Path) ->
     assert "faults.toml, line 2, nodes: expected an integer >= 1" in refused.err
 
 
-def test_the_guard_kills_also_what_is_paused(tmp_path: Path) -> None:
+def test_cleanup_also_kills_paused_processes(tmp_path: Path) -> None:
     """A run that is killed cannot resume the nodes that it has paused."""
     folder = tmp_path / "run"
     node = folder / CLUSTER / "node-1"

@@ -14,7 +14,7 @@ from chaos.authored.live.tested_cluster import ActiveFault
 from cluster.tools.rpc.calls import ClusterAccess
 
 
-async def test_it_is_not_healthy_before_its_faults_have_ended(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_cluster_is_not_healthy_until_its_faults_end(monkeypatch: pytest.MonkeyPatch) -> None:
     """A cut link alone may show in no status: gossip goes on, and the shards keep their leaders."""
     asked: list[tuple[str, dict[str, Any]]] = []
     checked_at_s: list[float] = []

@@ -21,7 +21,7 @@ faults = [
 """
 
 
-def test_a_schedule_is_read_as_it_was_written() -> None:
+def test_a_schedule_round_trips() -> None:
     schedule = read(WRITTEN.encode())
     assert schedule.faults == [
         PlannedFault(at_s=5, for_s=3, pause="leader"),
@@ -34,7 +34,7 @@ def test_a_schedule_is_read_as_it_was_written() -> None:
         assert read(WRITTEN.replace("\n", "\r\n").encode(encoding)) == schedule
 
 
-def test_a_seed_draws_the_same_legal_schedule_each_time() -> None:
+def test_a_seed_always_generates_the_same_valid_schedule() -> None:
     for seed in range(50):
         schedule = draw(seed, 20)
         assert schedule.faults
@@ -42,7 +42,7 @@ def test_a_seed_draws_the_same_legal_schedule_each_time() -> None:
     assert draw(1, 20) != draw(2, 20)
 
 
-def test_in_a_cluster_that_runs_already_faults_hit_the_nodes_that_it_has() -> None:
+def test_faults_in_an_existing_cluster_target_its_own_nodes() -> None:
     nodes = [f"berlin-{number}" for number in range(1, 10)]
     hit: set[str] = set()
     for seed in range(50):
@@ -79,20 +79,20 @@ def test_in_a_cluster_that_runs_already_faults_hit_the_nodes_that_it_has() -> No
         ("ms = 20", "ms = 1e12", "line 7, ms: expected a number <= 60000.0"),
     ],
 )
-def test_a_mistake_is_told_with_its_line_and_field(right: str, wrong: str, told: str) -> None:
+def test_an_error_is_reported_with_its_line_and_field(right: str, wrong: str, told: str) -> None:
     with pytest.raises(ScheduleInvalid) as refused:
         read(WRITTEN.replace(right, wrong, 1).encode())
     assert str(refused.value).startswith(told)
 
 
-def test_what_is_no_toml_is_told_with_its_line() -> None:
+def test_invalid_toml_is_reported_with_its_line() -> None:
     with pytest.raises(ScheduleInvalid, match=r"invalid TOML: .* line 4"):
         read(WRITTEN.replace("for = 3", "for = ").encode())
     with pytest.raises(ScheduleInvalid, match="line 2: the file is not valid UTF-8 or UTF-16"):
         read(b"seconds = 3\n# caf\xe9\n")
 
 
-def test_faults_may_be_tables_of_their_own() -> None:
+def test_faults_may_be_separate_toml_tables() -> None:
     text = 'seconds = 9\n# { no fault }\n[[faults]]\nat = 1\nkill = "n1"\n\n[[faults]]\nat = 2\nkill = "n9"\n'
     with pytest.raises(ScheduleInvalid, match="line 9, kill: 'n9' is not one of"):
         read(text.encode())

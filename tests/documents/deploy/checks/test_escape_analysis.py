@@ -167,7 +167,7 @@ def reachable(value: Any, seen: dict[int, Any]) -> dict[int, Any]:
 
 
 @pytest.mark.slow
-def test_what_is_found_is_in_no_state_when_it_changes() -> None:
+def test_objects_found_by_the_analysis_are_never_in_the_state_when_mutated() -> None:
     ran = sum(changes_of(program(Random(seed))) for seed in range(600))
     assert ran > 60, "many programs change new records"
 

@@ -42,7 +42,7 @@ def program(entry: str, *changed: str) -> Program:
         (("name: str", "full: str"), "Card.name is required in rooms but missing in people"),
     ],
 )
-def test_both_links_to_an_export_that_does_not_fit_are_named_from_either_side(changed: tuple[str, str], why: str) -> None:
+def test_both_links_to_an_incompatible_export_are_reported_from_either_side(changed: tuple[str, str], why: str) -> None:
     source = program("Person", *changed)
     for deployed in ("people", "rooms"):
         found = broken_links(deployed, {"rooms": program("Room"), "people": source})
@@ -53,12 +53,12 @@ def test_both_links_to_an_export_that_does_not_fit_are_named_from_either_side(ch
         assert {each.why for each in found} == {why}
 
 
-def test_links_that_fit_and_those_between_other_spaces_are_not_named() -> None:
+def test_compatible_and_unrelated_links_are_not_reported() -> None:
     for other in ("", "    age: int = 3\n    title: str = ''\n", "    size: int = 3\n", "    age: int = 3\n    title: str\n"):
         people = program("Person", "    age: int = 3\n", other)
         assert broken_links("people", {"rooms": program("Room"), "people": people}) == [], other
     assert broken_links("chat", {"rooms": program("Room"), "chat": program("Person")}) == []
 
 
-def test_a_link_to_a_space_that_is_not_deployed_is_named() -> None:
+def test_a_link_to_a_space_that_is_not_deployed_is_reported() -> None:
     assert {each.why for each in broken_links("rooms", {"rooms": program("Room")})} == {"space people is not deployed yet"}

@@ -170,7 +170,7 @@ def test_a_name_that_would_fail_when_its_line_runs_is_refused(body: str) -> None
 
 
 @pytest.mark.parametrize("body", HANDLERS)
-def test_a_handler_that_leaves_its_bounds_is_refused(body: str) -> None:
+def test_a_handler_with_forbidden_operations_is_rejected(body: str) -> None:
     assert codes_of_handler(body) == {HANDLERS[body]}
 
 
@@ -183,7 +183,7 @@ def test_a_handler_that_leaves_its_bounds_is_refused(body: str) -> None:
         ("self.__dict__", "name the attributes, or use dataclasses.asdict"),
     ],
 )
-def test_a_refused_special_method_is_told_with_what_works(body: str, instead: str) -> None:
+def test_a_rejected_special_method_is_reported_with_an_alternative(body: str, instead: str) -> None:
     with pytest.raises(InvalidBundle, match="special-name") as refused:
         loaded(in_handler(body))
     assert str(refused.value).endswith(f"; {instead}")
@@ -280,12 +280,12 @@ TOPS = {
 
 
 @pytest.mark.parametrize("top", TOPS)
-def test_a_module_that_holds_or_does_something_is_refused(top: str) -> None:
+def test_a_module_with_state_or_side_effects_is_rejected(top: str) -> None:
     assert {code for _, code in findings(with_top(top))} == {TOPS[top]}
 
 
 @pytest.mark.parametrize("name", ["größe", "GRÖẞE", "\ua641"])
-def test_a_name_may_have_every_letter_that_python_takes(name: str) -> None:
+def test_a_name_may_have_every_letter_that_python_accepts(name: str) -> None:
     loaded(in_handler(f"{name} = 3"))
 
 
@@ -377,12 +377,12 @@ CLASSES = {
 
 
 @pytest.mark.parametrize("body", CLASSES)
-def test_a_class_that_does_not_say_what_it_is_is_refused(body: str) -> None:
+def test_an_invalid_class_declaration_is_rejected(body: str) -> None:
     source = f"{IMPORTS}class Stage(Document):\n{textwrap.indent(body, '    ')}\n"
     assert {code for _, code in findings(source)} == {CLASSES[body]}
 
 
-def test_what_can_not_change_may_stand_in_a_module() -> None:
+def test_immutable_values_are_allowed_at_module_level() -> None:
     source = f"""{IMPORTS}
 from dataclasses import dataclass
 from decimal import Decimal
@@ -445,7 +445,7 @@ class Stage(Document):
     assert loaded(source).declaration.cls.__name__ == "Stage"
 
 
-def test_methods_of_the_author_that_are_called_decode_take_any_text() -> None:
+def test_author_methods_named_decode_accept_any_string() -> None:
     stage = "from morse import Morse\n" + in_handler("Morse().decode('... --- ...')")
     morse = "class Morse:\n    def decode(self, text):\n        return text\n"
     files = (("morse.py", morse.encode()), ("stage.py", stage.encode()))
@@ -484,7 +484,7 @@ def test_findings_of_the_source_and_of_the_declarations_are_shown_at_once() -> N
 
 
 @pytest.mark.parametrize("change", ["self.n += 1", "self.seen.put('a', 1)"])
-def test_a_record_in_two_places_is_told_with_the_other_findings(change: str) -> None:
+def test_a_record_in_two_places_is_reported_with_the_other_findings(change: str) -> None:
     body = "now = self.rows[0]\nself.best = now\nsqrt(2)"
     source = in_handler(body).replace("n: int = 0", "rows: list[Row]\n    best: Row | None = None")
     row = f"class Row(Record):\n    n: int = 0\n    seen: dict[str, int] = {{}}\n    def up(self):\n        {change}\n"
@@ -499,7 +499,7 @@ def test_an_authors_own_table_has_the_methods_that_it_declares() -> None:
     assert "go" in loaded(source).declaration.channels
 
 
-def test_names_that_something_binds_are_accepted() -> None:
+def test_bound_names_are_accepted() -> None:
     body = """
     import collections.abc, math as m
     total = later(m.pi, 1) if (half := 5) else half
@@ -605,7 +605,7 @@ def test_a_refusal_whose_constructor_takes_no_fields_is_refused() -> None:
 
 
 @pytest.mark.parametrize("parameter", ["stage: Game", "**details"])
-def test_a_refusal_that_cannot_bring_its_caller_an_argument_is_refused(parameter: str) -> None:
+def test_a_refusal_with_an_argument_that_cannot_be_sent_is_rejected(parameter: str) -> None:
     source = f"{IMPORTS}class Game:\n    pass\nclass Late(Refused):\n    code = 4\n"
     source += f"    def __init__(self, {parameter}):\n        pass\n"
     with pytest.raises(InvalidBundle, match=r":6: annotation: Late cannot serialize the parameter"):
@@ -656,7 +656,7 @@ def test_a_file_of_the_package_is_imported_with_a_dot() -> None:
 
 
 @pytest.mark.parametrize("text", ["while True: pass", "return self.nothing"])
-def test_a_module_that_fails_is_refused_also_if_the_text_of_its_error_fails(text: str) -> None:
+def test_a_failing_module_is_rejected_even_if_str_of_its_error_raises(text: str) -> None:
     odd = f"class Odd(Exception):\n    def __str__(self) -> str:\n        {text}\n"
     make = "def make() -> int:\n    raise Odd()\n"
     assert findings(f"{IMPORTS}{odd}{make}N = make()\n") == [(6, "load")]
@@ -684,7 +684,7 @@ def test_a_module_may_list_its_exports(names: str) -> None:
 
 
 @pytest.mark.parametrize("line", ["__all__ = [anyone]", "__all__ = __import__ = ['Board']", "__all__ = ['a']\nB = __all__"])
-def test_a_list_of_exports_has_texts_and_is_not_read(line: str) -> None:
+def test_an_export_list_contains_only_strings_and_is_never_read(line: str) -> None:
     assert "special-name" in {code for _, code in findings(f"{IMPORTS}{line}\nclass Board(Document):\n    gate = anyone\n")}
 
 
@@ -701,7 +701,7 @@ TAKEN_NAMES = (
 )
 
 
-def test_no_other_private_name_is_taken_from_authors() -> None:
+def test_no_additional_private_name_is_reserved() -> None:
     """A bundle that defines one of these names is refused, also one that was deployed before. So the private attributes of
     classes that authors hold must not be renamed to names outside of this list."""
     assert frozenset(TAKEN_NAMES.split()) >= FRAMEWORK_PRIVATE

@@ -52,23 +52,23 @@ def program(entry: str, *changed: str) -> Program:
         ((', text: str = ""', ""), ""),
     ],
 )
-def test_messages_that_do_not_fit_are_named_from_either_side(changed: tuple[str, str], why: str) -> None:
+def test_incompatible_messages_are_reported_from_either_side(changed: tuple[str, str], why: str) -> None:
     target = program("Journal", *changed)
     for deployed in ("shops", "journals"):
         found = broken_messages(deployed, {"shops": program("Shop"), "journals": target})
         assert [(each.space, each.message, each.why) for each in found] == ([("shops", "journals.note", why)] if why else [])
 
 
-def test_a_message_to_a_space_that_is_not_deployed_is_named() -> None:
+def test_a_message_to_a_space_that_is_not_deployed_is_reported() -> None:
     assert {each.why for each in broken_messages("shops", {"shops": program("Shop")})} == {"space journals is not deployed yet"}
 
 
-def test_what_other_classes_of_the_same_file_send_does_not_count() -> None:
+def test_messages_from_other_classes_in_the_same_file_are_ignored() -> None:
     assert targets_of("shops", program("Shop", "tell(ctx, 1)", "pass")) == set()
     assert targets_of("notes", program("Journal")) == {"notes"}, "its own space, however that is called"
 
 
-def test_a_message_that_sets_a_new_field_is_named() -> None:
+def test_a_message_that_sets_a_new_field_is_reported() -> None:
     source = """
 from cluster import Command, Document, Record, anyone, on
 

@@ -26,7 +26,7 @@ from cluster.errors import InvalidBundle
         ("Literal['Text', 'a b'] | None has lost 'Text'", "maybe(literal('Text', 'a b')) has lost 'Text'"),
     ],
 )
-def test_advice_and_types_are_spelt_as_the_author_does(python: str, typescript: str) -> None:
+def test_advice_and_types_use_the_authors_language(python: str, typescript: str) -> None:
     assert str(spelt(Finding("note.ts", 3, "upgrade", "why", python), "")) == f"note.ts:3: upgrade: why; {typescript}"
     assert str(spelt(Finding("note.py", 3, "upgrade", "why", python), "")) == f"note.py:3: upgrade: why; {python}"
 
@@ -54,6 +54,6 @@ def test_the_names_of_the_author_stay_in_findings_about_a_manifest() -> None:
         built(fields={"Text": {"type": "int"}})
 
 
-def test_what_the_engine_says_of_a_program_stays() -> None:
+def test_engine_error_messages_are_left_unchanged() -> None:
     with pytest.raises(InvalidBundle, match=r"^note.js:1: module: .*Text\[0\]"):
         built("(() => { throw new Error('no Text[0]'); })()")

@@ -18,7 +18,7 @@ def found(signature: str) -> list[SpoofableViewer]:
 @pytest.mark.parametrize(
     "signature", ["self, me: Principal", "self, me: Principal | None = None", "self, page: int, me: Principal"]
 )
-def test_a_parameter_that_looks_like_the_viewer_is_named_with_its_place(signature: str) -> None:
+def test_a_parameter_that_looks_like_the_viewer_is_reported_with_its_location(signature: str) -> None:
     (one,) = found(signature)
     assert (one.file, one.line, one.view, one.parameter) == ("cards.py", 8, "hand", "me")
     assert "`who: Principal`" in str(one)
@@ -34,5 +34,5 @@ def test_a_parameter_that_looks_like_the_viewer_is_named_with_its_place(signatur
         "self, page: int",
     ],
 )
-def test_what_is_right_or_meant_is_not_named(signature: str) -> None:
+def test_correct_or_intentional_parameters_are_not_reported(signature: str) -> None:
     assert found(signature) == []

@@ -65,7 +65,7 @@ def test_values_are_the_same_after_any_wait() -> None:
     stage.ended()
 
 
-def test_what_is_in_the_state_stays_that_object() -> None:
+def test_state_objects_keep_their_identity_across_awaits() -> None:
     stage = Stage("places")
     stage.ann.change(name="tea", price=5)
     stage.wait()
@@ -80,7 +80,7 @@ def test_what_is_in_the_state_stays_that_object() -> None:
     stage.ended()
 
 
-def test_ctx_is_that_of_the_running_part_but_for_who_has_started_the_flow() -> None:
+def test_ctx_is_that_of_the_current_segment_except_for_the_flows_initiator() -> None:
     stage = Stage("who")
     stage.wait(HOUR / 2)
     stage.answer(BOB, "hm")
@@ -91,7 +91,7 @@ def test_ctx_is_that_of_the_running_part_but_for_who_has_started_the_flow() -> N
     stage.ended()
 
 
-def test_a_refusal_refuses_the_answer_and_the_question_stays_open() -> None:
+def test_a_refusal_rejects_the_answer_and_the_ask_stays_open() -> None:
     stage = Stage("refuse")
     for _ in range(2):
         with pytest.raises(Wrong):
@@ -102,21 +102,21 @@ def test_a_refusal_refuses_the_answer_and_the_question_stays_open() -> None:
     stage.ended()
 
 
-def test_the_first_part_belongs_to_the_handler_that_starts_the_flow() -> None:
+def test_the_first_segment_belongs_to_the_handler_that_starts_the_flow() -> None:
     document = Errands.simulate(by=ANN)
     with pytest.raises(Wrong):
         document.visitor(ANN).begin(what="at_once")
     assert document.state["said"] == []
 
 
-def test_all_gives_every_result_in_the_order_of_the_list() -> None:
+def test_all_returns_results_in_list_order() -> None:
     stage = Stage("group", -1)
     stage.wait(3 * HOUR)
     assert stage.said == ["[0, 10, 20, 30]", "went on"]
     stage.ended()
 
 
-def test_if_one_of_all_raises_the_others_are_cancelled_and_may_clear_up() -> None:
+def test_if_one_branch_of_all_raises_the_others_are_cancelled_and_may_clean_up() -> None:
     stage = Stage("group", 1)
     stage.wait()
     assert stage.said == ["2 cancelled", "3 cancelled", "caught 1"]
@@ -125,14 +125,14 @@ def test_if_one_of_all_raises_the_others_are_cancelled_and_may_clear_up() -> Non
     stage.ended()
 
 
-def test_if_one_of_all_raises_at_once_the_others_are_never_waited_for() -> None:
+def test_if_one_branch_of_all_raises_immediately_the_others_are_never_awaited() -> None:
     stage = Stage("group", 0)
     assert stage.said == ["caught 0"]
     stage.wait()
     stage.ended()
 
 
-def test_all_of_different_things_gives_a_tuple() -> None:
+def test_all_of_mixed_awaitables_returns_a_tuple() -> None:
     stage = Stage("pair")  # creates the document to which it sends something
     stage.answer(BOB, "hm")
     assert stage.said == []
@@ -141,7 +141,7 @@ def test_all_of_different_things_gives_a_tuple() -> None:
     stage.ended()
 
 
-def test_the_first_answer_counts_and_the_other_question_is_closed() -> None:
+def test_the_first_answer_wins_and_the_other_ask_is_closed() -> None:
     stage = Stage("race")
     stage.answer(EVE, "me")
     assert stage.document.visitor(BOB).asks() == []
@@ -149,7 +149,7 @@ def test_the_first_answer_counts_and_the_other_question_is_closed() -> None:
     stage.ended()
 
 
-def test_a_failed_part_keeps_what_was_first_and_runs_again_after_longer_and_longer_pauses() -> None:
+def test_a_failed_segment_keeps_the_first_result_and_retries_with_backoff() -> None:
     stage = Stage("race")
     errors, advance = stage.document._node.failures, stage.document.advance
     request = stage.document.open_asks(Principal.parse(EVE))[0].request
@@ -176,7 +176,7 @@ def test_a_failed_part_keeps_what_was_first_and_runs_again_after_longer_and_long
     stage.ended()
 
 
-def test_what_comes_later_does_not_overtake_a_part_that_has_failed() -> None:
+def test_a_later_result_does_not_overtake_a_failed_segment() -> None:
     stage = Stage("overtaken")
     stage.wait(3 * HOUR)
     assert stage.said == []
@@ -186,7 +186,7 @@ def test_what_comes_later_does_not_overtake_a_part_that_has_failed() -> None:
     stage.ended()
 
 
-def test_a_cancelled_flow_may_clear_up_and_is_still_who_it_was() -> None:
+def test_a_cancelled_flow_may_clean_up_and_keeps_its_principal() -> None:
     stage = Stage("tidy")
     assert stage.document.visitor(EVE).cancel() == f"{EVE} 1"
     assert stage.said == [f"tidy {ANN}"]
@@ -196,7 +196,7 @@ def test_a_cancelled_flow_may_clear_up_and_is_still_who_it_was() -> None:
     stage.ended()
 
 
-def test_who_cancels_stays_the_sender_also_if_the_flow_fails_then() -> None:
+def test_the_canceller_stays_the_sender_even_if_the_flow_then_fails() -> None:
     stage = Stage("tidy", 1)
     assert stage.document.visitor(EVE).cancel() == f"{EVE} -1"
 
@@ -216,21 +216,21 @@ def test_a_long_chain_of_flows_can_be_cancelled_and_can_end() -> None:
         stage.ended()
 
 
-def test_a_flow_that_cancels_itself_hears_of_it_at_its_next_await() -> None:
+def test_a_flow_that_cancels_itself_is_interrupted_at_its_next_await() -> None:
     stage = Stage("itself")
     stage.wait()
     assert stage.said == ["1", "cancelled"]
     stage.ended()
 
 
-def test_a_flow_hears_what_came_of_its_message() -> None:
+def test_a_flow_receives_the_outcome_of_its_message() -> None:
     document = Errands.simulate(by=ANN)
     document.beside(Ear, key="x", by=ANN)
     document.visitor(ANN).begin(what="tell")
     assert document.state["said"] == ["None Wrong", "1 "]
 
 
-def test_what_came_of_a_message_is_kept_if_the_part_behind_it_fails() -> None:
+def test_a_message_outcome_is_retained_if_the_next_segment_fails() -> None:
     stage = Stage("tell", 1)
     stage.wait(3 * HOUR)
     assert stage.said == []
@@ -241,7 +241,7 @@ def test_what_came_of_a_message_is_kept_if_the_part_behind_it_fails() -> None:
     stage.ended()
 
 
-def test_a_page_can_show_a_question_before_it_is_waited_for() -> None:
+def test_a_page_can_show_an_ask_before_it_is_awaited() -> None:
     stage = Stage("shown")
     bob = stage.document.visitor(BOB)
     bob.answer(bob.view()["question"], True)
@@ -249,7 +249,7 @@ def test_a_page_can_show_a_question_before_it_is_waited_for() -> None:
     stage.ended()
 
 
-def test_who_withdraws_what_a_flow_waits_for_lets_it_go_on_with_cancelled() -> None:
+def test_withdrawing_what_a_flow_awaits_resumes_it_with_cancelled() -> None:
     for what, asked in (("shown", BOB), ("paused", None)):
         stage = Stage(what)
         if asked is not None:
@@ -260,7 +260,7 @@ def test_who_withdraws_what_a_flow_waits_for_lets_it_go_on_with_cancelled() -> N
         stage.ended()
 
 
-def test_flows_end_with_their_document_and_the_next_one_of_its_key_has_none_of_them() -> None:
+def test_flows_end_with_their_document_and_a_recreated_one_has_none() -> None:
     stage = Stage("who")
     (ask,) = stage.document.visitor(BOB).asks()
     stage.ann.begin(what="tidy")
@@ -323,7 +323,7 @@ def test_a_flow_that_has_failed_shows_it() -> None:
     assert flow.due == stage.document.now + timedelta(seconds=5)
 
 
-def test_debuggers_and_coverage_see_only_the_lines_on_the_way_to_an_await() -> None:
+def test_debuggers_and_coverage_see_only_the_lines_leading_to_an_await() -> None:
     stage = Stage("places")
     lines: dict[str, None] = {}
 
@@ -386,7 +386,7 @@ class Stage(Document):
     [("b", "yes", "3000 1", []), ("b" * 4000, "yes", "3000 4000", []), ("b", "no", "no", ["gather.sleep"])],
     ids=["it fits", "it does not fit either", "a flow raises"],
 )
-def test_all_loses_nothing_that_comes_while_an_earlier_answer_waits_for_room(
+def test_all_loses_nothing_that_comes_while_an_earlier_answer_waits_for_capacity(
     stage: Callable[..., Any], second: str, third: str, said: str, waiting: list[str]
 ) -> None:
     """What came after an answer that was kept was thrown away, as if only the first counted. The flow waited for ever."""
@@ -470,9 +470,7 @@ class Stage(Document):
         ("gives it away", ["ValueError", "woken"]),
     ],
 )
-def test_a_flow_hears_what_another_one_does_while_it_begins_to_wait(
-    stage: Callable[..., Any], how: str, said: list[str]
-) -> None:
+def test_a_flow_sees_what_another_flow_does_while_it_suspends(stage: Callable[..., Any], how: str, said: list[str]) -> None:
     """It went on waiting though it was cancelled, or waited for a pause that was gone. Or it took the pause from the other."""
     document, now_ms = stage(BESIDE), 1_700_000_000_000
     document.answer("begin", how=how)

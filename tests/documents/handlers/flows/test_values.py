@@ -85,7 +85,7 @@ def test_a_loaded_document_keeps_the_same_data_as_one_that_ran_all_along(stage: 
     assert said(ran) == "True"
 
 
-def test_keys_on_the_way_to_a_value_of_the_state_are_not_taken_for_other_variables(stage: Callable[..., Stage]) -> None:
+def test_keys_in_the_path_to_a_state_value_are_not_mistaken_for_variables(stage: Callable[..., Stage]) -> None:
     """The keys were numbered from the value upwards, and read downwards. So a variable got the value of another key."""
     before = "seat = self.seats[Side.LEFT][Side.RIGHT]\nside = Side.LEFT"
     document = stage(source(before, "self.said = f'{seat.name} {side.name}'"))
@@ -93,7 +93,7 @@ def test_keys_on_the_way_to_a_value_of_the_state_are_not_taken_for_other_variabl
     assert said(document) == "ann LEFT"
 
 
-def test_a_flow_goes_on_when_something_above_a_value_that_it_keeps_was_removed(stage: Callable[..., Stage]) -> None:
+def test_a_flow_resumes_when_an_ancestor_of_a_stored_value_was_removed(stage: Callable[..., Stage]) -> None:
     """The rest of the way was taken for names of attributes. The part failed before its first line, each time."""
     before = "seat = self.seats[Side.LEFT][Side.RIGHT]"
     document = stage(source(before, "self.said = seat.name if self.seats else 'nobody'"))
@@ -103,7 +103,7 @@ def test_a_flow_goes_on_when_something_above_a_value_that_it_keeps_was_removed(s
 
 
 @pytest.mark.parametrize("value", ["['@']", "['@', '#', '.']", "('@', 'x', 1)", "{'@': 1}", "[{1: ['@', 'at', 3]}]"])
-def test_new_code_leaves_values_alone_that_look_like_the_way_to_a_place(stage: Callable[..., Stage], value: str) -> None:
+def test_new_code_leaves_values_that_resemble_state_paths_unchanged(stage: Callable[..., Stage], value: str) -> None:
     """A list that began with "@" was cut to two items, or the upgrade failed."""
     code = source(f"board = {value}", "self.said = repr(board)")
     document = stage(code)
@@ -124,16 +124,14 @@ def test_new_code_leaves_values_alone_that_look_like_the_way_to_a_place(stage: C
         ("datetime(2030, 1, 1)", "value", "2030-01-01 00:00:00"),
     ],
 )
-def test_values_can_do_after_a_wait_what_they_could_before(
-    stage: Callable[..., Stage], value: str, use: str, result: str
-) -> None:
+def test_values_behave_the_same_after_an_await(stage: Callable[..., Stage], value: str, use: str, result: str) -> None:
     """A Counter came back as a plain dictionary, and a local time in UTC, so with another hour and perhaps another day."""
     document = stage(source(f"value = {value}", f"self.said = str({use})"))
     document.answer("begin")
     assert said(document) == result
 
 
-def test_a_defaultdict_cannot_wait_because_it_holds_a_function(stage: Callable[..., Stage]) -> None:
+def test_a_defaultdict_cannot_cross_an_await_because_it_holds_a_function(stage: Callable[..., Stage]) -> None:
     """It came back as a plain dictionary. Then the part behind the await failed at a new key, each time."""
     document = stage(source("groups = defaultdict(list)", "groups['a'].append(1)"))
     assert "groups cannot be kept across an await: it is a defaultdict" in document.run("begin").error

@@ -35,7 +35,7 @@ def refusal(body: str, *, head: str = "async def flow(self, ctx):") -> tuple[int
     return line - 2, f"{reason}; {replacement}"
 
 
-def test_steps_are_named_by_what_they_set_or_call_or_what_the_author_says() -> None:
+def test_steps_are_named_after_their_target_their_call_or_the_authors_label() -> None:
     found = steps("""
         receipt = await ctx.ask(who, 1, str)
         self.rule = await ctx.ask(who, 2, str)
@@ -79,11 +79,11 @@ def test_a_name_that_the_author_gives_is_never_given_to_another_step() -> None:
         ("await ctx.sleep(1)\nf = lambda x: x + who\nreturn f(1)", ["who"]),
     ],
 )
-def test_what_is_read_later_is_kept(body: str, kept: list[str]) -> None:
+def test_variables_that_are_read_later_are_saved(body: str, kept: list[str]) -> None:
     assert [*steps(body)["sleep"].kept] == kept
 
 
-def test_nested_loops_are_analysed_in_time_that_follows_their_number() -> None:
+def test_nested_loops_are_analysed_in_linear_time() -> None:
     """Looking at each body twice for each loop around it would take 2**40 rounds."""
     lines = [f"{' ' * depth}while who:" for depth in range(40)]
     (step,) = steps("\n".join([*lines, f"{' ' * 40}await ctx.sleep(1)"])).values()
@@ -183,11 +183,11 @@ LATER = "answer = await ..."
         ),
     ],
 )
-def test_what_a_flow_cannot_do_is_refused_with_what_to_write(body: str, line: int, text: str) -> None:
+def test_unsupported_flow_syntax_is_rejected_with_a_fix(body: str, line: int, text: str) -> None:
     assert refusal(body) == (line, text)
 
 
-def test_handlers_cannot_wait_and_flows_are_methods_that_take_ctx() -> None:
+def test_handlers_cannot_await_and_flows_are_methods_that_take_ctx() -> None:
     found = findings("""
         class Shop(Document):
             @on.message
@@ -221,7 +221,7 @@ def test_handlers_cannot_wait_and_flows_are_methods_that_take_ctx() -> None:
     ]
 
 
-def test_elements_of_lists_cannot_wait_unless_they_are_values() -> None:
+def test_list_elements_cannot_cross_an_await_unless_they_are_values() -> None:
     found = findings("""
         class Job(Record):
             name: str

@@ -12,7 +12,7 @@ pytestmark = pytest.mark.slow
 SEEDS = len(share(range(200), 60))
 
 
-def test_random_flows_do_what_coroutines_do() -> None:
+def test_random_flows_behave_like_coroutines() -> None:
     found = compare(first_seed(), SEEDS)
     assert found["equal"] >= SEEDS * 0.8, found
     assert found["awaits"] >= 2 * SEEDS, found

@@ -29,7 +29,9 @@ def deeper(n):
         ("from contextlib import suppress\nwith suppress(Exception):\n    deeper(0)", b"depth"),
     ],
 )
-def test_no_context_keeps_a_command_alive_whose_budget_has_ended(handler: Callable[..., Any], body: str, limit: bytes) -> None:
+def test_no_context_manager_keeps_a_command_alive_after_its_budget_is_spent(
+    handler: Callable[..., Any], body: str, limit: bytes
+) -> None:
     outcome = handler(f"{body}\nself.title = 'went on'", Settings(steps_max=20_000), TOP)
     assert (outcome.code, limit in outcome.answer) == (Code.BUDGET, True)
 
@@ -50,5 +52,5 @@ def test_calls_can_be_as_deep_after_a_context_as_before(handler: Callable[..., A
     assert handler(body, None, TOP, "int").answer == b"0"
 
 
-def test_what_is_no_context_manager_is_told_so(handler: Callable[..., Any]) -> None:
+def test_an_invalid_context_manager_is_reported(handler: Callable[..., Any]) -> None:
     assert "TypeError: 'list' object does not support the context manager protocol" in handler("with [1]:\n    pass").error

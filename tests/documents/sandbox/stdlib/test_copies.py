@@ -35,7 +35,7 @@ def test_a_long_chain_of_objects_is_copied(handler: Callable[..., Outcome], held
     assert (outcome.code, outcome.answer) == (Code.OK, b"1000"), outcome.error
 
 
-def test_a_copy_has_the_circles_of_its_original(handler: Callable[..., Outcome]) -> None:
+def test_a_copy_has_the_cycles_of_its_original(handler: Callable[..., Outcome]) -> None:
     body = """
         first = Node(None)
         first.before = [Node(first), first]
@@ -56,7 +56,7 @@ COPIED = {
 @pytest.mark.slow
 @pytest.mark.parametrize("name", COPIED)
 @pytest.mark.parametrize("format", [2, 3])
-def test_a_copy_pays_for_what_is_in_an_object(name: str, format: int) -> None:
+def test_a_copy_is_charged_for_the_contents_of_an_object(name: str, format: int) -> None:
     """Older code keeps its steps."""
     made, how = COPIED[name]
     bodies = (f"{made}; {copied}; return ''" for copied in ("pass", f"copy.{how}(last)"))

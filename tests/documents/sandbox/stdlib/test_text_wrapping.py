@@ -13,12 +13,12 @@ from cluster.documents.sandbox.stdlib.text_wrapping import wrap
 TOP = "from heapq import merge\nfrom textwrap import dedent, fill, indent, shorten, wrap"
 
 
-def test_a_space_before_a_word_that_is_cut_stays_as_in_the_oldest_python() -> None:
+def test_a_space_before_a_word_that_is_broken_stays_as_in_the_oldest_python() -> None:
     assert wrap("a bcd", 2) == ["a ", "bc", "d"]
     assert wrap("a bcd", 2, break_long_words=False) == ["a", "bcd"]
 
 
-def test_letters_that_only_newer_pythons_know_are_no_letters_and_stay_where_they_are() -> None:
+def test_letters_known_only_to_newer_pythons_are_not_letters_and_are_unchanged() -> None:
     newer = "\u1c90" * 2  # letters since Unicode 11
     assert wrap("xy abcd-ef", 8) == ["xy abcd-", "ef"], "a line may end at a hyphen between letters"
     assert wrap(f"xy ab{newer}-ef \ufffd{newer}", 8) == ["xy", f"ab{newer}-ef", f"\ufffd{newer}"]
@@ -35,6 +35,6 @@ def test_letters_that_only_newer_pythons_know_are_no_letters_and_stay_where_they
         "list(merge(iter(int, 1), [1]))",
     ],
 )
-def test_work_and_memory_are_paid_for_first(handler: Callable[..., Any], body: str) -> None:
+def test_work_and_memory_are_charged_in_advance(handler: Callable[..., Any], body: str) -> None:
     outcome = handler(body, top=TOP)
     assert outcome.code is Code.BUDGET, outcome.error

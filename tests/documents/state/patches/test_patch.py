@@ -32,19 +32,19 @@ def test_pointers_escape_and_read_back(steps: list[str]) -> None:
     assert steps_of(pointer(steps)) == steps
 
 
-def test_hidden_fields_are_not_mentioned(desk: Any) -> None:
+def test_hidden_fields_are_not_in_the_patch(desk: Any) -> None:
     changes = desk.run(lambda root: root.set("secret", 5))
     assert operations(desk.root, [changes], {"count"}) == []
     assert encode(operations(desk.root, [changes], {"count"})) == b"[]"
     assert changes.fields == {"secret"}
 
 
-def test_a_counter_that_rose_often_is_one_operation(desk: Any) -> None:
+def test_repeated_increments_become_one_operation(desk: Any) -> None:
     several = [desk.run(lambda root, value=value: root.set("count", value)) for value in range(1, 100)]
     assert operations(desk.root, several, DECLARED) == [{"op": "replace", "path": "/count", "value": 99}]
 
 
-def test_what_came_and_went_is_not_mentioned(desk: Any) -> None:
+def test_a_value_added_and_removed_again_is_omitted(desk: Any) -> None:
     def handler(root: Any) -> None:
         ages = root.get("ages")
         ages["new"] = 1
@@ -97,7 +97,7 @@ def test_sets_and_lists_are_addressed_by_index_at_the_time(desk: Any) -> None:
     ]
 
 
-def test_applying_shares_what_is_not_reached_and_leaves_the_old_view_alone() -> None:
+def test_applying_shares_untouched_values_and_leaves_the_old_view_unchanged() -> None:
     view = {"a": {"b": [1, {"c": 2}]}, "d": {"e": 1}}
     patched = apply_patch(
         view, [{"op": "replace", "path": "/a/b/1/c", "value": 3}, {"op": "add", "path": "/a/b/-", "value": 4}]

@@ -165,7 +165,7 @@ def test_a_patch_is_the_difference_of_the_committed_states(make_desk: Any, seed:
 
 
 @pytest.mark.parametrize("seed", range(0, 40, stride(4)))
-def test_two_random_ways_to_one_state_give_one_patch(make_desk: Any, seed: int) -> None:
+def test_two_random_paths_to_one_state_give_one_patch(make_desk: Any, seed: int) -> None:
     def patch(detour: int) -> bytes:
         desk, draw, goal = make_desk(DECLARED), random.Random(seed), make_desk(DECLARED)
         for each in (desk, goal):
@@ -209,7 +209,7 @@ def test_an_edit_keeps_its_splices_between_other_commands(make_desk: Any) -> Non
 
 
 @pytest.mark.parametrize("base", [None, 1], ids=["a handler", "two edits"])
-def test_what_a_command_splices_in_and_out_is_in_no_patch(make_desk: Any, base: int | None) -> None:
+def test_text_inserted_and_deleted_in_one_command_is_in_no_patch(make_desk: Any, base: int | None) -> None:
     def censor(body: Text) -> None:
         body.splice(5, 0, " secret", base=base)
         body.splice(6, 6, "***", base=base)

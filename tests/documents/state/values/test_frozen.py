@@ -56,7 +56,7 @@ class Shape(Record):
         (tuple[Point, ...], (Point(1), Point(2)), [{"x": 1, "y": 0, "words": []}, {"x": 2, "y": 0, "words": []}]),
     ],
 )
-def test_a_value_comes_back_from_each_of_its_forms(kind: Any, value: Any, shown: Any) -> None:
+def test_a_value_round_trips_through_each_of_its_forms(kind: Any, value: Any, shown: Any) -> None:
     of = state_type(kind, owner=Box)
     assert of.leaf
     assert of.admit(value) is value
@@ -246,7 +246,7 @@ class Renamed(msgspec.Struct, frozen=True, array_like=True):
         (Tree, r"^Tree\.left: Tree\.left: a NamedTuple that contains itself cannot be stored: make it a frozen dataclass"),
     ],
 )
-def test_what_could_change_or_would_run_code_is_refused_with_what_to_do(kind: Any, why: str) -> None:
+def test_mutable_or_code_running_types_are_rejected_with_a_fix(kind: Any, why: str) -> None:
     with pytest.raises(TypeError, match=why):
         state_type(kind, owner=Loose)
 

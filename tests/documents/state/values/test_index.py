@@ -74,7 +74,7 @@ class Undone(Exception):
 
 @settings(max_examples=60, deadline=None)
 @given(st.lists(st.tuples(st.lists(writes, max_size=8), st.booleans()), max_size=8))
-def test_an_index_answers_as_a_scan_does_whatever_was_written_and_undone(
+def test_an_index_matches_a_scan_after_any_writes_and_rollbacks(
     make_desk: Callable[..., Any], commands: list[tuple[list[tuple[Any, ...]], bool]]
 ) -> None:
     desk = make_desk(DECLARED)
@@ -118,7 +118,7 @@ def test_an_index_answers_as_a_scan_does_whatever_was_written_and_undone(
         assert [row.name for row in jobs.order_by("owner", limit=2)] == by_owner[:2]
 
 
-def test_an_order_restored_after_a_clear_was_undone_is_the_order_of_a_replica_that_was_loaded(
+def test_the_order_after_a_rolled_back_clear_matches_a_loaded_replica(
     make_desk: Callable[..., Any],
 ) -> None:
     """The numbers that restore insertion order start again after a clear; undoing it must put their counter back too."""
@@ -158,7 +158,7 @@ def test_an_order_restored_after_a_clear_was_undone_is_the_order_of_a_replica_th
     ],
     ids=["where", "find", "count"],
 )
-def test_what_an_indexed_query_costs_does_not_depend_on_whether_the_index_exists_already(
+def test_an_indexed_query_costs_the_same_whether_or_not_the_index_exists(
     make_desk: Callable[..., Any], ask: Callable[[Any], bool], most: int
 ) -> None:
     """Replicas differ in what they have cached; their budgets may not."""
@@ -184,7 +184,7 @@ def test_what_an_indexed_query_costs_does_not_depend_on_whether_the_index_exists
     ("index", "told"),
     [("words", "'words' is list.str., not an immutable value such as"), ("missing", "'missing' is not declared")],
 )
-def test_only_what_is_immutable_can_be_indexed(make_desk: Callable[..., Any], index: str, told: str) -> None:
+def test_only_immutable_fields_can_be_indexed(make_desk: Callable[..., Any], index: str, told: str) -> None:
     class Item(Record):
         words: list[str]
 
@@ -210,7 +210,7 @@ def test_rows_without_a_key_are_found_by_value_too(make_desk: Callable[..., Any]
     made.run(handler)
 
 
-def test_rows_that_come_and_go_leave_nothing_behind(make_desk: Callable[..., Any]) -> None:
+def test_inserted_and_removed_rows_leave_nothing_behind(make_desk: Callable[..., Any]) -> None:
     made = make_desk(DECLARED)
     made.run(lambda root: [root.get("jobs").put(Job(name)) for name in "abcdef"])
 

@@ -44,7 +44,7 @@ class Stage(Document):
 """
 
 
-def test_a_handler_may_count_as_with_a_number(stage: Callable[..., Any]) -> None:
+def test_a_handler_can_use_a_tally_like_a_number(stage: Callable[..., Any]) -> None:
     assert stage(SOURCE).answer("count", by=5) == ["14", "15 15 13 -13"]
 
 
@@ -59,13 +59,13 @@ def test_a_message_adds_to_a_tally_without_a_handler(stage: Callable[..., Any]) 
 
 
 @pytest.mark.parametrize("by", [0, -1, 2**31, 1.5, "x", True])
-def test_what_a_message_may_add_is_checked_before_it_is_logged(stage: Callable[..., Any], by: Any) -> None:
+def test_an_increment_is_validated_before_it_is_logged(stage: Callable[..., Any], by: Any) -> None:
     document = stage(SOURCE)
     with pytest.raises(InvalidPayload):
         document.run("likes", by=by)
 
 
-def test_a_handler_adds_and_compares_and_a_refusal_takes_it_back(stage: Callable[..., Any]) -> None:
+def test_a_handler_adds_and_compares_and_a_refusal_rolls_back(stage: Callable[..., Any]) -> None:
     document = stage(SOURCE)
     assert document.answer("walk", by=5) == 15
     before = document.instance.dump()
@@ -90,7 +90,7 @@ def test_a_tally_stays_within_64_bits(stage: Callable[..., Any]) -> None:
         ("n: Tally = field.public(key='x')", "annotation"),
     ],
 )
-def test_what_can_not_be_added_to_is_refused_when_deployed(declaration: str, code: str) -> None:
+def test_an_invalid_tally_is_rejected_at_deployment(declaration: str, code: str) -> None:
     source = f"""
 from cluster import Document, Tally, anyone, field
 

@@ -38,13 +38,13 @@ def test_texts_grow_as_strings_do() -> None:
         text += 5  # type: ignore[arg-type]
 
 
-def test_an_edit_is_carried_over_later_splices(desk: Any) -> None:
+def test_an_edit_is_transformed_over_later_splices(desk: Any) -> None:
     splice(desk, 0, 0, ">> ")
     splice(desk, 6, 5, "moot", base=0)
     assert body(desk) == ">> hello moot"
 
 
-def test_insertions_at_one_place_stand_in_the_order_of_the_log(desk: Any) -> None:
+def test_insertions_at_one_offset_follow_log_order(desk: Any) -> None:
     splice(desk, 5, 0, "A", base=0)
     splice(desk, 5, 0, "B", base=0)
     splice(desk, 5, 0, "C", base=0)
@@ -61,7 +61,7 @@ def test_a_deletion_spares_what_others_inserted_meanwhile(desk: Any) -> None:
     ]
 
 
-def test_what_was_deleted_already_is_not_deleted_again(desk: Any) -> None:
+def test_deleted_text_is_not_deleted_again(desk: Any) -> None:
     splice(desk, 2, 6, "")
     splice(desk, 4, 5, "--", base=0)
     assert body(desk) == "he--ld"
@@ -155,7 +155,7 @@ def test_rollback_restores_evicted_splices(desk: Any) -> None:
     assert desk.root.dump() == before
 
 
-def test_a_text_that_a_failed_command_moved_takes_the_edits_that_it_took_before(make_desk: Any) -> None:
+def test_a_text_moved_by_a_failed_command_still_accepts_the_same_edits(make_desk: Any) -> None:
     desk = make_desk({**DECLARED, "old": (Text, "")})
     splice(desk, 0, 0, ">> ")
     before = desk.root.dump()
@@ -230,7 +230,7 @@ def test_both_sides_of_a_rebase_converge(mine: list[tuple[int, int, str]], their
     assert client == server
 
 
-def test_splices_typed_one_after_the_other_stay_together_among_those_of_others(desk: Any) -> None:
+def test_consecutive_splices_stay_contiguous_among_concurrent_ones(desk: Any) -> None:
     splice(desk, 0, 0, ">>")
     splice(desk, 9, 3, "WO")
     desk.run(lambda root: root.get("body").edit([(5, 1, ","), (6, 0, "a"), (7, 0, "b"), (5, 1, "")], base=0))
@@ -248,7 +248,7 @@ def test_splices_typed_one_after_the_other_stay_together_among_those_of_others(d
         ([(0, 0)], 0, ValueError),
     ],
 )
-def test_an_edit_of_many_splices_is_refused_whole(desk: Any, splices: Any, base: int, error: type[Exception]) -> None:
+def test_an_edit_of_many_splices_is_refused_atomically(desk: Any, splices: Any, base: int, error: type[Exception]) -> None:
     splice(desk, 0, 0, "later ")
     before = desk.root.dump()
 
@@ -288,7 +288,7 @@ def test_chunked_text_equals_a_python_string(make_desk: Any, seed: int, scale: i
     assert body(desk.reloaded()) == model
 
 
-def test_a_chunk_that_shrinks_joins_the_one_before_it_and_edits_go_on(make_desk: Any) -> None:
+def test_a_shrinking_chunk_merges_with_its_predecessor_and_edits_continue(make_desk: Any) -> None:
     model = "".join(f"{number:06d}|" for number in range(3 * CHUNK_MAX // 7))
     text = Text(model)
     last = 5 * CHUNK_SIZE

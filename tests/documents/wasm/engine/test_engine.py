@@ -53,7 +53,7 @@ def test_a_call_is_answered_and_its_fuel_counted(kind: Callable[[str], str]) -> 
 
 
 @KINDS
-def test_nothing_is_remembered(kind: Callable[[str], str]) -> None:
+def test_no_state_persists_between_calls(kind: Callable[[str], str]) -> None:
     counting = "(i32.store8 (i32.const 16) (i32.add (i32.load8_u (i32.const 16)) (i32.const 1))) (i32.const 8)"
     counter = module(counting, kind=kind)
     assert {counter.call(b"", FUEL) for _ in range(3)} == {CallOutcome(b"eone", fuel=10)}
@@ -137,7 +137,7 @@ def test_a_long_answer_reaches_its_limit(kind: Callable[[str], str]) -> None:
         ),
     ],
 )
-def test_a_trap_or_a_wrong_address_is_told(handle: str, room: str, told: str, kind: Callable[[str], str]) -> None:
+def test_a_trap_or_a_wrong_address_is_reported(handle: str, room: str, told: str, kind: Callable[[str], str]) -> None:
     ended = module(handle, room=room, kind=kind).call(b"request", FUEL)
     assert told in ended.trap
     assert not ended.answer
@@ -156,7 +156,7 @@ def test_a_trap_or_a_wrong_address_is_told(handle: str, room: str, told: str, ki
         ("(i32.store (i32.const 16) (i32.const -1)) (i32.const 8)", "(i32.const 64)", "invalid utf-8"),
     ],
 )
-def test_what_a_component_does_wrong_is_told(handle: str, room: str, told: str) -> None:
+def test_component_faults_are_reported(handle: str, room: str, told: str) -> None:
     ended = module(handle, room=room, kind=as_component).call(b"request", FUEL)
     assert told in ended.trap
     assert (ended.answer, ended.limit) == (b"", "")
@@ -174,7 +174,7 @@ def test_what_a_component_does_wrong_is_told(handle: str, room: str, told: str) 
         ("", "(memory 1)", "must export memory: memory"),
     ],
 )
-def test_a_module_that_wants_more_is_refused(more: str, memory: str, told: str) -> None:
+def test_a_module_that_requires_more_than_is_allowed_is_rejected(more: str, memory: str, told: str) -> None:
     with pytest.raises(UnfitModule, match=told):
         module(more=more, memory=memory)
 
@@ -200,12 +200,12 @@ LARGE = "(core module $n (memory 1024)) (core instance (instantiate $n)) (core i
         ("(core module (func (drop (v128.const i32x4 0 0 0 0))))", "SIMD support is not enabled"),
     ],
 )
-def test_a_component_that_wants_more_is_refused(component: str, told: str) -> None:
+def test_a_component_that_requires_more_than_is_allowed_is_rejected(component: str, told: str) -> None:
     with pytest.raises(UnfitModule, match=told):
         compile_module(bytes(wasmtime.wat2wasm(f"(component {component})")))
 
 
-def test_other_files_are_no_modules() -> None:
+def test_other_files_are_rejected_as_modules() -> None:
     with pytest.raises(UnfitModule, match="core module nor a component"):
         compile_module(b"(module)", 2)
     with pytest.raises(UnfitModule, match="neither WebAssembly nor UTF-8"):

@@ -149,7 +149,7 @@ def modules(count: int, handle: str = COUNTING) -> list[Any]:
     return [module(handle, f"(global i32 (i32.const {number}))") for number in range(count)]
 
 
-def test_an_instance_gives_way_when_it_was_not_used_for_long(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_instance_is_evicted_after_being_idle_for_long(monkeypatch: pytest.MonkeyPatch) -> None:
     """Not before that: else modules that take turns would replace each other's instances with each call."""
     gc.collect()
     monkeypatch.setattr(instance_cache, "KEPT_MAX", 3)
@@ -166,7 +166,7 @@ def test_an_instance_gives_way_when_it_was_not_used_for_long(monkeypatch: pytest
     assert is_kept(guests[4])
 
 
-def test_all_kept_instances_together_have_a_bound(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cached_instances_have_a_total_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     gc.collect()
     monkeypatch.setattr(instance_cache, "KEPT_PAGES_MAX", 10)
     writing = f"(memory.fill (i32.const 0x1000) (i32.const 1) (i32.mul (local.get 1) (i32.const {PAGE})))"
@@ -188,9 +188,7 @@ def test_instances_end_with_their_module() -> None:
     assert not [each for each in instance_cache._keeping if each._kept]
 
 
-def test_a_kept_instance_that_ends_otherwise_is_found(
-    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_cached_instance_that_diverges_is_detected(monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
     monkeypatch.setattr(instance_cache, "COMPARED_EVERY", 4)
     guest = module(COUNTING)
     good = guest.call(b"", FUEL)
@@ -234,7 +232,7 @@ def test_after_a_fork_each_process_looks_at_its_own_memory() -> None:
     assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
 
 
-def test_where_the_kernel_does_not_tell_no_instance_is_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_instance_is_cached_without_kernel_support(monkeypatch: pytest.MonkeyPatch) -> None:
     pages_are_known.cache_clear()
     monkeypatch.setattr("cluster.documents.wasm.engine.pages.os.pread", lambda file, size, at: bytes(size))
     assert not pages_are_known()
@@ -244,6 +242,6 @@ def test_where_the_kernel_does_not_tell_no_instance_is_kept(monkeypatch: pytest.
     pages_are_known.cache_clear()
 
 
-def test_instances_are_kept_by_a_python_that_was_built_for_old_systems(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_instances_are_cached_by_a_python_that_was_built_for_old_systems(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delattr("os.memfd_create", raising=False)
     assert pages_are_known.__wrapped__()

@@ -86,7 +86,7 @@ def test_varied_calls_end_as_in_fresh_instances_and_on_other_nodes() -> None:
         "/(a)(b)/.exec('ab')",
     ],
 )
-def test_what_a_call_changes_is_not_there_in_the_next_one(change: str) -> None:
+def test_changes_of_one_call_are_not_visible_in_the_next(change: str) -> None:
     look = "[typeof x, ({}).x, [].push(1), JSON.stringify([1]), mootRead('a', ''), RegExp.$1, Object.isFrozen(globalThis)]"
     guest = program(f"(request) => {{ if (request) {{ {change}; return '' }} return String({look}) }}")
     first = guest.call(b"", FUEL, nothing)
@@ -120,7 +120,7 @@ def test_a_hostile_call_ends_and_harms_no_other(body: str, limit: str, answer: s
 
 
 @pytest.mark.parametrize("body", ["Date.now()", "return '\\ud800'"])
-def test_what_only_a_machine_has_ends_the_call(body: str) -> None:
+def test_access_to_host_resources_ends_the_call(body: str) -> None:
     ended = program(f"() => {{ {body} }}").call(b"", FUEL, nothing)
     assert "accessed the clock" in ended.trap
 
@@ -139,13 +139,13 @@ def test_what_only_a_machine_has_ends_the_call(body: str) -> None:
         ("const all = []; for (;;) all.push(new Uint8Array(1 << 20))", "out of memory"),
     ],
 )
-def test_a_program_that_does_not_begin_is_refused(text: str, told: str) -> None:
+def test_a_program_that_fails_to_start_is_rejected(text: str, told: str) -> None:
     with pytest.raises(UnfitModule) as refused:
         program(text)
     assert told in str(refused.value)
 
 
-def test_reads_are_paid_by_the_call() -> None:
+def test_reads_are_charged_to_the_call() -> None:
     guest = program("(request) => mootRead('total', request)")
 
     def costing(fuel: int) -> ReadState:
@@ -179,7 +179,7 @@ def test_an_answer_to_a_read_may_be_large() -> None:
 
 
 @pytest.mark.skipif(not pages_are_known(), reason="this kernel does not tell which pages were written")
-def test_an_instance_with_large_packages_is_kept() -> None:
+def test_an_instance_with_large_packages_is_cached() -> None:
     guest = program("const all = new Uint8Array(6 << 20).fill(1); () => String(all[0]++)")
     assert {guest.call(b"", FUEL, nothing) for _ in range(3)} == {fresh(guest, b"")}
     assert is_kept(guest)
@@ -198,7 +198,7 @@ def test_calls_are_compared_with_fresh_instances(monkeypatch: pytest.MonkeyPatch
     assert not caplog.records
 
 
-def test_programs_share_the_instances_that_are_kept() -> None:
+def test_programs_share_the_cached_instances() -> None:
     guests = [program(f"() => '{number}'") for number in range(KEPT_MAX + 3)]
     for _ in range(2):
         assert [int(guest.call(b"", FUEL, nothing).answer) for guest in guests] == list(range(KEPT_MAX + 3))

@@ -19,7 +19,7 @@ def test_recorded_calls_end_as_they_did() -> None:
     assert found() == json.loads(CALLS.read_text())
 
 
-def test_nodes_of_releases_that_end_calls_alike_have_one_name_and_native_code_of_their_own() -> None:
+def test_releases_with_equal_call_outcomes_share_a_name_but_not_native_code() -> None:
     assert settings.RELEASE in settings.ALIKE
     assert settings.ALIKE[0] in NAME
     assert settings.RELEASE in CoreModule.cache_key

@@ -71,7 +71,7 @@ def test_modules_that_change_tables_or_segments_are_not_reusable(name: str) -> N
         '(export "moot:global:0" (global $a))',
     ],
 )
-def test_modules_with_globals_that_cannot_be_set_back_are_not_reusable(more: str) -> None:
+def test_modules_with_globals_that_cannot_be_reset_are_not_reusable(more: str) -> None:
     assert reusable(module("", more)) is None
 
 
@@ -93,5 +93,5 @@ def test_broken_modules_are_left_to_the_engine() -> None:
 
 
 @pytest.mark.parametrize("name", example.MODULES)
-def test_what_compilers_make_is_reusable(name: str) -> None:
+def test_compiler_output_is_reusable(name: str) -> None:
     assert reusable(example.module(name)) is not None

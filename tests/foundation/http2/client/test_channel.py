@@ -169,7 +169,7 @@ async def test_a_deadline_ends_the_call_on_both_sides(by: str) -> None:
 
 
 @BOTH
-async def test_whoever_stops_waiting_ends_the_handler(by: str) -> None:
+async def test_a_caller_that_stops_waiting_cancels_the_handler(by: str) -> None:
     async with served(by) as (service, to, _):
         waiting = asyncio.ensure_future(unary(to, "Hang", b""))
         await asyncio.wait_for(service.hanging.acquire(), 10)
@@ -177,7 +177,7 @@ async def test_whoever_stops_waiting_ends_the_handler(by: str) -> None:
         assert await asyncio.wait_for(service.cancelled.wait(), 10)
 
 
-async def test_calls_wait_while_the_server_takes_no_more() -> None:
+async def test_calls_wait_while_the_server_is_at_its_stream_limit() -> None:
     async with served(limits=Http2Limits(streams_max=4)) as (service, to, server):
         assert await asyncio.gather(*(unary(to, "Echo", b"%d" % each) for each in range(50))) == [b"%d" % n for n in range(50)]
         waiting = [asyncio.ensure_future(unary(to, "Hang", b"")) for _ in range(4)]
@@ -306,7 +306,7 @@ async def test_nothing_is_left_for_the_garbage_collector() -> None:
         ),
     ],
 )
-async def test_a_server_that_is_none_has_an_error_that_says_so(said: bytes, code: StatusCode, told: str) -> None:
+async def test_a_peer_that_is_not_an_http2_server_gives_a_clear_error(said: bytes, code: StatusCode, told: str) -> None:
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"hello")
         writer.write(said)
@@ -319,7 +319,7 @@ async def test_a_server_that_is_none_has_an_error_that_says_so(said: bytes, code
         assert (error.code, told in error.details) == (code, True), error
 
 
-async def test_a_call_that_the_server_has_not_looked_at_is_made_once_more() -> None:
+async def test_a_call_that_the_server_did_not_process_is_retried_once() -> None:
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(frames.settings({}))
         await reader.readuntil(b"hello")
@@ -334,7 +334,7 @@ async def test_a_call_that_the_server_has_not_looked_at_is_made_once_more() -> N
         assert (error.code, "refused the call" in error.details) == (StatusCode.UNAVAILABLE, True)
 
 
-def test_an_answer_counts_that_came_while_the_process_was_busy(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_response_that_arrived_while_the_process_was_busy_counts(monkeypatch: pytest.MonkeyPatch) -> None:
     """uvloop calls timers before it reads."""
     monkeypatch.setattr(client_link, "STOOD_STILL_S", 0.01)
 
@@ -355,7 +355,7 @@ def test_an_answer_counts_that_came_while_the_process_was_busy(monkeypatch: pyte
     uvloop.run(run())
 
 
-async def test_a_connection_that_is_given_up_while_it_opens_writes_nothing() -> None:
+async def test_a_connection_abandoned_while_opening_writes_nothing() -> None:
     """uvloop closes its socket, and says of it that it is not closing."""
     written: list[bytes] = []
 

@@ -140,7 +140,7 @@ def test_a_response_before_the_end_of_the_request_ends_the_stream() -> None:
     assert (pair.client.streams, pair.client.unsent_bytes) == ({}, 0)
 
 
-def test_no_more_streams_are_open_than_the_server_takes() -> None:
+def test_no_more_streams_are_open_than_the_server_allows() -> None:
     pair = Pair(MAX_CONCURRENT_STREAMS=2)
     streams = [pair.client.request(HEAD, b"%d" % number) for number in range(6)]
     pair.client.reset(streams[3], ErrorCode.CANCEL)  # it has not left, so the server never hears of it
@@ -153,7 +153,7 @@ def test_no_more_streams_are_open_than_the_server_takes() -> None:
     assert [len(pair.of(stream, ResponseEnded)) for stream in streams] == [1, 1, 1, 0, 1, 1]
 
 
-def test_what_was_written_before_a_stream_had_its_turn_is_sent_then() -> None:
+def test_data_written_to_a_queued_stream_is_sent_when_it_opens() -> None:
     pair = Pair(MAX_CONCURRENT_STREAMS=1)
     first, second = pair.client.request(HEAD, b""), pair.client.request(HEAD)
     pair.client.send_data(second, b"x" * 100_000)
@@ -166,7 +166,7 @@ def test_what_was_written_before_a_stream_had_its_turn_is_sent_then() -> None:
     assert pair.of(second, StreamDrained), "whoever waits for it is told"
 
 
-def test_until_the_server_has_said_how_many_it_takes_some_requests_leave() -> None:
+def test_a_limited_number_of_requests_is_sent_before_the_server_settings_arrive() -> None:
     client = ClientConnection(Http2Limits(), 0.0)
     for _ in range(STREAMS_AT_FIRST + 50):
         client.request(HEAD, b"")
@@ -175,7 +175,7 @@ def test_until_the_server_has_said_how_many_it_takes_some_requests_leave() -> No
     assert len(client.streams) == STREAMS_AT_FIRST + 50
 
 
-def test_a_server_that_leaves_serves_what_it_has_seen_and_the_rest_may_be_repeated() -> None:
+def test_a_draining_server_finishes_accepted_streams_and_the_rest_are_retryable() -> None:
     pair = Pair()
     streams = [pair.client.request(HEAD, b"") for _ in range(3)]
     pair.exchange()
@@ -188,7 +188,7 @@ def test_a_server_that_leaves_serves_what_it_has_seen_and_the_rest_may_be_repeat
     assert (pair.client.over, pair.client.reason) == (True, "")
 
 
-def test_a_connection_whose_numbers_are_used_up_takes_no_more_requests() -> None:
+def test_a_connection_with_exhausted_stream_ids_accepts_no_more_requests() -> None:
     client = ClientConnection(Http2Limits(), 0.0)
     client._next_id = frames.STREAM_ID_MAX - 2
     client.request(HEAD, b"")
@@ -197,7 +197,7 @@ def test_a_connection_whose_numbers_are_used_up_takes_no_more_requests() -> None
     assert not client.takes_requests
 
 
-def test_a_reset_tells_its_reason() -> None:
+def test_a_reset_reports_its_reason() -> None:
     pair = Pair()
     stream = pair.client.request(HEAD, b"")
     pair.exchange()
@@ -215,7 +215,7 @@ def test_interim_responses_are_skipped() -> None:
     assert (stream.head.status, len(pair.of(stream, ResponseEnded))) == (200, 1)
 
 
-def test_a_silent_server_is_asked_while_somebody_waits_for_it() -> None:
+def test_a_silent_server_is_pinged_while_a_call_waits() -> None:
     pair = Pair(Http2Limits(keepalive_ms=1_000, keepalive_timeout_ms=500))
     client = pair.client
     for now_ms in (5_000.0, 10_000.0):  # nobody waits

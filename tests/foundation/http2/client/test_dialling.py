@@ -68,12 +68,12 @@ async def server(serve: Serve) -> AsyncIterator[int]:
         ("db.example", ("db.example", 443)),
     ],
 )
-def test_an_address_has_a_host_and_perhaps_a_port(address: str, parts: tuple[str, int]) -> None:
+def test_an_address_has_a_host_and_an_optional_port(address: str, parts: tuple[str, int]) -> None:
     assert split_address(address) == parts
 
 
 @pytest.mark.parametrize("address", ["db.example:https", "db.example:", ":", "[::1]:x"])
-def test_what_is_no_address_is_refused(address: str) -> None:
+def test_an_invalid_address_is_rejected(address: str) -> None:
     with pytest.raises(ValueError, match="not of the form host:port"):
         split_address(address)
 
@@ -123,7 +123,7 @@ async def test_when_all_addresses_fail_the_first_error_counts(monkeypatch: pytes
 
 @pytest.mark.parametrize("spelt", ["unix:{}", "unix://{}"])
 @pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
-def test_a_socket_of_this_machine_may_be_the_address(tmp_path: Path, spelt: str, run: Callable[[Any], Any]) -> None:
+def test_the_address_may_be_a_unix_socket(tmp_path: Path, spelt: str, run: Callable[[Any], Any]) -> None:
     path = tmp_path / "s"
 
     async def dial() -> bytes:
@@ -159,7 +159,7 @@ async def test_a_proxy_opens_a_tunnel(user: str) -> None:
         (b"\r\n\r\n", "not valid HTTP"),
     ],
 )
-async def test_a_proxy_that_opens_none_is_named_in_the_error(said: bytes, told: str) -> None:
+async def test_a_proxy_that_opens_no_tunnel_is_named_in_the_error(said: bytes, told: str) -> None:
     async def refuse(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"\r\n\r\n")
         await saying(said)(reader, writer)
@@ -170,7 +170,7 @@ async def test_a_proxy_that_opens_none_is_named_in_the_error(said: bytes, told: 
         assert f"{HOST}:{port}" in str(raised.value)
 
 
-async def test_a_name_that_cannot_be_one_is_refused() -> None:
+async def test_an_invalid_host_name_is_rejected() -> None:
     with pytest.raises(OSError, match=r"'db\.\.example' is not a valid host name"):
         await Dialer("db..example:7400")(Heard)
     async with server(saying(b"")) as port:

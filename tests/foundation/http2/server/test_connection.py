@@ -33,7 +33,7 @@ def test_a_request_arrives_and_its_answer_goes_back() -> None:
     assert pair.server.streams == {}
 
 
-def test_many_requests_of_one_read_are_told_in_their_order() -> None:
+def test_requests_from_one_read_are_delivered_in_order() -> None:
     pair = Pair()
     for number in range(1, 41, 2):
         pair.client.send_headers(number, REQUEST)
@@ -142,7 +142,7 @@ def test_an_answer_before_the_end_of_the_request_ends_the_stream() -> None:
     assert not pair.server.over
 
 
-def test_a_reset_of_the_client_is_told_once_and_frees_what_waited() -> None:
+def test_a_client_reset_is_reported_once_and_frees_queued_data() -> None:
     pair = Pair()
     stream = pair.request(body=b"")
     pair.server.answer(stream, HEAD, b"x" * 200_000, TRAILERS)
@@ -180,7 +180,7 @@ def test_a_client_with_a_smaller_table_is_told_that_it_is_not_used() -> None:
         assert pair.ended(stream)
 
 
-def test_draining_serves_what_is_on_its_way_and_then_ends() -> None:
+def test_draining_serves_requests_in_flight_and_then_closes() -> None:
     """RFC 9113, section 6.8: the last stream is named when nothing can be on its way any more. (`h2` takes the first GOAWAY for
     the end, so its bytes are looked at instead.)
     """
@@ -230,7 +230,7 @@ def test_a_paused_socket_lets_data_wait_and_control_frames_pass() -> None:
     assert pair.ended(stream)
 
 
-def test_a_silent_peer_is_asked_and_then_given_up() -> None:
+def test_a_silent_peer_is_pinged_and_then_disconnected() -> None:
     limits = Http2Limits(keepalive_ms=1_000, keepalive_timeout_ms=500)
     pair = Pair(limits)
     pair.server.tick(1_000.0)
@@ -245,7 +245,7 @@ def test_a_silent_peer_is_asked_and_then_given_up() -> None:
     assert pair.server.over
 
 
-def test_who_still_takes_earlier_data_has_time_to_answer_and_to_read() -> None:
+def test_a_peer_still_receiving_earlier_data_gets_more_time_to_ack_and_read() -> None:
     """A large response is on its way for minutes, and a ping behind it."""
     pair = Pair(Http2Limits(stall_ms=500, keepalive_ms=1_000, keepalive_timeout_ms=500))
     pair.server.answer(pair.request(body=b""), HEAD, b"x" * 200_000, TRAILERS)
@@ -257,7 +257,7 @@ def test_who_still_takes_earlier_data_has_time_to_answer_and_to_read() -> None:
     assert pair.server.over
 
 
-def test_who_does_not_read_is_given_up_and_who_reads_slowly_is_not() -> None:
+def test_a_stalled_reader_is_disconnected_and_a_slow_one_is_not() -> None:
     pair = Pair(Http2Limits(stall_ms=1_000, keepalive_ms=10**9))
     stream = pair.request(body=b"")
     pair.server.answer(stream, HEAD, b"x" * 200_000, TRAILERS)

@@ -13,7 +13,7 @@ from tests.router.serving import eventually
 ANN, BEN, EVE = ("10.0.0.1", 1), ("10.0.0.1", 2), ("10.0.0.2", 1)
 
 
-def test_neither_a_connection_nor_an_address_takes_everything() -> None:
+def test_no_single_connection_or_address_can_use_the_whole_budget() -> None:
     shares = ClientQuota(2, 3, 4)
     taken = [shares.take(client, 1) for client in (ANN, ANN, ANN, BEN, BEN, EVE, EVE)]
     assert taken == [True, True, False, True, False, True, False]

@@ -70,7 +70,7 @@ def test_a_restart_does_not_hide_a_rollback_that_later_objects_follow() -> None:
     assert record(restored(store), "a") == record(world, "a")
 
 
-def test_a_shard_names_few_log_objects(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_shard_tracks_a_bounded_number_of_log_objects(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(audit, "SHARDS_PER_ROUND", 0)
     monkeypatch.setattr(audit, "LOGS_MAX", 5)
     world, store = used()
@@ -95,7 +95,7 @@ def test_an_idle_cluster_refills_a_deleted_folder(folder: str) -> None:
 
 
 @pytest.mark.slow
-def test_the_loss_of_a_day_between_others_is_found() -> None:
+def test_a_missing_day_in_the_middle_is_detected() -> None:
     world, store, _ = started(ArchiveConfig(every_ms=100, base_every_ms=10 * DAY_MS))
     for _ in range(3):
         until_complete(store)
@@ -112,7 +112,7 @@ def test_the_loss_of_a_day_between_others_is_found() -> None:
     assert record(restored(store), "a") == record(world, "a")
 
 
-def test_a_shard_names_the_first_day_and_the_last_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_shard_tracks_the_first_day_and_the_latest_days(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(audit, "DAYS_MAX", 3)
     logs = [f"log/{day}/{number}" for day in "abcd" for number in (1, 2)]
     assert audit.first_of_days(logs) == ("log/a/1", "log/c/1", "log/d/1")
@@ -151,7 +151,7 @@ def test_a_copy_at_another_address_is_another_archive() -> None:
 
 
 @pytest.mark.slow
-def test_deleted_files_are_shipped_again() -> None:
+def test_deleted_files_are_archived_again() -> None:
     _, store, client = archived(base_every_ms=DAY_MS)
     until_complete(store)
     hash, _ = hung(client, size=SIZE)
@@ -166,9 +166,7 @@ def test_deleted_files_are_shipped_again() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("fails_over", [False, True])
-def test_a_file_that_was_deleted_while_it_had_no_name_is_shipped_again(
-    monkeypatch: pytest.MonkeyPatch, fails_over: bool
-) -> None:
+def test_a_file_deleted_while_unreferenced_is_archived_again(monkeypatch: pytest.MonkeyPatch, fails_over: bool) -> None:
     monkeypatch.setattr(audit.Auditor, "_sample_files", lambda *_: None)
     world, store, client = archived(base_every_ms=DAY_MS)
     hash, _ = hung(client, size=SIZE)
@@ -185,7 +183,7 @@ def test_a_file_that_was_deleted_while_it_had_no_name_is_shipped_again(
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("age_days", "copies"), [(1, 1), (4, 2)])
-def test_a_file_that_is_named_again_relies_on_no_piece_that_retention_may_delete(age_days: int, copies: int) -> None:
+def test_a_file_that_is_referenced_again_needs_no_chunk_that_retention_may_delete(age_days: int, copies: int) -> None:
     world, store, client = archived(base_every_ms=DAY_MS, kept_ms=2 * DAY_MS)
     hash, _ = hung(client, size=SIZE)
     until_complete(store)
@@ -249,7 +247,7 @@ def test_later_bases_do_not_read_a_pack_again(monkeypatch: pytest.MonkeyPatch) -
 
 
 @pytest.mark.slow
-def test_a_document_that_is_shelved_into_a_lost_pack_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_document_offloaded_to_a_lost_pack_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
     monkeypatch.setattr(audit, "SHARDS_PER_ROUND", 0)
     world, store, _ = started(COLD)

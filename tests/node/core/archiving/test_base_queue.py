@@ -36,7 +36,7 @@ class Shards:
         return None if found is None else found.id
 
 
-def test_shards_without_a_base_come_first_and_those_in_use_before_them() -> None:
+def test_shards_without_a_base_come_first_and_active_ones_first_among_them() -> None:
     shards = Shards()
     shards.add(1, base=50, based_ms=NOW_MS - DAY_MS)
     shards.add(2, base=50, commands=1_000)
@@ -65,7 +65,7 @@ def test_a_shard_is_due_a_day_after_its_base_if_it_has_changed() -> None:
     assert shards.take(NOW_MS + DAY_MS + 5) == 2
 
 
-def test_a_base_that_was_begun_by_clocks_far_ahead_does_not_put_off_the_next_one() -> None:
+def test_a_base_started_with_clocks_far_ahead_does_not_delay_the_next() -> None:
     shards = Shards()
     shards.add(1, base=50, based_ms=NOW_MS + 365 * DAY_MS)
     assert shards.take() == 1
@@ -94,7 +94,7 @@ def test_a_postponed_shard_waits() -> None:
     assert shards.take(NOW_MS + 501) == 1
 
 
-def test_thousands_of_shards_that_are_led_elsewhere_now_are_dropped_in_slices() -> None:
+def test_thousands_of_shards_that_lost_leadership_are_dropped_in_slices() -> None:
     shards = Shards()
     for shard in range(16_384):
         shards.add(shard).serves = False

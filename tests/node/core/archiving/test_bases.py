@@ -62,7 +62,7 @@ def hand_over(world: World, shard: ShardId) -> None:
     world.run_until(lambda: then.core.replicas[shard].serves)
 
 
-def test_every_shard_gets_a_base_the_system_too() -> None:
+def test_every_shard_including_the_system_shard_gets_a_base() -> None:
     world, store, _ = started()
     assert leader_of(world, SYSTEM_SHARD).core.archiver.without_base
     store.run(500)
@@ -71,7 +71,7 @@ def test_every_shard_gets_a_base_the_system_too() -> None:
     assert decode_code(store.objects[code_name(bundle_hash(BUNDLE))], "", bundle_hash(BUNDLE)) == BUNDLE
 
 
-def test_a_base_has_records_as_replicas_had_them_and_the_entries_behind_it_are_there() -> None:
+def test_a_base_has_the_replicas_records_and_later_entries_are_archived() -> None:
     world, store, _ = started(SLOW)
     shard = shard_of(world)
     had = write_until(store, lambda: any(end.through > base.point for base, end, _ in store.bases(shard)))
@@ -86,7 +86,7 @@ def test_a_base_has_records_as_replicas_had_them_and_the_entries_behind_it_are_t
         assert set(range(base.point + 1, replica.applied + 1)) <= store.entries(shard).keys()
 
 
-def test_a_shard_gets_a_new_base_after_so_many_commands() -> None:
+def test_a_shard_gets_a_new_base_after_enough_commands() -> None:
     world, store, client = started(ArchiveConfig(every_ms=100, base_commands=30))
     shard = shard_of(world)
     store.run(500)
@@ -107,7 +107,7 @@ def test_a_shard_gets_a_new_base_after_some_time_unless_it_is_idle() -> None:
     assert sorted(len(store.bases(shard)) for shard in SHARDS) == [1, 1, 2]
 
 
-def test_a_base_does_without_history_that_cannot_be_read() -> None:
+def test_a_base_omits_unreadable_history() -> None:
     """The records are whole, so the leader goes on."""
     world, store, client = started(ArchiveConfig(every_ms=100, base_every_ms=3_000))
     add(client, store, 3)
@@ -121,7 +121,7 @@ def test_a_base_does_without_history_that_cannot_be_read() -> None:
 
 
 @pytest.mark.parametrize("late", ["/000000", code_name(bundle_hash(BUNDLE))])
-def test_the_end_of_a_base_is_stored_when_all_else_has_arrived(late: str) -> None:
+def test_the_end_marker_of_a_base_is_stored_last(late: str) -> None:
     world, store, client = started(ArchiveConfig(every_ms=100, base_commands=10))
     shard = shard_of(world)
     store.refuses = lambda name: name.endswith(late)
@@ -141,7 +141,7 @@ def test_bases_are_written_one_at_a_time() -> None:
         assert [base.number for base in written] == sorted(base.number for base in written)
 
 
-def test_a_new_leader_begins_anew_and_knows_the_bases_of_the_last_one() -> None:
+def test_a_new_leader_restarts_the_base_and_knows_the_earlier_bases() -> None:
     world, store, _ = started(SLOW)
     shard = shard_of(world)
     store.run(1_000)
@@ -156,7 +156,7 @@ def test_a_new_leader_begins_anew_and_knows_the_bases_of_the_last_one() -> None:
     assert {base.node for base, _, _ in store.bases(shard)[count:]} == {leader.name}
 
 
-def test_a_split_begins_the_base_anew() -> None:
+def test_a_split_restarts_the_base() -> None:
     """Documents that left are not in it, and entries that brought them are before its point."""
     world, store, _ = started(SLOW)
     shard = shard_of(world)
@@ -176,7 +176,7 @@ def test_a_split_begins_the_base_anew() -> None:
         assert there <= {document_of(name).key for name, _ in records}
 
 
-def test_no_base_is_written_while_a_document_is_doubted() -> None:
+def test_no_base_is_written_while_a_divergence_is_unresolved() -> None:
     world, store, _ = started(SLOW)
     shard = shard_of(world)
     write_until(store, lambda: unfinished(store, shard))
@@ -211,7 +211,7 @@ def test_a_gap_is_reported_until_a_base_follows_it() -> None:
 
 
 @pytest.mark.parametrize("based", [True, False], ids=["behind a base", "behind one that is being written"])
-def test_a_gap_costs_a_new_base(based: bool) -> None:
+def test_a_gap_triggers_a_new_base(based: bool) -> None:
     world, store, client = started(ArchiveConfig(every_ms=100, backlog_bytes=2_000))
     shard = shard_of(world)
     if not based:
@@ -233,7 +233,7 @@ def test_a_gap_costs_a_new_base(based: bool) -> None:
     assert len(entries) < held.through, "there is a gap before the base"
 
 
-def test_a_gap_before_its_point_does_not_concern_a_base() -> None:
+def test_a_gap_before_its_start_does_not_affect_a_base() -> None:
     world, store, client = started(ArchiveConfig(every_ms=100, base_commands=100, backlog_bytes=2_000))
     shard = shard_of(world)
     store.run(500)
@@ -261,7 +261,7 @@ def test_a_bundle_that_the_leader_lacks_is_fetched() -> None:
     assert store.names(CODE) == [code_name(bundle_hash(BUNDLE))]
 
 
-def test_a_bundle_that_is_nowhere_does_not_hold_up_other_shards(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_lost_bundle_does_not_block_other_shards(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bases, "CODE_PATIENCE_MS", 1_000.0)
     monkeypatch.setattr(bases, "CODE_PAUSE_MS", 3_000.0)
     world, store, _ = started()
@@ -309,7 +309,7 @@ def test_a_replica_that_got_a_snapshot_knows_the_archive() -> None:
     assert (late.core.archiver.gaps, len(store.bases(shard))) == (0, count)
 
 
-def test_a_recovered_shard_gets_a_base_in_its_new_line() -> None:
+def test_a_recovered_shard_gets_a_base_in_its_new_timeline() -> None:
     world, store, client = started()
     add(client, store, 30)
     store.run(500)
@@ -326,7 +326,7 @@ def test_a_recovered_shard_gets_a_base_in_its_new_line() -> None:
         assert (base.line, len(end.recovered)) == (line, 1)
 
 
-def test_bases_go_on_after_a_leader_whose_clock_was_ahead() -> None:
+def test_bases_continue_after_a_leader_whose_clock_was_ahead() -> None:
     """The next one was due a day after the time that this clock had shown, at every later leader."""
     world, store, client = with_wrong_leader(ArchiveConfig(every_ms=100, base_every_ms=500), 365 * DAY_MS)
     shard = shard_of(world)

@@ -61,7 +61,7 @@ def with_cold(key: str = "a", **more: object) -> tuple[World, Store, Client]:
     raise AssertionError("it was never shelved")
 
 
-def test_a_document_that_nobody_uses_leaves_all_disks_and_comes_back_as_it_was() -> None:
+def test_an_idle_document_is_offloaded_from_all_disks_and_reloads_unchanged() -> None:
     world, store, client = with_cold()
     assert store.names(PACKS)
     repeated = ask(store, client, Kind.SEND, "a", "add", {"amount": 5}, session=session_id(1), sequence=1)
@@ -73,7 +73,7 @@ def test_a_document_that_nobody_uses_leaves_all_disks_and_comes_back_as_it_was()
     assert len(set(world.records("a"))) == 1
 
 
-def test_a_leader_with_documents_in_the_archive_can_tell_its_shard_the_time() -> None:
+def test_a_leader_with_offloaded_documents_can_propose_the_shard_time() -> None:
     world, store, client = with_cold()
     core = world.leader("a").core
     replica = core.replicas[shard_of(world)]
@@ -84,7 +84,7 @@ def test_a_leader_with_documents_in_the_archive_can_tell_its_shard_the_time() ->
     assert ask(store, client, Kind.SEND, "a", "add", {"amount": 1}).failure is None
 
 
-async def test_the_last_command_leaves_the_disks_too_and_comes_back_with_the_record(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_last_command_is_offloaded_and_reloaded_with_the_record(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(old_history, "EVERY_MS", 300.0)
     world, store, client = with_cold(history_ms=KEEP_MS)
     assert ask(store, client, Kind.CREATE, "b").failure is None
@@ -111,7 +111,7 @@ async def test_the_last_command_leaves_the_disks_too_and_comes_back_with_the_rec
     assert await read(world, store, "b") == ([1, 2], None)
 
 
-def test_a_node_that_was_away_when_a_document_came_back_gets_its_last_command_from_others(
+def test_a_node_that_missed_a_reload_gets_the_last_command_from_its_peers(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(old_history, "EVERY_MS", 300.0)
@@ -136,7 +136,7 @@ def test_a_node_that_was_away_when_a_document_came_back_gets_its_last_command_fr
 
 
 @pytest.mark.parametrize(("kind", "left"), [(Kind.SEND, [3, 4]), (Kind.READ, [3])], ids=["changed", "read"])
-def test_a_node_that_was_away_for_an_erasure_and_when_the_document_came_back_erases_too(kind: Kind, left: list[int]) -> None:
+def test_a_node_that_missed_an_erasure_and_a_reload_also_erases(kind: Kind, left: list[int]) -> None:
     """After its first snapshot only the archive had the erasure. After the second, that was older than what it asked for."""
     world, store, client = started(COLD)
     assert ask(store, client, Kind.SEND, "a", "add", {"amount": 5}).failure is None
@@ -213,7 +213,7 @@ def test_operations_wait_for_a_record_in_their_order() -> None:
     assert client.replies[read][0].failure is None
 
 
-def test_while_the_archive_is_away_who_waits_is_told_so_and_nothing_changes() -> None:
+def test_during_an_archive_outage_waiting_clients_get_an_error_and_nothing_changes() -> None:
     world, store, client = with_cold()
     store.away = True
     failure = failure_of(ask(store, client, Kind.SEND, "a", "add", {"amount": 1}))
@@ -224,7 +224,7 @@ def test_while_the_archive_is_away_who_waits_is_told_so_and_nothing_changes() ->
     assert ask(store, client, Kind.SEND, "a", "add", {"amount": 1}).index == 3
 
 
-def test_a_silent_archive_is_not_waited_for_longer_than_five_seconds() -> None:
+def test_an_unresponsive_archive_times_out_after_five_seconds() -> None:
     world, _, client = with_cold()
     asked_ms = world.now_ms
     failure = client.call(Kind.READ, "a", consistency=Consistency.LINEARIZABLE).failure  # the store is not asked here
@@ -233,7 +233,7 @@ def test_a_silent_archive_is_not_waited_for_longer_than_five_seconds() -> None:
     assert PATIENCE_MS <= world.now_ms - asked_ms < PATIENCE_MS + 500
 
 
-def test_a_request_that_hangs_does_not_hold_up_the_next_one() -> None:
+def test_a_hung_request_does_not_block_the_next() -> None:
     world, store, client = with_cold()
     assert client.call(Kind.SEND, "a", "add", {"amount": 1}).failure is not None
     hanging = world.leader("a").core.archiver.take_downloads()
@@ -284,7 +284,7 @@ def test_a_document_stays_on_the_disks_if_the_store_changes_while_its_pack_is_re
     assert is_shelved(world, "a")
 
 
-def test_nothing_is_left_to_the_archive_while_a_node_has_none_and_could_lead() -> None:
+def test_nothing_is_offloaded_while_a_node_without_an_archive_could_lead() -> None:
     world, store, client = started(COLD)
     other = next(node for node in world.nodes.values() if node is not world.leader("a") and node is not client.node)
     other.crash()
@@ -295,7 +295,7 @@ def test_nothing_is_left_to_the_archive_while_a_node_has_none_and_could_lead() -
     assert not is_shelved(world, "a")
 
 
-def test_a_node_without_an_archive_says_what_it_lacks() -> None:
+def test_a_node_without_an_archive_reports_what_is_missing() -> None:
     world, _, _ = with_cold()
     world.core = CoreConfig()
     world.restart_all()
@@ -305,7 +305,7 @@ def test_a_node_without_an_archive_says_what_it_lacks() -> None:
     assert "set the same `archive` on all nodes" in failure.message
 
 
-def test_nodes_that_start_again_and_every_follower_know_where_a_record_is() -> None:
+def test_restarted_nodes_and_all_followers_know_where_a_record_is() -> None:
     world, store, client = with_cold()
     follower = next(node for node in world.nodes.values() if node is not world.leader("a"))
     stale = ask(store, world.client(follower.name), Kind.READ, "a", consistency=Consistency.ANY)
@@ -334,7 +334,7 @@ def test_a_leader_with_a_wrong_clock_names_packs_by_the_day_of_its_shard() -> No
     assert {name.split("/")[1] for name in store.names(PACKS)} == {day_of(world.wall_ms)}
 
 
-def test_documents_leave_the_disks_after_a_base_was_begun_by_clocks_that_were_ahead() -> None:
+def test_documents_are_offloaded_after_a_base_started_with_clocks_ahead() -> None:
     """The mark of that base took the place of all later ones, until its time had come."""
     marks: Marks = ()
     for index, at_ms in enumerate([0, 365 * DAY_MS, *range(DAY_MS, 9 * DAY_MS, DAY_MS)], 1):
@@ -342,7 +342,7 @@ def test_documents_leave_the_disks_after_a_base_was_begun_by_clocks_that_were_ah
     assert last_before(marks, 5 * DAY_MS) == 7
 
 
-def test_a_watch_whose_document_has_just_come_back_ends_with_its_gateway() -> None:
+def test_a_watch_of_a_just_reloaded_document_ends_with_its_gateway() -> None:
     """It waited behind an entry in flight, in a shard that did not count as watched. Then it was opened for nobody."""
     world, store, _ = with_cold()
     leader = world.leader("a")
@@ -358,7 +358,7 @@ def test_a_watch_whose_document_has_just_come_back_ends_with_its_gateway() -> No
     assert len(replica.fanout) == 0
 
 
-def test_who_waits_for_a_document_is_answered_by_a_leader_that_is_unwell_when_it_comes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_request_waiting_for_a_reload_is_answered_by_an_unhealthy_leader(monkeypatch: pytest.MonkeyPatch) -> None:
     """It left that to the end of its leadership, but nobody took over."""
     monkeypatch.setattr(ShardReplica, "hand_over", lambda *_: None)
     world, store, client = with_cold()
@@ -376,7 +376,7 @@ def test_who_waits_for_a_document_is_answered_by_a_leader_that_is_unwell_when_it
 
 
 @pytest.mark.parametrize("asked_before", [False, True])
-def test_who_waits_for_a_document_is_answered_by_a_leader_with_a_full_disk(asked_before: bool) -> None:
+def test_a_request_waiting_for_a_reload_is_answered_by_a_leader_with_a_full_disk(asked_before: bool) -> None:
     """The record could not be logged, so readers heard nothing until there was room."""
     world, store, client = with_cold()
     core = world.leader("a").core
@@ -392,7 +392,7 @@ def test_who_waits_for_a_document_is_answered_by_a_leader_with_a_full_disk(asked
 
 
 @pytest.mark.parametrize("packed_before", [False, True])
-def test_a_cold_document_can_be_read_at_a_leader_whose_disk_is_too_full_to_shelve_it(packed_before: bool) -> None:
+def test_a_cold_document_can_be_read_at_a_leader_whose_disk_is_too_full_to_offload_it(packed_before: bool) -> None:
     """It was still on the disks. But it counted as leaving them, and its readers waited until there was room."""
     world, store, client = started(COLD)
     core = world.leader("a").core

@@ -48,7 +48,7 @@ class Shared(Store):
         return super()._content(wanted) if wanted.cluster is None else self.lost._content(wanted)
 
 
-def test_each_file_is_shipped_once_by_the_leader() -> None:
+def test_each_file_is_archived_once_by_the_leader() -> None:
     world, store, client = archived()
     hash, _ = hung(client)
     store.run(1_000)
@@ -60,7 +60,7 @@ def test_each_file_is_shipped_once_by_the_leader() -> None:
     assert len(names(store)) == 1, "the next leader knows that the archive has it"
 
 
-def test_a_new_leader_ships_what_the_last_one_has_not() -> None:
+def test_a_new_leader_archives_the_files_that_its_predecessor_did_not() -> None:
     world, store, client = archived()
     store.refuses = lambda name: name.startswith(FILES)
     hash, _ = hung(client)
@@ -71,7 +71,7 @@ def test_a_new_leader_ships_what_the_last_one_has_not() -> None:
     assert len(names(store, hash)) == 1
 
 
-def test_a_recovered_shard_ships_a_file_again_that_was_deleted_while_its_survivor_was_away() -> None:
+def test_a_recovered_shard_rearchives_a_file_deleted_while_its_survivor_was_offline() -> None:
     world, store, client = archived()
     hash, _ = hung(client)
     store.run(1_000)
@@ -99,7 +99,7 @@ def test_a_large_file_is_in_several_objects(monkeypatch: pytest.MonkeyPatch) -> 
     assert read(again.client(), "wall", hash, len(data)) == data
 
 
-def test_a_restored_cluster_serves_documents_first_and_what_is_read_comes_before_the_rest() -> None:
+def test_a_restored_cluster_serves_documents_first_and_prioritizes_requested_files() -> None:
     _, store, client = archived()
     films = dict(hung(client, seed) for seed in range(6))
     store.run(2_000)
@@ -123,7 +123,7 @@ def test_a_restored_cluster_serves_documents_first_and_what_is_read_comes_before
     assert {name.split("/")[1] for name in names(shared)} == films.keys(), "its own archive has them, too"
 
 
-def test_a_late_answer_of_the_own_archive_is_not_taken_for_one_of_the_lost_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_late_response_from_the_new_archive_is_not_attributed_to_the_old_one(monkeypatch: pytest.MonkeyPatch) -> None:
     """The file counted as gone then."""
     monkeypatch.setattr(file_fetcher, "PATIENCE_MS", 1_000.0)
     monkeypatch.setattr(file_fetcher, "RETRY_MS", 100.0)
@@ -141,7 +141,7 @@ def test_a_late_answer_of_the_own_archive_is_not_taken_for_one_of_the_lost_clust
     assert has(node, hash)
 
 
-def test_each_piece_is_sought_in_every_archive(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_chunk_is_looked_up_in_every_archive(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shipping, "PIECE_PARTS", 1)
     _, store, client = archived()
     hash, _ = hung(client)
@@ -170,7 +170,7 @@ def test_a_file_that_no_node_has_comes_from_the_archive() -> None:
 
 
 @pytest.mark.parametrize("asked", ["for all files", "for a promise"])
-def test_a_node_says_that_it_has_a_file_from_the_archive_only_when_that_is_durable(asked: str) -> None:
+def test_a_node_reports_a_file_from_the_archive_only_once_it_is_durable(asked: str) -> None:
     world, store, client = archived()
     hash, _ = hung(client)
     store.run(1_000)
@@ -189,7 +189,7 @@ def test_a_node_says_that_it_has_a_file_from_the_archive_only_when_that_is_durab
     assert has(node, hash)
 
 
-def test_a_node_that_comes_back_with_a_file_is_asked_while_the_archive_is_away() -> None:
+def test_a_rejoining_node_with_a_file_is_queried_while_the_archive_is_down() -> None:
     world, store, client = archived()
     hash, _ = hung(client)
     store.run(1_000)
@@ -206,7 +206,7 @@ def test_a_node_that_comes_back_with_a_file_is_asked_while_the_archive_is_away()
     assert has(second, hash)
 
 
-def test_a_file_that_is_uploaded_while_others_are_asked_for_it_is_not_missed() -> None:
+def test_a_file_uploaded_while_peers_are_queried_for_it_is_not_missed() -> None:
     """The last node said that it lacked the file before the next turn had ended the search. That ended this node."""
     world, store, client = archived()
     hash, data = hung(client)
@@ -256,7 +256,7 @@ def test_an_idle_shard_audits_the_files_that_arrived_after_its_base() -> None:
     assert names(shared, hash)
 
 
-def test_a_file_that_is_nowhere_is_gone_and_holds_up_nobody() -> None:
+def test_a_file_with_no_copy_is_reported_lost_and_blocks_nothing() -> None:
     _, store, client = archived()
     hash, _ = hung(client)
     other, more = hung(client, 2)
@@ -271,7 +271,7 @@ def test_a_file_that_is_nowhere_is_gone_and_holds_up_nobody() -> None:
     assert read(client, "wall", other, len(more)) == more
 
 
-def test_promises_end_also_where_documents_leave_the_disks() -> None:
+def test_upload_holds_expire_even_when_documents_are_offloaded() -> None:
     """The leader appends an entry without commands for that."""
     world, store, client = archived(uploads_kept_ms=5_000)
     sent = uploaded(client, "wall", film(1))
@@ -284,7 +284,7 @@ def test_promises_end_also_where_documents_leave_the_disks() -> None:
     assert hung(client, 2)
 
 
-def test_a_file_that_is_taken_down_before_it_comes_is_not_waited_for() -> None:
+def test_a_file_removed_before_it_arrives_is_not_waited_for() -> None:
     """Otherwise `moot status` would say for ever that the archive lacks files."""
     _, store, client = archived()
     hash, _ = hung(client)
@@ -299,7 +299,7 @@ def test_a_file_that_is_taken_down_before_it_comes_is_not_waited_for() -> None:
     assert not any(node.core.archiver.files.behind for node in again.nodes.values())
 
 
-def test_a_leader_with_a_wrong_clock_ships_under_the_day_of_its_shard() -> None:
+def test_a_leader_with_a_wrong_clock_archives_under_the_shards_date() -> None:
     """A file that looks a year old is deleted at once, unless a base names it."""
     world, store, client = archived()
     hung(client)
@@ -313,9 +313,7 @@ def test_a_leader_with_a_wrong_clock_ships_under_the_day_of_its_shard() -> None:
 
 
 @pytest.mark.parametrize("place", [0, 1], ids=["it is on its way", "it waits"])
-def test_a_file_that_is_found_damaged_before_it_is_shipped_is_shipped_when_it_is_back(
-    place: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_file_found_corrupt_before_archiving_is_archived_after_repair(place: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its leader forgot it, and said that the archive lacks nothing."""
     monkeypatch.setattr(shipping, "PIECE_PARTS", 1)
     world, store, client = archived()
@@ -329,7 +327,7 @@ def test_a_file_that_is_found_damaged_before_it_is_shipped_is_shipped_when_it_is
     assert len(names(store, hash)) == 2
 
 
-def test_a_leader_that_was_unwell_for_a_while_ships_the_files_that_waited(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_leader_that_was_briefly_unhealthy_archives_the_pending_files(monkeypatch: pytest.MonkeyPatch) -> None:
     """It left them to the next leader, but nobody took over."""
     monkeypatch.setattr(ShardReplica, "hand_over", lambda *_: None)
     world, store, client = archived()
@@ -343,7 +341,7 @@ def test_a_leader_that_was_unwell_for_a_while_ships_the_files_that_waited(monkey
     assert all(names(store, hash) for hash in hashes)
 
 
-def test_a_file_that_two_shards_name_is_shipped_for_the_one_that_is_still_led_here() -> None:
+def test_a_file_referenced_by_two_shards_is_archived_for_the_one_still_led_here() -> None:
     """Its leader remembered only the other one, whose next leader had no reason to ship it."""
     world, store, client = archived()
     leader = world.leader("wall", "album")

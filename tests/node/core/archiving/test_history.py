@@ -63,7 +63,7 @@ def older(store: Store, node: SimulatedNode, first: int, limit: int) -> OlderPag
     return read_older("", A, own(node), 1, first, limit, store)
 
 
-def test_what_the_disks_have_lost_can_be_read_page_by_page() -> None:
+def test_history_deleted_from_disk_can_be_read_page_by_page() -> None:
     store, client = started()
     for _ in range(3):
         add(client, store, 20)
@@ -80,7 +80,7 @@ def test_what_the_disks_have_lost_can_be_read_page_by_page() -> None:
         assert all(before.after == after.before for before, after in pairwise(decoded))
 
 
-def test_nothing_is_deleted_while_the_archive_is_away_and_nothing_stored_that_it_would_delete() -> None:
+def test_an_archive_outage_defers_deletion_and_expired_history_is_not_archived() -> None:
     store, client = started()
     store.away = True
     add(client, store, 20)
@@ -98,7 +98,7 @@ def test_nothing_is_deleted_while_the_archive_is_away_and_nothing_stored_that_it
 
 
 @pytest.mark.parametrize("missing", [(1, 7), (1, 12)], ids=["within an epoch", "at its end"])
-def test_commands_that_one_disk_lacks_are_not_hidden_by_what_its_node_stores(missing: tuple[int, int]) -> None:
+def test_history_uploaded_by_a_node_does_not_mask_commands_missing_from_its_disk(missing: tuple[int, int]) -> None:
     """It was away, and the others had deleted them when it came back."""
     store, client = started()
     add(client, store, 10)
@@ -122,7 +122,7 @@ def test_commands_that_one_disk_lacks_are_not_hidden_by_what_its_node_stores(mis
     assert not any(name.start <= before < name.until for name in theirs), "it may have been erased"
 
 
-async def test_operators_read_on_where_the_disks_end_and_are_told_when_they_cannot() -> None:
+async def test_history_reads_continue_in_the_archive_or_report_why_they_cannot() -> None:
     store, client = started()
     add(client, store, 60)
     store.run(KEEP_MS + 6_000)

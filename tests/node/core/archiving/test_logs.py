@@ -43,7 +43,7 @@ def check_no_gap(store: Store) -> None:
 
 
 @pytest.mark.slow
-def test_all_entries_arrive_without_a_gap() -> None:
+def test_all_entries_are_archived_without_a_gap() -> None:
     world, store, client = started()
     add(client, store, 50)
     store.run(500)
@@ -56,7 +56,7 @@ def test_all_entries_arrive_without_a_gap() -> None:
     assert 0 < leader.core.archiver.lag_ms(world.now_ms) <= 40, "the age of what is lacking, not of the last object"
 
 
-def test_an_idle_cluster_ships_nothing() -> None:
+def test_an_idle_cluster_uploads_nothing() -> None:
     _, store, client = started()
     add(client, store, 3)
     store.run(500)
@@ -65,7 +65,7 @@ def test_an_idle_cluster_ships_nothing() -> None:
     assert store.objects == before
 
 
-def test_a_replica_that_was_not_told_how_far_the_archive_is_hears_it_later(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_replica_that_missed_the_archive_position_learns_it_later(monkeypatch: pytest.MonkeyPatch) -> None:
     """It would keep the log of an idle shard for ever."""
     monkeypatch.setattr(logs, "ROLL_CALL_MS", 20_000.0)
     world, store, client = started()
@@ -82,7 +82,7 @@ def test_a_replica_that_was_not_told_how_far_the_archive_is_hears_it_later(monke
     assert {hold.archived for hold in holds} == known
 
 
-def test_leaders_tell_now_and_then_how_far_their_idle_shards_are(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_leaders_periodically_announce_the_archive_position_of_idle_shards(monkeypatch: pytest.MonkeyPatch) -> None:
     """So nobody has to read the whole archive to find out that a shard has nothing newer."""
     monkeypatch.setattr(logs, "ROLL_CALL_MS", 20_000.0)
     world, store, client = started()
@@ -96,7 +96,7 @@ def test_leaders_tell_now_and_then_how_far_their_idle_shards_are(monkeypatch: py
     assert all(leader_of(world, shard).core.archiver.lag_ms(world.now_ms) == 0 for shard in (0, 1, 2))
 
 
-def test_no_step_looks_at_all_shards_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_step_scans_all_shards_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """A node may lead ten thousand."""
     world, store, client = started()
     add(client, store, 3)
@@ -114,7 +114,7 @@ def test_no_step_looks_at_all_shards_at_once(monkeypatch: pytest.MonkeyPatch) ->
     assert all(after - before <= 1 for before, after in pairwise(steps))
 
 
-def test_no_entry_comes_twice_however_busy_the_shards_are() -> None:
+def test_no_entry_is_archived_twice_under_load() -> None:
     """Reading takes several steps, and meanwhile all shards go on."""
     world, store, _ = started()
     store.run(500)
@@ -135,7 +135,7 @@ def test_no_entry_comes_twice_however_busy_the_shards_are() -> None:
 
 
 @pytest.mark.parametrize(("change", "shipped"), [({}, [(1, 5)]), ({"cut": 3}, [(1, 2)]), ({"recovered": (2,)}, [(1, 2)])])
-def test_a_part_ends_where_the_log_does_not_go_on(change: dict[str, object], shipped: list[tuple[int, int]]) -> None:
+def test_a_part_ends_at_a_discontinuity_in_the_log(change: dict[str, object], shipped: list[tuple[int, int]]) -> None:
     """Reading takes several steps. Meanwhile the log can be cut, because the archive is too late, or the shard recovers."""
     raft = SimpleNamespace(
         snapshot=SimpleNamespace(index=0),
@@ -172,7 +172,7 @@ def test_a_part_ends_where_the_log_does_not_go_on(change: dict[str, object], shi
     assert semantics_of(upload.encode()) == 1, "releases that may come back can read it"
 
 
-def test_a_new_leader_goes_on_where_the_last_one_stopped() -> None:
+def test_a_new_leader_resumes_where_its_predecessor_stopped() -> None:
     """Followers cut their logs too, so they must know what the archive still lacks."""
     world, store, client = started()
     shard = shard_of(world)
@@ -191,14 +191,14 @@ def test_a_new_leader_goes_on_where_the_last_one_stopped() -> None:
     check_no_gap(store)
 
 
-def test_logs_are_cut_when_the_archive_has_them() -> None:
+def test_logs_are_truncated_once_archived() -> None:
     world, store, client = started()
     add(client, store, 60)
     shard = shard_of(world)
     assert all(node.core.replicas[shard].raft.snapshot.index > 16 for node in world.nodes.values())
 
 
-def test_a_store_that_is_away_for_too_long_costs_a_gap_and_no_more() -> None:
+def test_a_long_store_outage_causes_only_a_gap() -> None:
     world, store, client = started(ArchiveConfig(every_ms=100, backlog_bytes=2_000))
     shard = shard_of(world)
     add(client, store, 10)
@@ -217,7 +217,7 @@ def test_a_store_that_is_away_for_too_long_costs_a_gap_and_no_more() -> None:
     assert leader.core.archiver.uploads.trouble == ""
 
 
-def test_an_idle_shard_whose_whole_log_was_cut_gets_a_base_when_the_store_is_back() -> None:
+def test_an_idle_shard_whose_whole_log_was_truncated_gets_a_base_when_the_store_is_back() -> None:
     """No entry was left to show the gap. So its last commands stayed out of the archive, and the lag grew without an end."""
     world, store, client = started(ArchiveConfig(every_ms=100, backlog_bytes=2_000))
     shard = shard_of(world)
@@ -254,7 +254,7 @@ def with_entries_to_ship() -> tuple[World, Store, ShardId, SimulatedNode]:
     return world, store, shard, leader_of(world, shard)
 
 
-def test_what_a_leader_cannot_read_of_its_log_is_shipped_by_the_next_one() -> None:
+def test_the_next_leader_archives_entries_that_a_leader_cannot_read() -> None:
     """The log lacks what the replica has acknowledged, so it is replaced."""
     world, store, shard, leader = with_entries_to_ship()
     before = leader.core.replicas[shard].replica
@@ -267,7 +267,7 @@ def test_what_a_leader_cannot_read_of_its_log_is_shipped_by_the_next_one() -> No
     check_no_gap(store)
 
 
-def test_a_leader_that_cannot_read_its_log_goes_on_until_the_others_can_do_without_it() -> None:
+def test_a_leader_with_an_unreadable_log_stays_until_the_others_can_replace_it() -> None:
     """While a node is down, its shard would have no majority any more."""
     world, store, shard, leader = with_entries_to_ship()
     before = leader.core.replicas[shard].replica
@@ -286,7 +286,7 @@ def test_a_leader_that_cannot_read_its_log_goes_on_until_the_others_can_do_witho
     check_no_gap(store)
 
 
-def test_a_log_that_nobody_else_has_is_cut_where_it_cannot_be_read() -> None:
+def test_the_only_copy_of_a_log_is_truncated_where_it_is_unreadable() -> None:
     world = World(1, shards=1, core=CoreConfig(archive=ArchiveConfig(every_ms=100)), compaction=SMALL, raft=FROM_DISK)
     client, store = world.start(), Store(world)
     assert client.insist(Kind.CREATE, "a").failure is None
@@ -305,7 +305,7 @@ def test_a_log_that_nobody_else_has_is_cut_where_it_cannot_be_read() -> None:
     assert store.bases()[-1][0].point > lost
 
 
-def test_what_is_on_its_way_has_not_arrived() -> None:
+def test_an_upload_in_flight_counts_as_archive_lag() -> None:
     """Also if nothing came after it."""
     world, store, client = started()
     store.run(500)
@@ -319,7 +319,7 @@ def test_what_is_on_its_way_has_not_arrived() -> None:
     assert leader_of(world, shard).core.archiver.lag_ms(world.now_ms) >= 2_000, "the next leader knows it, too"
 
 
-def test_a_restarted_node_ships_no_entry_again() -> None:
+def test_a_restarted_node_uploads_no_entry_again() -> None:
     world, store, client = started()
     shard = shard_of(world)
     add(client, store, 30)
@@ -356,7 +356,7 @@ def test_full_objects_do_not_wait_for_the_next_interval() -> None:
     check_no_gap(store)
 
 
-def test_a_slow_node_ships_too() -> None:
+def test_a_slow_node_still_archives() -> None:
     """Its slice of time is over before anything is done."""
     world, store, client = started()
     for node in world.nodes.values():
@@ -385,7 +385,7 @@ def test_a_replica_that_joined_has_what_the_archive_lacks() -> None:
     assert sorted(store.entries()) == list(range(1, moving.replica_at(world, "n4").applied + 1))
 
 
-def test_a_node_that_may_not_ship_keeps_no_more_than_others() -> None:
+def test_a_node_barred_from_archiving_retains_no_extra_log() -> None:
     world, store, client = started(ArchiveConfig(every_ms=100, backlog_bytes=2_000))
     shard = shard_of(world)
     leader = leader_of(world, shard)
@@ -395,7 +395,7 @@ def test_a_node_that_may_not_ship_keeps_no_more_than_others() -> None:
 
 
 @pytest.mark.parametrize("object_bytes", [1, 300])
-def test_what_does_not_fit_into_one_object_comes_with_the_next(object_bytes: int) -> None:
+def test_entries_that_overflow_an_object_go_into_the_next(object_bytes: int) -> None:
     _, store, client = started(ArchiveConfig(every_ms=50, object_bytes=object_bytes))
     store.away = True
     add(client, store, 40)
@@ -417,7 +417,7 @@ def test_a_new_cluster_with_the_settings_of_an_old_one_stays_out_of_its_archive(
     assert all("an earlier cluster" in node.core.archiver.uploads.ended for node in world.nodes.values())
 
 
-def test_an_erasure_is_noted_where_the_history_that_would_prove_it_cannot_be_read() -> None:
+def test_an_erasure_is_recorded_even_if_its_history_is_unreadable() -> None:
     parts = told()
     parts.apply(order := erase(parts))
     ((key, _),) = parts.engine.scan(Family.HISTORY, b"", b"\xff" * 16)
@@ -430,7 +430,7 @@ def test_an_erasure_is_noted_where_the_history_that_would_prove_it_cannot_be_rea
     assert [note.name for note in notes_of("", [piece], {SHARD: replica})] == ["erased/00001-0000-000000000004-000"]
 
 
-def test_a_leader_with_a_wrong_clock_ships_under_the_day_of_the_other_voters() -> None:
+def test_a_leader_with_a_wrong_clock_archives_under_the_other_voters_date() -> None:
     """A restore reads the newest days only. So it ended without a word where that node had begun to lead."""
     world, store, _ = started()
     store.run(300)
@@ -443,7 +443,7 @@ def test_a_leader_with_a_wrong_clock_ships_under_the_day_of_the_other_voters() -
     assert {name.split("/")[1] for name in store.names(LOGS)} == {day_of(world.wall_ms)}
 
 
-def test_entries_do_not_wait_long_for_code_that_the_store_does_not_take() -> None:
+def test_entries_do_not_wait_long_for_code_that_the_store_does_not_accept() -> None:
     """Their object has the entries of other shards, too."""
     _, store, client = started()
     store.refuses = lambda name: name.startswith(CODE)

@@ -61,7 +61,7 @@ def test_an_archive_without_a_split_is_incomplete(monkeypatch):
     assert len(planned(store).metadata.shard_map.shards) == 4
 
 
-def test_other_decisions_do_not_make_the_archive_incomplete():
+def test_other_metadata_changes_do_not_make_the_archive_incomplete():
     world, _ = used()
     world.tell_system("require", {"protocol": 4})
     assert world.leader_of(SYSTEM_SHARD).core.archiver.lag_ms(world.now_ms + 1)

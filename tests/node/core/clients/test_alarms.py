@@ -19,7 +19,7 @@ from tests.node.core.world import failure_of
 pytestmark = pytest.mark.slow
 
 
-def test_an_alarm_rings_once_at_its_time_and_not_before() -> None:
+def test_an_alarm_fires_once_at_its_time_and_not_before() -> None:
     world, client = with_clock()
     send(client, "a", "arm", name="x", after_ms=300)
     world.run(280)
@@ -43,7 +43,7 @@ def test_an_alarm_that_is_due_after_a_restart_waits_for_the_upgrade() -> None:
     assert view(world.client(), "a")["rung"] == ["X"]
 
 
-def test_a_cancelled_alarm_does_not_ring_and_one_armed_again_rings_at_its_new_time() -> None:
+def test_a_cancelled_alarm_does_not_fire_and_a_rearmed_one_fires_at_its_new_time() -> None:
     world, client = with_clock()
     send(client, "a", "arm", name="x", after_ms=200)
     send(client, "a", "arm", name="y", after_ms=200)
@@ -56,7 +56,7 @@ def test_a_cancelled_alarm_does_not_ring_and_one_armed_again_rings_at_its_new_ti
     assert view(client, "a")["rung"] == ["y"]
 
 
-def test_an_alarm_whose_handler_fails_is_consumed_and_told_to_operators() -> None:
+def test_an_alarm_whose_handler_fails_is_consumed_and_reported_to_operators() -> None:
     world, client = with_clock()
     send(client, "a", "arm", name="x", after_ms=50, fails=True)
     before = len(world.records("a", "clock")[0])
@@ -68,7 +68,7 @@ def test_an_alarm_whose_handler_fails_is_consumed_and_told_to_operators() -> Non
     assert len(set(world.records("a", "clock"))) == 1
 
 
-def test_a_repeating_alarm_keeps_its_beat_and_skips_what_it_missed() -> None:
+def test_a_repeating_alarm_keeps_its_period_and_skips_missed_firings() -> None:
     world, client = with_clock()
     send(client, "a", "repeat", name="x", every_ms=100)
     world.run(1_050)
@@ -86,7 +86,7 @@ def test_a_repeating_alarm_keeps_its_beat_and_skips_what_it_missed() -> None:
 
 
 @pytest.mark.parametrize("saved", [True, False])
-def test_an_alarm_rings_at_the_next_leader_whether_its_document_is_written_or_only_in_the_log(saved: bool) -> None:
+def test_an_alarm_fires_at_the_next_leader_with_or_without_a_checkpoint(saved: bool) -> None:
     world, client = with_clock(checkpoints=saved)
     send(client, "a", "arm", name="x", after_ms=9_000)
     world.run(7_000 if saved else 200)  # written after 5 s without a command
@@ -97,7 +97,7 @@ def test_an_alarm_rings_at_the_next_leader_whether_its_document_is_written_or_on
     assert view(client, "a")["rung"] == ["x"]
 
 
-def test_alarms_of_documents_that_are_not_in_memory_ring_after_all_nodes_restarted() -> None:
+def test_alarms_of_documents_that_are_not_in_memory_fire_after_all_nodes_restarted() -> None:
     world, client = clocks(cache_bytes_max=1, compaction=CompactionConfig(every_entries=8, kept_entries=2))
     for number in range(20):
         make(client, f"d{number}")
@@ -112,7 +112,7 @@ def test_alarms_of_documents_that_are_not_in_memory_ring_after_all_nodes_restart
     assert [view(client, f"d{number}")["rung"] for number in range(20)] == [["x"]] * 20
 
 
-def test_a_snapshot_brings_what_its_documents_wait_for() -> None:
+def test_a_snapshot_includes_pending_alarms_and_asks() -> None:
     """The index is written with the records, whoever they come from: a follower that was given a snapshot can lead."""
     world, client = clocks(compaction=CompactionConfig(every_entries=8, kept_entries=2, lagging_entries=8), shards=1)
     away = next(node for node in world.nodes.values() if node is not leader_of(world, "a") and node.name != "n1")
@@ -148,7 +148,7 @@ def test_many_alarms_that_are_due_at_once_are_paced_and_others_are_served_meanwh
     assert all(len(view(client, f"d{number}")["rung"]) == 8 for number in range(40))
 
 
-def test_a_heap_that_is_cut_forgets_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_truncated_heap_loses_no_alarm(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(alarms, "HEAP_MAX", 4)
     world, client = clocks(shards=1, cache_bytes_max=1)
     for number in range(30):
@@ -159,7 +159,7 @@ def test_a_heap_that_is_cut_forgets_nothing(monkeypatch: pytest.MonkeyPatch) -> 
     assert [view(client, f"d{number}")["rung"] for number in range(30)] == [["x"]] * 30
 
 
-def test_a_heap_that_fills_from_the_index_forgets_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_heap_refilled_from_the_index_loses_no_alarm(monkeypatch: pytest.MonkeyPatch) -> None:
     """The heap was cut while the index was read, and the cursor then went past the documents that were dropped."""
     monkeypatch.setattr(alarms, "HEAP_MAX", 4)
     world, client = clocks(shards=1)
@@ -181,7 +181,7 @@ def test_a_heap_that_fills_from_the_index_forgets_nothing(monkeypatch: pytest.Mo
     assert sorted(rung) == keys
 
 
-def test_an_ask_without_an_answer_ends_at_its_time_with_nothing() -> None:
+def test_an_unanswered_ask_times_out_with_an_empty_result() -> None:
     world, client = with_clock()
     ask = send(client, "a", "ask", who="bob", question="why", within_ms=500)
     world.run(450)
@@ -192,7 +192,7 @@ def test_an_ask_without_an_answer_ends_at_its_time_with_nothing() -> None:
     assert view(client, "a")["answers"] == ["system:time:nothing"]
 
 
-def test_the_first_answer_counts_a_repeat_gets_it_again_and_others_are_refused() -> None:
+def test_the_first_answer_wins_its_retry_is_deduplicated_and_others_are_rejected() -> None:
     world, client = with_clock()
     ask = send(client, "a", "ask", who="bob", question="why", within_ms=5_000)
     assert failure_of(answer(client, "a", ask, "guess", "carol")).reason == "ASK_CLOSED"
@@ -209,7 +209,7 @@ def test_the_first_answer_counts_a_repeat_gets_it_again_and_others_are_refused()
     assert len(set(world.records("a", "clock"))) == 1
 
 
-def test_a_leader_made_command_that_is_repeated_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_duplicate_leader_proposed_command_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     """Two leaders may propose the same firing: only the first that is applied counts, and the other moves no position."""
     world, client = with_clock()
     send(client, "a", "arm", name="x", after_ms=100)
@@ -240,7 +240,7 @@ def test_a_leader_made_command_that_is_repeated_changes_nothing(monkeypatch: pyt
     assert view(client, "a")["rung"] == ["x"]
 
 
-def test_a_document_that_was_taken_over_from_another_replica_rings_by_what_that_one_has() -> None:
+def test_a_document_copied_from_another_replica_fires_that_replicas_alarms() -> None:
     """The record of the majority replaces a leader's own: what it has armed is what counts, at once and after a restart."""
     world, client = with_clock(shards=1)
     send(client, "a", "arm", name="x", after_ms=2_000)

@@ -74,7 +74,7 @@ class Asking(Viewer):
 
 
 @pytest.mark.parametrize("seed", seeds(range(2)))
-def test_arguments_that_change_through_a_storm_are_those_of_the_view_in_the_end(seed: int) -> None:
+def test_the_view_converges_on_the_last_arguments_under_random_faults(seed: int) -> None:
     world = started(seed)
 
     def puts(number: int) -> tuple[str, dict[str, object]]:
@@ -113,7 +113,7 @@ def test_a_change_of_arguments_is_one_patch_at_the_same_position() -> None:
     assert len(apply_patch(view, patch)["newest"]["rows"]) == 3
 
 
-def test_arguments_that_no_view_takes_are_refused_and_the_watch_goes_on() -> None:
+def test_invalid_view_arguments_are_rejected_and_the_watch_continues() -> None:
     world = started()
     client = world.client("n1")
     wrongs: list[dict[str, Any]] = [
@@ -141,7 +141,7 @@ def test_arguments_that_no_view_takes_are_refused_and_the_watch_goes_on() -> Non
     assert of(client, watch)[1].arguments == 0
 
 
-def test_arguments_that_were_refused_twice_at_once_are_not_asked_for_at_the_next_leader() -> None:
+def test_arguments_rejected_twice_concurrently_are_not_resent_to_the_next_leader() -> None:
     world = started()
     leader = world.leader("one", SPACE)
     client = world.client(next(name for name in ("n1", "n2", "n3") if name != leader.name))
@@ -163,7 +163,7 @@ def test_arguments_that_were_refused_twice_at_once_are_not_asked_for_at_the_next
 
 
 @pytest.mark.parametrize("later", [None, {"newest": {"latest": 2}}])
-def test_a_watch_goes_on_that_was_opened_again_with_arguments_before_they_were_refused(later) -> None:
+def test_a_watch_continues_if_reopened_with_arguments_that_are_later_rejected(later) -> None:
     """The leader refuses that request too, and the gateway took this for the end of the watch."""
     world = started()
     (gateway, _) = world.others(world.leader("one", SPACE))
@@ -190,7 +190,7 @@ def put_cards(client: Client) -> None:
         assert client.insist(Kind.SEND, "one", "put_card", card, space=SPACE, principal="a@x").failure is None
 
 
-def test_arguments_that_change_in_the_frame_that_opens_their_watch_are_those_of_the_view() -> None:
+def test_arguments_changed_in_the_opening_frame_apply_to_the_view() -> None:
     world = started()
     client = world.client("n1")
     put_cards(client)
@@ -203,7 +203,7 @@ def test_arguments_that_change_in_the_frame_that_opens_their_watch_are_those_of_
     assert of(client, opening.id)[-1].arguments == 2
 
 
-def test_arguments_that_change_while_nobody_leads_are_those_of_the_view_at_the_next_leader() -> None:
+def test_arguments_changed_without_a_leader_apply_at_the_next_leader() -> None:
     world = started()
     client = world.client("n1")
     put_cards(client)
@@ -260,7 +260,7 @@ def test_a_watch_that_is_opened_again_in_the_frame_that_ended_it_is_open_once() 
     assert sum(len(replica.fanout) for node in world.nodes.values() for replica in node.core.replicas.values()) == 1
 
 
-def test_ending_many_watches_in_the_frame_that_opens_them_looks_at_each_operation_a_few_times() -> None:
+def test_ending_many_watches_in_their_opening_frame_takes_linear_work() -> None:
     """One frame of a client may have thousands. A node does nothing else meanwhile."""
     world = started()
     client = world.client("n1")

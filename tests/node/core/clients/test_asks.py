@@ -19,7 +19,7 @@ def asked(world: World, client: Client, key: str, question: str = "why", who: st
     return found
 
 
-def test_an_ask_is_handed_out_to_one_worker_at_a_time_and_again_when_its_lease_ends() -> None:
+def test_an_ask_is_leased_to_one_worker_at_a_time_and_again_after_expiry() -> None:
     world, client = with_clock(shards=1)
     asked(world, client, "a")
     one, other = Worker(world, client), Worker(world, world.client("n2"))
@@ -33,7 +33,7 @@ def test_an_ask_is_handed_out_to_one_worker_at_a_time_and_again_when_its_lease_e
     assert other.take(5) == [("a", "why", 2)]
 
 
-def test_what_is_handed_back_goes_to_who_waits_at_once() -> None:
+def test_a_released_ask_goes_to_a_waiting_worker_immediately() -> None:
     world, client = with_clock(shards=1)
     ask = asked(world, client, "a")
     one, other = Worker(world, client), Worker(world, world.client("n2"))
@@ -46,7 +46,7 @@ def test_what_is_handed_back_goes_to_who_waits_at_once() -> None:
     assert other.take(1) == [("a", "why", 2)]
 
 
-def test_a_postponed_ask_is_nobodys_until_its_time_and_takes_no_room() -> None:
+def test_a_postponed_ask_is_not_leased_until_due_and_uses_no_slot() -> None:
     """Or questions that always fail keep a worker from all others."""
     world, client = with_clock(shards=1)
     first = asked(world, client, "a", "first")
@@ -65,7 +65,7 @@ def test_a_postponed_ask_is_nobodys_until_its_time_and_takes_no_room() -> None:
     assert one.take(5) == [], "only who has an ask can give it back"
 
 
-def test_who_waits_is_told_of_a_new_ask_and_strangers_are_not() -> None:
+def test_only_addressed_workers_are_notified_of_a_new_ask() -> None:
     world, client = with_clock(shards=1)
     bob, eve = Worker(world, client), Worker(world, world.client("n2"), "eve")
     waits, watches = bob.order(wait=True), eve.order(wait=True)
@@ -78,7 +78,7 @@ def test_who_waits_is_told_of_a_new_ask_and_strangers_are_not() -> None:
     assert bob.take(9) == [("a", "why", 1)]
 
 
-def test_an_answered_ask_is_handed_out_no_more_and_those_of_documents_on_disk_are_found() -> None:
+def test_answered_asks_are_not_dispatched_and_asks_of_evicted_documents_are() -> None:
     world, client = clocks(shards=1, cache_bytes_max=1)
     for number in range(70):
         make(client, f"d{number:02}")
@@ -116,7 +116,7 @@ def test_a_worker_gets_the_asks_of_large_documents_on_disk_in_several_parts(monk
     assert waits not in worker.client.replies, "all of them are leased"
 
 
-def test_after_a_change_of_leaders_an_ask_is_handed_out_again_and_concluded_once() -> None:
+def test_after_a_leader_change_an_ask_is_redispatched_and_completed_once() -> None:
     world, client = with_clock(shards=1)
     ask = asked(world, client, "a")
     worker = Worker(world, world.client("n2"))
@@ -132,7 +132,7 @@ def test_after_a_change_of_leaders_an_ask_is_handed_out_again_and_concluded_once
     assert view(again.client, "a")["answers"] == ["bob:because"]
 
 
-def test_a_repeated_answer_is_recognised_in_a_spelling_that_only_its_open_ask_explains() -> None:
+def test_a_retried_answer_is_recognized_in_an_encoding_that_needs_its_open_ask() -> None:
     """The leader wrote the first one in the spelling of its type. It could not do so again, and that was KEY_REUSED."""
     source = SOURCE.replace("import timedelta", "import datetime, timedelta").replace("Maybe[str]", "Maybe[datetime]")
     world, client = with_clock(source=source.replace('value.value == "unfit"', "False"))
@@ -144,14 +144,14 @@ def test_a_repeated_answer_is_recognised_in_a_spelling_that_only_its_open_ask_ex
     assert failure_of(other).reason == "KEY_REUSED"
 
 
-def test_what_orders_no_work_is_refused() -> None:
+def test_an_invalid_work_request_is_rejected() -> None:
     world, client = clocks(shards=1)
     worker = Worker(world, client)
     for order in ({"take": -1}, {"take": 1_001}, {"take": 1, "lease_ms": 10}, {"take": "x"}, {"what": 1}):
         assert failure_of(worker.reply(worker.order(**order))).reason == "INVALID_REQUEST"
 
 
-def test_leases_are_bounded_and_those_that_ended_make_room(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_leases_are_bounded_and_expired_ones_free_their_slots(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(asks, "LEASES_MAX", 4)
     world, client = with_clock(shards=1)
     for number in range(6):
@@ -165,9 +165,7 @@ def test_leases_are_bounded_and_those_that_ended_make_room(monkeypatch: pytest.M
 
 
 @pytest.mark.parametrize(("bound", "names"), [("QUEUES_MAX", ["bob", "eve", "ann"]), ("WAITING_MAX", ["bob", "bob", "bob"])])
-def test_a_worker_for_whom_there_is_no_room_any_more_is_told_to_ask_again(
-    bound: str, names: list[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_worker_over_capacity_is_asked_to_retry(bound: str, names: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(asks, bound, 2)
     world, _ = clocks(shards=1)
     leader = leader_of(world, "a").name
@@ -178,7 +176,7 @@ def test_a_worker_for_whom_there_is_no_room_any_more_is_told_to_ask_again(
     assert not any(number in worker.client.replies for worker, number in zip(workers[1:], waits[1:], strict=True))
 
 
-def test_asks_are_handed_out_after_more_documents_ask_than_are_listed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_asks_are_dispatched_when_more_documents_have_asks_than_are_listed(monkeypatch: pytest.MonkeyPatch) -> None:
     """They ask soon after each other, so their records are not written when the list is used up."""
     monkeypatch.setattr(asks, "LISTED_MAX", 4)
     world, client = clocks(shards=1)
@@ -193,7 +191,7 @@ def test_asks_are_handed_out_after_more_documents_ask_than_are_listed(monkeypatc
     assert sorted(found) == keys
 
 
-def test_operators_see_for_how_long_workers_have_not_kept_up() -> None:
+def test_operators_see_how_long_workers_have_lagged() -> None:
     world, client = clocks(shards=1)
     for key in "ab":
         make(client, key)
@@ -239,7 +237,7 @@ def test_the_first_worker_gets_an_ask_although_a_snapshot_begins_in_the_same_tur
     assert worker.take(5) == [("a", "why", 1)]
 
 
-def test_the_first_worker_gets_an_ask_although_an_operator_has_records_saved_in_the_same_turn() -> None:
+def test_the_first_worker_gets_an_ask_despite_a_checkpoint_in_the_same_turn() -> None:
     world, client = with_clock(shards=1)
     asked(world, client, "a")
     leader = leader_of(world, "a")
@@ -250,7 +248,7 @@ def test_the_first_worker_gets_an_ask_although_an_operator_has_records_saved_in_
     assert worker.take(5) == [("a", "why", 1)]
 
 
-def test_a_worker_that_waits_is_told_of_an_ask_when_the_code_of_its_document_has_come(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_waiting_worker_is_notified_of_an_ask_once_its_documents_code_arrives(monkeypatch: pytest.MonkeyPatch) -> None:
     def missing(programs: ProgramCache, code_hash: bytes) -> None:
         raise CodeMissing("it is being fetched")
 
@@ -269,7 +267,7 @@ def test_a_worker_that_waits_is_told_of_an_ask_when_the_code_of_its_document_has
 
 
 @pytest.mark.parametrize("postpones", [False, True])
-def test_an_ask_is_taken_back_while_the_disk_is_full(postpones: bool) -> None:
+def test_an_ask_can_be_released_while_the_disk_is_full(postpones: bool) -> None:
     """Gateways say it only once. So nobody got the ask until its lease had ended, which may take an hour."""
     world, client = with_clock(nodes=1, shards=1)
     ask = asked(world, client, "a")

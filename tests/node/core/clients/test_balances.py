@@ -146,7 +146,7 @@ class Shops:
         return sum(node.core.usage.spaces[SPACE].steps for node in self.running if SPACE in node.core.usage.spaces)
 
 
-def test_a_space_writes_until_its_balance_is_used_up_and_again_when_more_is_paid() -> None:
+def test_a_space_writes_until_its_balance_is_exhausted_and_resumes_when_funded() -> None:
     shops = Shops()
     shops.fund(100 * shops.cost)
     first = shops.sell_out()
@@ -158,7 +158,7 @@ def test_a_space_writes_until_its_balance_is_used_up_and_again_when_more_is_paid
     assert 150 <= first + second <= 150 + LEASE // shops.cost + 1, "what was owed is paid from the new balance"
 
 
-def test_what_ran_before_the_balance_was_used_up_gets_its_first_answer_again() -> None:
+def test_a_retry_gets_its_original_response_after_the_balance_is_exhausted() -> None:
     shops = Shops(nodes=1, shards=1)
     shops.fund(10 * shops.cost)
     session, key = session_id(1), session_id(2)
@@ -185,7 +185,7 @@ def test_what_ran_before_the_balance_was_used_up_gets_its_first_answer_again() -
         ("refuse", HandlerRefused.reason, 1, 20),
     ],
 )
-def test_a_handler_that_fails_is_paid_for_once(channel: str, reason: str, least: int, most: int) -> None:
+def test_a_handler_that_fails_is_charged_once(channel: str, reason: str, least: int, most: int) -> None:
     shops = Shops(shards=1)
     shops.fund(10 * STEPS)
     sold, before = shops.sold(), shops.used
@@ -200,28 +200,28 @@ def test_a_handler_that_fails_is_paid_for_once(channel: str, reason: str, least:
     assert leader.core.usage.leases[SPACE].used - owed[leader.name] == 3 * cost
 
 
-def test_handlers_without_an_end_use_up_the_balance() -> None:
+def test_runaway_handlers_exhaust_the_balance() -> None:
     shops = Shops(nodes=1, shards=1)
     shops.fund(3 * STEPS)
     reasons = [failure.reason for _ in range(5) if (failure := shops.send("spin").failure)]
     assert reasons == [BudgetExceeded.reason] * 3 + [BalanceExhausted.reason] * 2
 
 
-def test_who_is_not_admitted_pays_for_the_gate_and_the_message() -> None:
+def test_a_denied_sender_is_charged_for_the_gate_and_the_message() -> None:
     shops = Shops(nodes=1, shards=1)
     before = shops.used
     assert failure_of(shops.send("sell", principal="stranger@acme")).reason == PermissionDenied.reason
     assert MESSAGE_STEPS < shops.used - before < shops.cost
 
 
-def test_what_is_refused_before_it_is_logged_costs_nothing() -> None:
+def test_a_command_rejected_before_it_is_logged_costs_nothing() -> None:
     shops = Shops(nodes=1, shards=1)
     before = shops.used
     assert failure_of(shops.send("steal")).reason == UnknownChannel.reason
     assert shops.used == before
 
 
-def test_a_view_is_paid_for_by_its_space_while_that_has_a_balance() -> None:
+def test_a_view_is_charged_to_its_space_while_it_has_a_balance() -> None:
     shops = Shops(nodes=1, shards=1)
     shops.fund(10_000)
     usage = shops.running[0].core.usage
@@ -245,7 +245,7 @@ def test_a_view_is_paid_for_by_its_space_while_that_has_a_balance() -> None:
     assert usage.leases[SPACE].used == owed, "readers do not use up the next payment"
 
 
-def test_a_read_that_would_create_its_document_is_refused_until_more_is_paid() -> None:
+def test_a_read_that_would_create_its_document_is_refused_until_the_space_is_funded() -> None:
     shops = Shops(nodes=1, shards=1)
     shops.fund(10 * shops.cost)
     shops.sell_out()
@@ -294,7 +294,7 @@ def test_a_worker_that_waits_for_a_payment_wakes_no_shard_without_asks() -> None
     assert shops.client.node.core.replicas[worker.shard].request_tracker.due_ms == math.inf
 
 
-def test_many_alarms_that_wait_for_a_payment_hold_up_no_other_space(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_many_alarms_that_wait_for_a_payment_delay_no_other_space(monkeypatch: pytest.MonkeyPatch) -> None:
     """They filled the heap. Then the index was read from its beginning again, without end."""
     monkeypatch.setattr(alarms, "HEAP_MAX", 4)
     monkeypatch.setattr(alarms, "PREPARED_AT_ONCE", 2)
@@ -314,7 +314,7 @@ def test_many_alarms_that_wait_for_a_payment_hold_up_no_other_space(monkeypatch:
     assert [shops.client.result(Kind.READ, key, "", None, space=SPACE)["sold"] // 100 for key in keys] == [1] * 8
 
 
-def test_a_restart_gives_nothing_away_and_loses_one_lease_of_each_node() -> None:
+def test_a_restart_grants_nothing_extra_and_loses_one_lease_per_node() -> None:
     shops = Shops()
     shops.fund(100 * shops.cost)
     for _ in range(20):
@@ -329,7 +329,7 @@ def test_a_restart_gives_nothing_away_and_loses_one_lease_of_each_node() -> None
     assert 80 - 3 * LEASE // shops.cost <= rest <= 80 + LEASE // shops.cost + 1
 
 
-def test_without_its_account_a_space_goes_on_for_one_lease() -> None:
+def test_without_its_account_a_space_continues_for_one_lease() -> None:
     shops = Shops(shards=3)
     shops.fund(10_000 * shops.cost)
     place = shops.client.node.core.router.shard_of
@@ -347,7 +347,7 @@ def test_without_its_account_a_space_goes_on_for_one_lease() -> None:
     assert LEASE // shops.cost <= sent <= 2 * LEASE // shops.cost + 2
 
 
-def test_a_quota_is_there_again_on_the_next_day() -> None:
+def test_a_daily_quota_resets_the_next_day() -> None:
     shops = Shops(nodes=1, shards=1)
     shops.fund(0, daily=20 * shops.cost)
     first = shops.sell_out()
@@ -357,7 +357,7 @@ def test_a_quota_is_there_again_on_the_next_day() -> None:
     assert 20 <= first + second - 20 <= 20 + LEASE // shops.cost + 1, "what was owed counts for the new day"
 
 
-def test_an_account_that_does_not_answer_is_asked_again_alone() -> None:
+def test_an_unresponsive_account_is_retried_separately() -> None:
     shops = Shops(nodes=1, shards=1)
     shops.fund(0, daily=5 * shops.cost)
     shops.sell_out()
@@ -385,7 +385,7 @@ def test_a_space_without_limit_is_counted_and_never_refused() -> None:
         assert shops.send("sell").failure is None
 
 
-def test_a_quota_that_is_set_while_the_account_is_asked_counts_at_once() -> None:
+def test_a_quota_set_during_an_account_request_applies_immediately() -> None:
     shops = Shops(nodes=1, shards=1)
     shops.fund(5 * shops.cost)
     shops.sell_out()

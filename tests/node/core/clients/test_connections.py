@@ -46,7 +46,7 @@ def elsewhere(world: World, key: str = "one") -> Client:
     return world.client(next(name for name, node in world.nodes.items() if node is not leader and node.up))
 
 
-def test_who_watches_is_told_to_the_document_before_the_first_view_and_when_it_ends() -> None:
+def test_a_document_sees_a_connect_before_the_first_view_and_a_disconnect_at_the_end() -> None:
     world, client = with_lobby()
     bob = elsewhere(world)
     number = watch(bob, "bob")
@@ -59,7 +59,7 @@ def test_who_watches_is_told_to_the_document_before_the_first_view_and_when_it_e
     assert len(set(world.records("one", "lobby"))) == 1
 
 
-def test_a_stream_that_ends_takes_its_connections_along_those_too_that_are_on_their_way() -> None:
+def test_closing_a_stream_ends_its_connections_including_those_in_flight() -> None:
     world, client = with_lobby()
     bob = elsewhere(world)
     open_already = watch(bob, "bob")
@@ -86,7 +86,7 @@ def test_a_watch_that_is_not_open_yet_ends_with_its_stream() -> None:
 @pytest.mark.parametrize(
     ("who", "reason"), [("bob", "HANDLER_REFUSED"), ("buggy", "HANDLER_FAILED"), ("eve", "PERMISSION_DENIED")]
 )
-def test_a_watch_is_refused_as_its_connect_is_and_leaves_nothing(who: str, reason: str) -> None:
+def test_a_refused_connect_rejects_the_watch_and_leaves_no_state(who: str, reason: str) -> None:
     world, client = lobbies()
     send(client, "ban", agent="eve")
     if who == "bob":
@@ -104,7 +104,7 @@ def test_a_watch_is_refused_as_its_connect_is_and_leaves_nothing(who: str, reaso
     assert len(set(world.records("one", "lobby"))) == 1
 
 
-def test_a_refused_watch_is_not_opened_by_its_repeat() -> None:
+def test_a_refused_watch_is_not_opened_by_its_retry() -> None:
     """The refusal is on its way when the client asks again, and the document lets it in: nobody would ever end that watch."""
     world, client = lobbies()
     send(client, "close")
@@ -132,7 +132,7 @@ def test_a_gate_that_closes_ends_the_watch_and_so_the_connection() -> None:
     assert view(client)["heard"] == [f"+{name}", f"-{name}"]
 
 
-def test_a_failing_disconnect_is_told_to_operators_and_the_connection_is_gone() -> None:
+def test_a_failing_disconnect_is_reported_to_operators_and_the_connection_is_gone() -> None:
     world, _ = lobbies()
     bob = elsewhere(world)
     number = watch(bob, "clumsy")
@@ -146,7 +146,7 @@ def test_a_failing_disconnect_is_told_to_operators_and_the_connection_is_gone() 
 
 
 @pytest.mark.parametrize("saved", [True, False])
-def test_watches_that_go_on_at_the_next_leader_are_told_nothing_and_those_that_do_not_are_gone(saved: bool) -> None:
+def test_a_leader_change_disconnects_only_the_watches_that_do_not_resume(saved: bool) -> None:
     world, client = with_lobby(checkpoints=saved)
     dying = leader_of(world)
     stays, leaves = elsewhere(world), world.client(dying.name)
@@ -165,7 +165,7 @@ def test_watches_that_go_on_at_the_next_leader_are_told_nothing_and_those_that_d
     assert len(view(client)["heard"]) == 3
 
 
-def test_a_gateway_that_dies_and_one_that_is_cut_off_for_a_moment_are_told_apart() -> None:
+def test_a_dead_gateway_is_distinguished_from_a_briefly_partitioned_one() -> None:
     world, client = with_lobby()
     leader = leader_of(world)
     client = world.client(leader.name)
@@ -185,7 +185,7 @@ def test_a_gateway_that_dies_and_one_that_is_cut_off_for_a_moment_are_told_apart
 
 
 @pytest.mark.slow
-def test_nobody_is_left_in_documents_on_disk_alone_when_all_nodes_died() -> None:
+def test_no_connection_remains_in_unloaded_documents_after_all_nodes_crash() -> None:
     world, client = lobbies(cache_bytes_max=1, compaction=CompactionConfig(every_entries=8, kept_entries=2))
     keys = [f"d{number}" for number in range(90)]
     for key in keys:
@@ -201,7 +201,7 @@ def test_nobody_is_left_in_documents_on_disk_alone_when_all_nodes_died() -> None
     assert [len(view(client, key)["heard"]) for key in keys] == [2] * 90
 
 
-def test_a_document_that_is_deleted_is_told_of_nobody_and_one_made_anew_of_whoever_comes_then() -> None:
+def test_a_deleted_document_sees_no_disconnects_and_a_recreated_one_only_new_connects() -> None:
     world, client = lobbies()
     bob = elsewhere(world)
     watch(bob, "bob")
@@ -215,7 +215,7 @@ def test_a_document_that_is_deleted_is_told_of_nobody_and_one_made_anew_of_whoev
     assert view(client)["heard"] == [f"+{name_of(bob, number, 'bob')}"]
 
 
-def test_code_that_begins_to_listen_is_told_of_those_who_watch_already_and_can_refuse_them() -> None:
+def test_a_new_connect_handler_sees_existing_viewers_and_can_refuse_them() -> None:
     world, client = lobbies(DEAF)
     guests = [elsewhere(world), elsewhere(world)]
     numbers = [watch(guest, who) for guest, who in zip(guests, ("bob", "buggy"), strict=True)]
@@ -235,7 +235,7 @@ def test_code_that_begins_to_listen_is_told_of_those_who_watch_already_and_can_r
     assert len(view(client)["heard"]) == 2
 
 
-def test_a_snapshot_brings_connections_and_what_is_to_be_looked_at() -> None:
+def test_a_snapshot_includes_connections_and_their_pending_checks() -> None:
     world, client = with_lobby(compaction=CompactionConfig(every_entries=8, kept_entries=2, lagging_entries=4))
     leader = leader_of(world)
     behind = next(node for node in world.nodes.values() if node is not leader)
@@ -260,7 +260,7 @@ def test_a_snapshot_brings_connections_and_what_is_to_be_looked_at() -> None:
     assert view(client)["heard"] == [f"+{name}", f"-{name}"]
 
 
-def test_a_watch_of_the_same_number_is_another_connection_after_the_first_has_ended() -> None:
+def test_a_reused_watch_id_is_a_new_connection() -> None:
     world, client = with_lobby()
     bob = elsewhere(world)
     number = watch(bob, "bob")
@@ -274,7 +274,7 @@ def test_a_watch_of_the_same_number_is_another_connection_after_the_first_has_en
     assert view(client)["here"] == [name]
 
 
-def test_a_watch_that_ends_while_its_gateway_does_not_hear_the_leader_ends_there_all_the_same() -> None:
+def test_a_watch_also_ends_at_a_gateway_that_cannot_reach_the_leader() -> None:
     """The leader hears the gateway all the while, and would go on for nobody."""
     world, client = with_lobby()
     leader, bob = leader_of(world), elsewhere(world)
@@ -290,7 +290,7 @@ def test_a_watch_that_ends_while_its_gateway_does_not_hear_the_leader_ends_there
 
 
 @pytest.mark.parametrize("seed", seeds(share(range(SEEDS), 3)))
-def test_after_a_storm_the_document_knows_just_those_who_watch(seed: int) -> None:
+def test_after_random_faults_the_document_knows_exactly_its_viewers(seed: int) -> None:
     world, client = with_lobby(seed=seed, compaction=SHORT_LOGS, cache_bytes_max=1 << 24 if seed % 2 else 16_000)
     guests = [Guest(world, number) for number in range(5)]
     Storm(world).passes(guests, STEPS)
@@ -318,7 +318,7 @@ def test_after_a_storm_the_document_knows_just_those_who_watch(seed: int) -> Non
     assert sorted(live.instance.connections) == sorted(shown["here"])
 
 
-def test_a_watch_that_waits_while_its_gateway_falls_silent_is_not_opened(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_pending_watch_is_not_opened_if_its_gateway_goes_silent(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only open watches were ended then. So its viewer was there for as long as the gateway hung."""
     world, _ = with_lobby()
     leader = leader_of(world, "one")
@@ -394,7 +394,7 @@ def test_a_watch_whose_document_is_deleted_in_the_entry_of_its_connect_leaves_no
     assert not request_tracker.watched
 
 
-def test_code_that_begins_to_listen_is_not_told_of_viewers_whose_gateway_is_silent() -> None:
+def test_a_new_connect_handler_does_not_see_viewers_of_a_silent_gateway() -> None:
     """Their watches were left open when the silence was noticed, because the document did not care then."""
     world, _ = with_lobby(source=DEAF)
     leader = leader_of(world)
@@ -427,7 +427,7 @@ def test_a_gate_that_closes_ends_the_connection_of_a_viewer_who_has_no_credit(gr
     assert not live.instance.connections, "a read would have made the leader look"
 
 
-def test_code_that_begins_to_listen_is_told_of_a_viewer_although_a_handover_came_between() -> None:
+def test_a_new_connect_handler_sees_a_viewer_across_a_leadership_transfer() -> None:
     """Raft refused the connect, and the handover failed. The leader waited for the next change of the document."""
     world, _ = with_lobby(source=DEAF)
     leader, shard = leader_of(world), world.shard_of("one", "lobby")

@@ -13,7 +13,7 @@ def call(number: int = 1) -> Operation:
     return Operation(number, Kind.CONTROL, SYSTEM_SPACE, SYSTEM_KEY, "operator@moot", "MoveReplica", b'{"a":1}')
 
 
-def test_a_call_reaches_the_leader_of_its_shard_and_comes_back_answered() -> None:
+def test_a_call_reaches_the_leader_of_its_shard_and_gets_a_response() -> None:
     world, _ = tallies()
     leader = world.leader("a")
     asked = next(node for node in world.nodes.values() if node is not leader)
@@ -30,7 +30,7 @@ def test_a_call_reaches_the_leader_of_its_shard_and_comes_back_answered() -> Non
     assert not leader.core.control
 
 
-def test_a_call_reaches_the_node_that_it_names_whatever_that_leads() -> None:
+def test_a_call_reaches_the_named_node_whichever_shards_it_leads() -> None:
     world, _ = tallies()
     follower = next(node for node in world.nodes.values() if node is not world.leader_of(SYSTEM_SHARD))
     asked = next(node for node in world.nodes.values() if node is not follower)
@@ -49,7 +49,7 @@ def test_a_call_reaches_the_node_that_it_names_whatever_that_leads() -> None:
     assert (refused.failure.reason, refused.failure.applied) == ("UNAVAILABLE", "no")
 
 
-def test_a_call_to_a_named_node_does_not_mind_who_leads() -> None:
+def test_a_call_to_a_named_node_ignores_leadership() -> None:
     """Its answer was dropped when another node began to lead the system shard."""
     world, _ = tallies()
     leader = world.leader_of(SYSTEM_SHARD)
@@ -65,7 +65,7 @@ def test_a_call_to_a_named_node_does_not_mind_who_leads() -> None:
     assert [(reply.payload, reply.failure) for reply in client.replies[1]] == [(b"{}", None)]
 
 
-def test_calls_that_nobody_takes_are_refused_beyond_a_bound_and_others_pass_by() -> None:
+def test_unconsumed_calls_are_rejected_beyond_a_bound_and_block_no_others() -> None:
     turn = ReadyBuilder()
     control = ControlCalls(turn)
     read = Operation(7, Kind.READ, "tally", "a", "alice@acme")

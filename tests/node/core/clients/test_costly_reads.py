@@ -96,7 +96,7 @@ def test_watches_recover_from_a_runaway_and_share_nothing_hidden(host):
     assert not any(replica.health.cause for replica in client.node.core.replicas.values())
 
 
-def test_a_viewer_whose_policy_was_aborted_shares_its_view_with_nobody(host):
+def test_the_view_of_a_viewer_whose_policy_was_aborted_is_not_shared(host):
     _, client = authored("desk", SHARED, nodes=1, replication_factor=1)
     client.result(Kind.SEND, "a", "add", **DESK)
     host.report = lambda *_: vars(host).update(is_armed=False, time_ms=PAUSE_MS)  # the pause is over at once

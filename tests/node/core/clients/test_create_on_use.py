@@ -39,7 +39,7 @@ def deployed(seed: int) -> World:
 
 
 @pytest.mark.parametrize("seed", seeds(range(SEEDS)))
-def test_all_who_come_at_once_through_a_storm_come_to_one_document(seed: int) -> None:
+def test_concurrent_first_uses_under_random_faults_create_one_document(seed: int) -> None:
     world = deployed(seed)
 
     def write(base: int):  # type: ignore[no-untyped-def]
@@ -60,7 +60,7 @@ def test_all_who_come_at_once_through_a_storm_come_to_one_document(seed: int) ->
 
 
 @pytest.mark.parametrize("kind", [Kind.READ, Kind.WATCH])
-def test_nobody_gets_the_refusal_of_a_stranger_who_came_just_before(kind: Kind) -> None:
+def test_a_client_never_gets_the_rejection_of_an_earlier_unauthorized_client(kind: Kind) -> None:
     """All who waited for a document shared the creation of the first one, and its failure."""
     gate = '@read.gate\n    def enter(self, who: Principal) -> bool:\n        return who.authority == "acme"\n'
     _, client = authored("book", SOURCE.replace("anyone, field, on", "field, on, read").replace("gate = anyone", gate), nodes=1)
@@ -87,7 +87,7 @@ def test_a_read_that_waits_for_its_document_is_answered_although_the_leader_dies
     assert view["owner"] in ("alice@acme", "bob@acme")
 
 
-def test_a_message_creates_its_document_although_a_stranger_has_just_tried_in_vain() -> None:
+def test_a_message_creates_its_document_right_after_an_unauthorized_attempt() -> None:
     """It counted on the stranger's creation, and was told UNKNOWN_DOCUMENT."""
     gate = """
     @read.gate
@@ -108,7 +108,7 @@ def test_a_message_creates_its_document_although_a_stranger_has_just_tried_in_va
 
 
 @pytest.mark.parametrize("kind", [Kind.READ, Kind.WATCH])
-def test_a_late_creation_for_a_reader_does_not_bring_back_a_deleted_document(kind: Kind) -> None:
+def test_a_late_creation_for_a_reader_does_not_resurrect_a_deleted_document(kind: Kind) -> None:
     """The read found no document. Its creation was logged behind the deletion, and began a new epoch."""
     end = "\n    @on.delete\n    def end(self, ctx: Command) -> bool:\n        return True\n"
     world, client = authored("book", SOURCE + end)
@@ -123,7 +123,7 @@ def test_a_late_creation_for_a_reader_does_not_bring_back_a_deleted_document(kin
     assert failure_of(client.insist(Kind.READ, "one", space="book")).reason == "DOCUMENT_DELETED"
 
 
-def test_a_read_does_not_get_what_came_of_a_creation_in_another_shard() -> None:
+def test_a_read_does_not_get_the_outcome_of_a_creation_in_another_shard() -> None:
     """Both were the first of their shards, and had the same number. The other shard's leader was deposed in the same turn."""
     world, _ = authored("book", SOURCE, shards=4)
     keys = {world.shard_of(key, "book"): key for key in map(str, range(40))}

@@ -56,7 +56,7 @@ def test_the_id_of_a_watch_can_be_used_as_soon_as_its_end_is_answered() -> None:
     assert client.reply_to(watch).payload
 
 
-def test_no_reply_follows_the_end_of_a_watch_when_a_node_is_lost_that_was_asked_before() -> None:
+def test_no_reply_follows_the_end_of_a_watch_when_a_node_queried_earlier_is_lost() -> None:
     world, client, watch = watching(at_leader=False)
     streams, leader = client.node.core.streams, world.leader("a")
     (other,) = world.others(leader, client.node)

@@ -86,7 +86,7 @@ def _pages_are_small(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(totals, "SLICE_BYTES", 1)
 
 
-def test_every_document_is_told_once_and_then_its_changes() -> None:
+def test_a_feed_delivers_every_document_once_and_then_its_changes() -> None:
     _, client = started()
     assert client.insist(Kind.CREATE, "idle", "", {"name": "idle"}, **SCORE).failure is None
     follower = Follower(client)
@@ -104,7 +104,7 @@ def test_every_document_is_told_once_and_then_its_changes() -> None:
     assert not follower.told
 
 
-def test_documents_may_change_leave_and_come_back_between_pages() -> None:
+def test_documents_may_change_leave_and_return_between_pages() -> None:
     _, client = started()
     follower = Follower(client)
     for number, key in enumerate(KEYS, 100):
@@ -117,7 +117,7 @@ def test_documents_may_change_leave_and_come_back_between_pages() -> None:
     assert follower.catch_up() == expected
 
 
-def test_changes_are_not_passed_over_that_arrive_while_others_are_looked_at(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_changes_that_arrive_during_a_scan_are_not_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(totals, "CHANGED_AT_ONCE", 3)
     monkeypatch.setattr(totals, "SLICE_BYTES", 10_000)
     world, client = started(shards=1, nodes=1)
@@ -162,7 +162,7 @@ def test_a_token_is_valid_after_a_split_with_other_leaders_and_after_a_restart()
         assert follower.catch_up() == expected
 
 
-def test_a_shard_that_has_lost_what_a_follower_knows_is_told_again() -> None:
+def test_a_shard_that_lost_what_a_consumer_has_seen_is_delivered_again() -> None:
     world, _ = started(shards=1, registry=True)
     survivor = world.nodes[NodeId("n1")]
     survivor.crash()
@@ -182,7 +182,7 @@ def test_a_shard_that_has_lost_what_a_follower_knows_is_told_again() -> None:
 
 
 @pytest.mark.parametrize("outdated_max", [100, 2])
-def test_documents_that_take_no_part_under_new_code_are_told(
+def test_documents_that_new_code_excludes_are_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, outdated_max: int
 ) -> None:
     """The new code reads nothing of what they gave before, so to it they seem unchanged."""
@@ -202,7 +202,7 @@ def test_documents_that_take_no_part_under_new_code_are_told(
     assert follower.copy == {"k6": 7, "k7": 8}
 
 
-def test_a_housekeeping_in_slices_of_time_is_one(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_time_sliced_housekeeping_counts_as_one_run(monkeypatch: pytest.MonkeyPatch) -> None:
     """After some of them nobody follows any more, and the next who does has all documents counted again."""
     world, client = started(shards=1, nodes=1, core=CoreConfig(apply_slice_ms=0.0))
     Follower(client).catch_up()
@@ -219,7 +219,7 @@ def test_a_housekeeping_in_slices_of_time_is_one(monkeypatch: pytest.MonkeyPatch
     assert all(later - earlier > 500 for earlier, later in pairwise(at_ms))
 
 
-def test_many_shards_are_asked_some_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_many_shards_are_queried_a_few_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(feeds, "SHARDS_AT_ONCE", 2)
     _, client = started(shards=5)
     follower = Follower(client)
@@ -252,7 +252,7 @@ def page_of(after: str, shards: list[Shard], part: ChangePage) -> str:
     return token
 
 
-def test_what_is_no_token_of_this_feed_is_refused_with_the_reason() -> None:
+def test_an_invalid_feed_token_is_rejected_with_the_reason() -> None:
     _, client = started()
     follower = Follower(client)
     follower.page()

@@ -31,7 +31,7 @@ class Counted(dict[Any, Any]):
 
 
 @pytest.mark.parametrize("count", [100, 1_000])
-def test_operations_in_flight_are_looked_at_once_however_many_shards_change_leaders(count: int) -> None:
+def test_operations_in_flight_are_scanned_once_however_many_shards_change_leaders(count: int) -> None:
     """When a node dies, a turn can see thousands of new leaders, with thousands of operations on their way."""
     world, client = tallies(shards=1)
     old, new = [name for name in world.names if name != client.node.name]
@@ -47,7 +47,7 @@ def test_operations_in_flight_are_looked_at_once_however_many_shards_change_lead
 
 
 @pytest.mark.parametrize("count", [4, 40])
-def test_an_ask_concerns_only_the_workers_of_whom_it_asks(count: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_ask_affects_only_the_workers_that_it_addresses(count: int, monkeypatch: pytest.MonkeyPatch) -> None:
     world, client = with_clock(shards=1)
     workers = [Worker(world, client, f"w{number}") for number in range(count)]
     waits = [worker.order(wait=True) for worker in workers]
@@ -86,7 +86,7 @@ def without_history(number: int) -> Any:
     return SimpleNamespace(id=ShardId(number), replica=ReplicaId(1), node="n1", raft=raft, members=members, stored=Lacks())
 
 
-def test_of_thousands_of_shards_without_history_a_turn_looks_at_those_that_ask(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_of_thousands_of_shards_without_history_a_turn_visits_only_requesting_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     """After a node has lost its store, that is all its shards."""
     monkeypatch.setattr(Lacks, "looked_at", 0)
     puller = HistoryPuller(1_000.0)
@@ -101,7 +101,7 @@ def test_of_thousands_of_shards_without_history_a_turn_looks_at_those_that_ask(m
     assert Lacks.looked_at == PULLS_MAX
 
 
-def test_a_replica_that_was_stopped_and_runs_again_asks_once_for_its_history() -> None:
+def test_a_restarted_replica_requests_its_history_once() -> None:
     puller, asked = HistoryPuller(1_000.0), ReadyBuilder()
     for _ in range(3):
         puller.look_after(without_history(1), 0.0)
@@ -122,7 +122,7 @@ def test_a_replica_that_is_replaced_is_remembered_only_while_its_node_reports_th
     assert not changes._replacing
 
 
-def test_a_replica_does_not_ask_for_ever_for_history_that_all_others_have_deleted() -> None:
+def test_a_replica_stops_requesting_history_that_all_peers_have_deleted() -> None:
     replica, completed = without_history(1), []
     replica.time_at = lambda now_ms, wall_ms: int(now_ms)
     replica.stored.lacks_only_older = lambda before_ms: before_ms > 0

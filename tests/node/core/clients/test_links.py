@@ -70,7 +70,7 @@ def apart(world: World) -> tuple[str, str]:
     return one, next(key for key in "bcdefgh" if world.shard_of(key, SPACE) != world.shard_of(one, SPACE))
 
 
-def test_a_document_has_what_another_shard_exports_and_an_unchanged_value_is_not_logged() -> None:
+def test_a_link_gets_an_export_from_another_shard_and_logs_no_unchanged_value() -> None:
     world, client = mirrors()
     one, other = apart(world)
     ask(client, Kind.CREATE, one)
@@ -88,7 +88,7 @@ def test_a_document_has_what_another_shard_exports_and_an_unchanged_value_is_not
     assert len(set(world.records(one, SPACE))) == 1
 
 
-def test_a_deleted_document_shows_nothing_and_a_new_one_of_its_name_shows_its_own() -> None:
+def test_a_link_is_empty_after_a_deletion_and_follows_the_recreated_document() -> None:
     world, client = mirrors("a", "b")
     ask(client, Kind.SEND, "b", "put", number=7)
     ask(client, Kind.SEND, "a", "look", keys=["b"])
@@ -113,7 +113,7 @@ def test_a_link_that_missed_an_erasure_loses_its_value_after_the_purge(monkeypat
     comes_to_see(world, client, "a", 0)
 
 
-def test_the_value_of_a_document_that_a_recovery_has_lost_goes_and_one_made_anew_shows_its_own() -> None:
+def test_a_link_drops_a_document_lost_in_a_recovery_and_follows_the_recreated_one() -> None:
     """The only survivor of its shard has never heard of it, but the document that links to it has its value."""
     world, client = mirrors("a", nodes=5, shards=3, registry=True)
     lost = next(key for key in "bcdefghij" if world.shard_of(key, SPACE) == 3)
@@ -134,7 +134,7 @@ def test_the_value_of_a_document_that_a_recovery_has_lost_goes_and_one_made_anew
     comes_to_see(world, client, "a", 0)
 
 
-def test_a_document_that_links_to_another_one_never_shows_the_former() -> None:
+def test_a_retargeted_link_never_shows_its_former_source() -> None:
     world, client = mirrors("a", "b", "c")
     ask(client, Kind.SEND, "b", "put", number=7)
     ask(client, Kind.SEND, "c", "put", number=8)
@@ -146,7 +146,7 @@ def test_a_document_that_links_to_another_one_never_shows_the_former() -> None:
 
 
 @pytest.mark.parametrize("side", [0, 1])
-def test_a_link_goes_on_when_the_leader_of_either_side_dies(side: int) -> None:
+def test_a_link_continues_when_the_leader_of_either_side_dies(side: int) -> None:
     world, client = mirrors()
     keys = apart(world)
     for key in keys:
@@ -158,7 +158,7 @@ def test_a_link_goes_on_when_the_leader_of_either_side_dies(side: int) -> None:
     comes_to_see(world, client, keys[0], 9)
 
 
-def test_a_document_that_left_memory_is_up_to_date_soon_after_its_next_use() -> None:
+def test_an_evicted_document_is_up_to_date_soon_after_its_next_use() -> None:
     world, client = mirrors("a", "b", cache_bytes_max=1)
     ask(client, Kind.SEND, "a", "look", keys=["b"])
     comes_to_see(world, client, "a", 0)
@@ -219,7 +219,7 @@ def heard(world: World, key: str) -> int | None:
 
 
 @pytest.mark.parametrize("crashes", [False, True])
-def test_a_document_with_a_handler_for_a_link_is_told_while_nobody_uses_it(crashes: bool) -> None:
+def test_an_idle_document_with_a_link_handler_is_notified(crashes: bool) -> None:
     world, client = echoes("a", near="m", shards=1)
     if crashes:
         client = world.go_on_without(world.leader_of(world.shard_of("m", SPACE)))
@@ -227,7 +227,7 @@ def test_a_document_with_a_handler_for_a_link_is_told_while_nobody_uses_it(crash
     world.run_until(lambda: heard(world, "a") == 7)
 
 
-def test_links_go_on_when_a_leader_has_halted_and_goes_on_in_its_term() -> None:
+def test_links_continue_when_a_halted_leader_resumes_in_its_term() -> None:
     """A node without peers stays the leader. It followed nothing until somebody used a document that links."""
     world, client = echoes("a", near="n", nodes=1, shards=2)
     node = world.leader("a", "echo")
@@ -288,7 +288,7 @@ def badges(*later: str, **options: Any) -> tuple[World, Client]:
     return world, client
 
 
-def test_a_document_whose_new_code_has_a_handler_for_a_link_is_told_while_nobody_uses_it() -> None:
+def test_an_idle_document_is_notified_once_new_code_adds_a_link_handler() -> None:
     """The leader went on taking it for one that needs no news when it has left memory."""
     world, client = badges(LINKED + TOLD, cache_bytes_max=1)
     ask(client, Kind.READ, "a", space="badge")
@@ -320,7 +320,7 @@ LOOKS_AWAY = """
 """
 
 
-def test_an_update_comes_again_if_its_link_was_gone_for_a_part_of_its_entry() -> None:
+def test_an_update_is_resent_if_its_link_was_briefly_removed_within_its_entry() -> None:
     """The document did not take it. The leader saw the same links as before, and the source did not send it again."""
     source = "from datetime import timedelta" + BADGE.format(version=1) + LINKED + LOOKS_AWAY
     world, client = authored("badge", source, shards=1)
@@ -336,7 +336,7 @@ def test_an_update_comes_again_if_its_link_was_gone_for_a_part_of_its_entry() ->
     assert ask(client, Kind.READ, "a", space="badge")["seen"] == 2
 
 
-def test_a_space_with_owners_exports_to_spaces_that_have_one_in_common() -> None:
+def test_a_space_with_owners_exports_to_spaces_that_share_an_owner() -> None:
     world, client = echoes("a", near="m", shards=1)
 
     def decide(**request: object) -> None:
@@ -372,14 +372,14 @@ def test_a_link_follows_a_change_of_owners_although_its_source_does_not_change()
         assert heard(world, "a") == value
 
 
-def test_documents_that_nobody_uses_take_turns_too(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_idle_documents_take_turns_too(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(links, "FOLLOWS_MAX", 2)
     world, client = echoes("a", "b", "c", "d", "e", near="m", shards=1)
     ask(client, Kind.SEND, "m", "put", number=7)
     world.run_until(lambda: all(heard(world, key) == 7 for key in "abcde"))
 
 
-def test_links_go_on_after_a_split() -> None:
+def test_links_continue_after_a_split() -> None:
     world, client = mirrors("a", "b", "c", "d", shards=1)
     for one, other in ("ab", "bc", "cd", "da"):
         ask(client, Kind.SEND, one, "look", keys=[other])
@@ -391,7 +391,7 @@ def test_links_go_on_after_a_split() -> None:
         comes_to_see(world, client, key, number)
 
 
-def test_a_ring_that_settles_falls_silent_and_any_other_slows_down() -> None:
+def test_a_link_cycle_stops_if_it_converges_and_otherwise_backs_off() -> None:
     world, client = mirrors("a", "b")
     ask(client, Kind.SEND, "a", "put", number=5)
     ask(client, Kind.SEND, "a", "look", keys=["b"])

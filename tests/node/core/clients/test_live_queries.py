@@ -50,7 +50,7 @@ def first_page(client: Client, limit: int) -> Page:
     return page
 
 
-def test_a_page_follows_what_comes_leaves_and_moves() -> None:
+def test_a_page_tracks_rows_that_are_added_removed_and_moved() -> None:
     world, client = started()
     page, best = Page(client, limit=3), Page(client, limit=3, reverse=True)
     world.run_until(lambda: bool(page.keys and best.keys))
@@ -65,7 +65,7 @@ def test_a_page_follows_what_comes_leaves_and_moves() -> None:
     assert (page.resets, best.resets) == (1, 1)
 
 
-def test_credit_counts_that_is_granted_in_the_turn_in_which_a_page_is_opened() -> None:
+def test_credit_granted_in_the_turn_that_opens_a_page_counts() -> None:
     """A slow client comes back with little credit, and catches up at once. Its grant was lost, and its page stood still."""
     world, client = started()
     page = Page(client, credit=1, limit=3)
@@ -77,7 +77,7 @@ def test_credit_counts_that_is_granted_in_the_turn_in_which_a_page_is_opened() -
     assert page.keys == KEYS[1:4]
 
 
-def test_timers_of_pages_that_were_left_do_not_keep_a_node_busy(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_timers_of_closed_pages_do_not_keep_a_node_busy(monkeypatch: pytest.MonkeyPatch) -> None:
     """More of them rang than a turn looks at. Without any question, no later turn looked at the rest."""
     monkeypatch.setattr(live_queries, "LOOKED_AT_ONCE", 1)
     world, client = started()
@@ -91,7 +91,7 @@ def test_timers_of_pages_that_were_left_do_not_keep_a_node_busy(monkeypatch: pyt
     assert not queries.busy
 
 
-def test_nobody_is_told_what_changes_elsewhere() -> None:
+def test_changes_outside_a_page_send_no_update() -> None:
     world, client = started()
     page = first_page(client, 3)
     told = len(client.deltas)
@@ -102,7 +102,7 @@ def test_nobody_is_told_what_changes_elsewhere() -> None:
     agree(world, page)
 
 
-def test_the_first_row_behind_a_page_decides_whether_there_is_a_next_one() -> None:
+def test_the_first_row_after_a_page_decides_whether_there_is_a_next_one() -> None:
     world, client = started(shards=1)
     page = first_page(client, 7)
     assert page.look()["next"]
@@ -110,7 +110,7 @@ def test_the_first_row_behind_a_page_decides_whether_there_is_a_next_one() -> No
     world.run_until(lambda: not page.look()["next"])
 
 
-def test_everybody_sees_only_their_own() -> None:
+def test_each_viewer_sees_only_its_own_rows() -> None:
     world, client = started()
     own = Page(client, "Scores.own")
     other = client.submit(Kind.WATCH, "", "Scores.own", credit=1 << 20, principal="eve@acme", **SCORE)
@@ -118,7 +118,7 @@ def test_everybody_sees_only_their_own() -> None:
     assert [msgspec.json.decode(delta.body)["rows"] for delta in client.deltas if delta.watch == other] == [[]]
 
 
-def test_an_aggregate_is_followed_too() -> None:
+def test_an_aggregate_can_be_watched_too() -> None:
     world, client = started()
     page = Page(client, "Scores")
     world.run_until(lambda: page.look() is not None)
@@ -128,7 +128,7 @@ def test_an_aggregate_is_followed_too() -> None:
     assert (page.view["value"]["total"], page.resets) == (136, 1)
 
 
-def test_the_first_rows_have_all_that_was_acknowledged_before() -> None:
+def test_the_first_rows_reflect_all_acknowledged_writes() -> None:
     world, client = started(shards=3)
     early = Page(world.client("n2"))
     world.run_until(lambda: bool(early.keys))
@@ -140,7 +140,7 @@ def test_the_first_rows_have_all_that_was_acknowledged_before() -> None:
         late.end()
 
 
-def test_who_came_between_two_changes_is_told_when_what_it_saw_is_undone() -> None:
+def test_a_viewer_that_joins_between_two_changes_sees_their_reversal() -> None:
     """A newcomer got rows that the others had not been shown yet. They were undone before the next change was due. So there was
     no change for the others, and the newcomer kept these rows.
     """
@@ -157,7 +157,7 @@ def test_who_came_between_two_changes_is_told_when_what_it_saw_is_undone() -> No
     agree(world, first, second, third)
 
 
-def test_those_who_gave_up_while_a_shard_has_no_leader_are_forgotten() -> None:
+def test_watches_cancelled_while_a_shard_has_no_leader_are_released() -> None:
     """They were kept until all shards had answered, and looked at with each refusal. Clients try again all the time."""
     world, client = started(shards=1)
     page = first_page(client, 3)
@@ -176,7 +176,7 @@ def test_those_who_gave_up_while_a_shard_has_no_leader_are_forgotten() -> None:
     agree(world, page)
 
 
-def test_other_arguments_are_answered_also_if_their_watch_is_refused_in_the_same_frame() -> None:
+def test_new_arguments_are_answered_even_if_their_watch_is_rejected_in_the_same_frame() -> None:
     """They got no answer, and the gateway kept them among the open operations of the session."""
     _, client = started(nodes=1)
     watch = client.operation(Kind.WATCH, "", "Scores.ranked", {"limit": 0}, **SCORE)
@@ -186,7 +186,7 @@ def test_other_arguments_are_answered_also_if_their_watch_is_refused_in_the_same
     assert [failure_of(client.reply_to(each.id)).reason for each in (watch, other)] == ["INVALID_REQUEST"] * 2
 
 
-def test_a_watch_ends_everywhere_with_the_last_who_watches() -> None:
+def test_a_watch_ends_on_all_nodes_with_its_last_viewer() -> None:
     world, client = started(shards=2)
     pages = [Page(client, limit=3), Page(client, limit=3), Page(world.client("n2"), limit=3)]
     world.run_until(lambda: questions_left(world) == 4)
@@ -215,7 +215,7 @@ def test_a_page_survives_the_death_of_leaders(seed: int) -> None:
     assert page.resets == 1
 
 
-def test_a_page_goes_on_when_its_question_is_lost_at_a_leader_that_hears_nobody() -> None:
+def test_a_page_continues_when_its_query_is_lost_at_a_leader_that_receives_nothing() -> None:
     """A gateway without a replica sees no election, and it still heard that node. So it waited for a minute."""
     world, _ = started(nodes=4, shards=1)
     leader = world.leader_of(ShardId(1))
@@ -260,7 +260,7 @@ def test_a_page_follows_when_the_same_code_goes_to_more_documents() -> None:
     world.run_until(lambda: page.keys == KEYS[2:5], within_ms=5_000)
 
 
-def test_new_code_may_refuse_who_watches() -> None:
+def test_new_code_may_reject_current_viewers() -> None:
     world, client = started()
     watch = client.submit(Kind.WATCH, "", "Scores", credit=1 << 20, **SCORE)
     world.run_until(lambda: watch in client.replies)
@@ -270,7 +270,7 @@ def test_new_code_may_refuse_who_watches() -> None:
     assert not len(client.node.core.live_queries)
 
 
-def test_who_waited_while_new_code_came_is_shown_nothing_unless_its_gate_admits(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_viewer_waiting_during_a_deployment_must_pass_the_new_gate(monkeypatch: pytest.MonkeyPatch) -> None:
     """A newcomer between two changes gets a view of its own. For that one the gate was not asked again."""
     monkeypatch.setattr(totals, "SLICE_BYTES", 1)  # counting takes some turns
     world, client = started(shards=1, nodes=1)
@@ -285,7 +285,7 @@ def test_who_waited_while_new_code_came_is_shown_nothing_unless_its_gate_admits(
     assert failure_of(client.reply_to(watch)).reason == "PERMISSION_DENIED"
 
 
-def test_a_single_question_that_waited_while_new_code_came_meets_its_gate_too(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_one_off_query_waiting_during_a_deployment_must_pass_the_new_gate(monkeypatch: pytest.MonkeyPatch) -> None:
     """The old code admitted it, and the new code answered."""
     monkeypatch.setattr(totals, "SLICE_BYTES", 1)  # counting takes some turns
     world, client = started(shards=1, nodes=1)
@@ -297,7 +297,7 @@ def test_a_single_question_that_waited_while_new_code_came_meets_its_gate_too(mo
     assert failure_of(client.insist(Kind.QUERY, "", "Scores", b"", **SCORE)).reason == "PERMISSION_DENIED"
 
 
-def test_a_page_goes_on_when_new_code_shows_everybody_only_their_own() -> None:
+def test_a_page_continues_when_new_code_restricts_viewers_to_their_own_rows() -> None:
     """All watchers went on with the question that they shared, and so with the documents of nobody."""
     world, client = started(nodes=1)
     page = first_page(client, 3)
@@ -308,7 +308,7 @@ def test_a_page_goes_on_when_new_code_shows_everybody_only_their_own() -> None:
     assert page.keys == KEYS[:3]
 
 
-def test_pages_say_how_many_documents_they_lack_also_if_none_of_their_rows_has_changed() -> None:
+def test_pages_report_omitted_documents_even_if_no_row_has_changed() -> None:
     world, client = started(shards=2)
     deploy(world, SOURCE.read_text().replace("Given(self.name,", "Given([self.name][self.number > 100],"))
     page = Page(client, limit=3)
@@ -322,7 +322,7 @@ def test_pages_say_how_many_documents_they_lack_also_if_none_of_their_rows_has_c
     assert page.view["left_out"] == 1
 
 
-def test_a_longer_page_takes_the_place_of_the_first_one() -> None:
+def test_a_longer_page_replaces_the_first_one() -> None:
     world, client = started()
     page = first_page(client, 3)
     longer = {"watch": page.id, "payload": msgspec.json.encode({"limit": 6}), "version": 1}
@@ -342,7 +342,7 @@ def test_a_longer_page_takes_the_place_of_the_first_one() -> None:
     world.run_until(lambda: page.keys == [*KEYS[2:8]])
 
 
-def test_who_takes_nothing_gets_a_whole_page_later() -> None:
+def test_a_viewer_without_credit_gets_a_full_page_later() -> None:
     world, client = started()
     page = Page(client, credit=1, limit=3)
     page.granted = False
@@ -356,7 +356,7 @@ def test_who_takes_nothing_gets_a_whole_page_later() -> None:
     assert page.resets == 2
 
 
-def test_leaders_of_older_releases_are_asked_once_a_second(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_leaders_of_older_releases_are_polled_once_a_second(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(totals.Totals, "keep", lambda *_: False)
     monkeypatch.setattr(request_tracker, "SOON", 0)  # such a leader does not know what its sender has
     world, client = started()
@@ -366,7 +366,7 @@ def test_leaders_of_older_releases_are_asked_once_a_second(monkeypatch: pytest.M
     assert page.keys == KEYS[1:4]
 
 
-def test_a_page_that_nobody_changes_for_minutes_still_follows() -> None:
+def test_a_page_that_is_idle_for_minutes_still_updates() -> None:
     world, client = started(shards=1)
     pages = [Page(world.client(name), limit=3) for name in ("n1", "n2", "n3")]
     for number in range(100, 190):
@@ -378,7 +378,7 @@ def test_a_page_that_nobody_changes_for_minutes_still_follows() -> None:
     assert [len(page.client.deltas) for page in pages] == [before + 1 for before in told]
 
 
-def test_watching_takes_a_twentieth_of_the_time_of_a_leader_however_much_is_written(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_watches_take_a_twentieth_of_a_leaders_time_at_any_write_rate(monkeypatch: pytest.MonkeyPatch) -> None:
     """Here a look at a document takes 10 ms. With more shards than nodes, some node leads several."""
     world, client = started(shards=4)
     page = Page(client, limit=3, reverse=True)
@@ -400,7 +400,7 @@ def test_watching_takes_a_twentieth_of_the_time_of_a_leader_however_much_is_writ
     world.run_until(lambda: [row["value"]["number"] for row in page.look()["rows"]] == [199] * 3)
 
 
-def test_a_node_has_a_bound_for_different_questions(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_limits_the_number_of_distinct_queries(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(live_queries, "QUESTIONS_MAX", 1)
     monkeypatch.setattr(totals, "STANDING_MAX", 0)
     world, client = started()
@@ -410,7 +410,7 @@ def test_a_node_has_a_bound_for_different_questions(monkeypatch: pytest.MonkeyPa
     agree(world, page)  # shards that keep no question are asked again and again
 
 
-def test_one_user_does_not_take_all_questions_of_a_node(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_one_user_cannot_use_all_query_slots_of_a_node(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(live_queries, "QUESTIONS_OF_ONE_MAX", 1, raising=False)
     world, client = started(nodes=1)
     page = Page(client, limit=3)
@@ -426,7 +426,7 @@ def test_one_user_does_not_take_all_questions_of_a_node(monkeypatch: pytest.Monk
     assert refusal(5) == ""
 
 
-def test_what_cannot_be_asked_is_refused_with_the_reason() -> None:
+def test_an_invalid_query_is_rejected_with_the_reason() -> None:
     _, client = started(nodes=1)
     for query, page, reason in (
         ("Losers", {}, "no aggregate 'Losers'"),
@@ -439,7 +439,7 @@ def test_what_cannot_be_asked_is_refused_with_the_reason() -> None:
     assert client.node.name == NodeId("n1")
 
 
-def test_the_same_question_is_asked_once_however_it_is_spelled() -> None:
+def test_equivalent_queries_are_evaluated_once() -> None:
     world, client = started()
     pages = [Page(client, limit=3), Page(client, where={}, start=None, limit=3, reverse=False, after="")]
     world.run_until(lambda: all(page.keys for page in pages))
@@ -460,7 +460,7 @@ def test_an_index_that_is_gone_ends_its_watches() -> None:
 
 
 @pytest.mark.parametrize("dies", [False, True], ids=["its stream", "its node"])
-def test_a_question_that_is_about_to_be_answered_again_ends_with_its_stream(dies: bool) -> None:
+def test_a_query_due_for_reevaluation_ends_with_its_stream(dies: bool) -> None:
     """Its answer was the same, so it began to wait again, for nobody."""
     world, _ = started(shards=1)
     leader = world.leader("k0", "score")

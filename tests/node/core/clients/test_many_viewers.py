@@ -50,7 +50,7 @@ def check_order(client: Client, *, moved: bool) -> None:
 @pytest.mark.parametrize("moved", [False, True])
 @pytest.mark.parametrize("crowds", [USUAL_CROWDS, WatchGroupLimits(2, 1, 1), WatchGroupLimits(1, 1, 500)])
 @pytest.mark.parametrize("seed", share(range(3), 1))
-def test_each_client_sees_what_it_is_answered(
+def test_each_clients_view_is_consistent_with_its_responses(
     seed: int, crowds: WatchGroupLimits, moved: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(streams, "WATCHES_SERVED_AT_ONCE", 1)
@@ -98,7 +98,7 @@ def test_viewers_of_a_shard_without_a_leader_wait_together(monkeypatch: pytest.M
     world.run_until(lambda: all(viewer.deltas[-1].index >= changed.index for viewer in viewers))
 
 
-def test_viewers_that_nobody_serves_are_told_so() -> None:
+def test_viewers_that_no_node_serves_get_an_error() -> None:
     """Also those that wait for their first view, together with others that have had one."""
     waiting, now_ms = watch_failover.WatchFailover(Schedule()), 1_000.0
     shard_map = World(shards=1).nodes["n1"].core.router.map
@@ -114,7 +114,9 @@ def test_viewers_that_nobody_serves_are_told_so() -> None:
 
 
 @pytest.mark.parametrize("lease_reads", [False, True])
-def test_after_each_read_of_a_large_document_the_time_is_looked_at(lease_reads: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_time_slice_is_checked_after_each_read_of_a_large_document(
+    lease_reads: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Dozens of such reads in one step would hold up the node for minutes."""
     monkeypatch.setattr(reader, "LARGE_BYTES", 0)
     monkeypatch.setattr(fanout, "LARGE_BYTES", 0)
@@ -129,9 +131,7 @@ def test_after_each_read_of_a_large_document_the_time_is_looked_at(lease_reads: 
 
 
 @pytest.mark.parametrize("lease_reads", [False, True])
-def test_of_many_reads_of_small_documents_some_are_answered_at_a_time(
-    lease_reads: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_reads_of_small_documents_are_answered_in_batches(lease_reads: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(reader, "READS_AT_ONCE", 4)
     monkeypatch.setattr("cluster.shard.request_tracker.READS_AT_ONCE", 4)
     world, client = tallies("a", shards=1, core=CoreConfig(apply_slice_ms=0.0), raft=RaftConfig(lease_reads=lease_reads))

@@ -82,7 +82,7 @@ def short_loops(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("ring", ["a", "ab", "abcdef"])
-def test_a_ring_is_reported_until_it_ends(ring: str) -> None:
+def test_a_message_cycle_is_reported_until_it_ends(ring: str) -> None:
     relays = Relays(ring)
     if len(ring) > 2:
         assert len({relays.leader(key).name for key in ring}) > 1, "the ring must cross nodes"

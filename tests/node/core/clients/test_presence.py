@@ -69,7 +69,7 @@ def looked(looker: Looker) -> Looker:
 
 
 @pytest.mark.parametrize("seed", seeds(range(SEEDS)))
-def test_after_a_storm_everybody_sees_the_last_cursor_of_everybody_who_is_there(seed: int) -> None:
+def test_after_random_faults_all_viewers_see_every_connected_viewers_last_cursor(seed: int) -> None:
     world = deployed(seed)
     lookers = [Looker(world, number) for number in range(4)]
     Storm(world).passes(lookers, STEPS)
@@ -91,7 +91,7 @@ def test_after_a_storm_everybody_sees_the_last_cursor_of_everybody_who_is_there(
     world.run_until(lambda: [cursors(looked(looker)) for looker in lookers[1:]] == [there] * 3)
 
 
-def test_a_delta_that_carries_cursors_alone_starts_and_ends_at_one_position() -> None:
+def test_a_presence_only_delta_starts_and_ends_at_one_position() -> None:
     world = deployed(9)
     first, second = Looker(world, 0), Looker(world, 1)
     world.run_until(lambda: all(looked(looker).view is not None for looker in (first, second)))
@@ -103,7 +103,7 @@ def test_a_delta_that_carries_cursors_alone_starts_and_ends_at_one_position() ->
     assert (last.from_epoch, last.from_index) == (last.epoch, last.index) == at
 
 
-def test_what_is_shown_in_the_frame_that_opens_the_watch_is_seen() -> None:
+def test_presence_set_in_the_opening_frame_is_visible() -> None:
     world = deployed(9)
     first, second = Looker(world, 0), world.client("n2")
     more: dict[str, Any] = {"space": "cursors", "principal": "w1@acme"}
@@ -114,7 +114,7 @@ def test_what_is_shown_in_the_frame_that_opens_the_watch_is_seen() -> None:
     assert cursors(looked(first)) == {"w1@acme": 7}
 
 
-def test_what_a_silent_gateway_shows_goes_and_comes_back_when_it_is_heard_again() -> None:
+def test_presence_from_a_silent_gateway_disappears_and_returns_with_the_gateway() -> None:
     """Its node stands still with its connections open, so nothing but its silence tells the leader."""
     world = deployed(10)
     leader = world.leader("one", "cursors")
@@ -130,7 +130,7 @@ def test_what_a_silent_gateway_shows_goes_and_comes_back_when_it_is_heard_again(
     world.run_until(lambda: cursors(looked(staying)) == {away.principal: 1})
 
 
-def test_a_viewer_without_credit_shows_nothing_any_more_when_the_gate_has_closed() -> None:
+def test_a_viewer_without_credit_loses_its_presence_when_the_gate_closes() -> None:
     """The gate was asked only before something was sent. So who granted nothing went on showing the others values."""
     world, client = lobbies(WITH_CURSORS)
     watch(client, "alice")

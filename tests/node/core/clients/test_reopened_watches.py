@@ -19,7 +19,7 @@ def again(client: Client, number: int, index: int, credit: int = 1 << 20, argume
     client.submit_all(msgspec.structs.replace(opening, id=number))
 
 
-def test_it_goes_on_from_what_the_client_has_and_its_document_notices_nothing() -> None:
+def test_a_reopened_watch_resumes_without_its_document_noticing() -> None:
     world, client = with_lobby()
     leader = leader_of(world)
     for bob in (world.client(leader.name), elsewhere(world)):
@@ -39,7 +39,7 @@ def test_it_goes_on_from_what_the_client_has_and_its_document_notices_nothing() 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("missed", [0, 3])
-def test_changes_that_are_still_on_their_way_for_the_connection_before_do_not_stop_it(missed: int) -> None:
+def test_in_flight_changes_for_the_previous_connection_do_not_stall_the_watch(missed: int) -> None:
     """The document changes faster than a message travels: there is always one of them."""
     world, _ = with_lobby()
     bob = elsewhere(world)
@@ -97,7 +97,7 @@ def test_a_refusal_is_not_lost_when_the_reply_to_an_earlier_request_comes_first(
 @pytest.mark.slow
 @pytest.mark.parametrize("remote", [False, True])
 @pytest.mark.parametrize("after_ms", [0, 20, 50, 80, 110])
-def test_it_is_answered_once_if_it_ends_while_it_opens(remote: bool, after_ms: int) -> None:
+def test_a_watch_that_ends_while_reopening_is_answered_once(remote: bool, after_ms: int) -> None:
     """Without a reply the gateway kept the id open, and ended the stream of a client that closed the watch."""
     world, _ = with_lobby()
     writer = world.client(leader_of(world).name)
@@ -114,7 +114,7 @@ def test_it_is_answered_once_if_it_ends_while_it_opens(remote: bool, after_ms: i
     assert "PERMISSION_DENIED" in [event.failure.reason for event in bob.order if event.failure is not None]
 
 
-def test_others_are_sent_nothing_when_it_shows_what_it_showed_before() -> None:
+def test_other_viewers_get_nothing_if_the_presence_value_is_unchanged() -> None:
     world = deployed(seed=1)
     leader = leader_of(world)
     bob, others = world.client(leader.name), world.client()
@@ -130,7 +130,7 @@ def test_others_are_sent_nothing_when_it_shows_what_it_showed_before() -> None:
         assert len(others.deltas) == sent, cursor
 
 
-def test_its_number_is_not_free_for_another_document() -> None:
+def test_the_watch_id_cannot_be_reused_for_another_document() -> None:
     _, client = with_lobby()
     number = watch(client, "bob")
     other = client.operation(Kind.WATCH, "two", "", None, space="lobby", principal="bob@acme")

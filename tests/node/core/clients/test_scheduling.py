@@ -122,7 +122,7 @@ def test_a_senders_commands_overtake_only_those_for_other_documents(game):
 
 
 @pytest.mark.parametrize(("log_version", "runs"), [(4, 8), (5, 1)])
-def test_messages_behind_an_exhausted_budget_in_their_entry_are_rejected_for_a_retry(monkeypatch, log_version, runs):
+def test_messages_after_an_exhausted_budget_in_their_entry_are_rejected_for_a_retry(monkeypatch, log_version, runs):
     monkeypatch.setattr(cluster_metadata, "SEMANTICS", log_version)
     game = Game(monkeypatch, nodes=3)
     game.send("a", "note", text="first")

@@ -133,7 +133,7 @@ class Purses:
         self.client = self.world.go_on_without(node)
 
 
-def test_coins_arrive_once_and_refused_ones_come_back() -> None:
+def test_coins_arrive_once_and_refused_ones_are_returned() -> None:
     purses = Purses()
     one, other = purses.apart()
     purses.ask(Kind.CREATE, one)
@@ -144,7 +144,7 @@ def test_coins_arrive_once_and_refused_ones_come_back() -> None:
     assert len(set(purses.world.records(one, SPACE))) == 1
 
 
-def test_what_goes_to_nobody_comes_back_unless_it_creates_its_target() -> None:
+def test_a_message_to_a_missing_document_bounces_unless_it_creates_its_target() -> None:
     purses = Purses("a")
     purses.pay("a", "nobody")
     assert purses.coins("a") == [FULL]
@@ -154,7 +154,7 @@ def test_what_goes_to_nobody_comes_back_unless_it_creates_its_target() -> None:
 
 
 @pytest.mark.parametrize("side", [0, 1])
-def test_sends_go_on_when_the_leader_of_either_side_dies(side: int) -> None:
+def test_sends_continue_when_the_leader_of_either_side_dies(side: int) -> None:
     purses = Purses()
     keys = purses.apart()
     for key in keys:
@@ -166,7 +166,7 @@ def test_sends_go_on_when_the_leader_of_either_side_dies(side: int) -> None:
     assert purses.coins(*keys) == [FULL - 12, FULL + 12]
 
 
-def test_documents_that_left_memory_send_on_when_another_node_leads() -> None:
+def test_evicted_documents_resume_sending_under_a_new_leader() -> None:
     purses = Purses("a", cache_bytes_max=1)
     purses.crash(purses.leader("a"))
     purses.pay("a", "b", "a", coins=2, creates=True)
@@ -174,7 +174,7 @@ def test_documents_that_left_memory_send_on_when_another_node_leads() -> None:
     assert purses.coins("a", "b") == [FULL - 2, FULL + 2]
 
 
-def test_what_a_deleted_document_sent_still_arrives() -> None:
+def test_messages_from_a_deleted_document_still_arrive() -> None:
     purses = Purses("a", "heir")
     purses.pay("a", "heir", "heir")
     purses.ask(Kind.DELETE, "a")
@@ -182,7 +182,7 @@ def test_what_a_deleted_document_sent_still_arrives() -> None:
     assert purses.coins("heir") == [2 * FULL]
 
 
-def test_an_item_that_is_taken_back_in_time_comes_back() -> None:
+def test_an_item_that_is_withdrawn_in_time_is_returned() -> None:
     purses = Purses("a", "b")
     leader = purses.leader("b")
     purses.pay("a", "b", within_ms=1)
@@ -193,7 +193,7 @@ def test_an_item_that_is_taken_back_in_time_comes_back() -> None:
     assert sum(purses.coins("a", "b")) == 2 * FULL
 
 
-def test_a_sender_is_told_that_a_target_could_not_be_created_by_use() -> None:
+def test_a_sender_learns_that_a_target_could_not_be_created_by_use() -> None:
     diaries = Purses("a", bundle=from_source(DIARY).encode())
     diaries.ask(Kind.SEND, "a", "tell", other="b")
     diaries.world.run_until(lambda: not diaries.live("a").sends)
@@ -201,7 +201,7 @@ def test_a_sender_is_told_that_a_target_could_not_be_created_by_use() -> None:
 
 
 @pytest.mark.parametrize(("near", "asks"), [("b", False), ("a", True)])
-def test_a_ring_of_links_and_messages_slows_down(near: str, asks: bool) -> None:
+def test_a_cycle_of_links_and_messages_backs_off(near: str, asks: bool) -> None:
     bells = Purses("a", "b", bundle=from_source(BELL).encode())
     bells.ask(Kind.SEND, "a", "hang", near=near, asks=asks)
     bells.world.run(1_000)
@@ -218,7 +218,7 @@ def test_documents_with_more_targets_than_lanes_take_turns(monkeypatch: pytest.M
 
 @pytest.mark.slow
 @pytest.mark.parametrize("senders_max", [1, 4])
-def test_a_document_forgets_those_that_have_nothing_on_its_way(senders_max: int) -> None:
+def test_a_document_forgets_senders_with_nothing_in_flight(senders_max: int) -> None:
     purses = Purses("bank", *"abcdefgh", settings=Settings(senders_max=senders_max))
     for _ in range(3):
         for key in "abcdefgh":
@@ -232,7 +232,7 @@ def test_a_document_forgets_those_that_have_nothing_on_its_way(senders_max: int)
 
 
 @pytest.mark.slow
-def test_a_full_document_forgets_under_a_leader_that_did_not_see_it_fill(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_document_forgets_senders_under_a_leader_that_did_not_see_it_fill(monkeypatch: pytest.MonkeyPatch) -> None:
     purses = Purses("bank", *"abcde", settings=Settings(senders_max=4))
     shard = purses.shard_of("bank")
     with monkeypatch.context() as patch:
@@ -255,7 +255,7 @@ def refused_by_its_health(replica: ShardReplica, event: Read, turn: ReadyBuilder
 
 
 @pytest.mark.parametrize("refuse", [refused_by_raft, refused_by_its_health])
-def test_sends_go_on_after_a_leader_could_not_confirm_that_it_leads(
+def test_sends_continue_after_a_leader_could_not_confirm_that_it_leads(
     refuse: Callable[[ShardReplica, Read, ReadyBuilder], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     purses = Purses("a")
@@ -275,7 +275,7 @@ def test_sends_go_on_after_a_leader_could_not_confirm_that_it_leads(
     assert asked
 
 
-def test_sends_go_on_after_a_split() -> None:
+def test_sends_continue_after_a_split() -> None:
     purses = Purses("a", "b", "c", "d", shards=1)
     for one, other in ("ab", "bc", "cd", "da"):
         purses.pay(one, other, coins=2)

@@ -74,7 +74,7 @@ class Songs:
         return shown | {"index": reply.index}
 
 
-def test_a_crowd_costs_a_few_messages() -> None:
+def test_increments_from_many_clients_need_few_messages() -> None:
     songs = Songs()
     for client in songs.clients:
         songs.answers(client, [songs.add(client)])
@@ -89,7 +89,7 @@ def test_a_crowd_costs_a_few_messages() -> None:
     assert after["index"] - before["index"] <= 6
 
 
-def test_the_first_who_adds_creates_the_document() -> None:
+def test_the_first_increment_creates_the_document() -> None:
     songs = Songs()
     first, second = songs.clients[:2]
     numbers = [songs.add(first, who="fan1@acme"), songs.add(first, who="fan2@acme")]
@@ -99,7 +99,7 @@ def test_the_first_who_adds_creates_the_document() -> None:
     assert songs.view() | {"index": 0} == {"owner": "fan1@acme", "plays": 3, "likes": 0, "index": 0}
 
 
-def test_an_addition_that_becomes_a_message_is_still_an_addition_for_the_gateway() -> None:
+def test_an_increment_sent_as_a_message_is_still_an_increment_for_the_gateway() -> None:
     """It repeats messages. An addition has no number, so it could count twice."""
     songs = Songs()
     (client, *_) = songs.clients
@@ -109,7 +109,7 @@ def test_an_addition_that_becomes_a_message_is_still_an_addition_for_the_gateway
     assert operation.kind == Kind.ADD
 
 
-def test_a_shard_without_a_leader_is_asked_again_while_others_answer(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_shard_without_a_leader_is_retried_while_others_answer(monkeypatch: pytest.MonkeyPatch) -> None:
     """Time passes during a turn. So a sum may be sent again while answers are taken, and be refused at once."""
     songs = Songs()
     world = songs.world
@@ -136,7 +136,7 @@ def test_a_shard_without_a_leader_is_asked_again_while_others_answer(monkeypatch
     assert client.replies[number][0].failure is None
 
 
-def test_who_may_not_add_is_told_so_and_the_others_count() -> None:
+def test_an_unauthorized_increment_is_rejected_and_the_others_count() -> None:
     songs = Songs()
     client = songs.played()
     asked = [songs.add(client, tally="likes", who=f"{who}@acme", by=5) for who in ("fan", "stranger", "bob", "fan")]
@@ -150,7 +150,7 @@ def test_who_may_not_add_is_told_so_and_the_others_count() -> None:
     assert failure_of(alone).reason == PermissionDenied.reason
 
 
-def test_nodes_whose_sessions_a_document_forgets_go_on_with_new_ones() -> None:
+def test_nodes_whose_sessions_a_document_forgets_continue_with_new_ones() -> None:
     songs = Songs(Settings(sessions_max=1))
     sent: dict[int, list[int]] = {client.number: [] for client in songs.clients}
     for _ in range(20):
@@ -162,7 +162,7 @@ def test_nodes_whose_sessions_a_document_forgets_go_on_with_new_ones() -> None:
     assert songs.view()["plays"] == 60
 
 
-def test_a_costly_gate_makes_smaller_sums() -> None:
+def test_an_expensive_gate_makes_batches_smaller() -> None:
     """A message has one budget, however many it asks about."""
     songs = Songs(Settings(steps_max=40))
     client = songs.played()
@@ -175,7 +175,7 @@ def test_a_costly_gate_makes_smaller_sums() -> None:
 
 
 @pytest.mark.parametrize("by", [0, -3, ADDED_MAX + 1, "many", None])
-def test_a_bad_amount_is_refused_and_spoils_no_sum(by: Any) -> None:
+def test_an_invalid_amount_is_rejected_without_affecting_the_batch(by: Any) -> None:
     songs = Songs()
     (client, *_) = songs.clients
     good, bad = songs.answers(client, [songs.add(client), songs.add(client, by=by)])
@@ -185,7 +185,7 @@ def test_a_bad_amount_is_refused_and_spoils_no_sum(by: Any) -> None:
 
 
 @pytest.mark.parametrize("tally", ["owner", "rename", "nothing"])
-def test_only_a_tally_can_be_added_to(tally: str) -> None:
+def test_only_a_tally_can_be_incremented(tally: str) -> None:
     songs = Songs()
     client = songs.played()
     (reply,) = songs.answers(client, [songs.add(client, tally=tally)])
@@ -200,7 +200,7 @@ def test_large_amounts_are_sent_in_parts() -> None:
     assert songs.view()["plays"] == 3 * ADDED_MAX
 
 
-def test_while_older_nodes_may_come_back_each_addition_is_a_message(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_increment_is_a_message_while_older_nodes_may_rejoin(monkeypatch: pytest.MonkeyPatch) -> None:
     songs = Songs()
     monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", False)
     (client, *_) = songs.clients
@@ -210,7 +210,7 @@ def test_while_older_nodes_may_come_back_each_addition_is_a_message(monkeypatch:
 
 
 @pytest.mark.parametrize("seed", seeds(share(range(4), 2)))
-def test_every_addition_counts_exactly_once_while_its_node_lives(seed: int) -> None:
+def test_every_increment_counts_exactly_once_while_its_node_lives(seed: int) -> None:
     """Leaders die or are cut off, with answers on their way."""
     songs = Songs(seed=seed)
     world, source = songs.world, random.Random(seed)
@@ -240,7 +240,7 @@ def test_every_addition_counts_exactly_once_while_its_node_lives(seed: int) -> N
 
 
 @pytest.mark.parametrize("seed", seeds(share(range(4), 2)))
-def test_each_acknowledged_addition_counts_once_and_every_other_at_most_once(seed: int) -> None:
+def test_each_acknowledged_increment_counts_once_and_every_other_at_most_once(seed: int) -> None:
     """Nodes die with what their clients have on its way, leaders change, and frames are lost."""
     songs = Songs(seed=seed)
     world, source = songs.world, random.Random(seed)

@@ -36,7 +36,7 @@ def refused(client: Client, kind: Kind = Kind.SEND, **more: object) -> Failure:
     return failure
 
 
-def test_a_gateway_that_is_cut_off_from_a_leader_names_those_who_are_not() -> None:
+def test_a_gateway_partitioned_from_a_leader_names_gateways_that_reach_it() -> None:
     world, _ = tallies("a", shards=1, registry=True)
     leader, gateway, third = lead_apart(world)
     began_ms = world.now_ms
@@ -52,7 +52,7 @@ def test_a_gateway_that_is_cut_off_from_a_leader_names_those_who_are_not() -> No
     assert world.leader("a") is leader, "the shard never lacked a leader"
 
 
-def test_a_gateway_without_a_replica_learns_it_too() -> None:
+def test_a_gateway_without_a_replica_also_detects_an_unreachable_leader() -> None:
     world, _ = tallies("a", nodes=5, shards=1)
     leader = world.leader("a")
     holders = world.holders(world.nodes[NodeId("n1")].core.router.shard_of("tally", "a"))
@@ -64,7 +64,7 @@ def test_a_gateway_without_a_replica_learns_it_too() -> None:
     assert gateway.name not in failure.details["nodes"]
 
 
-def test_an_open_watch_and_a_new_one_are_sent_on() -> None:
+def test_open_and_new_watches_are_redirected() -> None:
     world, _ = tallies("a", shards=1)
     names = [node.name for node in world.nodes.values() if node is not world.leader("a")]
     viewer = world.client(names[0])
@@ -75,7 +75,7 @@ def test_an_open_watch_and_a_new_one_are_sent_on() -> None:
     assert refused(viewer, Kind.WATCH).reason == LeaderOutOfReach.reason
 
 
-def test_clients_stay_while_the_shard_has_no_leader_that_others_hear() -> None:
+def test_clients_are_not_redirected_while_no_node_reaches_a_leader() -> None:
     """A leader that died is as silent to the others: who left for it would only have moved."""
     world, _ = tallies("a", shards=1)
     leader = world.leader("a")
@@ -104,7 +104,7 @@ def test_a_gateway_serves_again_when_the_leader_is_reached() -> None:
     assert gateway.core.routes.unreachable_leaders.deadline_ms == float("inf"), "nobody asks for what nobody misses"
 
 
-def test_a_gateway_that_hears_nobody_sends_its_clients_to_the_others() -> None:
+def test_an_isolated_gateway_redirects_its_clients() -> None:
     world, _ = tallies("a", shards=1)
     alone = next(node for node in world.nodes.values() if node is not world.leader("a"))
     others = [node for node in world.nodes.values() if node is not alone]
@@ -115,7 +115,7 @@ def test_a_gateway_that_hears_nobody_sends_its_clients_to_the_others() -> None:
     assert failure.details["leader"] == ""
 
 
-def test_a_replica_without_its_leader_answers_what_needs_none() -> None:
+def test_a_replica_without_its_leader_serves_reads_that_need_no_leader() -> None:
     world, _ = tallies("a", shards=1)
     _, gateway, _ = lead_apart(world)
     caller = world.client(gateway.name)
@@ -125,7 +125,7 @@ def test_a_replica_without_its_leader_answers_what_needs_none() -> None:
 
 
 @pytest.mark.parametrize("way", ["silent", "broken"])
-def test_a_short_break_sends_nobody_away(way: str) -> None:
+def test_a_brief_partition_redirects_no_client(way: str) -> None:
     world, _ = tallies("a", shards=1)
     leader, gateway, _ = lead_apart(world)
     if way == "broken":
@@ -146,7 +146,7 @@ def test_a_short_break_sends_nobody_away(way: str) -> None:
     assert caller.insist(Kind.SEND, "a", "add", {"amount": 1}).failure is None
 
 
-def test_many_who_wait_ask_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_many_waiting_operations_cause_one_query(monkeypatch: pytest.MonkeyPatch) -> None:
     """And again every half election timeout, however many want the shard."""
     world, _ = tallies("a", shards=1)
     _, gateway, third = lead_apart(world)
@@ -168,7 +168,7 @@ def test_many_who_wait_ask_once(monkeypatch: pytest.MonkeyPatch) -> None:
     assert 1 <= len(asked) <= 4, "in two election timeouts, of which the first passes before the leader is missed"
 
 
-def test_who_does_not_reach_the_system_shard_serves_documents_as_well_as_before() -> None:
+def test_a_gateway_partitioned_from_the_system_shard_still_serves_documents() -> None:
     """Load balancers are not told of what only operators miss."""
     world, _ = tallies("a", shards=1)
     leader = world.leader_of(SYSTEM_SHARD)
@@ -183,7 +183,7 @@ def test_who_does_not_reach_the_system_shard_serves_documents_as_well_as_before(
 
 @pytest.mark.parametrize("restarted", [False, True], ids=["has answered before", "has never answered"])
 @pytest.mark.parametrize("nodes", [3, 4], ids=["with a replica", "without one"])
-def test_a_leader_that_is_heard_and_hears_nothing_of_the_gateway_is_out_of_reach(nodes: int, restarted: bool) -> None:
+def test_a_leader_that_can_send_but_not_receive_is_unreachable(nodes: int, restarted: bool) -> None:
     """Operations went there as long as the connection stood, and each waited ten seconds."""
     world, _ = tallies("a", nodes=nodes, shards=1)
     leader = world.leader("a")
@@ -203,7 +203,7 @@ def test_a_leader_that_is_heard_and_hears_nothing_of_the_gateway_is_out_of_reach
     assert caller.call(Kind.SEND, "a", "add", {"amount": 1}).failure is None
 
 
-def test_a_leader_whose_answers_come_late_is_reached() -> None:
+def test_a_slow_leader_counts_as_reachable() -> None:
     """They are too old to confirm anything, but they come."""
     world, _ = tallies("a", nodes=4, shards=1)
     (gateway,) = world.others(*world.holders(world.shard_of("a")))

@@ -9,7 +9,7 @@ from cluster.node.core.clients.watch_failover import WATCH_RETRY_MS, WatchFailov
 from cluster.node.core.clients.watches import Watch
 
 
-def test_the_core_hears_of_an_earlier_deadline_when_the_first_watch_ends() -> None:
+def test_the_core_is_notified_of_an_earlier_deadline_when_the_first_watch_ends() -> None:
     """Watches that waited for credit or for a leader come behind others, and are due before them."""
     schedule = SimpleNamespace(parts_called=False)
     failover = WatchFailover(schedule)

@@ -54,7 +54,7 @@ def test_a_change_reaches_all_viewers_of_a_node_in_one_message(monkeypatch: pyte
     assert all([delta.reset for delta in viewer.deltas] == [True, *[False] * (len(viewer.deltas) - 1)] for viewer in viewers)
 
 
-def test_a_viewer_who_takes_no_more_leaves_the_crowd_and_goes_on_when_it_does() -> None:
+def test_a_viewer_without_credit_leaves_the_watch_group_and_later_resumes() -> None:
     world, viewers, writer = gathered()
     slow = viewers[0]
     (watch,) = slow.node.core.streams._streams[slow.number].watches.values()
@@ -71,7 +71,7 @@ def test_a_viewer_who_takes_no_more_leaves_the_crowd_and_goes_on_when_it_does() 
     change(world, viewers, writer)
 
 
-def test_an_answer_waits_for_the_watches_that_are_behind_and_looks_at_no_other(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_response_waits_for_lagging_watches_and_scans_no_others(monkeypatch: pytest.MonkeyPatch) -> None:
     """A stream may have thousands of watches, and be answered all the time."""
     world, viewers, writer = gathered()
     viewer = viewers[0]
@@ -97,7 +97,7 @@ def test_an_answer_waits_for_the_watches_that_are_behind_and_looks_at_no_other(m
         looked_at.clear()
 
 
-def test_a_turn_passes_on_a_limited_number_of_changes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_turn_forwards_a_limited_number_of_changes(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each viewer may lack hundreds, and everybody else waits for the turn."""
     world, viewers, writer = gathered()
     with monkeypatch.context() as late:
@@ -115,7 +115,7 @@ def test_a_turn_passes_on_a_limited_number_of_changes(monkeypatch: pytest.Monkey
     assert [len(viewer.deltas) for viewer in viewers] == [count + 3 for count in before]
 
 
-def test_a_leader_gets_its_credit_back_also_when_everybody_has_left() -> None:
+def test_a_leader_regains_its_credit_even_if_all_viewers_have_left() -> None:
     world, viewers, writer = gathered(WatchGroupLimits(2, 1, 1))
     crowds = viewers[0].node.core.streams._crowds
     for _ in range(3):
@@ -129,7 +129,7 @@ def test_a_leader_gets_its_credit_back_also_when_everybody_has_left() -> None:
     assert (crowds._crowds, crowds.late_groups, crowds.passed_on) == ({}, {}, [])
 
 
-def test_a_viewer_who_takes_no_more_while_the_watch_is_opened_again_goes_on_when_it_does() -> None:
+def test_a_viewer_that_runs_out_of_credit_during_a_reopen_later_resumes() -> None:
     """The earlier subscription brought it into a crowd. It left that, and its credit waited for an answer that had come."""
     world, _ = tallies("a", shards=1, crowds=LIMITS)
     leader = world.leader("a")

@@ -61,7 +61,7 @@ def test_documents_are_upgraded_as_soon_as_a_majority_has_analysed_the_code() ->
     assert code_of(cluster.world, "a") == bundle_hash(SECOND)
 
 
-def test_a_node_that_restarts_goes_on_as_soon_as_its_code_is_analysed() -> None:
+def test_a_node_that_restarts_resumes_as_soon_as_its_code_is_analysed() -> None:
     cluster = _Cluster()
     world = cluster.world
     node = next(node for node in world.nodes.values() if node not in (world.leader("a"), cluster.client.node))
@@ -80,7 +80,7 @@ def test_a_node_that_restarts_goes_on_as_soon_as_its_code_is_analysed() -> None:
     assert len(set(world.records("a"))) == 1
 
 
-def test_a_new_leader_that_waits_for_code_gives_way_to_a_voter_that_has_it() -> None:
+def test_a_new_leader_that_waits_for_code_yields_to_a_voter_that_has_it() -> None:
     """It had to win, because it alone had the last entry. The shard stood still until it had compiled the code."""
     cluster = _Cluster()
     world = cluster.world
@@ -120,7 +120,7 @@ def test_all_code_is_compiled_however_much_is_analysed_at_once() -> None:
     assert hashes <= node.core.programs.compilations.own
 
 
-def test_code_is_analysed_again_when_too_much_came_after_it() -> None:
+def test_code_is_analysed_again_after_eviction_by_newer_code() -> None:
     loader = AnalysedLoader(TallyLoader())  # type: ignore[arg-type]
     bundles = [b"tally %d" % number for number in range(ANALYSES_KEPT_MAX + 1)]
     for bundle in bundles:
@@ -137,7 +137,7 @@ def test_code_is_analysed_again_when_too_much_came_after_it() -> None:
     assert loader.take_wanted()
 
 
-def test_what_the_analysis_refuses_is_not_analysed_once_more() -> None:
+def test_rejected_code_is_not_analysed_again() -> None:
     loader = AnalysedLoader(TallyLoader())  # type: ignore[arg-type]
     loader.analysed(bundle_hash(BUNDLE), InvalidBundle("nothing is right in it"))
     for _ in range(2):

@@ -26,7 +26,7 @@ from tests.node.core.world import SHORT_LOGS, tallies
 CODE = {bundle_hash(body): body for body in (b"one", b"two", b"three")}
 
 
-def test_bundles_that_take_longer_than_a_peer_is_waited_for_are_taken_all_the_same() -> None:
+def test_bundles_that_arrive_after_the_peer_timeout_are_still_accepted() -> None:
     engine = MemoryEngine()
     metadata: Any = SimpleNamespace(codes=frozenset(CODE), current=SimpleNamespace(version=1))
     programs: Any = SimpleNamespace(missing=set(), named=set())
@@ -105,7 +105,7 @@ def test_code_outlives_the_only_node_that_has_applied_its_deployment() -> None:
     world.run_until(lambda: late.core.replicas[SYSTEM_SHARD].raft.snapshot.index > last)
 
 
-def test_damaged_code_comes_again_from_a_peer_and_harms_no_replica() -> None:
+def test_corrupt_code_is_refetched_from_a_peer_and_harms_no_replica() -> None:
     """Each replica that needed it counted as damaged, and took one snapshot after the other. None of these brings code."""
     world, _ = tallies("a")
     world.run(2_000)
@@ -122,7 +122,7 @@ def test_damaged_code_comes_again_from_a_peer_and_harms_no_replica() -> None:
     assert len(set(world.records("a"))) == 1
 
 
-def test_a_single_node_with_damaged_code_goes_on_when_that_is_deployed_again() -> None:
+def test_a_single_node_with_corrupt_code_resumes_after_a_redeployment() -> None:
     """Its replicas stayed damaged for good, and operators could neither list spaces nor deploy."""
     world, client = tallies("a", nodes=1, core=CoreConfig(log_kept_ms=2_000))
     world.run(8_000)  # old logs are cut, so that no start brings the code back

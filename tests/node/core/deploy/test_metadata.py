@@ -15,7 +15,7 @@ from cluster.shard.model.code.deployments import Space
 from tests.node.core.world import tallies
 
 
-def test_a_node_whose_system_replica_is_damaged_asks_its_peers_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_whose_system_replica_is_corrupt_queries_its_peers_immediately(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise it would let in whose tokens were revoked, until a snapshot has repaired the replica."""
     monkeypatch.setattr(receiver, "_may_install", lambda replica: False)
     world, _ = tallies()
@@ -27,7 +27,7 @@ def test_a_node_whose_system_replica_is_damaged_asks_its_peers_at_once(monkeypat
     assert replica.health.damaged
 
 
-def test_an_idle_node_keeps_its_decisions_through_a_power_cut() -> None:
+def test_an_idle_node_keeps_its_metadata_through_a_power_cut() -> None:
     """Until the system shard had a leader again, it did not know new spaces, and let in whose tokens were revoked."""
     world, _ = tallies()
     world.tell_system("access", {"do": "invite", "secret": "ab" * 32, "expires_ms": world.wall_ms + 60_000})
@@ -40,7 +40,7 @@ def test_an_idle_node_keeps_its_decisions_through_a_power_cut() -> None:
         assert node.core.metadata.current == metadata
 
 
-def test_decisions_with_text_that_is_not_utf_8_are_refused() -> None:
+def test_metadata_with_invalid_utf_8_is_rejected() -> None:
     """They would end every node that asks for them."""
     encoded = msgspec.msgpack.encode(ClusterMetadata(1, None, (Space("tally", b"", 1, "operator@moot", 0),)))
     assert read_metadata(encoded).spaces[0].name == "tally"
@@ -49,7 +49,7 @@ def test_decisions_with_text_that_is_not_utf_8_are_refused() -> None:
 
 
 @pytest.mark.parametrize("connected", [True, False])
-def test_a_peer_that_is_heard_and_cannot_be_asked_keeps_no_decisions_from_a_node(connected: bool) -> None:
+def test_a_peer_reachable_in_one_direction_does_not_block_metadata_updates(connected: bool) -> None:
     """Its heartbeat came first in each round, so nobody else was ever asked."""
     world, client = tallies(registry=True)
     node = world.join("n4", client)

@@ -87,7 +87,7 @@ def test_a_node_is_removed_only_when_the_others_have_the_code() -> None:
     assert all(map(new.core.bundle, new.core.metadata.codes))
 
 
-def test_code_that_no_node_has_holds_up_no_removal() -> None:
+def test_code_that_no_node_has_blocks_no_removal() -> None:
     world, client = _leaving()
     batch = Batch()
     batch.delete(Family.BUNDLES, bundle_hash(b"tally 2"))
@@ -100,7 +100,7 @@ def test_code_that_no_node_has_holds_up_no_removal() -> None:
         world.run(100)
 
 
-def test_a_node_that_died_while_it_fetched_code_holds_up_no_removal() -> None:
+def test_a_node_that_died_while_it_fetched_code_blocks_no_removal() -> None:
     world, client = _leaving()
     new = world.join("n5", client)
     world.run(1_000)

@@ -66,7 +66,7 @@ def started(*keys: str, **options: object) -> tuple[World, Client]:
     return world, client
 
 
-def test_a_document_gets_new_code_at_its_first_touch_and_once() -> None:
+def test_a_document_is_upgraded_once_on_first_access() -> None:
     world, client = started("a", "b")
     deploy(world, client, SECOND)
     assert code_of(world, "a") != bundle_hash(SECOND), "nobody touched it"
@@ -87,7 +87,7 @@ def test_new_documents_get_the_new_code_at_once() -> None:
     assert code_of(world, "n") == bundle_hash(SECOND)
 
 
-def test_a_read_and_an_open_watch_are_touches() -> None:
+def test_a_read_and_an_open_watch_trigger_an_upgrade() -> None:
     world, client = started("read", "watched")
     client.call(Kind.WATCH, "watched", "", None, epoch=0, index=-1)
     client.deltas.clear()
@@ -101,7 +101,7 @@ def test_a_read_and_an_open_watch_are_touches() -> None:
     assert code_of(world, "read") == bundle_hash(SECOND)
 
 
-def test_a_watched_document_gets_new_code_although_its_leader_was_handing_over_in_vain() -> None:
+def test_a_watched_document_is_upgraded_despite_a_failed_leadership_transfer() -> None:
     """Raft refused the upgrade, and nothing proposed it again."""
     world, client = started("a", "b", shards=1)
     leader, shard = world.leader("a"), world.shard_of("a")
@@ -187,7 +187,7 @@ def test_each_read_waits_for_the_upgrade_of_its_own_document_alone(monkeypatch: 
     assert sum(runs.values()) <= 3 * len(keys)
 
 
-def test_a_leader_that_waits_for_code_looks_at_no_documents_until_it_is_there() -> None:
+def test_a_leader_scans_no_documents_until_their_code_arrives() -> None:
     """It would do so in each turn, and in vain."""
     world, _ = started("a")
     replica = world.leader("a").core.replicas[world.leader("a").core.router.shard_of("tally", "a")]
@@ -208,7 +208,7 @@ def test_a_document_walks_through_every_version() -> None:
     assert code_of(world, "a") == bundle_hash(THIRD)
 
 
-def test_a_failed_upgrade_is_not_tried_at_every_touch_but_after_the_next_deployment() -> None:
+def test_a_failed_upgrade_is_retried_after_the_next_deployment_not_on_every_access() -> None:
     world, client = started("a")
     deploy(world, client, BROKEN)
     for expected in (3, 4, 5):
@@ -223,7 +223,7 @@ def test_a_failed_upgrade_is_not_tried_at_every_touch_but_after_the_next_deploym
     assert code_of(world, "a") == bundle_hash(THIRD), "straight to the newest, past what failed"
 
 
-def test_a_retry_by_hand_tries_again() -> None:
+def test_a_failed_upgrade_can_be_retried_manually() -> None:
     world, client = started("a")
     deploy(world, client, BROKEN)
     client.call(Kind.SEND, "a", "add", {"amount": 1})
@@ -233,7 +233,7 @@ def test_a_retry_by_hand_tries_again() -> None:
     assert [code for _, code in upgrades(world.leader("a"), "a")] == [2, 2]
 
 
-def test_a_plan_leaves_others_where_they_are() -> None:
+def test_a_plan_leaves_other_documents_on_their_version() -> None:
     world, client = started("a", "b", "pre-c")
     deploy(world, client, SECOND, keys=["a", "new"])
     for key in ("a", "b", "pre-c"):
@@ -247,7 +247,7 @@ def test_a_plan_leaves_others_where_they_are() -> None:
     assert code_of(world, "pre-c") == bundle_hash(SECOND)
 
 
-def test_a_rollback_takes_documents_back_that_can_go() -> None:
+def test_a_rollback_reverts_the_documents_that_can_be_reverted() -> None:
     world, client = started("a", "b")
     first = code_of(world, "a")
     deploy(world, client, SECOND)
@@ -324,7 +324,7 @@ def test_the_old_code_serves_again_if_no_quorum_compiles_the_new_code_after_a_re
     assert client.call(Kind.SEND, "a", "add", {"amount": 1}).index == 2
 
 
-def test_documents_that_can_not_go_back_stay_until_the_next_deployment() -> None:
+def test_documents_that_cannot_be_reverted_stay_until_the_next_deployment() -> None:
     world, client = started("a")
     deploy(world, client, SECOND)
     client.call(Kind.SEND, "a", "add", {"amount": 1})
@@ -337,14 +337,14 @@ def test_documents_that_can_not_go_back_stay_until_the_next_deployment() -> None
     assert code_of(world, "a") == bundle_hash(THIRD)
 
 
-def test_a_version_that_does_not_rise_is_refused() -> None:
+def test_a_version_that_does_not_increase_is_refused() -> None:
     world, client = started()
     deploy(world, client, SECOND)
     failure = failure_of(client.decide("deploy", space="tally", bundle=base64.b64encode(b"tally 2 again").decode()))
     assert "write version=3" in failure.message
 
 
-def test_old_code_answers_no_read_because_its_shard_waits_for_other_code(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_old_code_serves_no_read_just_because_its_shard_waits_for_other_code(monkeypatch: pytest.MonkeyPatch) -> None:
     world, _ = started("a", "b", shards=1)
     leader = world.leader("a")
     client, replica = world.client(leader.name), leader.core.replicas[ShardId(1)]
@@ -380,7 +380,7 @@ def test_documents_wait_until_a_quorum_of_voters_has_compiled_the_code() -> None
 
 
 @pytest.mark.parametrize("watched", [False, True])
-def test_documents_get_new_code_when_a_move_makes_a_quorum_of_those_that_have_it(watched: bool) -> None:
+def test_documents_are_upgraded_when_a_move_gives_the_new_code_a_quorum(watched: bool) -> None:
     """The new voter had reported the code before, so no news comes that would make the leader look again."""
     world, client = started("a", nodes=4, shards=1)
     deaf = followers(world)
@@ -398,7 +398,7 @@ def test_documents_get_new_code_when_a_move_makes_a_quorum_of_those_that_have_it
     assert code_of(world, "a") == bundle_hash(SECOND)
 
 
-def test_new_documents_get_older_code_until_a_quorum_has_compiled_what_takes_long() -> None:
+def test_new_documents_get_older_code_until_a_quorum_finishes_a_slow_compilation() -> None:
     """A follower that still compiles would stall its shard."""
     world, client = started("a")
     deaf = [node for node in world.nodes.values() if node is not world.leader("a")]
@@ -434,7 +434,7 @@ def test_code_does_not_count_where_another_engine_runs_it() -> None:
     assert world.leader("a") is leader
 
 
-def test_a_node_that_learns_late_of_new_code_is_told_again_who_can_run_it() -> None:
+def test_a_node_that_gets_new_code_late_learns_again_which_peers_can_run_it() -> None:
     world, client = started("a")
     deploy(world, client, SECOND)
     node, late = world.nodes[world.names[0]], world.names[1]
@@ -444,7 +444,7 @@ def test_a_node_that_learns_late_of_new_code_is_told_again_who_can_run_it() -> N
     assert node.core._turn.raft_now[late] == [CompiledItem(bundle_hash(SECOND))], "once, or they would tell each other for ever"
 
 
-def test_code_that_nobody_deployed_is_neither_compiled_for_a_peer_nor_remembered() -> None:
+def test_undeployed_code_is_neither_compiled_for_a_peer_nor_remembered() -> None:
     world, _ = started()
     node = world.nodes[next(iter(world.nodes))]
     node.core._compilations.on_compiled(world.names[1], CompiledItem(b"x" * 32), world.now_ms)
@@ -541,7 +541,7 @@ class _Books:
         return reply.epoch, reply.index, reply.payload, reply.failure
 
 
-def test_a_repeat_is_recognised_although_other_code_spells_it_in_other_bytes() -> None:
+def test_a_retry_is_recognized_even_if_new_code_encodes_it_differently() -> None:
     """Also across an upgrade, and after the document was deleted and created again with other code."""
     books = _Books()
     told = books.write(1)
@@ -554,7 +554,7 @@ def test_a_repeat_is_recognised_although_other_code_spells_it_in_other_bytes() -
     assert books.write(1) == told
 
 
-def test_a_repeat_to_a_deleted_document_is_recognised_though_its_space_has_other_code_meanwhile() -> None:
+def test_a_retry_to_a_deleted_document_is_recognized_after_a_deployment() -> None:
     """The code that encoded the first answer is not available any more."""
     books = _Books()
     told = books.write(1)
@@ -567,7 +567,7 @@ REORDERED, STRICTER = "two: int, one: int", "one: int, two: int, three: int"
 
 
 @pytest.mark.parametrize("parameters", [REORDERED, STRICTER])
-def test_a_repeated_creation_gets_its_first_answer_though_new_documents_get_other_code_meanwhile(parameters: str) -> None:
+def test_a_retried_creation_gets_its_original_response_after_a_deployment(parameters: str) -> None:
     """It was told KEY_REUSED or INVALID_PAYLOAD, and that nothing had happened."""
     books = _Books()
     books.deploy(2, parameters)
@@ -575,7 +575,7 @@ def test_a_repeated_creation_gets_its_first_answer_though_new_documents_get_othe
 
 
 @pytest.mark.parametrize("parameters", [REORDERED, STRICTER])
-def test_so_does_a_creation_that_failed_and_left_no_document(parameters: str) -> None:
+def test_a_retried_failed_creation_gets_its_original_error_after_a_deployment(parameters: str) -> None:
     """Nothing says which code has answered. It was taken for the present one."""
     books = _Books()
     creation = (Kind.CREATE, "c", "", {"one": 0, "two": 2})
@@ -586,7 +586,7 @@ def test_so_does_a_creation_that_failed_and_left_no_document(parameters: str) ->
 
 
 @pytest.mark.parametrize("deleted", [False, True])
-def test_a_repeat_gets_its_first_answer_though_code_refuses_it_that_the_document_has_not_got(deleted: bool) -> None:
+def test_a_retry_gets_its_original_response_even_if_newer_code_would_reject_it(deleted: bool) -> None:
     """It was told that nothing had happened: if its document was deleted, or the upgrade that it caused was on its way."""
     books = _Books()
     told = books.write(1)
@@ -597,7 +597,7 @@ def test_a_repeat_gets_its_first_answer_though_code_refuses_it_that_the_document
     assert books.write(1) == told
 
 
-def test_followers_make_no_refusal_for_upgrades_that_only_leaders_propose(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_followers_build_no_not_leader_errors_for_upgrades(monkeypatch: pytest.MonkeyPatch) -> None:
     """They would make one at every event, once a document was read there."""
     world, _ = started("a", shards=1)
     world.run(100)

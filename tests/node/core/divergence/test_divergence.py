@@ -83,7 +83,7 @@ def test_divergence_in_state_alone_is_found_although_every_answer_was_the_same()
     assert report.differs == ("state",), "code and answer are what the others have"
 
 
-def test_a_document_that_is_compared_while_it_leaves_memory_keeps_its_commands() -> None:
+def test_a_document_evicted_during_a_comparison_keeps_its_commands() -> None:
     """Housekeeping evicted it and then loaded it for a comparison, from a disk that did not have its new record yet."""
     world, victim, _ = with_one_that_differs(cache_bytes_max=1)
     leader = leader_of(world)
@@ -100,7 +100,7 @@ def test_a_document_that_is_compared_while_it_leaves_memory_keeps_its_commands()
     assert reports(world)[leader.name][0].wrong == (victim.name,)
 
 
-def test_damaged_history_condemns_no_replica_that_is_compared() -> None:
+def test_corrupt_history_does_not_mark_a_compared_replica_as_diverged() -> None:
     """Its state is right. A snapshot would not mend the history, and the next comparison would ask for another one."""
     world = planted(lambda name: "")
     client = world.client(leader_of(world).name)
@@ -154,7 +154,7 @@ def test_a_leader_in_the_minority_hands_over_and_is_healed() -> None:
     assert replica_of(wrong).health.may_lead
 
 
-def test_a_replica_is_well_when_the_document_in_which_it_differed_has_left_with_a_split() -> None:
+def test_a_replica_is_healthy_once_a_split_removes_its_diverged_document() -> None:
     world, wrong = led_by_one_that_differs()
     assert claim(world.client(followers_of(world)[0].name), 1, MARKER).failure is None
     replica = replica_of(wrong)
@@ -164,7 +164,7 @@ def test_a_replica_is_well_when_the_document_in_which_it_differed_has_left_with_
     assert replica.health.may_lead
 
 
-def test_a_replica_that_differs_carries_out_a_split_and_is_healed_behind_it() -> None:
+def test_a_diverged_replica_applies_a_split_and_is_healed_afterwards() -> None:
     """It was cut off before it was healed. Its apply waited for the copies, which it did not make."""
     world, wrong = led_by_one_that_differs()
     assert claim(world.client(followers_of(world)[0].name), 1, MARKER).failure is None
@@ -218,7 +218,7 @@ def test_a_document_that_froze_after_it_was_copied_for_a_split_stays_frozen() ->
         assert replica_of(node).cache.get("board", "a").frozen == FREEZE_AFTER_DIVERGENCE
 
 
-def test_two_that_differ_wait_for_the_third_before_anybody_is_wrong() -> None:
+def test_two_differing_replicas_wait_for_the_third_before_a_verdict() -> None:
     world, victim, _ = with_one_that_differs()
     world.run_until(world.settled)
     third = next(node for node in followers_of(world) if node is not victim)
@@ -236,7 +236,7 @@ def test_two_that_differ_wait_for_the_third_before_anybody_is_wrong() -> None:
     assert claim(world.client(leader_of(world).name), 2, "ann").index == 4
 
 
-def test_a_follower_that_was_away_is_healed_when_it_comes_back() -> None:
+def test_an_offline_follower_is_healed_when_it_rejoins() -> None:
     """The report stays open under every leader until all voters are right."""
     world, victim, leaking = with_one_that_differs(seed=5)
     client = world.client(leader_of(world).name)
@@ -255,7 +255,7 @@ def test_a_follower_that_was_away_is_healed_when_it_comes_back() -> None:
     assert state(victim)["board"][1]["owner"] == MARKER
 
 
-def test_watchers_of_a_leader_that_was_wrong_start_over() -> None:
+def test_watchers_of_a_diverged_leader_are_reset() -> None:
     world, wrong = led_by_one_that_differs()
     watcher = world.client(wrong.name)
     watcher.submit(Kind.WATCH, "a", space="board")
@@ -275,7 +275,7 @@ def test_history_of_the_healed_replica_is_what_the_others_have() -> None:
     assert stored[0] == stored[1] == stored[2]
 
 
-def test_healed_record_survives_the_crash_of_everybody() -> None:
+def test_a_healed_record_survives_a_crash_of_all_nodes() -> None:
     world, _, _ = with_one_that_differs()
     client = world.client(leader_of(world).name)
     assert claim(client, 1, MARKER).failure is None
@@ -330,7 +330,7 @@ def test_log_line_names_no_key_of_a_private_table() -> None:
 
 
 @pytest.mark.parametrize("lost", [0.0, 0.2])
-def test_it_is_healed_although_messages_are_lost(lost: float) -> None:
+def test_a_replica_is_healed_despite_message_loss(lost: float) -> None:
     world, _, _ = with_one_that_differs(seed=11)
     client = world.client(leader_of(world).name)
     world.loss = lost
@@ -345,7 +345,7 @@ def test_it_is_healed_although_messages_are_lost(lost: float) -> None:
     assert len(set(world.records("a", "board"))) == 1
 
 
-def test_a_replica_that_alone_holds_a_document_frozen_is_found_though_it_changes_nothing_any_more() -> None:
+def test_a_document_frozen_on_only_one_replica_is_detected_without_new_writes() -> None:
     """Nothing else happens in the shard, so no new sum would show it."""
     world = planted(lambda name: "")
     victim = followers_of(world)[0]
@@ -358,7 +358,7 @@ def test_a_replica_that_alone_holds_a_document_frozen_is_found_though_it_changes
     assert state(victim)["board"].keys() == {0, 1, 2}
 
 
-def test_what_a_peer_can_not_mean_is_counted_and_changes_nothing() -> None:
+def test_invalid_peer_input_is_counted_and_changes_nothing() -> None:
     """A document of another shard, numbers out of range, and a verdict from a replica that does not lead."""
     world = planted(lambda name: "", shards=2)
     leader = leader_of(world)
@@ -391,7 +391,7 @@ def test_what_a_peer_can_not_mean_is_counted_and_changes_nothing() -> None:
 
 
 @pytest.mark.parametrize("replaced", [True, False])
-def test_a_report_is_settled_when_the_replica_that_was_wrong_is_moved_away(replaced: bool) -> None:
+def test_a_report_is_settled_when_the_replica_that_diverged_is_moved_away(replaced: bool) -> None:
     """It cannot be repaired any more. Neither the remaining replicas nor the node that it left keep the report open."""
     world, leaking = leaky(nodes=4)
     shard = leader_of(world).core.router.shard_of("board", "a")
@@ -419,7 +419,7 @@ def test_a_report_is_settled_when_the_replica_that_was_wrong_is_moved_away(repla
     assert not victim.core.divergences.reports.open
 
 
-def test_a_damaged_record_condemns_no_replica_of_another_shard(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_corrupt_record_marks_no_replica_of_another_shard_as_diverged(monkeypatch: pytest.MonkeyPatch) -> None:
     """A question about its shard waited until now and was answered along with one about the other shard."""
     world, _ = tallies(shards=2)
     node = world.nodes[NodeId("n1")]

@@ -58,7 +58,7 @@ def history(node: SimulatedNode) -> list[dict]:
     return [command for epoch, (first, _, body) in rows for command in stored_rows(epoch, first, decode_row(body))]
 
 
-def test_a_position_that_an_outvoted_leader_gave_out_is_rewound() -> None:
+def test_a_position_that_an_outvoted_leader_issued_is_rewound() -> None:
     world, wrong = led_by_one_that_differs()
     told = claim(world.client(wrong.name), 1, MARKER)
     assert (told.epoch, told.index, told.payload) == (1, 2, b'"its-own-host"')
@@ -89,7 +89,7 @@ def test_watchers_get_a_reset_and_sessions_continue_when_a_follower_is_outvoted(
     assert (following.failure, following.epoch, following.index) == (None, 2, 4)
 
 
-def test_the_successor_of_an_outvoted_leader_answers_in_the_new_epoch_before_it_hears_of_the_report() -> None:
+def test_the_successor_of_an_outvoted_leader_answers_in_the_new_epoch_before_it_receives_the_report() -> None:
     world, wrong = led_by_one_that_differs()
     others = followers_of(world)
     for node in others:

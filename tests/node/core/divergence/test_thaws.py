@@ -51,7 +51,7 @@ def thaw(client: Client, told: dict[str, object]) -> Reply:
     return client.insist(Kind.THAW, "a", payload=told, space="board", principal="root@acme")
 
 
-def test_all_replicas_go_on_from_the_one_that_was_chosen() -> None:
+def test_all_replicas_resume_from_the_chosen_one() -> None:
     world, client = frozen_world()
     chosen = followers_of(world)[1]
     assert claim(client, 2, "ann").failure is not None
@@ -68,7 +68,7 @@ def test_all_replicas_go_on_from_the_one_that_was_chosen() -> None:
     assert len(set(world.records("a", "board"))) == 1, "replay comes to the same"
 
 
-def test_what_ran_before_it_in_its_own_entry_is_not_of_the_chain_that_comes() -> None:
+def test_commands_before_a_thaw_in_its_entry_are_not_part_of_the_new_chain() -> None:
     """A replica that never heard of the freeze runs commands that others refuse. It must still be equal after the thaw."""
     world, client = frozen_world()
     unaware = followers_of(world)[0]
@@ -85,7 +85,7 @@ def test_what_ran_before_it_in_its_own_entry_is_not_of_the_chain_that_comes() ->
     assert len(set(world.records("a", "board"))) == 1
 
 
-def test_what_the_record_remembers_is_repeated_and_not_run_again() -> None:
+def test_retries_that_the_record_remembers_are_not_executed_again() -> None:
     world, client = frozen_world()
     chosen = followers_of(world)[0]
     thaw(client, order(chosen, 2))
@@ -94,7 +94,7 @@ def test_what_the_record_remembers_is_repeated_and_not_run_again() -> None:
     assert claim(client, 2, "ben", session=session_id(5), sequence=2).index == 4
 
 
-def test_watchers_get_the_document_whole_in_its_new_epoch() -> None:
+def test_watchers_get_the_full_view_in_the_new_epoch() -> None:
     world, client = frozen_world()
     client.submit(Kind.WATCH, "a", space="board", credit=100_000)
     world.run_until(lambda: bool(client.deltas))
@@ -105,7 +105,7 @@ def test_watchers_get_the_document_whole_in_its_new_epoch() -> None:
     assert (delta.reset, delta.epoch, delta.index, delta.failure) == (True, 2, 3, None)
 
 
-def test_a_replica_that_was_away_comes_to_the_same() -> None:
+def test_an_offline_replica_converges_after_rejoining() -> None:
     world, client = frozen_world()
     away = followers_of(world)[0]
     away.crash()
@@ -119,7 +119,7 @@ def test_a_replica_that_was_away_comes_to_the_same() -> None:
     assert not replica_of(away).cache.get("board", "a").frozen
 
 
-def test_a_voter_that_slept_through_the_freeze_keeps_what_it_has_and_is_frozen_too() -> None:
+def test_a_voter_that_missed_the_freeze_keeps_its_state_and_is_frozen_too() -> None:
     """Found by the simulator: a frozen replica and a copy of it outvoted the replica that was away, which could not be set back
     to an earlier position. Nor should it be: an operator may choose its state.
     """
@@ -224,7 +224,7 @@ def with_one_frozen_early(leaks: Callable[[NodeId], str]) -> tuple[World, Client
     return world, client
 
 
-def test_a_follower_that_froze_early_keeps_no_past_that_the_others_have_erased() -> None:
+def test_a_follower_that_froze_early_keeps_no_history_that_the_others_have_erased() -> None:
     world, client = with_one_frozen_early(lambda name: f"host-of-{name}")
     last = [
         client.operation(Kind.SEND, "a", "claim", {"cell": 1, "owner": MARKER}, space="board"),
@@ -239,7 +239,7 @@ def test_a_follower_that_froze_early_keeps_no_past_that_the_others_have_erased()
     assert with_secret(world) == []
 
 
-def test_nor_does_it_keep_a_document_whose_name_is_used_again_before_it_is_repaired() -> None:
+def test_an_early_frozen_follower_keeps_no_erased_document_whose_key_is_reused() -> None:
     """A repair brings the history of the present epoch, and the erasure is in the one before."""
     world, client = with_one_frozen_early(lambda name: "")
     last = [

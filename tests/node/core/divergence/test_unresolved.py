@@ -66,7 +66,7 @@ def report_on(node: SimulatedNode) -> Divergence:
     return node.core.divergences.reports.all()[0]
 
 
-def test_a_shard_goes_on_when_its_quorum_needs_the_snapshot_that_doubt_withholds() -> None:
+def test_a_shard_progresses_when_its_quorum_needs_a_snapshot_withheld_by_a_dispute() -> None:
     """The document could only be examined after the entries in flight were committed. These needed a replica that waited for a
     snapshot, and no snapshot was sent while the document was examined.
     """
@@ -96,7 +96,7 @@ def test_a_voter_without_evidence_of_its_own_is_not_waited_for() -> None:
     assert beside(world.client(third.name), 99).failure is None, "its neighbours go on"
 
 
-def test_a_voter_that_is_only_cut_off_is_waited_for_although_it_was_offered_a_snapshot() -> None:
+def test_a_voter_that_is_only_partitioned_is_waited_for_although_it_was_offered_a_snapshot() -> None:
     """It had the whole log and could have run the command. The withheld snapshot counted as one that it needed, and the
     document was frozen after a second.
     """
@@ -138,7 +138,7 @@ def test_a_suspected_difference_survives_the_leader_that_found_it() -> None:
     assert state(third)["board"][1]["owner"] == MARKER
 
 
-def test_the_next_leader_reports_that_the_last_ones_answers_were_wrong() -> None:
+def test_the_next_leader_reports_that_its_predecessors_responses_were_wrong() -> None:
     """The leader that found the difference opened the report. The next leader, which was right, decides."""
     world, wrong = led_by_one_that_differs()
     right, third = followers_of(world)
@@ -153,7 +153,7 @@ def test_the_next_leader_reports_that_the_last_ones_answers_were_wrong() -> None
     assert (report.leader, report.wrong, report.misled) == (wrong.name, (wrong.name,), True)
 
 
-def test_a_voter_that_comes_back_is_asked_at_once() -> None:
+def test_a_rejoining_voter_is_queried_immediately() -> None:
     """The next examination was due most of a second later, and the document takes no commands meanwhile."""
     world, victim, _ = with_one_that_differs()
     leader = leader_of(world)
@@ -187,7 +187,7 @@ def test_a_copied_state_does_not_outvote_a_replica_that_ran_the_command() -> Non
     assert beside(world.client(third.name), 100).failure is None, "its neighbours go on"
 
 
-def test_a_copy_has_no_vote_although_its_snapshot_was_ended_without_doubt() -> None:
+def test_a_copy_has_no_vote_even_if_its_snapshot_finished_without_a_dispute() -> None:
     """Only the last chunk told of doubt. It came from a leader that had restarted, and knew of no difference any more."""
     world, leader, victim, third = differing_without_the_third()
     tap = Tap(world)
@@ -261,7 +261,7 @@ def test_the_log_is_kept_for_a_lagging_voter_whose_answer_decides() -> None:
     assert replica_of(leader_of(world)).log.snapshot.index > first, "it is cut again afterwards"
 
 
-def test_a_majority_decides_while_the_wrong_replica_is_away() -> None:
+def test_a_majority_decides_while_the_diverged_replica_is_offline() -> None:
     """The third replica answered when the wrong one was down. The report stayed open, although the majority was known."""
     world, victim, leaking = with_one_that_differs()
     leader = leader_of(world)
@@ -279,7 +279,7 @@ def test_a_majority_decides_while_the_wrong_replica_is_away() -> None:
     world.run_until(lambda: healed(world), within_ms=40_000)
 
 
-def test_a_leader_that_took_over_what_is_right_is_well_although_nobody_knows_who_is_right_elsewhere() -> None:
+def test_a_repaired_leader_is_healthy_while_another_divergence_is_undecided() -> None:
     """One of five voters is away. About one document it is two against two, about another three against one. No replica is
     wrong about the first.
     """
@@ -314,7 +314,7 @@ def test_a_leader_that_took_over_what_is_right_is_well_although_nobody_knows_who
     assert len(set(world.records("a", "board"))) == len(set(world.records("b", "board"))) == 1
 
 
-def test_a_difference_in_the_first_that_a_follower_tells_is_found_although_the_leader_began_to_count_later() -> None:
+def test_a_divergence_in_a_followers_first_digest_is_found_if_the_leaders_began_later() -> None:
     """After a crash of all nodes, the leader's sums began later than the follower's, so it compared nothing. The command that
     showed the difference was the document's last.
     """
@@ -353,7 +353,7 @@ def test_a_difference_in_the_first_that_a_follower_tells_is_found_although_the_l
     assert state(victim)["board"][1]["owner"] == MARKER
 
 
-def test_a_decision_stands_when_a_member_of_the_majority_is_away() -> None:
+def test_a_decision_stands_when_a_member_of_the_majority_is_offline() -> None:
     """The next leader knew the right replicas, but examined the document again, heard only the wrong replica, and froze it."""
     world, victim, _ = with_one_that_differs()
     leader = leader_of(world)
@@ -405,7 +405,7 @@ def assert_held_until_healed(world: World, victim: SimulatedNode, client: Client
     assert claim(client, 2, "ann").failure is None
 
 
-def test_a_new_leader_takes_no_command_for_a_document_in_doubt() -> None:
+def test_a_new_leader_accepts_no_command_for_a_disputed_document() -> None:
     """It took them until it examined the document, a second later if its log was long. A wrong leader answered them."""
     world, victim, _ = with_one_that_differs()
     leader = leader_of(world)
@@ -420,7 +420,7 @@ def test_a_new_leader_takes_no_command_for_a_document_in_doubt() -> None:
     assert_held_until_healed(world, victim, client)
 
 
-def test_followers_remind_a_new_leader_at_once() -> None:
+def test_followers_notify_a_new_leader_of_a_dispute_immediately() -> None:
     """Else it would take commands for the document until their next round of reminders."""
     world, victim, _ = with_one_that_differs()
     leader = leader_of(world)
@@ -473,7 +473,7 @@ def test_a_new_leader_that_was_outvoted_makes_no_majority_with_a_snapshot(monkey
     assert state(leader)["board"][1]["owner"] == MARKER
 
 
-def test_a_leader_that_was_outvoted_and_is_right_by_now_holds_the_document_only_once() -> None:
+def test_an_outvoted_leader_that_is_now_correct_holds_the_document_only_once() -> None:
     """The report goes on naming it as wrong while a voter is away."""
     world, victim, leaking = with_one_that_differs(nodes=5, replication_factor=5)
     next(node for node in followers_of(world) if node is not victim).crash()
@@ -518,7 +518,7 @@ def test_a_leader_that_differs_while_an_earlier_report_waits_for_a_voter_is_outv
     assert report_on(victim).misled
 
 
-def test_a_leader_does_not_rely_on_who_was_equal_when_it_led_before(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_leader_does_not_reuse_comparisons_from_its_earlier_term(monkeypatch: pytest.MonkeyPatch) -> None:
     """It has been outvoted since, under the same report."""
     world, victim, _ = with_one_that_differs(nodes=5, replication_factor=5)
     leader = leader_of(world)

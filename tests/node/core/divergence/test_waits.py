@@ -79,7 +79,7 @@ def test_a_report_that_is_open_since_an_earlier_epoch_repairs_the_present_histor
     assert stored[0] == stored[1]
 
 
-def test_a_replica_is_repaired_that_alone_ran_the_last_command() -> None:
+def test_a_replica_that_alone_ran_the_last_command_is_repaired() -> None:
     """The others had deleted the document. Their record seemed too old, so it was refused for ever."""
     world, _, _ = with_one_that_differs()
     client = world.client(leader_of(world).name)

@@ -66,7 +66,7 @@ def test_a_file_is_on_all_nodes_and_not_in_the_document() -> None:
     assert all(data[:100] not in record for record in world.records("wall", "album"))
 
 
-def test_no_command_names_a_file_that_a_minority_has() -> None:
+def test_no_command_references_a_file_that_only_a_minority_has() -> None:
     world, client = opened()
     leader = world.leader("wall", "album")
     files = leader.core.files
@@ -78,7 +78,7 @@ def test_no_command_names_a_file_that_a_minority_has() -> None:
     assert hang(client, "wall", "a", sent).failure is None
 
 
-def test_a_voter_with_a_full_disk_holds_up_no_uploads(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_voter_with_a_full_disk_blocks_no_uploads(monkeypatch: pytest.MonkeyPatch) -> None:
     """It never answers. The leader asked it about each upload for an hour, until there was no room for another question."""
     monkeypatch.setattr(file_model, "SOUGHT_MAX", 2)
     world, client, _ = with_upload()
@@ -100,7 +100,7 @@ def test_a_new_leader_asks_the_others_for_an_upload_that_it_does_not_know() -> N
     assert hang(world.client(new.name), "wall", "a", sent).failure is None
 
 
-def test_an_upload_that_nobody_uses_is_gone_after_an_hour() -> None:
+def test_an_unused_upload_expires_after_an_hour() -> None:
     world, client, sent = with_upload()
     later(world, HOLD_MS - MINUTE_MS)
     assert all(has(node, sent["hash"]) for node in world.nodes.values())
@@ -110,7 +110,7 @@ def test_an_upload_that_nobody_uses_is_gone_after_an_hour() -> None:
     assert failure_of(hang(client, "wall", "late", sent)).reason == UploadLost.reason
 
 
-def test_one_clock_that_is_ahead_ends_no_promise_and_moves_no_time() -> None:
+def test_one_fast_clock_neither_expires_a_hold_nor_advances_the_time() -> None:
     world, _, sent = with_upload()
     leader = world.leader("wall", "album")
     world.others(leader)[0].crash()  # of two clocks either may be wrong, so it goes on leading
@@ -120,7 +120,7 @@ def test_one_clock_that_is_ahead_ends_no_promise_and_moves_no_time() -> None:
     assert hang(world.client(leader.name), "wall", "a", sent).failure is None
 
 
-def test_a_copy_that_names_an_erased_file_is_refused() -> None:
+def test_a_copy_that_references_an_erased_file_is_refused() -> None:
     world, client, sent = with_upload()
     hang(client, "wall", "a", sent)
     world.run(100)
@@ -134,7 +134,7 @@ def test_a_copy_that_names_an_erased_file_is_refused() -> None:
     assert failure_of(refused).reason == FileGone.reason
 
 
-def test_a_file_stays_as_long_as_something_names_it() -> None:
+def test_a_file_is_retained_while_it_is_referenced() -> None:
     world, client, sent = with_upload()
     hang(client, "wall", "a", sent)
     hang(client, "wall", "b", sent)
@@ -146,7 +146,7 @@ def test_a_file_stays_as_long_as_something_names_it() -> None:
     assert not any(has(node, sent["hash"]) for node in world.nodes.values())
 
 
-def test_a_deleted_document_takes_its_files_along() -> None:
+def test_deleting_a_document_deletes_its_files() -> None:
     world, client, sent = with_upload()
     hang(client, "wall", "a", sent)
     later(world, HOLD_MS + MINUTE_MS)
@@ -155,7 +155,7 @@ def test_a_deleted_document_takes_its_files_along() -> None:
     assert not any(has(node, sent["hash"]) for node in world.nodes.values())
 
 
-def test_a_node_that_was_away_fetches_what_it_missed() -> None:
+def test_a_node_that_was_offline_fetches_what_it_missed() -> None:
     world, client = opened()
     shard = world.nodes[NodeId("n1")].core.router.shard_of("album", "wall")
     away = next(node for node in world.holders(shard) if node is not world.leader_of(shard) and node.name != "n1")
@@ -172,7 +172,7 @@ def test_a_node_that_was_away_fetches_what_it_missed() -> None:
 
 
 @pytest.mark.parametrize("damaged", [b"\0files\x02", keys.file_whole("")], ids=["part", "note"])
-def test_damaged_bytes_come_again_from_another_node(damaged: bytes) -> None:
+def test_corrupt_bytes_are_refetched_from_another_node(damaged: bytes) -> None:
     """A reader had the replica count as damaged. That got all its records anew, and the file stayed as it was."""
     world, client, sent = with_upload()
     hang(client, "wall", "a", sent)
@@ -187,7 +187,7 @@ def test_damaged_bytes_come_again_from_another_node(damaged: bytes) -> None:
 
 
 @pytest.mark.parametrize("then", ["it is uploaded again", "another node asks for it"])
-def test_a_file_whose_note_is_damaged_comes_again(then: str) -> None:
+def test_a_file_with_corrupt_metadata_is_refetched(then: str) -> None:
     """The upload ended the node. The question made it forget the file, and never fetch it."""
     world, client, sent = with_upload()
     hang(client, "wall", "a", sent)
@@ -205,7 +205,7 @@ def test_a_file_whose_note_is_damaged_comes_again(then: str) -> None:
 
 @pytest.mark.parametrize("crashes", [False, True])
 @pytest.mark.extended
-def test_the_parts_of_a_file_go_although_its_note_is_damaged(crashes: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_chunks_of_a_file_are_deleted_despite_corrupt_metadata(crashes: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nothing said where they were. So they stayed on the disk for ever, also after an erasure."""
     world, client, sent = with_upload()
     kept = uploaded(client, "wall", film(2))
@@ -227,7 +227,7 @@ def test_the_parts_of_a_file_go_although_its_note_is_damaged(crashes: bool, monk
     assert parts == [keys.file_part(receipt, 0), keys.file_part(receipt, 1)]
 
 
-def test_a_file_is_not_damaged_in_the_turn_in_which_its_last_part_comes() -> None:
+def test_a_file_is_not_deemed_corrupt_in_the_turn_its_last_chunk_arrives() -> None:
     """That part was not written yet. So the node erased the file if somebody asked for it at once."""
     world, client, sent = with_upload()
     hang(client, "wall", "a", sent)
@@ -245,7 +245,7 @@ def test_a_file_is_not_damaged_in_the_turn_in_which_its_last_part_comes() -> Non
 # What is refused before a byte is taken
 
 
-def test_a_file_that_nobody_has_is_gone_also_where_a_leader_once_waited_for_it() -> None:
+def test_a_file_with_no_copy_is_lost_even_where_a_leader_once_waited_for_it() -> None:
     """The promise outlived the question. Until a restart that node asked no archive, and told readers to try again."""
     world, client = opened()
     leader = world.leader("wall", "album")
@@ -265,7 +265,7 @@ def test_a_file_that_nobody_has_is_gone_also_where_a_leader_once_waited_for_it()
     assert failure_of(client.call(Kind.READ, "wall", f"{sent['hash']}/1", b"", **ALBUM)).reason == FileGone.reason
 
 
-def test_the_gate_is_asked_first() -> None:
+def test_the_gate_is_checked_first() -> None:
     _, client = opened()
     client.insist(Kind.SEND, "wall", "close", **ALBUM)
     _, refused = begin(client, "wall", 2 * PART_BYTES, principal="mallory@acme")
@@ -279,7 +279,7 @@ def test_limits_refuse_a_file_by_its_size() -> None:
     assert refused.failure.details["limit"] == "file_bytes_max"
 
 
-def test_nobody_fills_a_disk_with_files_that_no_document_names(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unreferenced_files_cannot_fill_a_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(uploads, "UNNAMED_BYTES_MAX", 5 * PART_BYTES)
     _, client = opened()
     first, second = (uploaded(client, "wall", film(each), principal="anyone@public") for each in (1, 2))
@@ -291,7 +291,7 @@ def test_nobody_fills_a_disk_with_files_that_no_document_names(monkeypatch: pyte
     assert accepted.failure is None
 
 
-def test_files_that_a_document_names_do_not_count_as_unnamed_after_a_restart(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_referenced_files_do_not_count_as_unreferenced_after_a_restart(monkeypatch: pytest.MonkeyPatch) -> None:
     """They did for the rest of their hour, and their uploader was told to use them first."""
     monkeypatch.setattr(uploads, "UNNAMED_BYTES_MAX", 2 * PART_BYTES)
     world, client, sent = with_upload()
@@ -304,7 +304,7 @@ def test_files_that_a_document_names_do_not_count_as_unnamed_after_a_restart(mon
     uploaded(world.client(), "wall", film(2))
 
 
-def test_files_that_nothing_names_leave_others_room_in_the_document(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unreferenced_files_leave_capacity_for_others_in_the_document(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(uploads, "FILES_BYTES", 7 * PART_BYTES)
     _, client = opened()
     first = uploaded(client, "wall", film(1), principal="mallory@acme")
@@ -316,7 +316,7 @@ def test_files_that_nothing_names_leave_others_room_in_the_document(monkeypatch:
     assert hang(client, "wall", "a", first).failure is None
 
 
-def test_few_principals_do_not_take_all_places_and_a_stalled_upload_gives_way() -> None:
+def test_a_few_principals_cannot_take_all_slots_and_a_stalled_upload_is_evicted() -> None:
     engine = MemoryEngine()
     arriving, numbers = uploads.Uploads(Files(engine)), itertools.count()
 
@@ -336,7 +336,7 @@ def test_few_principals_do_not_take_all_places_and_a_stalled_upload_gives_way() 
     assert len(arriving) == 64
 
 
-def test_an_upload_that_pauses_is_forgotten_with_its_bytes() -> None:
+def test_a_stalled_upload_is_discarded_with_its_bytes() -> None:
     world, client = opened()
     upload, _ = begin(client, "wall", 2 * PART_BYTES)
     client.insist(Kind.UPLOAD, "wall", upload, film(1, PART_BYTES), credit=2 * PART_BYTES, index=0, **ALBUM)
@@ -349,17 +349,17 @@ def test_an_upload_that_pauses_is_forgotten_with_its_bytes() -> None:
 
 
 @pytest.mark.parametrize("wrong", [{"hash": "0" * 64}, {"size": PART_BYTES + 1}])
-def test_a_name_is_good_only_for_what_was_uploaded(wrong: dict[str, object]) -> None:
+def test_a_reference_is_valid_only_for_the_uploaded_content(wrong: dict[str, object]) -> None:
     _, client, sent = with_upload()
     assert failure_of(hang(client, "wall", "a", {**sent, **wrong})).reason == InvalidPayload.reason
 
 
-def test_a_name_is_good_for_its_own_document_only() -> None:
+def test_a_reference_is_valid_only_for_its_own_document() -> None:
     _, client, sent = with_upload()
     assert failure_of(hang(client, "other", "a", sent)).reason == UploadLost.reason
 
 
-def test_a_repeated_part_changes_nothing() -> None:
+def test_a_duplicate_chunk_changes_nothing() -> None:
     _, client = opened()
     data = film(1)
     upload, _ = begin(client, "wall", len(data))
@@ -367,7 +367,7 @@ def test_a_repeated_part_changes_nothing() -> None:
     assert bring(client, "wall", upload, data)["hash"] == hashlib.sha256(data).hexdigest()
 
 
-def test_a_replica_moves_only_with_the_files_that_its_documents_name() -> None:
+def test_a_replica_moves_only_with_the_files_that_its_documents_reference() -> None:
     world, client, sent = with_upload(nodes=4)
     hang(client, "wall", "a", sent)
     shard = world.nodes[NodeId("n1")].core.router.shard_of("album", "wall")
@@ -388,7 +388,7 @@ def test_a_replica_moves_only_with_the_files_that_its_documents_name() -> None:
     assert f"{joining.name} is still fetching the shard's large files" in waited
 
 
-def test_a_damaged_name_of_a_file_does_not_stop_a_move() -> None:
+def test_a_corrupt_file_reference_does_not_block_a_move() -> None:
     """The leader reads the first name to know whether it must ask the new node, so every step failed."""
     world, client, sent = with_upload(nodes=4)
     hang(client, "wall", "a", sent)
@@ -403,7 +403,7 @@ def test_a_damaged_name_of_a_file_does_not_stop_a_move() -> None:
     assert has(joining, sent["hash"])
 
 
-def test_a_snapshot_brings_the_names_of_files_and_the_node_fetches_them() -> None:
+def test_a_snapshot_carries_file_references_and_the_node_fetches_the_files() -> None:
     world, client = opened(compaction=CompactionConfig(every_entries=8, kept_entries=2, lagging_entries=4))
     shard = world.nodes[NodeId("n1")].core.router.shard_of("album", "wall")
     away = next(node for node in world.holders(shard) if node is not world.leader_of(shard) and node.name != "n1")
@@ -418,7 +418,7 @@ def test_a_snapshot_brings_the_names_of_files_and_the_node_fetches_them() -> Non
     assert away.core.replicas[shard].cache.generation > generation, "it came by a snapshot"
 
 
-def test_names_are_read_from_the_first_one_after_a_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_references_are_rescanned_from_the_start_after_a_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
     """A node that was reading the names of the old records went on where it was, and never fetched the files before that."""
     monkeypatch.setattr(file_reconciler, "ROWS_AT_ONCE", 1)
     world, client = opened(compaction=CompactionConfig(every_entries=8, kept_entries=2, lagging_entries=4))
@@ -447,7 +447,7 @@ def test_names_are_read_from_the_first_one_after_a_snapshot(monkeypatch: pytest.
     assert has(away, sent["hash"])
 
 
-def test_a_node_with_many_replicas_looks_at_one_after_the_other() -> None:
+def test_a_node_with_many_replicas_scans_them_sequentially() -> None:
     world, client, sent = with_upload()
     assert hang(client, "wall", "first", sent).failure is None
     assert client.insist(Kind.SEND, "wall", "take_down", {"name": "first"}, **ALBUM).failure is None
@@ -476,7 +476,7 @@ def test_a_scan_takes_one_turn_although_the_check_of_all_replicas_takes_a_whole_
     assert len(checks) == 1
 
 
-def test_a_file_that_gets_a_name_while_it_is_looked_for_stays() -> None:
+def test_a_file_that_is_referenced_during_a_scan_is_retained() -> None:
     world, _, sent = with_upload()
     node = world.nodes[NodeId("n1")]
     files, reconciler = node.core.files, node.core._files.reconciler
@@ -491,7 +491,7 @@ def test_a_file_that_gets_a_name_while_it_is_looked_for_stays() -> None:
     assert not has(node, sent["hash"]), "nothing names it now"
 
 
-def test_a_repeated_message_gets_its_first_answer_when_the_hour_of_its_upload_has_passed() -> None:
+def test_a_retried_message_gets_its_original_response_after_its_upload_expires() -> None:
     """It was told UPLOAD_LOST: that nothing had happened, and to send the message anew."""
     world, client, sent = with_upload()
     payload, session = {"name": "a", "film": sent}, session_id(1)
@@ -517,7 +517,7 @@ def test_a_leader_asks_for_an_upload_again_as_soon_as_its_voters_are_back() -> N
     assert world.now_ms - began_ms < 1_000
 
 
-def test_a_voter_that_hangs_holds_up_no_uploads(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_hung_voter_blocks_no_uploads(monkeypatch: pytest.MonkeyPatch) -> None:
     """The leader went on asking it about each lost upload, until there was no room for another question."""
     monkeypatch.setattr(file_model, "SOUGHT_MAX", 1)
     world, _, sent = with_upload()
@@ -573,7 +573,7 @@ def before_a_move(monkeypatch: pytest.MonkeyPatch) -> tuple[World, dict[str, Any
     return world, sent, leader, world.others(leader, joining)[0], joining
 
 
-def test_a_node_stops_looking_for_a_file_that_left_with_its_replica(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_stops_fetching_a_file_that_left_with_its_replica(monkeypatch: pytest.MonkeyPatch) -> None:
     """It asked for ever. If the file came after all, it stayed there, also when its document was erased."""
     monkeypatch.setattr(file_reconciler, "LEFT_MS", 1_000.0)
     world, sent, leader, leaving, joining = before_a_move(monkeypatch)
@@ -621,7 +621,7 @@ def left_behind(monkeypatch: pytest.MonkeyPatch) -> tuple[World, SimulatedNode, 
     return world, leaving, sent
 
 
-def test_a_file_that_was_left_behind_goes_although_replicas_keep_leaving(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_orphaned_file_is_deleted_although_replicas_keep_leaving(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each of them began the hour anew. No erasure reaches such a file."""
     world, node, sent = left_behind(monkeypatch)
     leave_often(world, node, 3)
@@ -630,7 +630,7 @@ def test_a_file_that_was_left_behind_goes_although_replicas_keep_leaving(monkeyp
     assert not has(node, sent["hash"])
 
 
-def test_a_file_that_was_left_behind_has_its_time_again_when_it_was_named_since(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_new_reference_restarts_the_grace_period_of_an_orphaned_file(monkeypatch: pytest.MonkeyPatch) -> None:
     world, node, sent = left_behind(monkeypatch)
     for _ in range(12):
         leave_often(world, node, 1)
@@ -639,7 +639,7 @@ def test_a_file_that_was_left_behind_has_its_time_again_when_it_was_named_since(
 
 
 @pytest.mark.parametrize("ends", ["before", "after"])
-def test_a_file_stays_behind_whose_promise_ends_when_its_replica_leaves(monkeypatch: pytest.MonkeyPatch, ends: str) -> None:
+def test_a_file_is_retained_if_its_hold_expires_as_its_replica_leaves(monkeypatch: pytest.MonkeyPatch, ends: str) -> None:
     """It went with the next look, and may have been the last copy."""
     monkeypatch.setattr(file_reconciler, "LOOK_MS", 1_000.0)
     monkeypatch.setattr(file_reconciler, "LEFT_MS", 8_000.0)
@@ -662,7 +662,7 @@ def test_a_file_stays_behind_whose_promise_ends_when_its_replica_leaves(monkeypa
     world.run_until(lambda: not has(leaving, sent["hash"]), within_ms=16_000)
 
 
-def test_a_file_goes_that_loses_its_name_just_before_a_split(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_file_unreferenced_just_before_a_split_is_deleted(monkeypatch: pytest.MonkeyPatch) -> None:
     """The record without the name was written by the new shard, which had never known the name."""
     world, client, hash = with_saved_name(monkeypatch)
     client.insist(Kind.SEND, "wall", "take_down", {"name": "a"}, **ALBUM)
@@ -670,7 +670,7 @@ def test_a_file_goes_that_loses_its_name_just_before_a_split(monkeypatch: pytest
     world.run_until(lambda: not any(has(node, hash) for node in world.nodes.values()), within_ms=5_000)
 
 
-def test_a_file_goes_that_only_a_replaced_record_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_file_referenced_only_by_a_replaced_record_is_deleted(monkeypatch: pytest.MonkeyPatch) -> None:
     """A wrong replica takes over the record of the majority."""
     world, _, hash = with_saved_name(monkeypatch)
     node = world.others(world.leader("wall", "album"))[0]
@@ -681,7 +681,7 @@ def test_a_file_goes_that_only_a_replaced_record_named(monkeypatch: pytest.Monke
     world.run_until(lambda: not has(node, hash), within_ms=5_000)
 
 
-def test_a_file_stays_that_a_record_names_which_was_taken_over_just_before_a_look(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_file_referenced_by_a_record_adopted_just_before_a_scan_is_retained(monkeypatch: pytest.MonkeyPatch) -> None:
     """The name was in the batch of the turn, and the look read the disk."""
     world, _, hash = with_saved_name(monkeypatch)
     node = world.others(world.leader("wall", "album"))[0]
@@ -698,7 +698,7 @@ def test_a_file_stays_that_a_record_names_which_was_taken_over_just_before_a_loo
     assert has(node, hash)
 
 
-def test_a_file_goes_that_loses_its_name_soon_after_a_split(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_file_unreferenced_soon_after_a_split_is_deleted(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only what the old shard had not cleared away named it. When that was gone, nobody looked at the file again."""
     world, client, hash = with_saved_name(monkeypatch)
     with monkeypatch.context() as slow:
@@ -728,7 +728,7 @@ def with_lost_bytes() -> tuple[World, list[SimulatedNode], str, bytes]:
 
 
 @pytest.mark.parametrize("restarted", [False, True])
-def test_an_upload_is_lost_when_its_bytes_went_with_the_leader(restarted: bool) -> None:
+def test_an_upload_is_lost_when_its_bytes_were_lost_with_the_leader(restarted: bool) -> None:
     """The others had promised to keep it, so the next leader let its client wait until the promise was over, an hour later."""
     world, others, upload, data = with_lost_bytes()
     for node in others if restarted else ():
@@ -741,7 +741,7 @@ def test_an_upload_is_lost_when_its_bytes_went_with_the_leader(restarted: bool) 
     assert hang(client, "wall", "a", uploaded(client, "wall", data)).failure is None
 
 
-def test_a_repeated_part_does_not_make_a_new_leader_count_as_having_the_file() -> None:
+def test_a_duplicate_chunk_does_not_make_a_new_leader_count_as_having_the_file() -> None:
     """It had only promised. With one other voter that was a majority."""
     world, others, upload, data = with_lost_bytes()
     client = world.client(others[0].name)
@@ -752,7 +752,7 @@ def test_a_repeated_part_does_not_make_a_new_leader_count_as_having_the_file() -
 
 
 @pytest.mark.parametrize("told", [False, True])
-def test_a_message_is_refused_whose_file_went_with_the_leader(told: bool) -> None:
+def test_a_message_is_rejected_if_its_file_was_lost_with_the_leader(told: bool) -> None:
     """It waited for an hour. So long a leader that had ended the upload asked the others for it, twice a second."""
     world, others, upload, data = with_lost_bytes()
     client = world.client(others[0].name)
@@ -762,7 +762,7 @@ def test_a_message_is_refused_whose_file_went_with_the_leader(told: bool) -> Non
     assert failure_of(hang(client, "wall", "a", sent)).reason == UploadLost.reason
 
 
-def test_a_promise_for_a_copy_is_renewed_by_all_voters() -> None:
+def test_a_hold_for_a_copy_is_renewed_by_all_voters() -> None:
     """They answered for the new one, and kept the file only until the old one was over."""
     world, _, sent = with_upload()
     leader = world.leader("wall", "album")
@@ -775,7 +775,7 @@ def test_a_promise_for_a_copy_is_renewed_by_all_voters() -> None:
     assert [node.core.files.holds[hold.upload] for node in world.nodes.values()] == [renewed] * 3
 
 
-def test_a_promise_ends_in_an_idle_shard_whose_leader_has_not_given_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_hold_expires_in_an_idle_shard_whose_leader_did_not_grant_it(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only a leader with the same promise had the later entry appended. The bytes stayed, and counted against the uploader."""
     monkeypatch.setattr(file_reconciler, "LOOK_MS", 500.0)
     world, _ = opened(core=CoreConfig(uploads_kept_ms=5_000))
@@ -794,7 +794,7 @@ def test_a_promise_ends_in_an_idle_shard_whose_leader_has_not_given_it(monkeypat
     assert not any(node.core.files.unnamed for node in world.nodes.values())
 
 
-def test_a_safe_upload_is_not_lost_because_the_next_leader_had_looked_for_it_too_early() -> None:
+def test_a_durable_upload_survives_a_premature_lookup_by_the_next_leader() -> None:
     world, _, sent = with_upload()
     leader = world.leader("wall", "album")
     late, other = world.others(leader)

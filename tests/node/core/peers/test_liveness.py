@@ -40,7 +40,7 @@ def leading(promise_ms: int = 0) -> Pair:
     return pair
 
 
-def test_a_follower_believes_only_what_the_leaders_node_lists_at_its_own_term() -> None:
+def test_a_follower_trusts_only_groups_that_the_leaders_node_lists_at_its_term() -> None:
     """Trap 53: a node can be alive without leading this group."""
     pair = Pair()
     pair.round(10, {})
@@ -51,7 +51,7 @@ def test_a_follower_believes_only_what_the_leaders_node_lists_at_its_own_term() 
     assert pair.b.leader_heard_ms(A, SHARD, Term(4)) == NEVER
 
 
-def test_a_node_without_a_replica_knows_the_leader_by_its_own_word_of_the_highest_term() -> None:
+def test_a_node_without_a_replica_learns_the_leader_from_the_highest_term_claim() -> None:
     """In a large cluster most nodes have no replica of a shard, so no Raft group tells them the leader."""
     pair, other = Pair(), NodeLiveness(NodeId("c"), 1, b"store c")
     pair.a.lead(SHARD, TERM)
@@ -66,7 +66,7 @@ def test_a_node_without_a_replica_knows_the_leader_by_its_own_word_of_the_highes
     assert pair.b.leader_of(SHARD, {A}) is None
 
 
-def test_a_delisted_group_is_no_longer_vouched_for() -> None:
+def test_a_delisted_group_gets_no_liveness_from_heartbeats() -> None:
     """Traps 20 and 21: a leader without a quorum, or with a hanging disk, stops listing its groups."""
     pair = leading()
     pair.round(10, {})
@@ -82,7 +82,7 @@ def test_an_acknowledged_round_counts_from_its_send_time() -> None:
     assert pair.a.acked_sent_ms(B, SHARD, TERM) == 10
 
 
-def test_an_answer_counts_however_many_rounds_have_left_since() -> None:
+def test_a_reply_counts_however_many_rounds_were_sent_since() -> None:
     """Reads begin a round in every turn. A peer that is further away than the others must not seem to answer none."""
     pair = leading()
     reply, _ = pair.b.on_heartbeat(A, pair.beat(10), 60)
@@ -104,7 +104,7 @@ def test_a_round_sent_before_the_group_was_led_does_not_count_for_it() -> None:
     assert pair.a.acked_sent_ms(B, SHARD, TERM) == NEVER
 
 
-def test_a_node_with_a_higher_durable_term_is_an_exception() -> None:
+def test_a_node_with_a_higher_durable_term_replies_with_an_exception() -> None:
     """Trap 53: its heartbeats show that the node is alive, but not that it accepts this leader."""
     pair = leading()
     reply = pair.round(10, {SHARD: Term(4)})
@@ -112,7 +112,7 @@ def test_a_node_with_a_higher_durable_term_is_an_exception() -> None:
     assert pair.a.acked_sent_ms(B, SHARD, TERM) == NEVER
 
 
-def test_a_node_whose_replica_was_removed_vouches_for_nobody_before() -> None:
+def test_a_node_whose_replica_was_removed_acknowledges_no_earlier_leader() -> None:
     """Trap 53: the node has no replica any more, but its replica had voted for the leader that removed it. An older leader that
     has not heard of this must not count the node for a read.
     """
@@ -154,7 +154,7 @@ def test_a_list_that_a_late_heartbeat_made_invalid_is_requested_until_it_comes()
     assert pair.b.leader_of(SHARD, {A}) == A
 
 
-def test_a_newer_boot_generation_ends_what_the_older_vouched_for() -> None:
+def test_a_newer_boot_generation_invalidates_the_older_ones_claims() -> None:
     pair = leading()
     pair.round(10, {})
     reborn = NodeLiveness(A, 2, b"store a")
@@ -165,7 +165,7 @@ def test_a_newer_boot_generation_ends_what_the_older_vouched_for() -> None:
     assert late is None, "the old process speaks no more"
 
 
-def test_an_old_reply_never_takes_a_newer_one_back() -> None:
+def test_an_old_reply_never_overrides_a_newer_one() -> None:
     pair = leading()
     first = pair.round(10, {})
     pair.round(20, {})
@@ -183,7 +183,7 @@ def test_a_term_that_rose_since_the_last_round_is_an_exception_of_the_next() -> 
     assert pair.round(40, {}).exceptions == ()
 
 
-def test_an_answer_to_the_process_before_never_counts_for_this_one() -> None:
+def test_a_reply_to_the_previous_process_never_counts_for_the_current_one() -> None:
     """Trap 35, over a restart: two processes of one node never use the same number for a round."""
     pair = leading()
     late = pair.round(10, {})
@@ -194,7 +194,7 @@ def test_an_answer_to_the_process_before_never_counts_for_this_one() -> None:
     assert reborn.acked_sent_ms(B, SHARD, TERM) == NEVER
 
 
-def test_an_acknowledgement_promises_from_the_send_time_of_its_round() -> None:
+def test_an_acknowledgement_grants_a_lease_from_the_send_time_of_its_round() -> None:
     """Trap 37."""
     pair = leading(promise_ms=1_000)
     assert pair.a.promised_until_ms(B, SHARD, TERM) == NEVER
@@ -204,7 +204,7 @@ def test_an_acknowledgement_promises_from_the_send_time_of_its_round() -> None:
 
 
 @pytest.mark.parametrize(("asked_ms", "given_ms"), [(0, 1_000), (1_000, 0)])
-def test_nothing_is_promised_where_leases_are_off(asked_ms: int, given_ms: int) -> None:
+def test_no_lease_is_granted_when_leases_are_off(asked_ms: int, given_ms: int) -> None:
     """If nodes have different settings, reads use rounds. No lease relies on a promise that was not given."""
     pair = Pair(asked_ms)
     pair.b.promise_ms = given_ms
@@ -214,7 +214,7 @@ def test_nothing_is_promised_where_leases_are_off(asked_ms: int, given_ms: int) 
     assert pair.a.promised_until_ms(B, SHARD, TERM) == NEVER
 
 
-def test_a_leader_counts_on_no_promise_longer_than_its_own() -> None:
+def test_a_leader_relies_on_no_lease_longer_than_its_own_setting() -> None:
     pair = Pair(promise_ms=1_000)
     pair.b.promise_ms = 5_000
     pair.a.lead(SHARD, TERM)
@@ -222,7 +222,7 @@ def test_a_leader_counts_on_no_promise_longer_than_its_own() -> None:
     assert pair.a.promised_until_ms(B, SHARD, TERM) == 1_010
 
 
-def test_a_promise_outlives_what_this_node_believes() -> None:
+def test_a_lease_promise_outlives_an_invalidated_group_list() -> None:
     """Trap 39: a changed or lost list and a refused connection make the list invalid, but do not end the promise."""
     for end in ("delist", "lose", "refuse"):
         pair = leading(promise_ms=1_000)
@@ -241,7 +241,7 @@ def test_a_promise_outlives_what_this_node_believes() -> None:
         assert pair.b.promised_at_ms(A, SHARD, Term(4)) == NEVER
 
 
-def test_a_promise_ends_with_the_process_that_it_was_given_to() -> None:
+def test_a_lease_promise_ends_with_the_process_that_received_it() -> None:
     """A newer boot generation proves that the earlier process cannot answer any more."""
     pair = leading(promise_ms=1_000)
     pair.round(10, {})
@@ -250,7 +250,7 @@ def test_a_promise_ends_with_the_process_that_it_was_given_to() -> None:
     assert pair.b.promised_at_ms(A, SHARD, TERM) == NEVER
 
 
-def test_time_in_which_a_node_stood_still_is_no_silence_of_its_peers() -> None:
+def test_a_local_stall_does_not_count_as_peer_silence() -> None:
     """It read nothing meanwhile, so their answers may be waiting for it."""
     pair = leading()
     pair.round(100, {})
@@ -263,7 +263,7 @@ def test_time_in_which_a_node_stood_still_is_no_silence_of_its_peers() -> None:
 
 
 @pytest.mark.parametrize("restarted", [False, True])
-def test_a_peer_that_is_connected_and_never_heard_falls_silent(restarted: bool) -> None:
+def test_a_connected_peer_that_sends_nothing_is_deemed_silent(restarted: bool) -> None:
     pair = Pair()
     if restarted:
         pair.round(10, {})
@@ -281,7 +281,7 @@ def test_a_peer_that_is_connected_and_never_heard_falls_silent(restarted: bool) 
     assert not pair.b.silent
 
 
-def test_no_group_takes_a_peer_for_silent_before_its_node_does() -> None:
+def test_no_group_deems_a_peer_silent_before_its_node_does() -> None:
     """It fell asleep without a leader, and the peer's next heartbeat was no news that would have woken it."""
     pair = Pair()
     pair.round(100, {}, arrives_ms=101)
@@ -292,7 +292,7 @@ def test_no_group_takes_a_peer_for_silent_before_its_node_does() -> None:
     assert pair.b.silent == {A}
 
 
-def test_standing_still_counts_for_a_limited_time() -> None:
+def test_a_stall_is_discounted_only_for_a_limited_time() -> None:
     """A node that does little but long steps must notice some time that its quorum is gone."""
     pair = leading()
     pair.round(100, {})
@@ -301,7 +301,7 @@ def test_standing_still_counts_for_a_limited_time() -> None:
     assert pair.a.acked_from_ms(B, SHARD, TERM) == 100 + pair.a.standstill_ms_max
 
 
-def test_standing_still_prolongs_no_lease_and_confirms_no_read() -> None:
+def test_a_stall_extends_no_lease_and_confirms_no_read() -> None:
     pair = leading(promise_ms=1_000)
     pair.round(100, {})
     pair.a.stood_still(200, 3_200)
@@ -309,7 +309,7 @@ def test_standing_still_prolongs_no_lease_and_confirms_no_read() -> None:
     assert pair.a.acked_sent_ms(B, SHARD, TERM) == 100
 
 
-def test_a_repeated_round_keeps_the_leader_believed_and_its_answer_counts_from_the_first_sending() -> None:
+def test_a_resent_round_keeps_the_leader_live_and_its_reply_counts_from_the_first_send() -> None:
     pair = leading(promise_ms=1_000)
     pair.round(100, {})
     assert pair.a.repeatable is not None
@@ -322,7 +322,7 @@ def test_a_repeated_round_keeps_the_leader_believed_and_its_answer_counts_from_t
     assert pair.a.promised_until_ms(B, SHARD, TERM) == 1_100
 
 
-def test_nothing_is_repeated_while_a_peer_may_lack_the_list() -> None:
+def test_no_round_is_resent_while_a_peer_may_lack_the_list() -> None:
     """Its answer would be that it needs the list, and it would believe in no leader until that comes."""
     pair = leading()
     pair.round(100, {})

@@ -62,7 +62,7 @@ def test_a_shard_with_too_many_documents_is_split_in_the_middle() -> None:
     assert cuts(world) == [at], "neither half holds too much"
 
 
-def test_a_shard_within_the_limits_is_not_split_and_hardly_counted(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_shard_within_the_limits_is_not_split_and_rarely_measured(monkeypatch: pytest.MonkeyPatch) -> None:
     read: list[int] = []
     really = StoredShard.read
 
@@ -141,7 +141,7 @@ def test_the_weight_from_before_a_split_is_ignored() -> None:
 
 
 @pytest.mark.parametrize("weight", [Weight(-1), Weight(1, documents=-1), Weight(1, at=1 << 32), Weight(1, load_at=-1)])
-def test_an_impossible_weight_is_garbage(weight: Weight) -> None:
+def test_an_impossible_weight_is_rejected(weight: Weight) -> None:
     world = grown(0)
     state = world.leader_of(ONE).core.placement.reporter._check(ONE, world.now_ms)
     assert isinstance(state, ShardState)
@@ -152,7 +152,7 @@ def test_an_impossible_weight_is_garbage(weight: Weight) -> None:
     assert node.core.garbage_frames == garbage + 1
 
 
-def test_a_shard_is_not_split_again_and_again_for_one_large_document() -> None:
+def test_a_shard_is_not_split_repeatedly_for_one_large_document() -> None:
     """Each split left the document whole, and made an empty shard. Shards never merge."""
     world = grown(1, split_bytes=200)
     client = world.client()
@@ -165,7 +165,7 @@ def test_a_shard_is_not_split_again_and_again_for_one_large_document() -> None:
     world.run_until(lambda: bool(cuts(world)), within_ms=10_000)
 
 
-def test_a_shard_that_grew_right_after_a_count_is_counted_again_although_nobody_uses_it() -> None:
+def test_an_idle_shard_that_grew_right_after_a_count_is_counted_again() -> None:
     world = grown(80)
     world.run(5_000)
     create(world, [f"e{number}" for number in range(COMMANDS_MIN)])

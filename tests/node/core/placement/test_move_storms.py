@@ -115,7 +115,7 @@ def mapped(world: World) -> bool:
 
 
 @pytest.mark.parametrize("seed", seeds([*share(range(SEEDS), 2), *FOUND]))
-def test_what_was_acknowledged_survives_wandering_replicas(seed: int) -> None:
+def test_acknowledged_writes_survive_random_replica_moves(seed: int) -> None:
     world, client = tallies(nodes=NODES, shards=SHARDS, seed=seed, compaction=SHORT_LOGS, checkpoints=seed % 5 != 4)
     assert {client.node.core.router.shard_of("tally", key) for key in KEYS} == {1, 2}
     client.create(*KEYS)

@@ -37,7 +37,7 @@ def load(world: World) -> tuple[list[Writer], list[Actor]]:
     return writers, [*writers, Watcher(world, KEY), ReaderOf(world, KEY, writers)]
 
 
-def test_a_voter_is_replaced_through_a_learner_while_writes_go_on() -> None:
+def test_a_voter_is_replaced_through_a_learner_while_writes_continue() -> None:
     world = started()
     writers, actors = load(world)
     leaving = followers(world)[0]
@@ -48,7 +48,7 @@ def test_a_voter_is_replaced_through_a_learner_while_writes_go_on() -> None:
     assert holders(world) == sorted({"n1", "n2", "n3", "n4"} - {leaving})
 
 
-def test_the_leader_can_be_the_one_that_leaves() -> None:
+def test_the_leaders_own_replica_can_be_moved() -> None:
     """Trap 45: it hands over first, and clients hardly notice."""
     world = started()
     writers, actors = load(world)
@@ -64,7 +64,7 @@ def test_the_leader_can_be_the_one_that_leaves() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("stage", range(STAGES))
 @pytest.mark.parametrize("leader_leaves", [False, True])
-def test_the_move_goes_on_when_the_leader_dies_in_the_middle(stage: int, leader_leaves: bool) -> None:
+def test_the_move_continues_when_the_leader_dies_in_the_middle(stage: int, leader_leaves: bool) -> None:
     world = started()
     writers, actors = load(world)
     leaving = leader_of(world).name if leader_leaves else followers(world)[0]
@@ -90,7 +90,7 @@ def test_the_move_goes_on_when_the_leader_dies_in_the_middle(stage: int, leader_
 
 @pytest.mark.slow
 @pytest.mark.parametrize("stage", range(STAGES))
-def test_the_move_goes_on_when_the_target_dies_in_the_middle(stage: int) -> None:
+def test_the_move_continues_when_the_target_dies_in_the_middle(stage: int) -> None:
     world = started()
     writers, actors = load(world)
     leaving = followers(world)[0]
@@ -111,7 +111,7 @@ def test_the_move_goes_on_when_the_target_dies_in_the_middle(stage: int) -> None
 
 
 @pytest.mark.parametrize("stage", range(STAGES))
-def test_another_driver_ends_what_a_dead_one_began(stage: int) -> None:
+def test_another_driver_finishes_the_move_of_a_dead_one(stage: int) -> None:
     """Trap 46: the configuration alone shows how far a move is."""
     world = started()
     leaving = followers(world)[0]
@@ -124,7 +124,7 @@ def test_another_driver_ends_what_a_dead_one_began(stage: int) -> None:
     assert move(world, leaving, "n4")[0].action is Action.DONE, "and once more changes nothing"
 
 
-def test_a_learner_is_brought_by_snapshot_while_the_log_is_compacted() -> None:
+def test_a_learner_catches_up_by_snapshot_while_the_log_is_compacted() -> None:
     world = started(compaction=SHORT_LOGS)
     writers, actors = load(world)
     client = world.client("n1")
@@ -137,7 +137,7 @@ def test_a_learner_is_brought_by_snapshot_while_the_log_is_compacted() -> None:
     finish(world, writers)
 
 
-def test_a_snapshot_says_which_entry_made_its_configuration() -> None:
+def test_a_snapshot_records_the_entry_of_its_configuration() -> None:
     """Trap 47: later leaders need this index to compare changes, prove removals and correct the map, even if they do not have
     the entry.
     """
@@ -211,7 +211,7 @@ def test_a_shard_is_found_at_once_after_all_its_replicas_moved_away() -> None:
     assert holders(world) == ["n4", "n5", "n6"]
 
 
-def test_a_sleeping_shard_is_moved_and_falls_asleep_again() -> None:
+def test_a_quiescent_shard_is_moved_and_quiesces_again() -> None:
     """Trap 50: no quiescent replica may miss a change, and the shard must be idle again after the move."""
     world = started()
     world.run(5_000)
@@ -223,7 +223,7 @@ def test_a_sleeping_shard_is_moved_and_falls_asleep_again() -> None:
     assert all(SHARD not in node.core._schedule.moved for node in world.nodes.values())
 
 
-def test_a_restart_opens_what_the_node_holds_and_not_what_the_first_map_says() -> None:
+def test_a_restart_opens_the_stored_replicas_not_those_of_the_initial_map() -> None:
     world = started()
     leaving = followers(world)[0]
     move(world, leaving, "n4")
@@ -234,7 +234,7 @@ def test_a_restart_opens_what_the_node_holds_and_not_what_the_first_map_says() -
     world.run_until(lambda: settled(world, 3))
 
 
-def test_a_change_is_refused_when_the_configuration_is_not_the_one_that_was_seen() -> None:
+def test_a_change_is_rejected_if_the_configuration_has_changed_since() -> None:
     world = started()
     seen = status(world)
     leader = leader_of(world).core
@@ -288,7 +288,7 @@ def test_a_learner_that_lacks_the_log_is_not_made_a_voter() -> None:
     assert status(world).voters == seen.voters
 
 
-def test_a_new_leader_takes_no_learner_for_its_moves_before_its_node_has_spoken_for_the_shard() -> None:
+def test_a_new_leader_uses_a_learner_for_a_move_only_after_its_node_confirms_it() -> None:
     """The learner may be the replacement of a lost replica, which only the earlier leader knew. If the move used it, the lost
     replica would not be replaced.
     """
@@ -313,7 +313,7 @@ def test_a_new_leader_takes_no_learner_for_its_moves_before_its_node_has_spoken_
     assert leaving not in holders(world)
 
 
-def test_an_uncommitted_configuration_is_rolled_back_by_a_new_leader_with_its_places() -> None:
+def test_an_uncommitted_configuration_is_rolled_back_by_a_new_leader_with_its_placement() -> None:
     world = started()
     old = leader_of(world)
     others = followers(world)
@@ -333,7 +333,7 @@ def test_an_uncommitted_configuration_is_rolled_back_by_a_new_leader_with_its_pl
     world.run_until(lambda: settled(world, 3))
 
 
-def test_leadership_is_not_given_to_a_node_that_is_out_of_reach() -> None:
+def test_leadership_is_not_transferred_to_an_unreachable_node() -> None:
     """The shard would take no writes until the attempt is given up."""
     world = started()
     leader, name = leader_of(world), NodeId(followers(world)[0])

@@ -46,7 +46,7 @@ def test_a_voter_that_has_not_applied_a_split_stays_until_the_new_shard_is_safe(
     assert world.client(slow.name).result(Kind.READ, LEAVES) == {"numbers": [0] + [1] * 40}
 
 
-def test_the_move_goes_on_when_the_split_is_reported() -> None:
+def test_the_move_continues_when_the_split_is_reported() -> None:
     world, leader, slow, _ = split_at_the_leader_alone()
     assert not moves(world, leader, slow)
     del slow.core._splits._copy

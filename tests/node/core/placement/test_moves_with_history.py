@@ -58,7 +58,7 @@ def test_history_survives_quick_moves_of_all_replicas(replicas: int) -> None:
     assert sum(count for _, count, _ in stored[-1].history.read(DOCUMENT, 1, 1, 1_000)) == 101
 
 
-def test_history_that_nobody_can_read_does_not_hold_up_a_move_for_ever() -> None:
+def test_unreadable_history_does_not_block_a_move_indefinitely() -> None:
     world = with_long_history(2, 1)
     engine, prefix = leader_of(world).engine, keys.history_document(SHARD, DOCUMENT)
     engine.corrupt(Family.HISTORY, next(iter(engine.scan(Family.HISTORY, prefix, keys.after_prefix(prefix))))[0], b"rotten")
@@ -93,7 +93,7 @@ def test_a_dead_replica_is_replaced_while_the_leader_fetches_history() -> None:
     assert not [step for step in steps if "history" in step.why]
 
 
-def test_the_only_replica_with_the_history_stays_although_another_one_is_away() -> None:
+def test_the_only_replica_with_the_history_stays_although_another_one_is_offline() -> None:
     """It was removed while the leader fetched from it. Only the move of the one that is away need not wait."""
     world = with_long_history(6, 3)
     whole = leader_of(world).name
@@ -110,7 +110,7 @@ def test_the_only_replica_with_the_history_stays_although_another_one_is_away() 
     assert sum(count for _, count, _ in stored.history.read(DOCUMENT, 1, 1, 1_000)) == 101
 
 
-def test_a_leader_that_fetches_history_splits_when_it_has_all() -> None:
+def test_a_leader_that_fetches_history_splits_only_once_it_is_complete() -> None:
     """It split at once. The new shard had no replica that would ever get its history."""
     world = with_long_history(2, 1)
     (old,) = world.holders(SHARD)

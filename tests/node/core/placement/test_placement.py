@@ -61,7 +61,7 @@ def balanced(**options: Any) -> World:
     return world
 
 
-def test_leadership_does_not_come_back_to_a_node_whose_clock_is_wrong() -> None:
+def test_leadership_does_not_return_to_a_node_whose_clock_is_wrong() -> None:
     world = started()
     world.run_until(lambda: settled(world), within_ms=60_000)
     victim = next(node for node in world.nodes.values() if any(each.leads for each in node.core.replicas.values()))
@@ -137,7 +137,7 @@ def test_a_balanced_cluster_is_not_changed() -> None:
     assert max(leads(world).values()) - min(leads(world).values()) <= 1
 
 
-def test_a_report_without_news_decides_nothing() -> None:
+def test_an_unchanged_report_triggers_no_decision() -> None:
     """A decision costs time for every shard, and every node sends a report now and then."""
     world = balanced()
     world.run(10_000)
@@ -180,7 +180,7 @@ def test_a_plan_that_was_begun_in_an_earlier_term_is_dropped() -> None:
     assert runner.plan is before
 
 
-def test_a_dead_node_is_replaced_while_writes_go_on() -> None:
+def test_a_dead_node_is_replaced_while_writes_continue() -> None:
     world = balanced(compaction=SHORT_LOGS)
     victim = next(node for node in world.nodes.values() if node is not system_leader(world))
     writers = [Writer(world, key, number, 30) for number, key in enumerate("abcd")]
@@ -199,7 +199,7 @@ def test_the_system_shards_leader_is_replaced_when_it_dies_like_any_other() -> N
     assert system_leader(world) is not victim
 
 
-def test_a_node_that_comes_back_after_its_replicas_were_rebuilt_gets_some_again() -> None:
+def test_a_node_that_rejoins_after_its_replicas_were_rebuilt_gets_new_ones() -> None:
     world = balanced()
     victim = next(node for node in world.nodes.values() if node is not system_leader(world))
     victim.crash()
@@ -210,7 +210,7 @@ def test_a_node_that_comes_back_after_its_replicas_were_rebuilt_gets_some_again(
 
 
 @pytest.mark.parametrize("seed", tiered(share(range(4), 2)))
-def test_another_controller_goes_on_when_the_first_dies_in_the_middle_of_moves(seed: int) -> None:
+def test_another_controller_takes_over_when_the_first_dies_in_the_middle_of_moves(seed: int) -> None:
     world = balanced(nodes=5, shards=6, seed=seed, compaction=SHORT_LOGS)
     leaving = next(node.name for node in world.nodes.values() if node is not system_leader(world))
     set_standing(world, leaving, MembershipState.DECOMMISSIONING)
@@ -263,7 +263,7 @@ def test_no_replica_moves_while_placement_is_frozen() -> None:
     assert "frozen" in now.standstill
 
 
-def test_the_controller_does_not_touch_a_shard_that_is_moved_by_hand() -> None:
+def test_the_controller_does_not_touch_a_shard_that_is_moved_manually() -> None:
     world = balanced(nodes=5, shards=5)
     shard = ShardId(1)
     leader = world.leader_of(shard)
@@ -277,7 +277,7 @@ def test_the_controller_does_not_touch_a_shard_that_is_moved_by_hand() -> None:
     assert leaving not in voters(world)[1]
 
 
-def test_the_controller_waits_only_while_somebody_changes_a_shard_by_hand() -> None:
+def test_the_controller_waits_only_during_a_manual_change_of_a_shard() -> None:
     world = balanced()
     shard = ShardId(1)
     leader, here = world.leader_of(shard), voters(world)[1]
@@ -296,7 +296,7 @@ def test_the_controller_waits_only_while_somebody_changes_a_shard_by_hand() -> N
     assert not changes.held(shard, world.now_ms + DONE_BY_HAND_MS + 1)
 
 
-def test_the_controller_learns_when_a_passing_state_ends() -> None:
+def test_the_controller_learns_when_a_transient_state_ends() -> None:
     """A complete report has the state at that moment, also of shards that were not checked for it."""
     world = balanced()
     world.run(10_000)
@@ -330,7 +330,7 @@ def test_orders_of_a_deposed_controller_are_ignored() -> None:
     assert obeying.moves
 
 
-def test_a_replica_is_taken_away_only_from_the_configuration_for_which_that_was_decided() -> None:
+def test_a_replica_is_removed_only_from_the_configuration_that_the_order_assumed() -> None:
     """A learner that was not needed in the last report may be a voter when the order arrives."""
     world = balanced()
     shard = ShardId(1)
@@ -394,7 +394,7 @@ def test_idle_shards_are_not_reported_again() -> None:
         OrderItem(Term(1 << 63), 1, []),
     ],
 )
-def test_impossible_reports_and_orders_are_garbage(item: ReportItem | OrderItem) -> None:
+def test_impossible_reports_and_orders_are_rejected(item: ReportItem | OrderItem) -> None:
     world = balanced()
     node, before = world.nodes[NodeId("n1")], plan(world)
     garbage = node.core.garbage_frames

@@ -14,7 +14,7 @@ from cluster.shard.removal import tell_removed
 from tests.node.core.moving import KEY, SHARD, leader_of, move, started, step_of
 
 
-def test_commands_that_gather_at_a_replica_when_it_is_removed_are_refused_and_not_forgotten() -> None:
+def test_commands_queued_at_a_removed_replica_are_rejected_not_dropped() -> None:
     """They waited behind entries in flight, so they were neither proposed nor refused. The leader's clock was slow, and the
     shard had continued without it.
     """
@@ -52,7 +52,7 @@ def test_a_refused_change_does_not_keep_a_quiescent_leader_from_its_learner() ->
     assert move(world, None, "n4", within_ms=20_000)[-1].action is Action.DONE
 
 
-def test_a_leader_tells_its_own_node_nothing_about_a_replica_that_lived_there_before() -> None:
+def test_a_leader_sends_its_own_node_no_removal_notice_for_an_earlier_replica() -> None:
     """It learns from the log that an earlier replica on this node was removed. A node has no connection to itself."""
     world = started()
     leader = leader_of(world)
@@ -65,7 +65,7 @@ def test_a_leader_tells_its_own_node_nothing_about_a_replica_that_lived_there_be
     assert not departed
 
 
-def test_a_leader_that_is_awake_when_a_restarted_follower_is_heard_asks_what_it_still_has() -> None:
+def test_an_active_leader_probes_a_restarted_follower() -> None:
     """The leader may have slept when the connection to the earlier process broke. It took the follower for one that still knew
     what was committed.
     """

@@ -109,7 +109,7 @@ def test_an_abort_is_reported_once_although_the_next_one_replays_it():
     assert [failure.index for failure in cluster.leader.failures] == indexes
 
 
-def test_a_watch_goes_on_after_an_abort():
+def test_a_watch_continues_after_an_abort():
     cluster = Cluster()
     viewer = cluster.world.client(cluster.followers[0].name)
     viewer.call(Kind.WATCH, "a")
@@ -137,7 +137,7 @@ def test_repeated_aborts_freeze_the_document_unless_they_are_far_apart():
     [(1, (3, 3)), (3, (0.1, 3)), (1, (math.inf, 0.1)), (math.inf, (0.1, 0.1))],
     ids=["slow followers", "slow leader", "follower is rebuilt", "leader is rebuilt"],
 )
-def test_a_command_that_a_replica_has_finished_stands(leader, followers):
+def test_a_command_that_a_replica_has_finished_is_not_aborted(leader, followers):
     cluster = Cluster()
     cluster.needs = {cluster.leader.name: leader} | {
         node.name: each for node, each in zip(cluster.followers, followers, strict=True)
@@ -204,7 +204,7 @@ def test_an_operator_can_isolate_the_command_without_the_former_leader():
     assert (failure_of(reply).reason, reply.epoch > 1) == ("POISONED", True)
 
 
-def test_a_command_that_ended_the_processes_is_aborted_without_running_again():
+def test_a_command_that_crashed_the_processes_is_aborted_without_running_again():
     cluster = Cluster()
     index, session = replica_of(cluster.leader).raft.last_index + 1, cluster.new_session()
     cluster.world.client(cluster.leader.name).submit(Kind.SEND, "a", "halt", **session)

@@ -152,7 +152,7 @@ def test_a_pause_of_the_process_does_not_count_as_healthy_time():
     assert copies(node)[0].is_healthy
 
 
-def test_an_operator_can_keep_a_copy_longer_or_give_it_up():
+def test_an_operator_can_keep_a_copy_longer_or_forfeit_it():
     world, node = with_uncovered_copy()
     node.core.custody.keep(SHARD, 2 * KEPT_MS)
     world.run(1_500)

@@ -66,7 +66,7 @@ def halts(caplog):
 
 
 @pytest.mark.parametrize("place", ["step", "apply", "read", "credit", "housekeeping", "message", "lost peer", "closed stream"])
-def test_the_shard_and_the_node_go_on(monkeypatch, caplog, place):
+def test_the_shard_and_the_node_survive_an_exception(monkeypatch, caplog, place):
     world, client, other = cluster()
     node, shard = client.node, world.shard_of("a")
     replica, added = node.core.replicas[shard], 0
@@ -116,7 +116,7 @@ def test_the_shard_and_the_node_go_on(monkeypatch, caplog, place):
     assert len(set(world.records("a"))) == 1
 
 
-def test_nothing_incomplete_or_later_is_written_but_what_was_answered_is(monkeypatch):
+def test_a_failure_drops_incomplete_and_later_writes_but_keeps_acknowledged_ones(monkeypatch):
     world, client, _ = cluster(nodes=1)
     node, shard = client.node, world.shard_of("a")
     replica, written, write = node.core.replicas[shard], [], node.engine.write
@@ -231,7 +231,7 @@ def test_an_exception_in_the_work_for_a_client_fails_its_stream(monkeypatch, cap
     assert not halts(caplog)
 
 
-def test_an_exception_in_shared_state_ends_the_node_even_within_a_replica(monkeypatch):
+def test_an_exception_in_shared_state_stops_the_node_even_within_a_replica(monkeypatch):
     world, client, _ = cluster(nodes=1)
     fail_once(monkeypatch, MetadataSync, "_tell_parts", lambda sync: True)
     with pytest.raises(KeyError):
@@ -240,14 +240,14 @@ def test_an_exception_in_shared_state_ends_the_node_even_within_a_replica(monkey
         client.node.core.flush(world.now_ms)
 
 
-def test_nothing_is_contained_without_a_reporter(monkeypatch):
+def test_no_exception_is_contained_without_a_reporter(monkeypatch):
     _, client = tallies("a")
     fail_once(monkeypatch, ShardReplica, "receive", lambda replica: True)
     with pytest.raises(KeyError):
         client.call(Kind.SEND, "a", "add", {"amount": 1})
 
 
-def test_a_fault_of_the_storage_engine_ends_the_node(monkeypatch):
+def test_a_fault_of_the_storage_engine_stops_the_node(monkeypatch):
     _, client, _ = cluster(nodes=1)
     fail_once(monkeypatch, Reader, "_read", lambda reader: True, SyncFailed("the disk is gone"))
     with pytest.raises(SyncFailed):

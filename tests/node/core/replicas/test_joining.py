@@ -51,7 +51,7 @@ def move_shard(world: World, shard: ShardId, leaving: str | None, joining: str |
     world.run_until(done)
 
 
-def test_a_node_that_joined_gets_all_code_before_anybody_needs_it() -> None:
+def test_a_new_node_prefetches_all_code() -> None:
     """All nodes that have it may be replaced before somebody uses an old document again."""
     _, client, n4 = grown()
     world = n4.world
@@ -75,7 +75,7 @@ def test_a_node_that_joined_holds_nothing_and_serves_everything_in_one_hop() -> 
     assert msgspec.json.decode(client.insist(Kind.READ, KEY).payload)["numbers"][-1] == 5
 
 
-def test_what_is_decided_after_the_join_reaches_a_node_without_a_replica_of_the_system_shard() -> None:
+def test_later_metadata_reaches_a_node_without_a_replica_of_the_system_shard() -> None:
     world, client, n4 = grown()
     decide(client, "deploy", space="later", bundle=base64.b64encode(b"tally 7").decode())
     world.run_until(lambda: n4.core.metadata.find_space("later") is not None)
@@ -97,7 +97,7 @@ def test_a_document_of_a_later_space_is_served_by_the_node_that_joined() -> None
     assert msgspec.json.decode(client.insist(Kind.READ, "x", space="later").payload)["numbers"][-1] == 3
 
 
-def test_a_node_that_was_away_learns_what_was_decided_meanwhile() -> None:
+def test_an_offline_node_catches_up_on_metadata() -> None:
     world, client, n4 = grown()
     n4.crash()
     decide(client, "deploy", space="later", bundle=base64.b64encode(b"tally 7").decode())
@@ -109,7 +109,7 @@ def test_a_node_that_was_away_learns_what_was_decided_meanwhile() -> None:
     assert n4.core.metadata.find_space("later") is not None, "it is on its disk"
 
 
-def test_moves_to_a_node_that_joined_go_on_under_load() -> None:
+def test_moves_to_a_node_that_joined_continue_under_load() -> None:
     world, _, _ = grown()
     writers = [Writer(world, KEY, number, 40) for number in range(2)]
     move(world, leader_of(world).name, "n4", [*writers, Watcher(world, KEY)])
@@ -163,7 +163,7 @@ def test_every_node_follows_the_registry() -> None:
         msgspec.msgpack.encode([99, None, [], [], [["n9", 77, b"", "h", 1, 2, 3]]]),
     ],
 )
-def test_invalid_decisions_of_a_peer_are_refused(encoded: bytes) -> None:
+def test_invalid_metadata_from_a_peer_is_rejected(encoded: bytes) -> None:
     """Trap 25: otherwise one bad value would end every node that it reaches."""
     world, _, n4 = grown()
     before = n4.core.metadata.current

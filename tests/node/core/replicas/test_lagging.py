@@ -58,7 +58,7 @@ def lagging(leader: SimulatedNode) -> list[LaggingFollower]:
     return [each for each in leader.core.lagging.found(leader.world.now_ms) if each.shard == SHARD]
 
 
-def test_a_follower_that_answers_but_does_not_take_entries_is_found() -> None:
+def test_a_follower_that_answers_but_does_not_accept_entries_is_detected() -> None:
     world, leader, (follower, _) = started()
     world.deaf = frozenset({follower.name})
     write(world, leader)
@@ -96,7 +96,7 @@ def test_frames_that_do_not_decode_are_counted_for_each_peer() -> None:
     assert other.core.unreadable == {}
 
 
-def test_a_burst_is_no_lag() -> None:
+def test_a_burst_does_not_count_as_lag() -> None:
     world, leader, _ = started()
     world.delay_ms = lambda sender, receiver, lane: 40.0
     for _ in range(300):
@@ -105,7 +105,7 @@ def test_a_burst_is_no_lag() -> None:
         assert lagging(leader) == []
 
 
-def test_a_slow_snapshot_is_no_lag() -> None:
+def test_a_slow_snapshot_does_not_count_as_lag() -> None:
     slow = CoreConfig(snapshot_chunk_bytes=400, snapshot_bytes_per_second=100)
     world, late = with_laggard(core=slow)
     leader = world.leader("a")
@@ -119,7 +119,7 @@ def test_a_slow_snapshot_is_no_lag() -> None:
 
 
 @pytest.mark.parametrize("away_ms", [2 * SECONDS, 30 * SECONDS])
-def test_a_restart_is_no_lag(away_ms: float) -> None:
+def test_a_restart_does_not_count_as_lag(away_ms: float) -> None:
     """While the node is away, gossip says so. Afterwards it catches up at once."""
     world, leader, (follower, _) = started()
     follower.crash()
@@ -132,7 +132,7 @@ def test_a_restart_is_no_lag(away_ms: float) -> None:
     assert lagging(leader) == []
 
 
-def test_sleeping_shards_whose_follower_is_gone_cost_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_quiescent_shards_whose_follower_is_gone_cost_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     world, leader, (follower, _) = started()
     follower.crash()
     write(world, leader)

@@ -38,7 +38,7 @@ def survey(*replicas, more=()):
     return Survey("n1", frozenset(), frozenset(), LOST, held, 5, holders, frozenset(), 0, starts, Ceilings(3, 1, 5))
 
 
-def test_a_range_is_not_given_up_while_a_recovered_shard_has_yet_to_split_it_off():
+def test_a_range_is_not_forfeited_while_a_recovered_shard_has_yet_to_split_it_off():
     recovered, between = replica(1, 23, ("n1",), HASH_SPACE, fork=21), replica(3, 50, ("n1",), HALF)
     recovered = replace(recovered, splits=(LoggedSplit(HALF, 22, 1), LoggedSplit(HALF // 2, 20, 0)))
     with pytest.raises(StaleConfiguration, match="shard 1 still holds the documents of shard 2"):
@@ -75,7 +75,7 @@ def test_a_shard_without_a_history_of_its_own_comes_from_the_archive_of_its_pare
 
 
 @pytest.mark.parametrize("only", [(), (1,)])
-def test_a_range_is_not_given_up_while_an_outdated_replica_has_it(only):
+def test_a_range_is_not_forfeited_while_an_outdated_replica_has_it(only):
     voters = ("n1", "n2", "n3", "n4", "n5")
     lost = LOST | {"n5"}
     newer = replace(survey(replica(1, 30, voters, HALF)), known=lost)
@@ -105,7 +105,7 @@ def test_the_index_of_a_child_is_not_compared_with_that_of_its_parent():
     assert (child.origin, child.kept) == (Origin.ARCHIVE, (0, 170))
 
 
-def test_a_child_that_is_split_off_again_has_a_caution_if_the_archive_has_later_entries_of_it():
+def test_a_child_that_is_split_off_again_has_a_warning_if_the_archive_has_later_entries_of_it():
     parent = replica(1, 20, ("n1", "n2", "n3"), HASH_SPACE)
     after_gap = ArchivedHistory(2, HALF, HASH_SPACE, 0, 31, 1, 500, 0, False)
     child = plan_recovery([survey(parent)], LOST, archived=[after_gap]).shards[1]
@@ -139,7 +139,7 @@ def test_a_longer_log_does_not_supply_corrupt_entries_that_may_be_in_a_later_tim
 
 
 @pytest.mark.parametrize("voters", [("n1",), ("n1", "n2", "n3")], ids=["parent with a quorum", "parent without"])
-def test_a_child_continues_from_a_reserve_of_its_parent_unless_the_archive_has_as_much(voters):
+def test_a_child_continues_from_a_retired_copy_of_its_parent_unless_the_archive_has_as_much(voters):
     surveys = [replace(survey(replica(1, 30, voters, HALF, fork=21)), other_copies=(reserve(20),))]
     for only in ((), (2,)):
         child = plan_recovery(surveys, LOST, frozenset(only)).shards[-1]
@@ -149,7 +149,7 @@ def test_a_child_continues_from_a_reserve_of_its_parent_unless_the_archive_has_a
         assert (child.origin, child.forfeited) == (origin, ())
 
 
-def test_a_corrupt_reserve_with_more_of_a_child_than_the_archive_is_named():
+def test_a_corrupt_retired_copy_with_more_of_a_child_than_the_archive_is_reported():
     surveys = [replace(survey(replica(1, 30, ("n1",), HALF, fork=21)), other_copies=(reserve(20, unwell="bad checksum"),))]
     for archived in ([], [replace(WHOLE_IN_ARCHIVE[0], last_index=19)]):
         (child,) = plan_recovery(surveys, LOST, archived=archived).shards
@@ -171,7 +171,7 @@ def test_each_copy_with_more_than_the_source_is_named_once():
     assert [caution.count(f"n4 has entries up to {last},") for last in (21, 900)] == [1, 1]
 
 
-def test_a_corrupt_replica_beside_a_better_reserve_still_counts_toward_its_quorum():
+def test_a_corrupt_replica_next_to_a_better_retired_copy_still_counts_toward_its_quorum():
     corrupt = replace(replica(1, 30, ("n1",), HASH_SPACE, fork=21), unwell="bad checksum")
     surveys = [replace(survey(reserve(20)), other_copies=(corrupt,))]
     assert Sources(surveys, LOST, []).has_quorum(1)

@@ -57,7 +57,7 @@ def stored(world: World, name: str) -> int:
     return count
 
 
-def test_a_removed_replica_leaves_nothing_but_the_memory_of_its_id() -> None:
+def test_a_removed_replica_leaves_only_a_record_of_its_id() -> None:
     world = started()
     leaving = followers(world)[0]
     replica = replica_at(world, leaving).replica
@@ -71,7 +71,7 @@ def test_a_removed_replica_leaves_nothing_but_the_memory_of_its_id() -> None:
     assert held.term >= 1
 
 
-def test_a_replica_that_comes_back_to_a_node_is_another_one() -> None:
+def test_a_replica_that_returns_to_a_node_has_a_new_id() -> None:
     """Trap 12."""
     world = started()
     client = world.client("n1")
@@ -86,7 +86,7 @@ def test_a_replica_that_comes_back_to_a_node_is_another_one() -> None:
 
 
 @pytest.mark.parametrize("restarts", [False, True])
-def test_a_replica_that_missed_its_removal_asks_once_the_map_does_not_name_it(restarts: bool) -> None:
+def test_a_replica_that_missed_its_removal_inquires_once_the_map_omits_it(restarts: bool) -> None:
     world = started()
     leaving = followers(world)[0]
     victim = world.nodes[NodeId(leaving)]
@@ -107,7 +107,7 @@ def test_a_replica_that_missed_its_removal_asks_once_the_map_does_not_name_it(re
     world.run_until(lambda: stored(world, leaving) == 0)
 
 
-def test_a_removed_replica_that_asks_for_votes_is_told_instead_of_heard() -> None:
+def test_a_vote_request_from_a_removed_replica_gets_a_removal_notice() -> None:
     """Otherwise its campaigns would disturb the remaining replicas for ever. The shard map may not show the removal yet."""
     world = started()
     leaving = followers(world)[0]
@@ -120,7 +120,7 @@ def test_a_removed_replica_that_asks_for_votes_is_told_instead_of_heard() -> Non
     assert SHARD not in victim.core.replicas, "nobody invites it again"
 
 
-def test_an_invitation_beyond_the_present_replica_ends_that_one_first() -> None:
+def test_an_invitation_for_a_newer_replica_removes_the_current_one_first() -> None:
     """A leader invites only replicas of a committed configuration. So the present replica was removed."""
     world = started()
     leaving = followers(world)[0]
@@ -138,7 +138,7 @@ def test_an_invitation_beyond_the_present_replica_ends_that_one_first() -> None:
     assert replica_at(world, leaving).replica > old.replica
 
 
-def test_late_and_repeated_invitations_begin_nothing() -> None:
+def test_late_and_duplicate_invitations_create_nothing() -> None:
     """Trap 12: neither for the present replica, nor for a removed one, nor for one that never existed."""
     world = started()
     leaving = followers(world)[0]
@@ -158,7 +158,7 @@ def test_late_and_repeated_invitations_begin_nothing() -> None:
     assert SHARD not in victim.core.replicas, "nor after a restart"
 
 
-def test_impossible_invitations_are_garbage() -> None:
+def test_impossible_invitations_are_rejected() -> None:
     world = started()
     core = world.nodes[N4].core
     before = core.garbage_frames
@@ -192,7 +192,7 @@ def test_a_replica_that_missed_its_removal_is_kept_until_its_shard_is_fully_repl
     world.run_until(lambda: stored(world, away) == 0)
 
 
-def test_an_invited_replica_that_nobody_speaks_to_stays_a_silent_newcomer() -> None:
+def test_an_invited_replica_that_is_never_contacted_stays_passive() -> None:
     """It knows no configuration, so it does not campaign. It still exists after a restart."""
     world = started()
     tell(world, "n4", invitation(world, 40))
@@ -205,7 +205,7 @@ def test_an_invited_replica_that_nobody_speaks_to_stays_a_silent_newcomer() -> N
     assert node.core.replicas[SHARD].raft.configuration.voters == ()
 
 
-def test_a_notice_for_an_earlier_replica_does_not_end_the_present_one() -> None:
+def test_a_notice_for_an_earlier_replica_does_not_remove_the_current_one() -> None:
     world = started()
     leaving = followers(world)[0]
     first = replica_at(world, leaving).replica
@@ -217,7 +217,7 @@ def test_a_notice_for_an_earlier_replica_does_not_end_the_present_one() -> None:
     assert replica_at(world, leaving) is present
 
 
-def test_a_notice_that_contradicts_what_is_committed_ends_nothing() -> None:
+def test_a_notice_that_contradicts_committed_state_removes_nothing() -> None:
     world = started()
     follower = followers(world)[0]
     present = replica_at(world, follower)
@@ -227,7 +227,7 @@ def test_a_notice_that_contradicts_what_is_committed_ends_nothing() -> None:
     assert world.nodes[NodeId(follower)].core.garbage_frames == before + 1
 
 
-def test_a_newcomer_vouches_for_no_leader_before_the_one_that_invited_it() -> None:
+def test_a_new_replica_acknowledges_no_leader_older_than_its_inviter() -> None:
     """Trap 53: an earlier leader may still count this node as a voter, because an earlier replica here was one."""
     world = started()
     tell(world, "n4", invitation(world, 40))
@@ -240,7 +240,7 @@ def test_a_newcomer_vouches_for_no_leader_before_the_one_that_invited_it() -> No
         assert reply.exceptions == excepted
 
 
-def test_a_replica_that_was_alone_in_a_later_term_leaves_its_successor_there() -> None:
+def test_a_replica_that_alone_reached_a_later_term_passes_it_to_its_successor() -> None:
     """The node does not vouch for a leader of the earlier term. Such a leader never learned why, and every move to this node
     waited for ever.
     """
@@ -265,7 +265,7 @@ def test_a_replica_that_was_alone_in_a_later_term_leaves_its_successor_there() -
     assert leader_of(world).core.replicas[SHARD].raft.term > term
 
 
-def test_only_who_can_prove_it_tells_that_a_replica_was_removed() -> None:
+def test_only_a_node_with_proof_reports_that_a_replica_was_removed() -> None:
     world = started()
     leader = leader_of(world).core.replicas[SHARD]
     member = status(world).members[0]
@@ -307,7 +307,7 @@ def test_a_wiped_target_never_becomes_a_voter_and_another_one_takes_its_place() 
 
 
 @pytest.mark.parametrize("restarts", [False, True])
-def test_a_node_does_not_vouch_for_a_leader_whose_successor_removed_its_replica(restarts: bool) -> None:
+def test_a_node_does_not_acknowledge_a_leader_whose_successor_removed_its_replica(restarts: bool) -> None:
     """Traps 36 and 53: a leader that slept while it was replaced would count nodes that have no replica any more, and answer a
     read with old state.
     """

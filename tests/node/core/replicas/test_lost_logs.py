@@ -115,7 +115,7 @@ def check_whole(world: World, client_at: str = "n1") -> None:
         assert len(world.records(key)) == 3
 
 
-def test_a_follower_whose_log_became_shorter_is_told_and_replaced_under_a_new_id() -> None:
+def test_a_follower_whose_log_became_shorter_is_notified_and_replaced_under_a_new_id() -> None:
     """Traps 11 and 14. Its node and the node's other shards continue."""
     world = started()
     victim = follower(world)
@@ -139,7 +139,9 @@ def test_a_follower_whose_log_became_shorter_is_told_and_replaced_under_a_new_id
 
 
 @pytest.mark.parametrize("damage", [rot_vote, lambda node: rot_entry(node, node.core.replicas[SHARD].log.last_index)])
-def test_a_log_that_can_not_be_read_at_start_is_a_lost_one_and_the_node_starts(damage: Callable[[SimulatedNode], None]) -> None:
+def test_a_log_that_is_unreadable_at_startup_counts_as_lost_and_the_node_starts(
+    damage: Callable[[SimulatedNode], None],
+) -> None:
     """The replica may have granted votes that it cannot read any more, so it must not vote again."""
     world = started()
     victim, old = stopped_follower(world)
@@ -153,7 +155,7 @@ def test_a_log_that_can_not_be_read_at_start_is_a_lost_one_and_the_node_starts(d
     check_whole(world)
 
 
-def test_rot_in_the_middle_of_a_log_is_found_when_it_is_read_and_ends_that_replica_alone() -> None:
+def test_corruption_in_mid_log_is_detected_on_read_and_stops_only_that_replica() -> None:
     """Trap 10. The start does not find it, because it reads only the end of the log. A follower finds it only when it needs the
     entry.
     """
@@ -192,7 +194,7 @@ def test_a_corrupt_voter_stops_voting_if_the_other_needs_a_snapshot(third: str) 
         check_whole(world)
 
 
-def test_a_lost_replica_stays_lost_through_restarts_of_everybody_until_it_is_replaced() -> None:
+def test_a_lost_replica_stays_lost_through_restarts_of_all_nodes_until_it_is_replaced() -> None:
     world = started()
     victim, old = stopped_follower(world)
     rot_vote(victim)
@@ -211,7 +213,7 @@ def test_a_lost_replica_stays_lost_through_restarts_of_everybody_until_it_is_rep
     check_whole(world)
 
 
-def test_a_replacement_that_is_interrupted_anywhere_goes_on() -> None:
+def test_a_replacement_resumes_after_an_interruption_at_any_step() -> None:
     """The leader or the node dies after each step in turn. The next leader takes the next step from the committed
     configuration.
     """
@@ -310,7 +312,7 @@ def test_a_node_that_lost_its_whole_store_holds_nothing_until_it_is_given_new_re
     check_whole(world, victim.name)
 
 
-def test_a_blank_node_takes_no_invitation_to_what_it_may_have_been() -> None:
+def test_a_wiped_node_rejects_invitations_for_replicas_it_may_have_held() -> None:
     """Trap 11: the leader still counts the old replica, and the empty directory would not know its id."""
     world = started()
     victim = follower(world)
@@ -327,7 +329,7 @@ def test_a_blank_node_takes_no_invitation_to_what_it_may_have_been() -> None:
     check_whole(world)
 
 
-def test_two_stores_lost_one_after_the_other_cost_nothing_that_was_acknowledged() -> None:
+def test_losing_two_stores_in_sequence_loses_no_acknowledged_write() -> None:
     world = started()
     for name in ("n2", "n3", "n1"):
         victim = world.nodes[NodeId(name)]
@@ -343,7 +345,7 @@ def test_two_stores_lost_one_after_the_other_cost_nothing_that_was_acknowledged(
     check_whole(world)
 
 
-def test_a_follower_whose_log_has_old_entries_again_is_replaced() -> None:
+def test_a_follower_whose_log_was_rolled_back_is_replaced() -> None:
     """Its disk forgot that they were replaced. The log was not too short, so it was rejected for the rest of the term."""
     world, _ = tallies("a", shards=1)
     victim = world.leader_of(SHARD)
@@ -374,7 +376,7 @@ def test_the_only_voter_is_not_replaced() -> None:
     assert SHARD not in only.core.replicas
 
 
-def test_a_blank_node_gets_a_replica_of_a_shard_that_it_never_had() -> None:
+def test_a_wiped_node_gets_a_replica_of_a_shard_that_it_never_had() -> None:
     """Its leader cannot know that: it takes the new replica for a lost one and removes it. The node takes the next one."""
     world = moving.started()
     blank = world.nodes[NodeId("n4")]
@@ -388,7 +390,7 @@ def test_a_blank_node_gets_a_replica_of_a_shard_that_it_never_had() -> None:
     assert leaving not in moving.holders(world)
 
 
-def test_after_a_lost_replica_is_removed_its_node_vouches_only_for_leaders_that_know_it() -> None:
+def test_after_a_lost_replica_is_removed_its_node_acknowledges_only_leaders_that_know_it() -> None:
     """An earlier leader may still count the lost replica for its reads."""
     world = moving.started()
     blank = world.nodes[NodeId("n4")]

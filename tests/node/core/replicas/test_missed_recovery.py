@@ -63,7 +63,7 @@ def test_a_node_that_only_another_survivor_lists_is_surveyed() -> None:
     assert run_command(Recovery(way.places, LOST).plan(), world.run).shards
 
 
-def test_a_node_that_answers_only_during_the_recovery_bars_the_lost_nodes_too() -> None:
+def test_a_node_that_answers_only_during_the_recovery_fences_the_lost_nodes_too() -> None:
     world = without_majority()
     work = command(world, *LOST)
     plan = run_command(work.plan(), world.run)
@@ -86,7 +86,7 @@ def test_a_node_that_was_not_surveyed_keeps_its_replicas_and_stops() -> None:
     assert "keep its data directory" in core.fenced
 
 
-def test_the_record_of_a_recovery_vouches_only_for_its_own_shards() -> None:
+def test_the_record_of_a_recovery_covers_only_its_own_shards() -> None:
     world = without_majority()
     recover(world, *LOST)
     metadata = world.nodes["n1"].core.metadata.current

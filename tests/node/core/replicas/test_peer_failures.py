@@ -15,7 +15,7 @@ from tests.node.core.world import World, tallies
 from tests.seeds import share, tiered
 
 
-def test_a_leader_that_dies_in_silence_is_replaced_in_all_its_groups() -> None:
+def test_a_leader_that_fails_silently_is_replaced_in_all_its_groups() -> None:
     """Trap 50: its connections stay open and no connection attempt is refused. Only its heartbeats are missing."""
     world, _ = sleeping_world(shards=40)
     victim = max(world.nodes.values(), key=lambda node: len(led_by(world, node)))
@@ -30,7 +30,7 @@ def test_a_leader_that_dies_in_silence_is_replaced_in_all_its_groups() -> None:
 
 
 @pytest.mark.parametrize("seed", tiered(share(range(8), 3)))
-def test_the_silent_leader_of_a_group_in_use_is_replaced_after_one_election_timeout(seed: int) -> None:
+def test_the_silent_leader_of_an_active_group_is_replaced_after_one_election_timeout(seed: int) -> None:
     """Followers campaign in the order of their ranks. With random timeouts, this took more than two election timeouts if the
     first candidate had a short log.
     """
@@ -50,7 +50,7 @@ def test_the_silent_leader_of_a_group_in_use_is_replaced_after_one_election_time
 
 
 @pytest.mark.parametrize("gateway_holds_a_replica", [True, False])
-def test_the_first_operation_after_a_silent_death_is_answered_within_about_an_election(gateway_holds_a_replica: bool) -> None:
+def test_the_first_operation_after_a_silent_failure_is_answered_within_about_an_election(gateway_holds_a_replica: bool) -> None:
     """Trap 50: the operation is on its way to the dead leader, or the failure is not noticed yet. The session repeats it."""
     world, _ = sleeping_document(nodes=5, shards=10, seed=3)
     leader = world.leader("a")
@@ -67,7 +67,7 @@ def test_the_first_operation_after_a_silent_death_is_answered_within_about_an_el
     assert world.now_ms - began_ms <= ELECTION_MS + 600
 
 
-def test_a_crash_that_is_refused_is_repaired_without_a_timeout() -> None:
+def test_a_refused_connection_triggers_failover_without_a_timeout() -> None:
     world, _ = sleeping_world(shards=40)
     victim = max(world.nodes.values(), key=lambda node: len(led_by(world, node)))
     lost = led_by(world, victim)
@@ -78,7 +78,7 @@ def test_a_crash_that_is_refused_is_repaired_without_a_timeout() -> None:
     assert world.now_ms - began_ms <= 500
 
 
-def test_a_crash_is_repaired_without_a_timeout_for_a_follower_that_has_just_fallen_asleep() -> None:
+def test_a_crash_triggers_failover_without_a_timeout_for_a_just_quiesced_follower() -> None:
     """It was not told of the crash, and refused votes until the leader's last message was an election timeout ago."""
     world, _ = tallies("a")
     leader = world.leader("a")
@@ -95,7 +95,7 @@ def test_a_crash_is_repaired_without_a_timeout_for_a_follower_that_has_just_fall
     assert world.now_ms - began_ms <= ELECTION_MS / 2
 
 
-def test_groups_in_use_are_told_of_a_failure_some_in_each_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_active_groups_are_notified_of_a_failure_a_few_per_turn(monkeypatch: pytest.MonkeyPatch) -> None:
     """A node with thousands of them would stand still just when they need other leaders."""
     monkeypatch.setattr(peer_failures, "TOLD_PER_TURN", 2)
     world = World(shards=12)
@@ -121,7 +121,7 @@ def test_groups_in_use_are_told_of_a_failure_some_in_each_turn(monkeypatch: pyte
     world.run_until(lambda: world.settled_without(victim))
 
 
-def test_groups_that_wait_for_news_are_told_once_however_often_it_comes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_waiting_groups_are_notified_once_despite_repeated_events(monkeypatch: pytest.MonkeyPatch) -> None:
     """While a peer's connection takes no more, every turn loses messages to it."""
     monkeypatch.setattr(peer_failures, "TOLD_PER_TURN", 1)
     world = World(shards=4)

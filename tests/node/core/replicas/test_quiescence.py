@@ -82,7 +82,7 @@ def beats_only(world: World, duration_ms: float) -> None:
     assert set(lanes) == {Lane.LIVENESS}, lanes
 
 
-def test_idle_groups_are_never_looked_at(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_idle_groups_are_never_visited(monkeypatch: pytest.MonkeyPatch) -> None:
     """For two minutes no Raft core takes a step. The nodes exchange heartbeats, which name no group."""
     world, _ = sleeping_world()
     with counted_steps(monkeypatch) as steps:
@@ -114,7 +114,7 @@ def test_a_refused_change_wakes_a_group_only_for_a_moment() -> None:
     world.run_until(lambda: all_asleep(world), 10_000)
 
 
-def test_quiescent_groups_wake_some_at_a_time_and_groups_in_use_first(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_quiescent_groups_wake_a_few_at_a_time_and_active_ones_first(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise the failure of a node would delay all clients until every group has elected a leader."""
     monkeypatch.setattr(waking, "WAKES_PER_TURN", 2)
     world, _ = sleeping_document(shards=40, seed=2)
@@ -140,7 +140,7 @@ def test_quiescent_groups_wake_some_at_a_time_and_groups_in_use_first(monkeypatc
     world.run_until(lambda: world.settled_without(leader), 10_000)
 
 
-def test_a_group_that_waits_for_room_to_stand_gets_the_next_turn_when_it_is_used(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_group_waiting_for_an_election_slot_goes_next_when_it_is_used(monkeypatch: pytest.MonkeyPatch) -> None:
     world, _ = sleeping_world()
     monkeypatch.setattr(schedule, "STANDING_MAX", 0)
     leader = world.leader("a")
@@ -152,7 +152,7 @@ def test_a_group_that_waits_for_room_to_stand_gets_the_next_turn_when_it_is_used
     assert core.busy
 
 
-def test_a_cut_off_node_falls_silent_and_finds_its_groups_again() -> None:
+def test_a_partitioned_node_goes_quiet_and_later_rejoins_its_groups() -> None:
     """Its quiescent leaders learn that their quorum is gone, campaign without success, and follow when the network is back."""
     world, _ = sleeping_world(shards=12)
     victim = max(world.nodes.values(), key=lambda node: len(led_by(world, node)))
@@ -167,7 +167,7 @@ def test_a_cut_off_node_falls_silent_and_finds_its_groups_again() -> None:
     world.run_until(lambda: all_asleep(world), 10_000)
 
 
-def test_a_sleeping_leader_that_is_cut_off_serves_no_stale_read() -> None:
+def test_a_partitioned_quiescent_leader_serves_no_stale_read() -> None:
     world, _ = sleeping_document()
     leader = world.leader("a")
     inside = world.client(leader.name)
@@ -178,7 +178,7 @@ def test_a_sleeping_leader_that_is_cut_off_serves_no_stale_read() -> None:
     assert inside.reply_to(read).failure is not None
 
 
-def test_a_deposed_sleeper_follows_the_new_leader() -> None:
+def test_a_deposed_quiescent_leader_follows_the_new_leader() -> None:
     """It slept behind a connection that lost the messages in one direction only, so no message told it of the new term."""
     world, _ = sleeping_document()
     leader = world.leader("a")
@@ -192,7 +192,7 @@ def test_a_deposed_sleeper_follows_the_new_leader() -> None:
     assert leader.core.replicas[shard].leader_node == world.leader("a").name
 
 
-def test_a_leader_whose_disk_hangs_loses_its_sleeping_groups_too() -> None:
+def test_a_leader_whose_disk_hangs_loses_its_quiescent_groups_too() -> None:
     """Trap 21: if it still sent heartbeats for them, no other replica would campaign."""
     world, client = sleeping_world(shards=12)
     client.insist(Kind.CREATE, "a")
@@ -208,7 +208,7 @@ def test_a_leader_whose_disk_hangs_loses_its_sleeping_groups_too() -> None:
     assert client.insist(Kind.SEND, "a", "add", {"amount": 1}).failure is None
 
 
-def test_a_node_that_restarts_takes_part_again_in_all_groups() -> None:
+def test_a_restarted_node_rejoins_all_groups() -> None:
     """Trap 50: it has forgotten which entries are committed, and the idle leaders have no new message for it."""
     world, _ = sleeping_document(shards=12)
     victim = min(world.nodes.values(), key=lambda node: len(led_by(world, node)))
@@ -221,7 +221,7 @@ def test_a_node_that_restarts_takes_part_again_in_all_groups() -> None:
     assert len(set(world.records("a"))) == 1
 
 
-def test_groups_sleep_beside_a_dead_node(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_groups_quiesce_despite_a_dead_node(monkeypatch: pytest.MonkeyPatch) -> None:
     """It may be down for long. Its peers do not ask for it in every group once a second."""
     world, _ = sleeping_world(shards=12)
     world.nodes[NodeId("n3")].crash()
@@ -248,7 +248,7 @@ def test_watches_do_not_keep_a_group_awake_and_follow_it_to_another_leader() -> 
     assert world.now_ms - began_ms <= ELECTION_MS + 700
 
 
-def test_a_follower_that_gave_up_standing_follows_its_leader_when_it_hears_only_that_one() -> None:
+def test_a_follower_that_stopped_campaigning_follows_the_leader_if_it_reaches_only_it() -> None:
     """Two of five voters cannot elect anybody, so it would sleep on. The leader has nothing to send."""
     world, _ = tallies("a", nodes=5, shards=1, replication_factor=5)
     leader = world.leader("a")

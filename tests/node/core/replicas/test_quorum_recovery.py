@@ -87,7 +87,7 @@ def listed(client: Client) -> dict[str, tuple[int, int]]:
             return found
 
 
-def test_a_cluster_of_three_goes_on_from_the_last_node() -> None:
+def test_a_cluster_of_three_recovers_from_the_last_node() -> None:
     world = bereft()
     plan = recover(world, "n2", "n3")
     assert [each.shard for each in plan.shards] == [0, 1, 2]
@@ -101,7 +101,7 @@ def test_a_cluster_of_three_goes_on_from_the_last_node() -> None:
         assert client.insist(Kind.SEND, key, "add", {"amount": 3}).index == 4
 
 
-def test_what_only_lost_nodes_had_is_gone_and_nobody_takes_the_new_history_for_the_old_one() -> None:
+def test_writes_only_on_lost_nodes_are_gone_and_the_new_history_is_distinguishable() -> None:
     """Positions are not comparable across a recovery, so a position of another epoch is refused."""
     world = written()
     world.cut_off("n1")
@@ -124,7 +124,7 @@ def test_what_only_lost_nodes_had_is_gone_and_nobody_takes_the_new_history_for_t
     assert client.insist(Kind.CREATE, "unseen").epoch == recovered_epoch(world, "unseen")
 
 
-def test_a_session_goes_on_with_what_the_survivor_knows_of_it() -> None:
+def test_a_session_resumes_from_the_survivors_state() -> None:
     """A command that survived does not run again. One that is lost is a gap in the session, and the client sends it again."""
     world = written()
     session = bytes(range(16))
@@ -146,7 +146,7 @@ def test_a_session_goes_on_with_what_the_survivor_knows_of_it() -> None:
     assert client.insist(Kind.READ, "a").payload == b'{"numbers":[0,1,2,10,11]}'
 
 
-def test_lost_nodes_that_come_back_are_told_and_elect_nobody() -> None:
+def test_lost_nodes_that_return_are_notified_and_elect_no_leader() -> None:
     """They are the old majority, and would serve the old documents."""
     world = bereft()
     recover(world, "n2", "n3")
@@ -159,7 +159,7 @@ def test_lost_nodes_that_come_back_are_told_and_elect_nobody() -> None:
     assert world.client("n1").insist(Kind.SEND, "a", "add", {"amount": 3}).index == 4
 
 
-def test_a_majority_that_went_on_elsewhere_changes_nothing_when_it_meets_the_survivor_again() -> None:
+def test_a_majority_that_continued_elsewhere_cannot_affect_the_survivor() -> None:
     """The operator was wrong: the nodes were only cut off. Their shards continued without the survivor, in higher terms and
     with newer decisions.
     """
@@ -194,7 +194,7 @@ def test_a_majority_that_went_on_elsewhere_changes_nothing_when_it_meets_the_sur
 
 
 @pytest.mark.parametrize("steps", range(7))
-def test_an_operator_who_dies_in_between_runs_the_same_again(steps: int) -> None:
+def test_an_interrupted_recovery_command_can_be_rerun(steps: int) -> None:
     world = bereft()
     recover(world, "n2", "n3", steps=steps)
     recover(world, "n2", "n3")
@@ -220,7 +220,7 @@ def test_a_second_run_waits_for_a_shard_that_the_first_has_just_recovered(reopen
     assert [shard for shard, each in sorted(first.core.replicas.items()) if each.serves] == [0, 1, 2]
 
 
-def test_all_shards_of_one_run_continue_in_the_line_of_its_plan() -> None:
+def test_all_shards_of_one_run_continue_in_the_timeline_of_its_plan() -> None:
     """A restore in the same second takes the next line."""
     world = bereft()
     line = recover(world, "n2", "n3").shards[0].line
@@ -238,7 +238,7 @@ def test_a_resumed_recovery_exceeds_the_highest_timeline_that_a_survivor_has_acc
     assert {each.raft.configuration.lineage.line for each in core.replicas.values()} == {71}
 
 
-def test_a_survivor_that_restarts_in_the_middle_goes_on_alone() -> None:
+def test_a_survivor_that_restarts_in_the_middle_continues_alone() -> None:
     world = bereft()
     plan = planned(world, "n2", "n3")
     first = world.nodes[NodeId("n1")]
@@ -301,7 +301,7 @@ def test_a_survivor_finishes_a_split_and_keeps_the_documents_that_leave(survivor
         assert world.client(survivor).insist(Kind.SEND, key, "add", {"amount": 1}).failure is None
 
 
-def test_a_survivor_that_is_being_opened_again_takes_no_invitation_to_what_it_will_split_off() -> None:
+def test_a_reopening_survivor_rejects_invitations_for_ranges_it_will_split_off() -> None:
     """The new shard may have its majority elsewhere."""
     world, _ = bereft_in_a_split("n1")
     node, child = world.nodes[NodeId("n1")], Shard(ShardId(2), HASH_SPACE - 1, HASH_SPACE, 1, ())
@@ -312,7 +312,7 @@ def test_a_survivor_that_is_being_opened_again_takes_no_invitation_to_what_it_wi
     assert child.shard not in node.core.replicas
 
 
-def test_a_split_that_the_survivor_of_the_system_shard_has_missed_comes_into_the_map() -> None:
+def test_a_split_that_the_system_shards_survivor_missed_is_added_to_the_map() -> None:
     """Only planned splits were reported. So no node found the new shard after a restart, and its id was given out again."""
     world, _ = tallies(*"abcdef", shards=1, registry=True)
     node, child = world.others(world.leader_of(SYSTEM_SHARD), world.leader_of(SHARD))[0], ShardId(2)
@@ -406,7 +406,7 @@ def unchanged(world: World) -> tuple[object, ...]:
     )
 
 
-def test_a_node_that_answers_is_not_lost() -> None:
+def test_a_responding_node_cannot_be_declared_lost() -> None:
     world = written()
     lose(world, "n2")
     before = unchanged(world)
@@ -428,7 +428,7 @@ def test_a_shard_with_its_quorum_is_not_recovered() -> None:
         planned(world, "n3", only=frozenset({SHARD}))
 
 
-def test_a_node_refuses_what_its_own_knowledge_contradicts() -> None:
+def test_a_node_rejects_a_recovery_that_contradicts_its_own_state() -> None:
     """Plans are made on another node and may be outdated."""
     world = bereft()
     plan = planned(world, "n2", "n3")
@@ -478,7 +478,7 @@ def test_unknown_nodes_and_shards_are_refused() -> None:
         planned(world, "n2", "n3", only=frozenset({ShardId(9)}))
 
 
-def test_a_shard_that_nobody_survives_is_said_to_be_dead() -> None:
+def test_a_shard_without_survivors_is_reported_dead() -> None:
     """Six nodes with three copies of each shard: shard 1 is on n1, n2 and n3."""
     world = written(6)
     lose(world, "n1", "n2", "n3")
@@ -490,7 +490,7 @@ def test_a_shard_that_nobody_survives_is_said_to_be_dead() -> None:
         planned(world, "n1", "n2", "n3", only=frozenset({SHARD}))
 
 
-def test_a_replica_that_could_not_serve_is_passed_over_for_a_better_one() -> None:
+def test_a_replica_that_could_not_serve_is_skipped_for_a_better_one() -> None:
     world = written(5, replication_factor=5)
     lose(world, "n3", "n4", "n5")
     newest = next(each.source for each in planned(world, "n3", "n4", "n5").shards if each.shard == SHARD)
@@ -506,7 +506,7 @@ def test_a_replica_that_could_not_serve_is_passed_over_for_a_better_one() -> Non
 
 
 @pytest.mark.parametrize("damaged", ["log", "store"])
-def test_a_voter_that_has_lost_its_log_is_no_part_of_a_majority(damaged: str) -> None:
+def test_a_voter_that_has_lost_its_log_does_not_count_toward_a_majority(damaged: str) -> None:
     """The survivor counted it, and refused the plan after the lost node was barred for ever."""
     world = written()
     lose(world, "n3")

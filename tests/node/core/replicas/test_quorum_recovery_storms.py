@@ -99,7 +99,7 @@ class Returning(Actor):
 
 
 @pytest.mark.parametrize("seed", seeds([*share(range(SEEDS), 3), *FOUND]))
-def test_what_a_survivor_had_is_there_and_nothing_else(seed: int) -> None:
+def test_the_recovered_state_is_exactly_what_a_survivor_had(seed: int) -> None:
     copies = 5 if seed % 2 else 3  # with five there are two survivors, and their logs differ
     world, _ = tallies(
         *KEYS, nodes=NODES, shards=SHARDS, seed=seed, registry=True, checkpoints=seed % 5 != 4, replication_factor=copies

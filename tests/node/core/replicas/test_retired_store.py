@@ -64,7 +64,7 @@ def recovered(nodes: int = 5) -> World:
     return world
 
 
-def test_a_second_recovery_continues_from_a_retired_copy_in_a_new_line_and_says_what_is_lost() -> None:
+def test_a_second_recovery_uses_a_retired_copy_in_a_new_timeline_and_reports_the_loss() -> None:
     world = recovered()
     lost_line = replica_at(world, "n2").raft.configuration.lineage.line
     node = world.nodes[NodeId("n1")]
@@ -128,7 +128,7 @@ def test_a_retired_copy_that_is_half_set_aside_is_still_usable(monkeypatch: pyte
     assert not has_keys_aside(world)
 
 
-def test_a_retired_copy_survives_restarts_on_its_way_aside_and_back(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_retired_copy_survives_restarts_while_it_is_moved_aside_and_back(monkeypatch: pytest.MonkeyPatch) -> None:
     world = invited(monkeypatch)
     node = world.nodes[NodeId("n1")]
     restart(world)
@@ -211,7 +211,7 @@ class DrivenRocks(RocksEngine):
         pass
 
 
-def test_a_retired_copy_goes_aside_and_back_on_rocksdb(tmp_path: Path) -> None:
+def test_a_retired_copy_moves_aside_and_back_on_rocksdb(tmp_path: Path) -> None:
     world = recovered()
     node, batch = world.nodes[NodeId("n1")], Batch()
     node.crash(lose_unsynced=False)
@@ -240,7 +240,7 @@ def test_a_retired_copy_beside_a_newer_replica_is_evidence_about_an_archive(monk
     assert world.nodes[NodeId("n1")].core.recovery.salvages()[SHARD].configuration.lineage.line == 0
 
 
-def test_a_log_is_not_cut_at_an_entry_that_was_intact_when_the_plan_was_made() -> None:
+def test_a_log_is_not_truncated_at_an_entry_that_was_intact_when_the_plan_was_made() -> None:
     world, _ = tallies(KEY, nodes=3, shards=1, registry=True)
     for amount in (1, 2, 3):
         add(world, "n1", amount)

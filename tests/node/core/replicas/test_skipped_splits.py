@@ -123,7 +123,7 @@ def test_a_recovery_names_the_shard_that_its_survivor_has_skipped(planned_there:
 
 
 @pytest.mark.parametrize("planned_there", [True, False])
-def test_a_skipped_shard_is_recovered_from_the_reserve_of_its_parent(planned_there: bool) -> None:
+def test_a_skipped_shard_is_recovered_from_the_retired_copy_of_its_parent(planned_there: bool) -> None:
     world, survivor, lost = bereft_behind_a_split(planned_there=planned_there, reserve=True)
     assert recover(world, *lost).shards[-1].origin is Origin.RESERVE
     assert world.client(survivor.name).insist(Kind.READ, LEAVES).payload == b'{"numbers":[0]}'
@@ -138,7 +138,7 @@ def test_a_shard_that_has_skipped_a_split_can_be_recovered_alone() -> None:
 
 
 @pytest.mark.parametrize("planned_there", [True, False])
-def test_the_log_is_cut_again_when_a_new_shard_is_given_up(planned_there: bool) -> None:
+def test_log_truncation_resumes_when_a_new_shard_is_abandoned(planned_there: bool) -> None:
     """Nobody was left to report the split."""
     world, survivor, lost = bereft_behind_a_split(planned_there=planned_there)
     recover(world, *lost)

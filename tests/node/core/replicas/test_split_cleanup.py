@@ -65,7 +65,7 @@ def test_a_copy_is_kept_until_the_node_has_the_child() -> None:
 
 
 @pytest.mark.parametrize("full_at", [Phase.LEAVING, Phase.ASIDE])
-def test_a_copy_that_fills_the_disk_makes_way_for_the_snapshot(full_at: Phase) -> None:
+def test_a_copy_that_fills_the_disk_is_dropped_for_the_snapshot(full_at: Phase) -> None:
     world, late = returned()
     is_deaf = True
     late.ignore(CopyReply, lambda _: is_deaf)

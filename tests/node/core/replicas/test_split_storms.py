@@ -86,7 +86,7 @@ def strangers(world: World) -> list[tuple[str, int, str]]:
 
 
 @pytest.mark.parametrize("seed", seeds([*share(range(SEEDS), 2), *FOUND]))
-def test_what_was_acknowledged_survives_split_storms(seed: int) -> None:
+def test_acknowledged_writes_survive_split_storms(seed: int) -> None:
     world, client = tallies(*KEYS, nodes=NODES, shards=1, seed=seed, compaction=SHORT_LOGS, checkpoints=seed % 5 != 4)
     writers = [Writer(world, key, number, MESSAGES) for number, key in enumerate([*BUSY, *BUSY])]
     watchers = [Watcher(world, key) for key in BUSY]

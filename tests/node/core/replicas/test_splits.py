@@ -100,7 +100,7 @@ def test_a_split_under_load_loses_nothing() -> None:
     assert {key: router.shard_of("tally", key) for key in (STAYS, LEAVES)} == {STAYS: PARENT, LEAVES: CHILD}
 
 
-def test_a_listing_that_meets_a_split_tells_every_document_once() -> None:
+def test_a_listing_across_a_split_returns_every_document_once() -> None:
     world, client = started()
     listed: list[str] = []
     token = b""
@@ -117,7 +117,7 @@ def test_a_listing_that_meets_a_split_tells_every_document_once() -> None:
     assert sorted(listed) == sorted(KEYS)
 
 
-def test_a_listing_goes_on_at_a_gateway_that_has_not_heard_of_a_split() -> None:
+def test_a_listing_continues_at_a_gateway_that_is_unaware_of_a_split() -> None:
     """The token named a shard that this gateway did not know, and was refused for good."""
     world, client = started()
     behind = world.others(client.node)[-1]
@@ -133,7 +133,7 @@ def test_a_listing_goes_on_at_a_gateway_that_has_not_heard_of_a_split() -> None:
         assert failure_of(client.insist(Kind.LIST, "", "", wrong)).reason == "INVALID_REQUEST"
 
 
-def test_a_replica_that_sleeps_through_a_split_carries_it_out_when_it_is_back() -> None:
+def test_a_replica_that_is_offline_during_a_split_applies_it_on_rejoining() -> None:
     world, client = started()
     follower = next(node for node in world.nodes.values() if not node.core.replicas[PARENT].leads and node is not client.node)
     follower.crash()
@@ -191,7 +191,7 @@ def test_a_split_creates_a_replica_that_was_recorded_as_lost_before() -> None:
         world.run_until(lambda key=key: len(set(world.records(key))) == 1 and len(world.records(key)) == 3)
 
 
-def test_history_goes_with_its_document() -> None:
+def test_history_moves_with_its_document() -> None:
     world, client = started()
     for amount in range(5):
         client.insist(Kind.SEND, LEAVES, "add", {"amount": amount})
@@ -256,7 +256,7 @@ def test_no_history_is_handed_to_a_replica_that_has_left() -> None:
     assert with_history(node, PARENT) == with_history(node, CHILD) == set()
 
 
-def test_history_is_handed_over_behind_a_beginning_that_came_from_a_peer() -> None:
+def test_history_is_handed_over_after_a_truncation_point_received_from_a_peer() -> None:
     """The peer had deleted more of it. So the old shard dropped all of it, and then told the new one that it lacks nothing."""
     world, client = started()
     key = min(key for key in KEYS if key_hash("tally", key) >= AT)
@@ -284,7 +284,7 @@ def test_history_is_handed_over_behind_a_beginning_that_came_from_a_peer() -> No
     assert history.earliest_index(document, 1) == 2
 
 
-def test_what_was_copied_in_doubt_is_no_witness_in_the_new_shard_either() -> None:
+def test_a_copy_made_during_a_dispute_has_no_vote_in_the_new_shard_either() -> None:
     """The new replica began without the mark, so its copy counted for the state that it was copied from."""
     world, _ = started()
     node = world.others(world.leader_of(PARENT))[0]
@@ -365,7 +365,7 @@ def test_a_single_node_hands_over_what_it_can_read_of_the_history() -> None:
     assert client.insist(Kind.SEND, LEAVES, "add", {"amount": 1}).failure is None
 
 
-def test_a_split_ends_where_the_disk_cannot_list_histories(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_split_completes_even_if_the_disk_cannot_list_histories(monkeypatch: pytest.MonkeyPatch) -> None:
     world, _ = started()
     leader, scan = world.leader_of(PARENT), MemoryEngine.scan
 
@@ -393,7 +393,7 @@ def test_documents_that_move_in_a_split_are_unavailable_for_one_election() -> No
     assert longest_ms < world.raft.election_timeout_ms_min
 
 
-def test_a_snapshot_that_comes_while_documents_are_copied_has_them_copied_again() -> None:
+def test_a_snapshot_during_the_document_copy_restarts_the_copy() -> None:
     """Found by a split storm: the new shard began with records that the snapshot had replaced."""
     world, client = started(compaction=SHORT_LOGS)
     follower = next(node for node in world.nodes.values() if not node.core.replicas[PARENT].leads and node is not client.node)
@@ -428,7 +428,7 @@ def test_a_voter_that_skipped_the_split_by_snapshot_gets_its_replica_when_its_vo
     assert late.core.replicas[PARENT].raft.snapshot.index > stands.core.replicas[CHILD].raft.snapshot.index
 
 
-def test_a_node_takes_no_invitation_to_a_part_of_a_shard_that_it_opens_in_the_next_turn() -> None:
+def test_a_node_rejects_an_invitation_for_a_subrange_of_a_shard_it_is_about_to_open() -> None:
     """It then had that part twice, and ended when its log came to the second split."""
     world, _ = started()
     leader, third = world.leader_of(PARENT), ShardId(3)
@@ -478,7 +478,7 @@ def test_a_voter_that_has_only_the_upper_half_of_a_shard_gets_the_lower_when_its
     assert [late.core.replicas[shard].cache.interval for shard in (CHILD, third)] == [(AT, above), (above, 1 << 32)]
 
 
-def test_a_replica_that_began_with_a_smaller_interval_founds_no_shard_beyond_it() -> None:
+def test_a_replica_with_a_smaller_interval_creates_no_shard_beyond_it() -> None:
     """As after an invitation to a shard whose top is here already: the entry gives the new shard more than this replica has."""
     above = sorted(key_hash("tally", key) for key in KEYS)[9]
     world, _ = started()
@@ -489,7 +489,7 @@ def test_a_replica_that_began_with_a_smaller_interval_founds_no_shard_beyond_it(
     assert [late.core.replicas[shard].cache.interval for shard in (PARENT, CHILD)] == [(0, AT), (AT, above)]
 
 
-def test_a_split_that_waits_for_a_majority_is_seldom_looked_at() -> None:
+def test_a_split_that_waits_for_a_majority_is_rarely_polled() -> None:
     world, _ = started()
     alone = world.others(world.leader_of(PARENT))[0]
     world.tell_system("split", {"shard": PARENT, "at": AT})
@@ -553,7 +553,7 @@ def test_a_new_shard_outlives_the_only_node_that_has_applied_the_split(cut_by: s
     assert all(node.core.replicas[PARENT].raft.snapshot.index > last for node in (late, acking)), "logs are cut again"
 
 
-def test_a_node_that_knows_no_decisions_keeps_the_log_behind_a_split() -> None:
+def test_a_node_without_metadata_retains_the_log_after_a_split() -> None:
     world = World(nodes=3, shards=1, compaction=SHORT_LOGS)
     late = world.nodes[world.names[-1]]
     late.crash()

@@ -79,7 +79,7 @@ def back_after_splits(*places: int) -> tuple[World, SimulatedNode]:
 
 
 @pytest.mark.parametrize("places", [[AT], [AT, BELOW]], ids=["one split", "two splits"])
-def test_a_replica_that_passes_splits_by_snapshot(places: list[int]) -> None:
+def test_history_survives_when_a_replica_skips_splits_by_snapshot(places: list[int]) -> None:
     world, _ = back_after_splits(*places)
     check_histories(world)
 
@@ -111,7 +111,7 @@ def test_history_does_not_stay_behind_if_the_new_shard_does_not_need_it(moved: b
 
 
 @pytest.mark.parametrize(("shard", "at"), [(PARENT, BELOW), (CHILD, ABOVE)], ids=["old shard", "new shard"])
-def test_a_replica_that_meets_the_next_split_before_it_has_handed_over(shard: ShardId, at: int) -> None:
+def test_history_survives_a_second_split_before_the_first_handover_ends(shard: ShardId, at: int) -> None:
     """The old shard passes it by snapshot, once it has handed over; the new one applies it."""
     world, only = with_one_history()
     only.core._splits._erase = lambda shard, now_ms: None

@@ -62,7 +62,7 @@ def stored(node: SimulatedNode, shard: int) -> list[object]:
 
 
 @pytest.mark.parametrize("is_staged", [False, True])
-def test_a_split_waits_for_a_reserve_that_is_moving_back(is_staged: bool) -> None:
+def test_a_split_waits_for_a_retired_copy_that_is_moving_back(is_staged: bool) -> None:
     world, node = behind_split()
     core, reserve = node.core, stored(node, keys.aside(CHILD))
     aside, parent = core.recovery._aside, core.replicas[PARENT]
@@ -114,7 +114,7 @@ def test_a_child_that_is_created_again_does_not_vote_under_a_used_id() -> None:
     assert child.replica not in child.raft.configuration.voters
 
 
-def test_a_child_that_is_created_again_does_not_release_its_newer_reserve() -> None:
+def test_a_child_that_is_created_again_does_not_release_its_newer_retired_copy() -> None:
     world, node, lost = split_by_survivor()
     world.run(2_500)
     assert CHILD in node.core.recovery.reserved

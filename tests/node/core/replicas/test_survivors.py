@@ -144,7 +144,7 @@ def test_a_learner_continues_a_shard_before_it_has_got_a_configuration():
 
 
 @pytest.mark.slow
-def test_the_only_voter_cuts_damaged_entries_that_it_has_applied():
+def test_the_only_voter_truncates_corrupt_entries_that_it_has_applied():
     """First the recovery opens the replica again, then the node restarts."""
     world, node, survivor = bereft()
     rot_entry(node, survivor.applied - 1)
@@ -174,7 +174,7 @@ def test_a_salvage_records_a_gap_if_it_truncates_unarchived_entries(through, bas
 
 
 @pytest.mark.slow
-def test_a_replica_that_cannot_be_opened_at_all_is_not_taken_for_nothing():
+def test_an_unopenable_replica_is_not_treated_as_absent():
     world, node, _ = bereft()
     restart(world, node, lambda: node.engine.corrupt(Family.META, keys.term_start(SHARD, 1), b"rotten"))
     with pytest.raises(NothingSurvives, match="no surviving replica of shard 1 is usable"):
@@ -258,7 +258,7 @@ def test_a_survey_without_the_new_fields_is_taken_only_from_an_older_node(releas
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_damaged", [False, True])
-def test_an_older_command_bars_nodes_only_where_it_can_judge_every_replica(is_damaged):
+def test_an_older_command_fences_nodes_only_if_it_can_assess_every_replica(is_damaged):
     world, node, _ = bereft()
     restart(world, node, lambda: is_damaged and rot_vote(node))
     (place,) = places_of({"n1": Bare(node)}, lambda: world.now_ms, lambda: 0)
@@ -347,7 +347,7 @@ def test_a_newer_survivor_is_restarted_if_that_may_help_and_otherwise_named():
     assert "n4 has entries up to 130" in order.caution
 
 
-def test_a_learner_without_a_configuration_is_a_source_and_no_majority():
+def test_a_learner_without_a_configuration_is_a_source_but_not_part_of_a_majority():
     learner = replace(replica(1, 130, (), HASH_SPACE), detached=True)
     assert two_survivors(replica(1, 120, THREE, HASH_SPACE), learner).source == "n4"
     assert plan_recovery([survey(learner)], LOST).shards[0].origin is Origin.SURVIVOR
@@ -389,7 +389,7 @@ def test_without_a_lost_node_the_newest_copy_is_recovered(voters, last, source):
     assert plan_without_lost(1, n1=[lost_log(1, 120, voters)], n2=[intact], n3=[lost_log(1, 100, voters)]) == [source]
 
 
-def test_without_a_lost_node_no_shard_is_copied_from_a_reserve_of_its_parent():
+def test_without_a_lost_node_no_shard_is_copied_from_a_retired_copy_of_its_parent():
     with pytest.raises(InvalidRequest, match="name the nodes that are lost"):
         plan_without_lost(2, n1=[replica(1, 130, ("n1",), HASH_SPACE // 2)], n2=[lost_log(1, 120, THREE)])
 
@@ -423,7 +423,7 @@ def test_voters_that_have_yet_to_apply_a_split_can_still_elect_a_leader():
 
 
 @pytest.mark.parametrize("damaged", ["record", "record beside a lost log", "unapplied entry"])
-def test_the_plan_avoids_a_survivor_with_damage_that_nobody_has_read(damaged, monkeypatch):
+def test_the_plan_avoids_a_survivor_with_latent_corruption(damaged, monkeypatch):
     monkeypatch.setattr(survivors, "READ_BYTES", 1)  # the damage is not in the first part
     world, client = tallies("a", "b", nodes=5, shards=1, replication_factor=5, registry=True)
     lost, node = ("n3", "n4", "n5"), world.nodes["n2"]

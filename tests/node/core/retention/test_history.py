@@ -62,7 +62,7 @@ def begins_with(node: SimulatedNode, key: str = "a") -> tuple[int, int]:
     return record.index, len(msgspec.msgpack.decode(record.state))
 
 
-def test_a_document_that_is_not_used_keeps_its_last_command() -> None:
+def test_an_idle_document_keeps_its_last_command() -> None:
     world, client = started()
     add(client, 50)
     assert all(kept(node) == list(range(1, 52)) for node in world.holders(moving.SHARD))
@@ -79,7 +79,7 @@ def test_a_document_that_is_not_used_keeps_its_last_command() -> None:
     assert len(set(world.records("a"))) == 1
 
 
-def test_a_document_in_use_keeps_what_is_younger_and_the_record_before_that() -> None:
+def test_an_active_document_keeps_recent_history_and_the_record_before_it() -> None:
     world, client = started()
     for _ in range(60):
         add(client, 2)
@@ -106,7 +106,7 @@ def test_a_replica_that_joins_misses_nothing_that_the_others_have_deleted() -> N
     assert kept(world.nodes[NodeId("n4")]) == kept(moving.leader_of(world)) == list(range(21, 27))
 
 
-def test_owners_decide_for_their_space(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_owners_set_the_retention_of_their_space(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(settings, "DAY_MS", 1_000)
     world, client = started(CoreConfig().history_ms)
     world.tell_system("configure", {"space": "tally", "history_days": 2})
@@ -119,7 +119,7 @@ def test_owners_decide_for_their_space(monkeypatch: pytest.MonkeyPatch) -> None:
     assert all(kept(node) == list(range(6, 12)) for node in world.holders(moving.SHARD))
 
 
-def test_a_shard_whose_history_cannot_be_searched_keeps_it_and_others_are_cut(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_shard_whose_history_cannot_be_searched_keeps_it_and_others_are_trimmed(monkeypatch: pytest.MonkeyPatch) -> None:
     world, client = tallies(nodes=1, shards=2, core=CoreConfig(history_ms=KEEP_MS))
     (node,) = world.nodes.values()
     keys = {replica_of(node, key).id: key for key in "abcdefgh"}
@@ -161,7 +161,7 @@ def test_by_default_everything_is_kept() -> None:
 
 
 @pytest.mark.parametrize("then", ["nothing", "move", "split"])
-def test_what_is_kept_can_be_run_after_the_setting_is_taken_back(then: str) -> None:
+def test_retained_history_can_be_replayed_after_the_setting_is_removed(then: str) -> None:
     """Without the setting, nothing gave the first row its copy when the stored record was replaced."""
     world, client = started()
     add(client, 50)

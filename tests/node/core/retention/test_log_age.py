@@ -23,7 +23,7 @@ def in_logs(world: World) -> list[int]:
     return [log.last_index - log.snapshot.index for log in logs]
 
 
-def test_a_log_that_rests_is_empty_after_a_while() -> None:
+def test_an_idle_log_is_eventually_empty() -> None:
     world = started()
     world.run(KEPT_MS / 2)
     assert min(in_logs(world)) >= 2, "not before its time"
@@ -35,7 +35,7 @@ def test_a_log_that_rests_is_empty_after_a_while() -> None:
     assert world.client(world.names[0]).insist(Kind.SEND, "a", "add", {"amount": 1}).payload == b"4"
 
 
-def test_logs_are_cut_at_once_while_the_disk_is_short_of_room() -> None:
+def test_logs_are_truncated_immediately_when_disk_space_is_low() -> None:
     """A full disk takes no commands, so its logs do not grow, and would never be cut for their length."""
     world, _ = tallies("a", shards=1, core=CoreConfig(log_kept_ms=1e9))
     world.run(10_000)

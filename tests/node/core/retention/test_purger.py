@@ -268,7 +268,7 @@ def test_an_isolated_creation_stores_an_epoch_above_the_floor() -> None:
     assert LiveDocument.load(cached.id, cached.record(), None).next_epoch == cached.next_epoch == 20_002
 
 
-def test_a_late_repair_does_not_bring_back_a_purged_document() -> None:
+def test_a_late_repair_does_not_resurrect_a_purged_document() -> None:
     world, client = started()
     client.create(KEY)
     replica, document = client.node.core.replicas[SHARD], DocumentId("tally", KEY)

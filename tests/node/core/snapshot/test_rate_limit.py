@@ -30,7 +30,7 @@ def test_no_period_exceeds_the_rate_by_more_than_one_burst_and_one_frame(
 
 
 @given(st.integers(1_000, 10_000_000), st.integers(1, 1_000_000), st.integers(1, 50_000_000))
-def test_a_frame_of_any_size_may_leave_and_the_next_waits_until_ready_at(rate: int, burst: int, size: int) -> None:
+def test_a_frame_of_any_size_is_sent_and_the_next_waits_until_ready_at(rate: int, burst: int, size: int) -> None:
     bucket = TokenBucket(rate, burst, 0.0)
     assert bucket.ready_at_ms(0.0) == 0.0
     bucket.charge(size, 0.0)
@@ -42,7 +42,7 @@ def test_a_frame_of_any_size_may_leave_and_the_next_waits_until_ready_at(rate: i
     assert early_ms <= 0 or at_once.ready_at_ms(early_ms) > early_ms, "not earlier, by more than the time of two bytes"
 
 
-def test_the_timeout_follows_answer_times_and_doubles_with_every_repeat() -> None:
+def test_the_timeout_tracks_response_times_and_doubles_with_every_retry() -> None:
     patience = AdaptiveTimeout(1_000.0, 10_000.0)
     patience.asked(0.0)
     assert patience.ends_ms == 1_000.0

@@ -198,7 +198,7 @@ def test_a_recovered_shard_keeps_nothing_of_a_snapshot_that_a_lost_leader_was_se
 
 
 @pytest.mark.parametrize("history_came", [False, True])
-def test_a_shard_goes_on_behind_the_newest_record_of_a_snapshot(history_came: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_shard_continues_after_the_newest_record_of_a_snapshot(history_came: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     """The survivor has documents from after the end of its log: the leader was lost before it sent those entries."""
     take = history_pulling.HistoryPuller.on_chunk
 
@@ -297,7 +297,7 @@ def test_writes_during_an_interrupted_transfer_arrive_once_and_in_order() -> Non
     assert [number for number in numbers if number > 1000] == [1000 + sequence for sequence in range(1, 40)]
 
 
-def test_a_transfer_begins_again_when_the_log_no_longer_reaches_back_to_its_point() -> None:
+def test_a_transfer_restarts_when_the_log_no_longer_reaches_back_to_its_point() -> None:
     """The stored records would need entries that no replica has any more."""
     world, late = with_laggard(CUT)
     tap = Tap(world)
@@ -344,7 +344,7 @@ def test_a_lost_chunk_costs_about_an_election_timeout() -> None:
     check_whole(world)
 
 
-def test_a_receiver_that_requests_nothing_makes_room_for_another() -> None:
+def test_a_receiver_that_requests_nothing_frees_its_slot() -> None:
     """It is connected but does nothing, like a paused process. Its transfer is offered again later."""
     world, late = with_laggard()
     late.boot()
@@ -421,7 +421,7 @@ def test_an_idle_node_takes_a_turn_for_a_request() -> None:
     assert leader.core.calls_for_turn
 
 
-def test_what_was_asked_for_before_the_newest_snapshot_is_not_all_history() -> None:
+def test_a_response_to_a_request_from_before_the_newest_snapshot_is_not_all_history() -> None:
     """The answer to the old question came when the new one could be asked, and the rest was never fetched."""
     world, late = with_laggard()
     tap, lost = Tap(world), []
@@ -438,7 +438,7 @@ def test_what_was_asked_for_before_the_newest_snapshot_is_not_all_history() -> N
     check_whole(world)
 
 
-def test_history_from_a_peer_that_has_split_the_shard_is_not_all() -> None:
+def test_history_from_a_peer_that_has_split_the_shard_is_incomplete() -> None:
     """It has given the documents that left to the new shard. A replica that was behind took the rest for everything."""
     world, late, tap = without_history()
     tap.deaf = late.name
@@ -460,7 +460,7 @@ def test_history_from_a_peer_that_has_split_the_shard_is_not_all() -> None:
         assert told[1:] == [told[0]] * 2
 
 
-def test_history_that_goes_on_with_a_peer_before_the_split_has_no_gap() -> None:
+def test_history_resumed_from_a_pre_split_peer_has_no_gap() -> None:
     """The first peer left out the documents of the new shard. The second one had nothing to add behind its last row."""
     world, late, tap = without_history()
     tap.deaf, child = late.name, ShardId(SHARD + 1)
@@ -484,7 +484,7 @@ def test_history_that_goes_on_with_a_peer_before_the_split_has_no_gap() -> None:
     assert list(late.engine.scan(Family.HISTORY, *within)) == list(first.engine.scan(Family.HISTORY, *within))
 
 
-def test_a_snapshot_that_goes_on_with_a_leader_before_the_split_loses_no_document() -> None:
+def test_a_snapshot_resumed_from_a_pre_split_leader_loses_no_document() -> None:
     """The first leader left out the documents of the new shard. The replica took the rest for all, and split it by itself."""
     world, late = with_laggard()
     tap, child = Tap(world), ShardId(SHARD + 1)
@@ -572,7 +572,7 @@ def has_split(node: SimulatedNode, child: ShardId) -> bool:
     return not any(replicas[each].incomplete for each in (SHARD, child))
 
 
-def test_history_goes_on_behind_the_last_row_after_a_restart() -> None:
+def test_history_transfer_resumes_after_the_last_row_after_a_restart() -> None:
     world, late = with_laggard()
     tap = Tap(world)
     late.boot()
@@ -604,7 +604,7 @@ def test_history_comes_from_any_peer_that_has_it() -> None:
     assert history(late) == history(other)
 
 
-def test_a_peer_that_lacks_the_same_history_refuses_and_pauses_grow(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_peer_that_lacks_the_same_history_refuses_and_retries_back_off(monkeypatch: pytest.MonkeyPatch) -> None:
     """A replica must not count its history as complete because it got everything from a peer that lacks some too."""
     world, late, _ = without_history()
     lacking = late.core.replicas[SHARD].stored.lacking
@@ -693,7 +693,7 @@ def test_all_receivers_get_a_snapshot_although_few_transfers_run_at_a_time(monke
     world.run_until(lambda: all(len(set(world.records(key))) == 1 for key in keys))
 
 
-def test_a_leader_sleeps_although_a_dead_follower_needs_a_snapshot() -> None:
+def test_a_leader_quiesces_although_a_dead_follower_needs_a_snapshot() -> None:
     """It began a transfer each second, and saved all changed records for it."""
     world, late = with_laggard()
     world.refusing |= {(name, late.name) for name in world.names}
@@ -710,7 +710,7 @@ def test_a_leader_sleeps_although_a_dead_follower_needs_a_snapshot() -> None:
 
 
 @pytest.mark.parametrize("is_heard", [False, True])
-def test_a_node_that_hears_nothing_does_not_keep_others_from_their_snapshots(is_heard: bool) -> None:
+def test_a_node_that_receives_nothing_does_not_block_snapshots_for_others(is_heard: bool) -> None:
     """Each of its shards held a place among the transfers for ten election timeouts, again and again."""
     world, client = tallies(*KEYS, nodes=5, shards=8, replication_factor=5, compaction=CUT)
     leader, hung, late = (world.nodes[NodeId(name)] for name in ("n1", "n4", "n5"))
@@ -775,7 +775,7 @@ def test_a_damaged_replica_continues_its_repair_after_a_restart() -> None:
     assert not late.core.replicas[SHARD].health.damaged, "it is well again, also for the next process"
 
 
-def test_a_replica_whose_raft_takes_no_events_installs_nothing_until_its_restart() -> None:
+def test_a_replica_whose_raft_has_stopped_installs_nothing_until_its_restart() -> None:
     """Raft would not know of it, and the reason that operators see would be gone although the shard lacks this voter."""
     world, late = with_laggard()
     late.boot()

@@ -109,7 +109,7 @@ def test_a_shard_whose_entries_begin_with_the_first_needs_no_base() -> None:
     assert past.last == 12
 
 
-def test_the_newest_complete_base_is_used_and_the_entries_behind_it() -> None:
+def test_the_newest_complete_base_is_used_and_the_entries_after_it() -> None:
     bucket = Bucket()
     bucket.log(1, 50)
     bucket.log(51, 60)
@@ -123,7 +123,7 @@ def test_the_newest_complete_base_is_used_and_the_entries_behind_it() -> None:
     assert entries(past) == [(1, 41, 50), (1, 51, 60)]
 
 
-def test_a_gap_is_named_unless_a_base_is_behind_it() -> None:
+def test_a_gap_is_reported_unless_a_base_follows_it() -> None:
     bucket = Bucket()
     bucket.log(1, 10)
     bucket.log(21, 30)
@@ -134,7 +134,7 @@ def test_a_gap_is_named_unless_a_base_is_behind_it() -> None:
     assert entries(bucket.past()) == [(1, 21, 30)]
 
 
-def test_a_recovered_shard_goes_on_from_the_line_before() -> None:
+def test_a_recovered_shard_continues_from_the_previous_timeline() -> None:
     bucket = Bucket()
     bucket.log(1, 30)
     bucket.log(21, 40, recovered=(25,))
@@ -143,7 +143,7 @@ def test_a_recovered_shard_goes_on_from_the_line_before() -> None:
     assert past.lineage == Lineage((25,))
 
 
-def test_a_base_of_the_line_before_counts_only_if_it_has_nothing_that_was_lost() -> None:
+def test_a_base_of_the_previous_timeline_counts_only_if_it_has_no_lost_entries() -> None:
     bucket = Bucket()
     bucket.log(1, 30)
     bucket.log(21, 40, recovered=(25,))
@@ -159,7 +159,7 @@ def divided(bucket: Bucket, index: int, child: int, at: int, shard: int = 1) -> 
     bucket.log(index, index, shard, payload=encode_split(entry))
 
 
-def test_a_shard_that_was_split_off_begins_in_the_log_of_the_other_one() -> None:
+def test_a_child_shard_begins_in_the_log_of_its_parent() -> None:
     bucket = Bucket()
     bucket.log(1, 10)
     divided(bucket, 11, 2, HASH_SPACE // 2)
@@ -198,7 +198,7 @@ def test_a_base_shows_whether_a_survivor_had_a_split_that_its_archived_log_lacks
     assert set(bucket.catalog().splits) == splits
 
 
-def test_a_shard_that_was_not_split_off_yet_has_not_been_split_either() -> None:
+def test_a_shard_that_is_not_yet_split_off_has_no_splits_of_its_own() -> None:
     """Nothing was written to it between the two splits, so its log did not tell that the second one came later."""
     bucket = Bucket()
     bucket.log(1, 5)
@@ -230,7 +230,7 @@ def test_the_newest_entries_are_found_whatever_the_clock_of_their_node_showed(da
     assert bucket.past().last == 40
 
 
-def test_the_log_of_the_newest_timeline_is_looked_for_in_older_days() -> None:
+def test_the_log_of_the_newest_timeline_is_searched_for_in_older_days() -> None:
     """The survivor's clock was corrected before its last object, which has only another shard."""
     bucket = Bucket()
     for day in (4, 5):
@@ -301,7 +301,7 @@ def test_a_repeated_log_clears_a_damaged_object_once_it_has_caught_up() -> None:
     assert hiding(bucket, 20) == []
 
 
-def test_what_an_idle_shard_has_behind_its_base_is_looked_for_in_older_days() -> None:
+def test_entries_after_the_base_of_an_idle_shard_are_searched_for_in_older_days() -> None:
     bucket = Bucket()
     names = [bucket.log(10 * day + 1, 10 * day + 10, 0, day=day) for day in range(6)]
     bucket.base(50, 50, shard=0, day=5)
@@ -343,7 +343,7 @@ def test_a_missing_object_is_noticed_even_if_nothing_follows_its_entries() -> No
     assert catalog.pasts()[1] == {}, "it does not stand in the way of what is there"
 
 
-def test_what_is_deleted_behind_the_oldest_base_is_not_missed() -> None:
+def test_objects_deleted_before_the_oldest_base_are_not_reported_missing() -> None:
     """Objects have parts of many shards, so some stay between others."""
     bucket = Bucket()
     names = [bucket.log(10 * day + 1, 10 * day + 10, day=day) for day in range(6)]
@@ -387,7 +387,7 @@ def test_the_archive_of_a_newer_release_is_not_misread(semantics: int) -> None:
     assert "newer release" in bucket.catalog().problems[name]
 
 
-def test_the_pasts_of_all_shards_take_linear_time() -> None:
+def test_the_histories_of_all_shards_take_linear_time() -> None:
     def steps(shards: int) -> int:
         bucket, counted = Bucket(), count()
         for shard in range(shards):

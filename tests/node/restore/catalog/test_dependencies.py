@@ -150,7 +150,7 @@ def test_a_recovery_falls_back_from_a_damaged_base() -> None:
     assert record(world, "a") == before
 
 
-def test_a_recovery_needs_no_pack_of_a_document_that_came_back(shelved: Store) -> None:
+def test_a_recovery_needs_no_pack_of_a_document_that_was_rehydrated(shelved: Store) -> None:
     assert ask(shelved, shelved.world.client("n2"), Kind.SEND, "a", "add", {"amount": 1}).failure is None
     shelved.run(300)
     before = record(shelved.world, "a")

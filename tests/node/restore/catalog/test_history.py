@@ -32,7 +32,7 @@ FIRST, OTHER, THIRD = name(1, 50), name(1, 60, node="n2"), name(60, 120)
     ],
     ids=["doubles", "overlaps", "a gap", "a gap at the end", "what the disk has", "nothing"],
 )
-def test_objects_that_join_up_to_a_position(names: list[HistoryName], until: int, expected: list[HistoryName]) -> None:
+def test_history_objects_chain_up_to_a_position(names: list[HistoryName], until: int, expected: list[HistoryName]) -> None:
     assert joined(names, (1, until)) == expected
 
 
@@ -49,7 +49,7 @@ def test_commands_of_an_abandoned_run_are_not_served(monkeypatch: pytest.MonkeyP
     assert [index for index, _, _ in page.rows] == [2, 3, 4, 5]
 
 
-def test_names_say_what_they_are_of() -> None:
+def test_history_object_names_round_trip() -> None:
     for each in (FIRST, THIRD):
         assert parse_history_name(str(each)) == each
     assert parse_history_name(f"{FIRST}0x") is None

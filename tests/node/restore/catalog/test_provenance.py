@@ -74,7 +74,7 @@ def test_a_survivor_that_starts_alone_from_an_old_copy_continues_with_the_archiv
     assert world.client("n1").insist(Kind.READ, "a").index >= 15
 
 
-def test_an_archive_for_which_nothing_speaks_is_refused() -> None:
+def test_an_archive_without_evidence_of_provenance_is_rejected() -> None:
     """The address is that of another cluster with the same id. Its logs are in a later line, so no entry can be compared."""
     other, _, _ = started(seed=2)
     recover(other, *lose_majority(other))

@@ -53,22 +53,22 @@ def test_a_missing_cause_removes_its_effects_in_all_shards_and_nothing_else() ->
     assert logs.cut() == ({A: 7, B: 4, C: 7}, {})
 
 
-def test_a_cause_that_a_recovery_gave_up_holds_nothing_back() -> None:
+def test_a_cause_that_a_recovery_abandoned_blocks_nothing() -> None:
     recovered = Lineage((4,), (1_000,))
     assert Logs().add(A, 9, {5: [Cause(B, 0, 60)]}).add(B, 6, lineage=recovered).cut().ends == {A: 9, B: 6}
 
 
-def test_a_cause_in_a_line_that_is_not_restored_is_missing() -> None:
+def test_a_cause_in_a_timeline_that_is_not_restored_is_missing() -> None:
     assert Logs().add(A, 9, {5: [Cause(B, 1_000, 4)]}).add(B, 60).cut().ends == {A: 4, B: 60}
 
 
-def test_a_shard_that_is_cut_before_its_recovery_is_in_the_earlier_line() -> None:
+def test_a_shard_that_is_cut_before_its_recovery_is_in_the_earlier_timeline() -> None:
     logs = Logs().add(A, 9, {5: [Cause(B, 0, 60)]}).add(B, 6, {2: [Cause(C, 0, 2)]}, lineage=Lineage((4,), (1_000,)))
     assert logs.add(C, 1).cut().ends == {A: 4, B: 1, C: 1}
 
 
 @pytest.mark.parametrize(("index", "end"), [(6, 9), (7, 4)])
-def test_the_parent_answers_for_a_shard_whose_split_is_not_restored(index: int, end: int) -> None:
+def test_the_parent_stands_in_for_a_shard_whose_split_is_not_restored(index: int, end: int) -> None:
     assert Logs().add(A, 9, {5: [Cause(C, 0, index)]}).add(B, 6).cut().ends == {A: end, B: 6}
 
 

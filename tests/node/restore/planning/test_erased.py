@@ -67,7 +67,7 @@ def total(world: World, key: str) -> object:
 
 
 @pytest.mark.parametrize("base_commands", [5, 1_000_000])
-def test_an_earlier_moment_comes_back_without_what_was_erased_since(base_commands: int) -> None:
+def test_an_earlier_time_is_restored_without_data_erased_since(base_commands: int) -> None:
     world, store, client = told(ArchiveConfig(every_ms=100, base_commands=base_commands))
     before_ms, b = world.wall_ms, record(world, "b")
     store.run(1_000)
@@ -110,14 +110,14 @@ def test_what_was_erased_before_a_recovery_can_be_used_again(ends: tuple[int, in
     assert (a in erased_later(Archive(bucket, CLUSTER), LogLineages(), layout_of(past))) == is_left_out
 
 
-def test_entries_that_were_shipped_again_do_not_stand_for_a_later_erasure() -> None:
+def test_entries_that_were_shipped_again_do_not_count_as_a_later_erasure() -> None:
     bucket, a = Bucket(), DocumentId("tally", "a")
     bucket.objects[str(ErasureMarkerName(ShardId(1), 0, LogIndex(5), 0))] = encode_erased(CLUSTER, a)
     past = RestoreSource(None, [LogSegment(LogIndex(1), LogIndex(3), "", ShardId(1), 1)], Lineage(), LogIndex(3))
     assert a in erased_later(Archive(bucket, CLUSTER), LogLineages(), layout_of(past))
 
 
-def test_an_erasure_that_a_survivor_ships_again_is_no_later_one() -> None:
+def test_an_erasure_that_a_survivor_ships_again_does_not_count_as_later() -> None:
     """It has a note in each line. For a moment between it and the recovery, the second one left the document out."""
     world, store, client = told(ArchiveConfig(every_ms=100))
     assert client.insist(Kind.ERASE, "a", "", {**ORDER, "history": True}).failure is None
@@ -184,7 +184,7 @@ def test_a_plan_names_only_the_omitted_documents_that_still_exist() -> None:
     assert f"  {', '.join(names[:5])} and 1 more (--json lists all)" in shown
 
 
-def test_another_erasure_at_the_same_place_of_a_later_line_counts() -> None:
+def test_another_erasure_at_the_same_index_of_a_later_timeline_counts() -> None:
     bucket, documents = Bucket(), [DocumentId("tally", key) for key in "ab"]
     for line, document in enumerate(documents):
         bucket.objects[str(ErasureMarkerName(ShardId(1), line, LogIndex(5), 0))] = encode_erased(CLUSTER, document)

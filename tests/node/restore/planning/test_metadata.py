@@ -43,7 +43,7 @@ def decided(before: ClusterMetadata, shard_map: MapState) -> ClusterMetadata:
     return restored_metadata(before, shard_map, PASTS, node(NodeId("n1")), "00ff", 1_000, has_files=False)
 
 
-def test_one_node_has_every_shard_and_nothing_else_moves() -> None:
+def test_a_restore_puts_every_shard_on_one_node_and_resets_placement() -> None:
     shard_map = bootstrap(NODES, 2, 3).state
     settings = PlacementSettings(frozen=True, replication_factor=5, maintenance="n2", maintenance_until_ms=1 << 60)
     nodes = (node(NODES[0], MembershipState.REMOVED), node(NODES[1]), node(NODES[2], MembershipState.DRAINING))
@@ -57,7 +57,7 @@ def test_one_node_has_every_shard_and_nothing_else_moves() -> None:
     assert after.version > 7
 
 
-def test_users_keep_their_roles_and_no_old_node_its_key() -> None:
+def test_users_keep_their_roles_and_old_nodes_lose_their_keys() -> None:
     access = Access(
         (NodeAccess(NODES[0], b"k" * 32),),
         (Authority("staff", "n1@node", 1),),
@@ -82,7 +82,7 @@ def isolated(then: ClusterMetadata, newest: ClusterMetadata | None = None) -> se
     return {(each.shard, each.index) for each in restored_isolations(catalog, PASTS, then, newest)}
 
 
-def test_an_isolated_command_stays_so_in_every_log_that_has_it() -> None:
+def test_an_isolated_command_stays_isolated_in_every_log_that_has_it() -> None:
     """Shard 2 begins with the entries of shard 1, from which it was split off."""
     assert isolated(isolating((1, 20), (1, 35), (1, 51))) == {(1, 20), (1, 35), (2, 20)}
 

@@ -41,7 +41,7 @@ class Shown(HTMLParser):
         self.text += data
 
 
-async def test_who_opens_a_page_is_told_in_words_and_programs_in_json() -> None:
+async def test_browsers_get_errors_as_pages_and_programs_as_json() -> None:
     async with browsing() as browser:
         browser.backend.deploy("pages", SOURCE)
         browser.backend.create("pages", "a", "alice@acme")
@@ -65,7 +65,7 @@ async def test_who_opens_a_page_is_told_in_words_and_programs_in_json() -> None:
 
 
 @pytest.mark.parametrize("text", ["<script>alert(1)</script>", "</title><b>", "{title} %s &amp;"])
-def test_what_a_request_or_a_document_says_is_text(text: str) -> None:
+def test_text_from_a_request_or_document_is_escaped(text: str) -> None:
     failure = failure_of(errors.HandlerRefused(text, name="Full"))
     _, _, body = error_answer(failure, OPENS_A_PAGE)
     shown = Shown(body)

@@ -80,7 +80,7 @@ def test_a_rollback_can_be_rolled_back_and_ends_where_it_began() -> None:
         space.rolled_back("", 3, returns=True)
 
 
-def test_documents_outside_of_a_plan_get_the_deployment_before() -> None:
+def test_documents_outside_a_rollout_plan_get_the_previous_deployment() -> None:
     space = deployed(1, 2, 3, plan=Plan(keys=("a",)))
     assert [space.code_for("a"), space.code_for("b")] == [b"3", b"2"]
     assert [space.codes_for("a"), space.codes_for("b")] == [[b"3", b"2", b"1"], [b"2", b"1"]]
@@ -147,7 +147,7 @@ def test_a_compilation_counts_until_the_connection_to_its_node_breaks() -> None:
     assert not compilations.has(node, code)  # type: ignore[arg-type]
 
 
-def test_code_of_no_space_is_forgotten() -> None:
+def test_code_that_no_space_uses_is_forgotten() -> None:
     compilations = Compilations()
     compilations.want(b"old")
     compilations.want(b"new")
@@ -155,7 +155,7 @@ def test_code_of_no_space_is_forgotten() -> None:
     assert list(compilations.wanted) == [b"new"]
 
 
-def test_recent_codes_are_those_that_a_key_has_had() -> None:
+def test_recent_code_versions_are_those_that_a_key_has_had() -> None:
     space = space_of("site", Deployment(b"first", 1, "", 0))
     space = space.deployed(Deployment(b"withdrawn", 1, "", 0)).rolled_back("", 0, returns=True)
     space = space.deployed(Deployment(b"preview", 1, "", 0, Plan(keys=("staff",))))

@@ -68,7 +68,7 @@ def test_racing_nodes_agree_on_one_id() -> None:
     assert len({each.identity.id for each in archivers}) == 1
 
 
-def test_another_archive_is_filled_and_the_first_one_again_after_it() -> None:
+def test_switching_to_another_archive_and_back_backfills_each() -> None:
     world, first = used()
     for store in (Store(world), first):
         world.restart_all(lose_unsynced=False)
@@ -97,7 +97,7 @@ def test_a_refilled_archive_verifies_without_a_warning() -> None:
     assert (catalog.problems, catalog.gaps, plan.unverified) == ({}, [], [])
 
 
-def test_a_follower_that_leads_later_does_not_trust_what_it_heard_of_the_previous_archive() -> None:
+def test_a_new_leader_distrusts_what_it_learned_about_the_previous_archive() -> None:
     world, store = used()
     leader_of(world, shard_of(world)).crash()
     store.objects.clear()
@@ -140,7 +140,7 @@ def test_a_damaged_id_is_reported_with_its_remedy() -> None:
     until_complete(store)
 
 
-def test_an_object_that_was_on_its_way_is_stored_again() -> None:
+def test_an_object_that_was_in_flight_is_uploaded_again() -> None:
     uploads, arrived = Uploads(), []
     uploads.add(Upload("code/x", bytes), arrived.append)
     (upload,) = uploads.take()
@@ -165,7 +165,7 @@ def test_an_upload_is_not_retried_after_another_request_for_its_name_succeeds() 
     assert (arrived, uploads.take()) == ([2.0], [])
 
 
-def test_a_released_log_is_not_cut_before_its_fork() -> None:
+def test_a_released_log_is_not_truncated_before_its_fork() -> None:
     hold = LogHold(ArchiveProgress(1), Backlog())
     hold.fork = 25
     hold.release()
@@ -174,7 +174,7 @@ def test_a_released_log_is_not_cut_before_its_fork() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kept", [False, True], ids=["emptied", "only the id is gone"])
-def test_large_files_are_shipped_again_if_the_archive_lacks_them(kept: bool) -> None:
+def test_large_files_are_archived_again_if_the_archive_lacks_them(kept: bool) -> None:
     world, store, client = archived()
     hung(client)
     store.run(1_000)
@@ -190,7 +190,7 @@ def test_large_files_are_shipped_again_if_the_archive_lacks_them(kept: bool) -> 
 
 
 @pytest.mark.slow
-def test_an_archive_is_incomplete_until_the_operator_brings_the_packs(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_archive_is_incomplete_until_the_operator_copies_the_packs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
     world, store, _ = with_cold()
     packs = {name: store.objects[name] for name in store.names(PACKS)}

@@ -30,7 +30,7 @@ def test_a_recovery_that_skipped_no_ids_explains_only_earlier_objects() -> None:
     assert (known.has_shard(2, TODAY), known.has_shard(2, TOMORROW)) == (True, False)
 
 
-def test_a_line_needs_a_recovery_of_its_time() -> None:
+def test_a_timeline_needs_a_recovery_from_the_same_time() -> None:
     lines = (0, 1, NOW_MS // 1000 + 60, (NOW_MS + 2 * DAY_MS) // 1000)
     assert list(map(KnownHistory.of(MAP, ClusterMetadata()).has_line, lines)) == [True, False, False, False]
     assert list(map(KnownHistory.of(MAP, RECOVERED).has_line, lines)) == [True, True, True, False]

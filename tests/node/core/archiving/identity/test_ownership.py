@@ -56,7 +56,7 @@ def hand_over(store: Store, joined: SimulatedNode) -> None:
     assert joined.core.replicas[shard].serves
 
 
-def test_an_idle_cluster_that_went_back_is_reported_before_it_commits() -> None:
+def test_an_idle_cluster_that_was_rolled_back_is_reported_before_it_commits() -> None:
     world, store = gone_back(10)
     before = objects(store)
     world.run(3_000)  # the elections precede the survey
@@ -65,7 +65,7 @@ def test_an_idle_cluster_that_went_back_is_reported_before_it_commits() -> None:
     assert (owners(world), objects(store)) == ([], before)
 
 
-def test_a_cluster_that_outran_the_archive_while_it_was_away_stays_out() -> None:
+def test_a_cluster_that_outran_the_archive_during_an_outage_does_not_write_to_it() -> None:
     world, store = gone_back(3)
     before, store.away = objects(store), True
     add(world.client(), store, 10)
@@ -91,7 +91,7 @@ def test_the_verdict_outlasts_the_log_that_proved_it() -> None:
     assert (owners(world), objects(first)) == ([], before)
 
 
-def test_a_node_that_joins_a_cluster_that_went_back_stays_out() -> None:
+def test_a_node_that_joins_a_rolled_back_cluster_does_not_write_to_the_archive() -> None:
     world, store = gone_back(10, registry=True)
     before = objects(store)
     store.run(3_000)
@@ -99,7 +99,7 @@ def test_a_node_that_joins_a_cluster_that_went_back_stays_out() -> None:
     assert (owners(world), objects(store)) == ([], before)
 
 
-def test_a_node_that_joins_a_second_cluster_stays_out() -> None:
+def test_a_node_that_joins_a_second_cluster_does_not_write_to_the_archive() -> None:
     _, store, client = started(registry=True)
     add(client, store, 5)
     until_complete(store)
