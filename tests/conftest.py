@@ -23,6 +23,17 @@ pytest_plugins = [
     "tests.harness.workers",
 ]
 
+# Shared modules whose assertions are the checks of tests, so their failures should show the values.
+pytest.register_assert_rewrite(
+    "tests.client.text_editors",
+    "tests.examples.players",
+    "tests.node.core.example_clients",
+    "tests.node.core.storm",
+    "tests.node.restore.split_cluster",
+    "tests.shard.system.access_cluster",
+    "tests.simulate.lifetimes",
+)
+
 COMPUTE = ("tests/documents/portability/", "tests/chaos/")
 """The folders with the longest files among those that keep a core busy."""
 _WAIT = ("smoke", "end_to_end", "manual", "cli", "tools", "harness", "node", "simulate", "upgrade", "foreign")

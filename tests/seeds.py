@@ -15,13 +15,16 @@ import pytest
 
 FUZZ_SEED = "FUZZ_SEED"
 """The environment variable that replaces the fixed seed of the run."""
-ALL_SEEDS = "ALL_SEEDS"
-"""The environment variable that makes `share` and `stride` select every case."""
 FIXED_SEED = 1
 NEW_SEEDS = (1_000, 1 << 40)
 """The range of generated seeds. It is above most seeds that tests and pages name."""
 
 T = TypeVar("T")
+_Parameter = type(pytest.param())
+_EXTENDED = (pytest.mark.slow, pytest.mark.extended)
+
+at_both_sizes = pytest.mark.parametrize("in_full", [False, pytest.param(True, marks=_EXTENDED)], ids=["sample", "full"])
+"""Runs a test that loops over its cases twice: with a sample in its own tier, and with all of them in the extended tier."""
 
 
 def fuzz_seed() -> int | None:
@@ -40,29 +43,43 @@ def first_seed() -> int:
     return chance().randrange(*NEW_SEEDS)
 
 
-def share(cases: Collection[T], most: int) -> list[T]:
-    """A subset of cases that are too expensive to all run in CI: the first `most`, or a random sample in `make fuzz`."""
+def sample(cases: Collection[T], most: int, in_full: bool = False) -> list[T]:
+    """The cases that fit into CI: the first `most`, or as many at random in `make fuzz`. With `in_full`, all cases."""
     ordered = list(cases)
-    if os.environ.get(ALL_SEEDS) or len(ordered) <= most:
+    if in_full or len(ordered) <= most:
         return ordered
     if fuzz_seed() is None:
         return ordered[:most]
     return sorted(chance().sample(ordered, most), key=ordered.index)
 
 
-def stride(in_ci: int) -> int:
-    """The n of a test that takes one in n cases of a generated space: `in_ci`, or 1 with `ALL_SEEDS` and in `make fuzz`."""
-    return in_ci if fuzz_seed() is None and not os.environ.get(ALL_SEEDS) else 1
+def extended(case: object) -> Any:
+    """A parameter in the extended tier. A plain tuple holds the values of several arguments."""
+    return pytest.param(*(case if type(case) is tuple else [case]), marks=_EXTENDED)
+
+
+def share(cases: Collection[T], most: int) -> list[Any]:
+    """Parameters of which CI runs a `sample`. The others are in the extended tier, and `make fuzz` omits them."""
+    others = list(cases)[most:] if fuzz_seed() is None else []
+    return [*sample(cases, most), *map(extended, others)]
+
+
+def stride(in_tiers: int) -> int:
+    """The divisor of a number of random examples: `in_tiers`, or 1 in `make fuzz`."""
+    return in_tiers if fuzz_seed() is None else 1
 
 
 def tiered(cases: Iterable[object]) -> list[Any]:
-    """Parameters for a test with one argument: the first case is in the fast tier, and the others are slow."""
-    return [pytest.param(case, marks=pytest.mark.slow if place else ()) for place, case in enumerate(cases)]
+    """Parameters for a test with one argument: the first case is fast, and the others are slow, unless they are extended."""
+    return [
+        case if isinstance(case, _Parameter) else pytest.param(case, marks=pytest.mark.slow if place else ())
+        for place, case in enumerate(cases)
+    ]
 
 
 def thinned(cases: Iterable[object], one_in: int) -> list[Any]:
-    """Parameters for a slow test with one argument: CI runs one in `one_in` cases, and the others are in the extended tier."""
-    return [pytest.param(case, marks=pytest.mark.extended if place % one_in else ()) for place, case in enumerate(cases)]
+    """Parameters of which CI runs one in `one_in`. The others are in the extended tier."""
+    return [extended(case) if place % one_in else case for place, case in enumerate(cases)]
 
 
 def seeds(fixed: Collection[int]) -> list[Any]:

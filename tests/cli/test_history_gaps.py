@@ -16,7 +16,7 @@ from cluster.tools.dashboard.history_cache import HistoryCache
 from cluster.tools.rpc.calls import ClusterAccess
 from tests.cli.scripted import scripted, typed
 from tests.cli.terminal import called, patience
-from tests.node.membership.test_bootstrap import a_cluster
+from tests.node.membership.founding import a_cluster
 
 CODE = """from cluster import Command, Document, anyone, field, on
 

@@ -12,7 +12,7 @@ import pytest
 
 from cluster.foundation.command_errors import Exit
 from tests.cli.scripted import scripted
-from tests.cli.status.test_status import well
+from tests.cli.status.healthy_cluster import well
 from tests.cli.terminal import environment
 
 pytestmark = pytest.mark.slow

@@ -9,7 +9,7 @@ import pytest
 from cluster.client import Client, Watch, connect
 from cluster.errors import Unavailable
 from tests.client.cluster_of_gateways import gateways
-from tests.client.connection.test_users import SHOP, shop
+from tests.client.connection.servers import SHOP, shop
 from tests.router.serving import eventually
 
 

@@ -15,7 +15,7 @@ from cluster.documents.state.patches.patch import apply_patch
 from cluster.errors import Unavailable
 from cluster.ids import Position
 from tests.client.cluster_of_gateways import gateways
-from tests.router.test_client_js import _told
+from tests.router.javascript import _told
 
 FIRST = {"cards": {"a": {"body": "x"}, "a/b": {"body": "tea"}}}
 STEPS = [

@@ -18,7 +18,7 @@ from cluster.foundation.http2.limits import OF_CLIENTS, Http2Limits
 from cluster.foundation.http2.server import server
 from cluster.foundation.http2.server.connection import Connection
 from cluster.foundation.http2.status import RpcError, StatusCode
-from tests.foundation.http2.test_grpc import serving
+from tests.foundation.http2.grpc_service import serving
 
 NOTICED_MS = 15_000
 SHORTER = 50

@@ -8,6 +8,7 @@ import os
 import shutil
 import signal
 import subprocess
+import sys
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
@@ -131,3 +132,14 @@ def why_not() -> str:
     if shutil.which("ip") is None:
         return "the command `ip` is missing: install iproute2"
     return ""
+
+
+ROOT = Path(__file__).parents[2]
+ENVIRONMENT = {
+    "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+    "PYTHONPATH": str(ROOT),
+    "LANG": "C.UTF-8",
+    # `--wait-healthy` also waits for the replicas to be balanced, and gives up after a minute.
+    "MOOT_PLACEMENT_WARM_UP_MS": "2000",
+    "MOOT_PLACEMENT_BALANCE_AFTER_MS": "2000",
+}

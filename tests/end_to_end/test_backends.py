@@ -23,7 +23,7 @@ import pytest
 from cluster.foundation.command_errors import Exit
 from cluster.sync import Client, connect
 from tests.cli.terminal import called, environment, finished, moot
-from tests.project.test_docs import ROOT, blocks
+from tests.project.code_blocks import ROOT, blocks
 
 MANUAL = ROOT / "docs" / "authoring" / "backends.md"
 SECURITY = ROOT / "docs" / "security.md"

@@ -15,7 +15,7 @@ from chaos.live.processes import LiveCluster
 from cluster.client import Client
 from cluster.foundation.command_errors import Exit
 from tests.end_to_end.clusters import run_moot
-from tests.project.test_docs import blocks
+from tests.project.code_blocks import blocks
 from tests.router.serving import eventually
 
 MANUAL = Path(__file__).parents[2] / "docs" / "authoring" / "queries.md"

@@ -23,8 +23,8 @@ from cluster.tools.local.examples import example
 from cluster.tools.local.local_cluster import LocalNode
 from tests.cli import terminal
 from tests.end_to_end.clusters import run_moot
-from tests.router import test_client_js as client_of_pages
-from tests.router.test_client_js import NODE
+from tests.router import javascript
+from tests.router.javascript import NODE
 
 PATIENT = Settings(operation_timeout_ms=30_000)
 MIB = 1024 * 1024
@@ -155,7 +155,7 @@ async def test_a_browser_uploads_a_file_and_sends_the_returned_reference(live: L
 @pytest.mark.skipif(NODE is None, reason="Node.js runs the browser's client here, and is not installed")
 async def test_a_page_uploads_a_file_in_chunks(live: LiveCluster) -> None:
     await live.deploy("album", example("album"))
-    script, client = Path(client_of_pages.__file__).with_name("uploaded_file.mjs"), client_of_pages.STATIC / "moot" / "moot.js"
+    script, client = Path(javascript.__file__).with_name("uploaded_file.mjs"), javascript.STATIC / "moot" / "moot.js"
     process = await asyncio.create_subprocess_exec(
         *(str(NODE), "--experimental-websocket", "--no-warnings", str(script), client.as_uri()),
         f"http://{live.nodes[1].address}",

@@ -18,8 +18,7 @@ from chaos.live.load import LEDGER, SPACE, Load
 from chaos.live.processes import LiveCluster, until
 from cluster.client import Settings, connect
 from cluster.foundation.command_errors import Exit
-from tests.end_to_end.hosts import NETWORK, Hosts, why_not
-from tests.end_to_end.test_hosts import ENVIRONMENT
+from tests.end_to_end.hosts import ENVIRONMENT, NETWORK, Hosts, why_not
 
 HOSTS = {"a": 1, "b": 2, "c": 3}
 KEYS = [f"ledger-{number}" for number in range(16)]

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -14,18 +12,9 @@ import yaml
 
 from cluster.foundation.command_errors import Exit
 from tests.cli.terminal import until
-from tests.end_to_end.hosts import NETWORK, Hosts, why_not
+from tests.end_to_end.hosts import ENVIRONMENT, NETWORK, ROOT, Hosts, why_not
 
-ROOT = Path(__file__).parents[2]
 README = (ROOT / "deploy" / "README.md").read_text()
-ENVIRONMENT = {
-    "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
-    "PYTHONPATH": str(ROOT),
-    "LANG": "C.UTF-8",
-    # `--wait-healthy` also waits for the replicas to be balanced, and gives up after a minute.
-    "MOOT_PLACEMENT_WARM_UP_MS": "2000",
-    "MOOT_PLACEMENT_BALANCE_AFTER_MS": "2000",
-}
 
 pytestmark = pytest.mark.skipif(bool(why_not()), reason=why_not())
 

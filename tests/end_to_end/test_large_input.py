@@ -13,7 +13,7 @@ from chaos.sim.documents import club
 from cluster.documents.deploy.bundle import from_source
 from cluster.errors import InvalidBundle, InvalidPayload, PermissionDenied
 from cluster.router.limits import Limits
-from tests.documents.deploy.test_large_classes import document
+from tests.documents.deploy.generated_classes import document
 
 MEMBER = "ann@sim"
 

@@ -9,7 +9,7 @@ import pytest
 from chaos.live.processes import LiveCluster
 from tests.end_to_end.clusters import soon
 from tests.tools.devserver.browser import CHROMIUM, browsing
-from tests.tools.devserver.test_live_page import NOTES
+from tests.tools.devserver.live_pages import NOTES
 
 pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; this test is about pages in a browser")
 

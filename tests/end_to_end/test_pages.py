@@ -10,7 +10,7 @@ import pytest
 
 from chaos.live.processes import LiveCluster
 from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
-from tests.tools.devserver.test_live_page import NOTES
+from tests.tools.devserver.live_pages import NOTES
 
 pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; this test is about pages in a browser")
 

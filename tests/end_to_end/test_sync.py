@@ -9,7 +9,7 @@ from chaos.live.processes import LiveCluster
 from cluster.sync import connect
 from cluster.tools.local.examples import example
 from cluster.tools.stubs import python_stub
-from tests.tools.stubs.test_stubs import loaded, schema_of
+from tests.tools.stubs.generated import loaded, schema_of
 
 BOT = "bot@acme"
 

@@ -6,48 +6,11 @@ from datetime import timedelta
 
 import pytest
 
-from cluster.chaos import Actor, Chaos, Run, answers, eventually, invariant, rule, shown
 from cluster.errors import AskClosed
 from cluster.examples.auction import Auction
 from cluster.pytest_plugin import RunChaos
 from cluster.replay.timeline import causes
-
-
-class Sale(Chaos[Auction]):
-    """Two people of the house bid, and one of another house would like to."""
-
-    actors = ("ann@acme", "bob@acme", "eve@elsewhere")
-    create = {"title": "A vase", "minutes": 10}  # noqa: RUF012 - as an author writes it
-    lasts = timedelta(minutes=15)
-
-    def __init__(self) -> None:
-        self.last: dict[str, int] | None = None
-
-    @rule
-    async def bid(self, me: Actor) -> None:
-        await me.bid(cents=me.random.randint(1, 1_000))
-
-    @answers("payments@acme")
-    def charge(self, request) -> str:
-        self.charged = request
-        return "receipt 17"
-
-    @invariant
-    def no_bid_comes_after_the_end(self, sale: Auction) -> None:
-        bids = {str(bid.bidder): bid.cents for bid in sale.bids}
-        assert not sale.closed or self.last in (None, bids)
-        self.last = bids if sale.closed else None
-
-    @shown
-    def bids_are_secret_until_the_end(self, me: Actor, view) -> None:
-        assert me.who.endswith("@acme")
-        assert view["closed"] or view["bids"].keys() <= {me.who}
-
-    @eventually
-    def the_winner_has_paid(self, sale: Auction, run: Run) -> None:
-        assert sale.closed
-        assert sale.paid == bool(len(sale.bids))
-        assert not sale.paid or self.charged["cents"] == max(bid.cents for bid in sale.bids)
+from tests.examples.players import Sale
 
 
 @pytest.mark.slow

@@ -6,57 +6,10 @@ from typing import Any
 
 import pytest
 
-from cluster.chaos import Actor, Chaos, invariant, rule, shown
-from cluster.examples.cards import SUITS, Cards, DoesNotFit, NoSuchCard, NotNow, NotYourTurn, Winners
+from cluster.examples.cards import Cards, DoesNotFit, NoSuchCard, NotNow, NotYourTurn, Winners
 from cluster.pytest_plugin import RunChaos
 from cluster.simulate import Simulation, Visitor
-
-NAMES = ("ann@acme", "ben@acme", "cleo@acme", "dan@acme")
-
-
-class Table(Chaos[Cards]):
-    """Three people play, and a fourth may only look on once the cards are dealt."""
-
-    actors = NAMES
-
-    @rule
-    async def sit(self, me: Actor) -> None:
-        await me.sit()
-
-    @rule
-    async def deal(self, me: Actor) -> None:
-        if len(me.view["players"]) > 2:
-            await me.deal()
-
-    @rule(weight=9)
-    async def play(self, me: Actor) -> None:
-        cards = [held["card"] for held in me.view["hands"].values()]
-        fitting = [card for card in cards if fits(card, me.view)]
-        if fitting:
-            card = me.random.choice(fitting)
-            await me.play(**card, call=me.random.choice(SUITS) if card["rank"] == "8" else None)
-
-    @rule
-    async def draw(self, me: Actor) -> None:
-        await me.draw()
-
-    @invariant
-    def no_card_is_dealt_twice(self, game: Cards) -> None:
-        held = [held.card for held in game.hands]
-        cards = [(card.rank, card.suit) for card in (*game.stock, *held, *([game.top] if game.top else []))]
-        assert len(cards) == len(set(cards))
-
-    @invariant
-    def who_has_no_cards_left_has_won(self, game: Cards) -> None:
-        counts = game.counts()
-        assert game.winner == next((who for who in game.players if game.top and not counts[who]), None)
-        if game.winner:
-            self.reached("somebody won")
-
-    @shown
-    def nobody_sees_the_cards_of_others(self, me: Actor, view) -> None:
-        assert {held["owner"] for held in view["hands"].values()} <= {me.who}
-        assert "stock" not in view
+from tests.examples.players import NAMES, Table, fits
 
 
 @pytest.mark.slow
@@ -75,10 +28,6 @@ def dealt(seed: int) -> tuple[Simulation, list[Visitor]]:
 
 def hand(player: Visitor) -> list[dict[str, Any]]:
     return [held["card"] for held in player.view()["hands"].values()]
-
-
-def fits(card: dict[str, Any], view: dict[str, Any]) -> bool:
-    return view["top"] is not None and (card["rank"] in ("8", view["top"]["rank"]) or card["suit"] == view["suit"])
 
 
 def turn(player: Visitor) -> None:

@@ -11,7 +11,7 @@ from cluster.errors import InvalidPayload, InvalidRequest
 from cluster.examples.cursors import Page
 from cluster.examples.dice import Dice
 from cluster.pytest_plugin import RunChaos
-from tests.examples.test_text import Writers
+from tests.examples.players import Writers
 
 TICK = timedelta(milliseconds=40)
 

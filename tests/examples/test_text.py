@@ -8,27 +8,12 @@ from typing import Any
 
 import pytest
 
-from cluster.chaos import Actor, Chaos, Run, eventually, rule
 from cluster.documents.runtime import Code, Settings
 from cluster.documents.state import StaleEdit
 from cluster.errors import HandlerRefused
 from cluster.examples.text import SharedText
 from cluster.pytest_plugin import RunChaos
-
-
-class Writers(Chaos[SharedText]):
-    """Everybody writes letters of an own alphabet, in order, wherever there is room."""
-
-    @rule
-    async def write(self, me: Actor) -> None:
-        letter = chr(0x4E00 + 1_000 * self.actors.index(me.who) + len(me.calls))
-        patches = [{"at": me.random.randint(0, len(me.view["body"])), "insert": letter}]
-        await me.edit(patches=patches, base=me.position.index)
-
-    @eventually
-    def every_letter_is_there_once(self, text: SharedText, run: Run) -> None:
-        for call in run.calls("edit"):
-            assert str(text.body).count(call.parameters["patches"][0]["insert"]) == call.applied, call
+from tests.examples.players import Writers
 
 
 @pytest.mark.slow

@@ -5,45 +5,12 @@ from __future__ import annotations
 import pytest
 
 from cluster import BadRequest, Principal
-from cluster.chaos import Actor, Chaos, Run, eventually, rule
 from cluster.errors import UnknownRoute
-from cluster.examples.visitors import ENTRIES_SHOWN, TEXT_CHARACTERS_MAX, Closed, Visitors
+from cluster.examples.visitors import TEXT_CHARACTERS_MAX, Closed, Visitors
 from cluster.pytest_plugin import RunChaos
+from tests.examples.players import Guests
 
 SCRIPT = "<script>alert('x')</script>"
-
-
-class Guests(Chaos[Visitors]):
-    """Guests sign the book, and parcels come and go. Now and then the owner closes it."""
-
-    @rule(weight=9)
-    async def sign(self, me: Actor) -> None:
-        await me.http.post("/sign", form={"text": f"{me.who} {len(me.calls)}"})
-
-    @rule(weight=3)
-    async def look(self, me: Actor) -> None:
-        feed = (await me.http.get("/feed")).json
-        mine = [call for call in me.calls if call.channel == "POST /sign" and call.outcome == "done"]
-        if len(feed) < ENTRIES_SHOWN:
-            assert sum(entry["author"] == me.who for entry in feed) >= len(mine), "what was signed is in the feed"
-
-    @rule(weight=3)
-    async def bring(self, me: Actor) -> None:
-        await me.http.post("/parcels", json={"parcel": f"P{me.random.randint(1, 3)}"})
-
-    @rule
-    async def collect(self, me: Actor) -> None:
-        await me.http.delete(f"/parcels/P{me.random.randint(1, 3)}")
-
-    @rule(weight=0.2)
-    async def close(self, me: Actor) -> None:
-        await me.close()
-
-    @eventually
-    def each_signature_is_there_once(self, book: Visitors, run: Run) -> None:
-        texts = [entry.text for entry in book.entries]
-        for call in run.calls("POST /sign"):
-            assert texts.count(call.parameters["form"]["text"]) == call.applied, call
 
 
 @pytest.mark.slow

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from tests.foreign import packages
-from tests.project.test_docs import ROOT, blocks
+from tests.project.code_blocks import ROOT, blocks
+from tests.tools.devserver.live_pages import MANUAL, clicks
 from tests.tools.devserver.serving import serving
-from tests.tools.devserver.test_live_page import MANUAL, clicks
 
 NODE_MISSING = "Node.js and npm are not installed; this test is about frameworks that run on them"
 

@@ -18,8 +18,8 @@ from cluster.router.sessions.session import Dependencies
 from cluster.tools.local.connections import NamedCluster, by_name
 from cluster.tools.rpc.calls import ask_one
 from tests.client.cluster_of_gateways import gateways
+from tests.foreign.commands import needs, run
 from tests.foreign.proxies import nginx, traefik
-from tests.foreign.test_tools import needs, run
 from tests.router.echo_backend import EchoBackend
 
 ANN = "ann@acme"

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import shutil
-import subprocess
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -18,23 +16,12 @@ from grpc_reflection.v1alpha import reflection_pb2
 from chaos.bench import h2load
 from cluster.router import Gateway
 from cluster.v1 import documents_pb2 as wire
+from tests.foreign.commands import needs, run
 from tests.node.transport.recorder import free_port
 from tests.router.echo_backend import EchoBackend
 
 A = wire.Document(space="text", key="a")
 ALICE = (("moot-principal", "alice@acme"),)
-
-
-def needs(*programs: str) -> pytest.MarkDecorator:
-    missing = [program for program in programs if shutil.which(program) is None]
-    return pytest.mark.skipif(bool(missing), reason=f"not installed: {', '.join(missing)}; .ci/run installs them")
-
-
-async def run(*command: str) -> str:
-    """Run a program to its end; returns what it printed."""
-    done = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True, timeout=60, check=False)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
 
 
 @pytest.fixture

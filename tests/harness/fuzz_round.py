@@ -17,7 +17,7 @@ from hypothesis import is_hypothesis_test
 
 from tests.seeds import chance
 
-SEED_SOURCES = {"chance", "first_seed", "seeds", "share", "stride"}
+SEED_SOURCES = {"chance", "first_seed", "sample", "seeds", "share", "stride"}
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 from textwrap import dedent
 from xml.etree import ElementTree
 
-from tests.seeds import ALL_SEEDS, FUZZ_SEED
+from tests.seeds import FUZZ_SEED
 
 ROOT = Path(__file__).parents[2]
 PLUGINS = ("examples", "fuzz_round", "orphans", "tiers", "timeouts", "workers")
@@ -38,7 +38,7 @@ class Project:
 
     def run(self, *command: str, **variables: str) -> subprocess.CompletedProcess[str]:
         """Run a command. Its stdout includes its stderr."""
-        outer = {FUZZ_SEED, ALL_SEEDS, "CI", "PYTEST_ADDOPTS"}
+        outer = {FUZZ_SEED, "CI", "PYTEST_ADDOPTS"}
         environment = {name: value for name, value in os.environ.items() if name not in outer and "XDIST" not in name}
         # Hypothesis takes seconds to build its tables of characters, so it reads those of the outer run.
         environment |= {"PYTHONPATH": str(ROOT), "HYPOTHESIS_STORAGE_DIRECTORY": str(ROOT / ".hypothesis"), **variables}

@@ -13,7 +13,6 @@ from pathlib import Path
 import pytest
 
 from tests.harness.replay import Replay, read_pinned, seed_variables
-from tests.seeds import ALL_SEEDS
 
 pytestmark = pytest.mark.slow
 
@@ -24,7 +23,7 @@ if PINNED := read_pinned(ROOT / "tests" / "pinned_seeds.txt"):
 
     @pytest.mark.parametrize("replay", PINNED, ids=lambda replay: str(replay.seed))
     def test_a_pinned_seed_passes(replay: Replay) -> None:
-        inherited = {name: value for name, value in os.environ.items() if name != ALL_SEEDS and "XDIST" not in name}
+        inherited = {name: value for name, value in os.environ.items() if "XDIST" not in name}
         command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", replay.test]
         done = subprocess.run(command, cwd=ROOT, env=inherited | seed_variables(replay.seed), capture_output=True, text=True)
         assert done.returncode == 0, f"{replay}\n{done.stdout}{done.stderr}"

@@ -22,12 +22,11 @@ def test_records(number, text):
 @pytest.fixture(autouse=True)
 def _gating_run(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv(seeds.FUZZ_SEED, raising=False)
-    monkeypatch.delenv(seeds.ALL_SEEDS, raising=False)
 
 
 def test_a_gating_run_has_fixed_seeds() -> None:
     assert seeds.first_seed() == 623_347_348_957
-    assert seeds.share("abcdef", 2) == ["a", "b"]
+    assert seeds.sample("abcdef", 2) == ["a", "b"]
     assert seeds.stride(8) == 8
 
 
@@ -36,10 +35,14 @@ def test_all_fixed_seeds_run_and_only_the_first_is_fast() -> None:
     assert [(*each.values, bool(each.marks)) for each in parameters] == [(0, False), (1, True), (77, True)]
 
 
-def test_all_seeds_selects_every_case(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv(seeds.ALL_SEEDS, "1")
-    assert seeds.share("abcdef", 2) == list("abcdef")
-    assert seeds.stride(8) == 1
+def test_the_cases_that_ci_omits_are_extended() -> None:
+    def marks(parameters):
+        return [(*each.values, *(mark.name for mark in each.marks)) for each in parameters]
+
+    assert marks(seeds.seeds(seeds.share("abc", 2))) == [("a",), ("b", "slow"), ("c", "slow", "extended")]
+    assert marks(seeds.seeds(seeds.thinned("abc", 2))) == [("a",), ("b", "slow", "extended"), ("c", "slow")]
+    assert marks(seeds.share([(1, 2)], 0)) == [(1, 2, "slow", "extended")]
+    assert seeds.sample("abc", 2, in_full=True) == list("abc")
 
 
 def test_fuzzing_draws_fresh_seeds_and_reaches_every_case(monkeypatch: pytest.MonkeyPatch) -> None:

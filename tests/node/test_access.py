@@ -19,7 +19,7 @@ from cluster.foundation.security.tokens import TokenSigner
 from cluster.node.membership.credentials import load_credentials
 from cluster.node.membership.data_directory import SECRETS
 from cluster.tools.local.examples import example
-from tests.node.membership.test_bootstrap import a_cluster
+from tests.node.membership.founding import a_cluster
 
 
 def metrics(address: str, token: str, ca: str) -> bytes:

@@ -7,7 +7,6 @@ import json
 import logging
 import time
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -18,32 +17,14 @@ from cluster.foundation.guests import guest_of
 from cluster.foundation.security.router_credential import RouterCredential
 from cluster.node.node import Node
 from cluster.tools.local.node_secrets import NodeSecrets
-from tests.node.membership.test_bootstrap import a_cluster
-from tests.node.test_router import COUNTER, a_router
-from tests.router.auth.test_guest_admission import TOKEN
-from tests.simulate.test_guests import SOURCE
+from tests.node.membership.founding import a_cluster
+from tests.node.routers import COUNTER, a_router
+from tests.node.secure_cluster import FILES, client_of
+from tests.router.auth.guest_token import TOKEN
 from tests.tools.devserver.browser import CHROMIUM, browsing
-from tests.tools.devserver.test_logins import SETTLED, after
-from tests.tools.devserver.test_secure_page import key_of
+from tests.tools.devserver.login_pages import SETTLED, after, key_of
 
-FILES = {
-    "__init__.py": SOURCE.replace("guests=True", 'guests=True, page="static/index.html"'),
-    "static/index.html": '<script type="module" src="static/page.js"></script>',
-    "static/page.js": """import { connect } from "/-/moot.js";
-        window.connect = connect;
-        window.client = connect({ guest: true });
-        window.party = client.document();""",
-}
 PARTY = [{"path": f"party/{path}", "content": text.encode()} for path, text in FILES.items()]
-
-
-def client_of(node: Node, token: str = "", address: str = "") -> Any:
-    """A client that trusts the node's current secrets. Without a token, it is an operator."""
-    own = NodeSecrets(Path(node.config.data_dir))
-    assert own.secrets is not None
-    ca = own.secrets.authority.certificate_pem.decode()
-    address = address or f"127.0.0.1:{node.config.client_port}"
-    return connect(address, token=token or own.token(""), ca=ca, open_timeout_ms=60_000)  # a router first compiles the code
 
 
 def stored(folder: Path, text: str) -> bool:

@@ -13,15 +13,13 @@ import pytest
 
 from cluster.foundation.session.identity import new_identity
 from cluster.tools.local.node_secrets import NodeSecrets
-from tests.node.membership.test_bootstrap import a_cluster
-from tests.node.test_guests import FILES, client_of
-from tests.router.http.test_webhooks import BODY, OLD, signed, write_secrets
+from tests.node.membership.founding import a_cluster
+from tests.node.secure_cluster import FILES, client_of
+from tests.router.http.signatures import BODY, OLD, signed, write_secrets
 from tests.router.live_serving import socket
 from tests.tools.devserver.browser import CHROMIUM, browsing
+from tests.tools.devserver.login_pages import SETTLED, after, http1, key_of
 from tests.tools.devserver.login_provider import CLIENT, login_provider
-from tests.tools.devserver.test_logins import SETTLED, after
-from tests.tools.devserver.test_one_page import http1
-from tests.tools.devserver.test_secure_page import key_of
 
 HOST = "party.localhost"
 HANDLERS = """photos: list[Blob] = field.public()

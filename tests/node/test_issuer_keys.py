@@ -24,7 +24,7 @@ from cluster.router.auth.identity import Caller
 from cluster.router.auth.stream_token import StreamToken
 from cluster.router.auth.token_identity import TokenIdentity
 from tests.foundation.security.providers import PROVIDERS, Provider, auth0, firebase, jwk, keycloak, rsa_key
-from tests.node.admin.test_access import Node
+from tests.node.admin.admin_node import Node
 from tests.node.issuer import local_issuer
 
 KEY = Ed25519PrivateKey.generate()

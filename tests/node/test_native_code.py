@@ -21,9 +21,9 @@ from cluster.node.native_code import NativeCode
 from cluster.shard.system.chunked_deploy import PART_BYTES_MAX
 from tests.documents.wasm import example
 from tests.documents.wasm.auctions import bundle
-from tests.documents.wasm.test_programs import PROGRAM
-from tests.documents.wasm.test_programs import bundle as program
-from tests.node.membership.test_bootstrap import a_cluster
+from tests.documents.wasm.program_bundles import PROGRAM
+from tests.documents.wasm.program_bundles import bundle as program
+from tests.node.membership.founding import a_cluster
 
 pytestmark = pytest.mark.slow
 

@@ -7,8 +7,6 @@ import os
 import ssl
 import time
 import urllib.request
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
@@ -25,29 +23,13 @@ from cluster.foundation.security.secrets import CLIENTS_GO_ON_S, Secrets
 from cluster.foundation.security.tls import peer_contexts
 from cluster.ids import router_id
 from cluster.node.router.introductions import Introductions
-from cluster.node.router.node import RouterNode
 from cluster.router.http.app import TOKEN_PATH
 from cluster.tools.local.examples import example
 from cluster.tools.local.node_secrets import NodeSecrets
-from cluster.tools.local.ports import choose_ports
 from tests.foundation.security.providers import firebase, jwk, rsa_key
 from tests.node.issuer import local_issuer
-from tests.node.membership.test_bootstrap import a_cluster, comes
-
-ROUTER = {"node_id": "r1", "role": "gateway", "join": "127.0.0.1:7401"}
-COUNTER = [{"path": "counter.py", "content": example("counter").read_bytes()}]
-
-
-@asynccontextmanager
-async def a_router(join: str, **settings: Any) -> AsyncIterator[tuple[RouterNode, str]]:
-    """A running router, and its client address."""
-    ports = dict(zip(("client_port", "peer_port"), choose_ports(1, 2)[0], strict=True))
-    router = RouterNode(load(None, {}, {**ROUTER, "join": join, **ports, **settings}))
-    try:
-        await router.start()
-        yield router, f"127.0.0.1:{router.config.client_port}"
-    finally:
-        await router.stop()
+from tests.node.membership.founding import a_cluster, comes
+from tests.node.routers import COUNTER, ROUTER, a_router
 
 
 async def fetch(url: str, token: str, ca: str, method: str = "GET") -> str:

@@ -23,7 +23,7 @@ from cluster.router.http_server import HttpGateway, HttpServer
 from cluster.router.server import Gateway
 from cluster.shard.storage.rocks import RocksEngine
 from cluster.tools.local.ports import choose_ports
-from tests.node.membership.test_bootstrap import configured
+from tests.node.membership.founding import configured
 
 pytestmark = pytest.mark.slow
 

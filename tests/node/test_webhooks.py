@@ -25,9 +25,9 @@ from cluster.router.auth.webhook_secrets import WebhookSecrets
 from cluster.tools.devserver.development_node import DevelopmentNode
 from cluster.tools.devserver.server import DevelopmentServer
 from cluster.tools.local.node_secrets import NodeSecrets
-from tests.node.membership.test_bootstrap import a_cluster
-from tests.node.test_router import a_router
-from tests.router.http.test_webhooks import BODY, NEW, OLD, signed, write_secrets
+from tests.node.membership.founding import a_cluster
+from tests.node.routers import a_router
+from tests.router.http.signatures import BODY, NEW, OLD, signed, write_secrets
 from tests.tools.devserver.serving import Server, served
 
 CODE = [{"path": "payee.py", "content": Path(payee.__file__).read_bytes()}]

@@ -17,26 +17,10 @@ from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Code, Invocation, Outcome
 from cluster.errors import InvalidBundle
 from cluster.ids import DocumentId, Principal
+from tests.project.code_blocks import ROOT, blocks
 
-ROOT = Path(__file__).parents[2]
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md")), ROOT / "deploy" / "README.md"]
 AUTHORING = sorted((ROOT / "docs" / "authoring").glob("*.md"))
-
-
-def blocks(page: Path, language: str) -> list[str]:
-    """Contents of the fenced blocks of a language; "" are those that name none."""
-    found: list[str] = []
-    opened: str | None = None
-    for line in page.read_text().splitlines():
-        if line.startswith("```"):
-            if opened is None:
-                opened = line.removeprefix("```").strip()
-                found += [""] if opened == language else []
-            else:
-                opened = None
-        elif opened == language:
-            found[-1] += line + "\n"
-    return found
 
 
 def typed_commands() -> list[tuple[str, str]]:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from cluster.simulate.importing import load
 from docs.picture import generate
-from tests.project.test_docs import ROOT, blocks
+from tests.project.code_blocks import ROOT, blocks
 
 
 def test_the_highest_bid_counts_and_nobody_sees_whose_it_is(tmp_path: Path) -> None:

@@ -148,6 +148,12 @@ def test_coroutines_live_only_at_the_edges() -> None:
     assert found == []
 
 
+def test_nothing_imports_a_test_module() -> None:
+    """Shared code belongs in a module of its own. An import would execute the test module twice, and tie the two together."""
+    imports = re.compile(r"\b(?:from|import) tests[\w.]*(?:\.| import (?:\([^)]*?|[\w, ]*?)\b)test_")
+    assert [name_of(path) for path in PYTHON if imports.search(path.read_text())] == []
+
+
 def test_no_test_sleeps_without_a_condition() -> None:
     """A sleep that is not inside a loop hopes; wait for a predicate with a bound instead."""
     found: list[str] = []

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from cluster.client import connect
-from tests.node.membership.test_bootstrap import a_cluster
+from tests.node.membership.founding import a_cluster
 
 ROOT = Path(__file__).parents[2]
 SOURCE = b"""

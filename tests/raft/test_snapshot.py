@@ -8,33 +8,13 @@ import pytest
 
 from cluster.errors import StorageDamaged
 from cluster.ids import LogIndex, ReplicaId, Term
-from cluster.raft.effects import Effects, Role
+from cluster.raft.effects import Role
 from cluster.raft.events import Compact, SnapshotFailed, SnapshotInstalled
 from cluster.raft.messages import AppendEntries, Configuration, SnapshotMeta, SnapshotOffer, TimeoutNow
+from tests.raft.compaction import compacted_leader, offered
 from tests.raft.disk import Write
 from tests.raft.network import TEST_CONFIG, led_cluster
 from tests.raft.solo import Solo, accept, append, entry, leading, reject, run, to
-
-
-def compacted_leader() -> Solo:
-    """A leader of term 1 with entries 1 to 11, compacted to 6; follower 3 has only entry 1."""
-    solo = leading()
-    solo.propose(*[b"x"] * 10)
-    solo.persist()
-    solo.receive(2, accept(1, 11))
-    solo.core.applied_to(LogIndex(11))
-    solo.step(Compact(LogIndex(6)))
-    solo.persist()
-    return solo
-
-
-def offered(solo: Solo) -> Effects:
-    """The step in which the leader finds that follower 3 needs a snapshot."""
-    solo.acked = {(3, 1): solo.core.deadline_ms}
-    solo.at_deadline()
-    effects = solo.receive(3, reject(1, 11, (1, 1)))
-    assert effects.snapshot_to == [3]
-    return effects
 
 
 def test_compaction_is_persisted_with_the_configuration_of_its_index() -> None:

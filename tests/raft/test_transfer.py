@@ -11,9 +11,9 @@ from cluster.ids import ReplicaId
 from cluster.raft.effects import Effects, Role
 from cluster.raft.events import Deadline, PeerUnreachable, SnapshotFailed, Transfer
 from cluster.raft.messages import AppendEntries, TimeoutNow
+from tests.raft.compaction import compacted_leader, offered
 from tests.raft.network import TEST_CONFIG, led_cluster
 from tests.raft.solo import Solo, accept, append, campaigning, leading, run, timeout_now, to, vote_reply, vote_request
-from tests.raft.test_snapshot import compacted_leader, offered
 
 
 def hand_over(solo: Solo, peer: int) -> Effects:

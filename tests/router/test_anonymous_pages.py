@@ -15,12 +15,12 @@ from cluster.router.auth.logins import providers
 from cluster.router.http.login_path import page_of
 from cluster.router.http.responses.page_policy import policy_of
 from cluster.router.sessions.session import Dependencies
-from tests.router.http.test_http_secure import SecureBrowser, opened_to
+from tests.router.http.secure_browser import SecureBrowser, opened_to
 from tests.router.http_serving import MemoryBackend, browsing
 from tests.router.live_serving import HELLO, socket
 from tests.router.secure import ACCESS, TRUSTING, identity, serving_securely
 from tests.router.serving import serving
-from tests.router.test_http_port import SOURCE
+from tests.router.shared_port import SOURCE
 
 ACME = Authority("acme", "n1@node", 0, Issuer("https://login.example/", "kanban", (), spaces=("kanban",)))
 KNOWN = replace(ACCESS, authorities=(*ACCESS.authorities, ACME))

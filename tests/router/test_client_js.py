@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 import random
-import shutil
 import subprocess
 import time
 from pathlib import Path
@@ -51,12 +50,10 @@ from cluster.router.sessions import frames
 from cluster.shard.apply.answers import failure_of_outcome
 from cluster.shard.model.entries import CommandKind
 from cluster.v1 import documents_pb2 as wire
-from tests.client import test_local_text
+from tests.client import text_editors
+from tests.router.javascript import NODE, SERVED, STATIC, _told
 from tests.router.secure import AUTHORITY, serving_securely, token_of
 
-NODE = shutil.which("node")
-STATIC = Path(frames.__file__).parents[1] / "static"
-SERVED = STATIC / "moot.min.js"
 NEVER_MS = 10**9
 FAILURES = [
     Failure("HANDLER_REFUSED", "", False, "no"),
@@ -374,10 +371,10 @@ class RecordedText(LocalText):
 
 def _texts(monkeypatch: pytest.MonkeyPatch) -> list[RecordedText]:
     """What three authors of one text see, with deltas, answers and refusals in any order."""
-    monkeypatch.setattr(test_local_text, "LocalText", RecordedText)
+    monkeypatch.setattr(text_editors, "LocalText", RecordedText)
     RecordedText.all.clear()
     for seed in range(16):
-        test_local_text.play(seed, 3, 100, 4 if seed % 2 else 1000, resets=seed % 3 == 0)
+        text_editors.play(seed, 3, 100, 4 if seed % 2 else 1000, resets=seed % 3 == 0)
     return RecordedText.all
 
 
@@ -450,12 +447,6 @@ async def test_a_page_of_another_site_uses_a_secure_cluster(tmp_path: Path) -> N
         "why": "UNAUTHENTICATED",
         "stranger": "refused",
     }
-
-
-def _told(script: str, *arguments: str, client: Path = SERVED) -> Any:
-    """What a script says that talks to a server of its own."""
-    command = [str(NODE), str(Path(__file__).with_name(script)), client.as_uri(), *arguments]
-    return json.loads(subprocess.run(command, capture_output=True, timeout=60, check=True).stdout)
 
 
 def test_a_message_whose_answer_was_lost_is_shown_once() -> None:

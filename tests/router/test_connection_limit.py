@@ -15,7 +15,7 @@ from cluster.router import Limits, rejection
 from cluster.v1 import documents_pb2 as wire
 from tests.router.http_serving import Browser
 from tests.router.serving import Caller, info_of, serving
-from tests.router.test_http_port import over_http2
+from tests.router.shared_port import over_http2
 
 CREATE = wire.CreateRequest(document=wire.Document(space="text", key="a"))
 

@@ -2,40 +2,22 @@
 
 from __future__ import annotations
 
-import json
-import os
-from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 from cluster.documents.state.values.blob import Blob, as_sent
-from cluster.examples import album
-from cluster.foundation.session.operations import Failure, Kind, Operation, Reply
+from cluster.foundation.session.operations import Failure, Reply
 from cluster.router import Limits
 from cluster.router.auth.identity import InsecureHeader
 from cluster.router.http.app import HttpEdge
 from cluster.router.http.guard import Message
 from cluster.router.http.watch import SseWatches
 from cluster.shard.storage.files import PART_BYTES
+from tests.router.albums import ALBUM, got, send
 from tests.router.echo_backend import EchoBackend
-from tests.router.http_serving import Answered, Browser, browsing
+from tests.router.http_serving import browsing
 
-ALBUM = Path(album.__file__).read_text()
 PICTURE = Blob(bytes(range(256)) * 1000, "image/png")
-
-
-def send(browser: Browser, channel: str, payload: object, who: str = "alice@acme") -> None:
-    node = browser.backend.node
-    replies: list[Any] = []
-    operation = Operation(1, Kind.SEND.value, "album", "wall", who, channel, json.dumps(payload).encode(), os.urandom(16))
-    node.submit(node.open_stream(replies.extend), [operation], [])
-    node.run()
-    assert replies[0].failure is None, replies[0].failure
-
-
-async def got(browser: Browser, hash: str, who: str = "alice@acme", **headers: str) -> Answered:
-    browser.who = who
-    return await browser.get(f"/album/wall/-blob/{hash}", {name.replace("_", "-"): value for name, value in headers.items()})
 
 
 async def test_an_image_is_served_to_its_viewers_and_not_found_for_others() -> None:

@@ -5,9 +5,6 @@ from __future__ import annotations
 import asyncio
 from contextlib import AsyncExitStack
 
-import h2.config
-import h2.connection
-import h2.events
 import pytest
 from grpc import aio
 
@@ -15,36 +12,10 @@ from cluster.errors import Unavailable
 from cluster.router.server import Gateway
 from cluster.router.sessions.session import Dependencies
 from cluster.v1 import documents_pb2 as wire
-from tests.router.http.test_watch import watching
+from tests.router.http.exchanges import watching
 from tests.router.http_serving import NOW_MS, TIMEOUT_S, Browser, MemoryBackend
 from tests.router.serving import SESSION, serving
-
-SOURCE = '''"""A page."""
-from cluster import Command, Document, Principal, Request, Response, anyone, field, on, read
-
-
-class Page(Document):
-    """A page that counts."""
-
-    count: int = field.public(default=0)
-
-    @read.gate
-    def enter(self, who: Principal) -> bool:
-        return True
-
-    @read.http("/")
-    def show(self, who: Principal) -> str:
-        return f"{who} sees {self.count}"
-
-    @read.http("/page")
-    def page(self, who: Principal) -> Response:
-        return Response("<p>here</p>", media_type="text/html")
-
-    @on.http("/add")
-    def add(self, ctx: Command, request: Request) -> int:
-        self.count += 1
-        return self.count
-'''
+from tests.router.shared_port import SOURCE, over_http2
 
 
 @pytest.fixture
@@ -56,31 +27,6 @@ async def browser():  # type: ignore[no-untyped-def]
     port = await gateway.start()
     yield Browser(port, backend)
     await gateway.stop()
-
-
-async def over_http2(port: int, path: str, body: bytes = b"", **headers: str) -> tuple[str, bytes]:
-    """What `curl --http2-prior-knowledge` does. body: sent when the server wants it."""
-    client = h2.connection.H2Connection(h2.config.H2Configuration(client_side=True))
-    client.initiate_connection()
-    authority = headers.pop("authority", f"127.0.0.1:{port}")
-    named = [(":method", "POST" if body else "GET"), (":scheme", "http"), (":path", path), (":authority", authority)]
-    client.send_headers(1, [*named, *((name.replace("_", "-"), value) for name, value in headers.items())], end_stream=not body)
-    reader, writer = await asyncio.open_connection("127.0.0.1", port)
-    writer.write(client.data_to_send())
-    status, body = "", b""
-    async with asyncio.timeout(20):
-        while True:
-            for event in client.receive_data(await reader.read(65_536)):
-                if isinstance(event, h2.events.InformationalResponseReceived):
-                    client.send_data(1, body, end_stream=True)
-                elif isinstance(event, h2.events.ResponseReceived):
-                    status = dict(event.headers)[b":status"].decode()
-                elif isinstance(event, h2.events.DataReceived):
-                    body += event.data
-                elif isinstance(event, h2.events.StreamEnded):
-                    writer.close()
-                    return status, body
-            writer.write(client.data_to_send())
 
 
 async def test_one_port_speaks_grpc_http1_and_http2(browser: Browser) -> None:

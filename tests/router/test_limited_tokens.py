@@ -15,12 +15,12 @@ from cluster.foundation.security.tokens import TokenVerifier
 from cluster.router import Limits
 from cluster.v1 import admin_pb2
 from cluster.v1 import documents_pb2 as wire
-from tests.router.http.test_http_secure import SecureBrowser
+from tests.router.http.secure_browser import SecureBrowser
 from tests.router.http_serving import MemoryBackend
 from tests.router.live_serving import socket
 from tests.router.secure import ACCESS, CLUSTER, SIGNER, TOKEN_KEY, TRUSTING, identity, serving_securely
 from tests.router.serving import ADMIN, SESSION, Caller, ask, ending_of, info_of, operation
-from tests.router.test_http_port import SOURCE
+from tests.router.shared_port import SOURCE
 
 CREATE = wire.Create()
 OTHER = wire.Document(space="other", key="a")

@@ -14,7 +14,7 @@ import pytest
 from cluster.documents.state import apply_patch
 from cluster.router.sessions import frames
 from cluster.simulate.importing import load
-from tests.seeds import stride
+from tests.seeds import thinned
 
 NODE = shutil.which("node")
 PATCH_JS = Path(frames.__file__).parents[1] / "static/moot/patch.js"
@@ -153,7 +153,7 @@ def watched(seed: int, folder: Path) -> Steps:
 
 @pytest.mark.slow
 @pytest.mark.skipif(NODE is None, reason="Node.js is not installed; this test runs the client for browsers")
-@pytest.mark.parametrize("seed", range(0, 24, stride(12)))
+@pytest.mark.parametrize("seed", thinned(range(24), 12))
 def test_a_patched_view_equals_a_fresh_one_in_every_client(seed: int, tmp_path: Path) -> None:
     steps = watched(seed, tmp_path)
     assert sum(body.startswith("[") for bodies, _ in steps for body in bodies) > 50

@@ -20,32 +20,12 @@ from cluster.foundation.session.operations import Kind, Operation
 from cluster.router.auth.token_identity import NOBODY
 from cluster.router.sessions.session import Dependencies
 from cluster.simulate.node import SimulatedNode
-from tests.router.http.test_http_secure import SecureBrowser
+from tests.router.http.secure_browser import SecureBrowser
 from tests.router.http_serving import MemoryBackend
+from tests.router.public_album import PAGE, SOURCE, album
 from tests.router.secure import TRUSTING, serving_securely, token_of
 
 PICTURE = Blob(b"a picture", "image/png")
-SOURCE = """
-from cluster import Blob, Command, Document, anyone, field, on, read
-
-class Album(Document, page="static/index.html"):
-    gate = anyone
-    cover: Blob = field.public()
-
-    @on.construct
-    def open(self, ctx: Command, cover: Blob) -> None:
-        self.cover = cover
-
-    @read.http("/feed")
-    def feed(self) -> str:
-        return "pictures"
-"""
-PAGE = b"<!doctype html><title>Album</title>"
-
-
-def album(source: str = SOURCE) -> Bundle:
-    files = {"album/__init__.py": source.encode(), "album/static/index.html": PAGE, "album/static/page.js": b"let album;"}
-    return Bundle("album", tuple(sorted(files.items())))
 
 
 @pytest.fixture

@@ -18,7 +18,7 @@ from cluster.router.http import websocket_sessions
 from cluster.router.sessions.session import Dependencies, Session
 from cluster.v1 import documents_pb2 as wire
 from tests.router.echo_backend import EchoBackend
-from tests.router.http.test_websocket_sessions import asked
+from tests.router.http.exchanges import asked
 from tests.router.live_serving import CLOSE, HELLO, Socket, socket
 from tests.router.secure import ACCESS, TRUSTING, identity, serving_securely, token_of
 from tests.router.serving import NOW_MS, OTHER_SESSION, SESSION, Caller, eventually, operation, serving

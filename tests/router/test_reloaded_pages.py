@@ -23,8 +23,8 @@ from hypothesis.stateful import initialize, precondition, rule, run_state_machin
 from cluster.foundation.session.client_events import Connected, Disconnected, Event, Received, Submitted
 from cluster.foundation.session.operations import Failure, Kind, Operation, Reply
 from cluster.router.sessions.frames import encode_events
+from tests.router.javascript import NODE, STATIC
 from tests.router.session_model import WINDOW, ClientAgainstServer
-from tests.router.test_client_js import NODE, STATIC
 from tests.seeds import stride
 
 LIMITS = {"operations_max": 3, "open_operations_max": 64 + 6}

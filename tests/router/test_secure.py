@@ -44,7 +44,7 @@ from tests.router.secure import (
     token_of,
 )
 from tests.router.serving import ADMIN, ALICE, NOW_MS, SESSION, Caller, ending_of, eventually, info_of
-from tests.router.test_http_port import over_http2
+from tests.router.shared_port import over_http2
 
 pytestmark = pytest.mark.slow
 

@@ -9,11 +9,11 @@ import pytest
 from cluster.router.sessions.session import Dependencies
 from cluster.v1 import documents_pb2 as wire
 from tests.router.echo_backend import EchoStream
-from tests.router.http.test_http_secure import SecureBrowser, opened_to
+from tests.router.http.secure_browser import SecureBrowser, opened_to
 from tests.router.http_serving import MemoryBackend, MemoryStream
+from tests.router.public_album import album
 from tests.router.secure import identity, serving_securely
 from tests.router.serving import ALICE, Caller, ask, operation
-from tests.router.test_public_pages import album
 
 PARENT = f"00-{'11' * 16}-{'22' * 8}-01"
 

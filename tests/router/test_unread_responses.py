@@ -18,7 +18,7 @@ from cluster.foundation.http2.headers import literal
 from cluster.foundation.http2.messages import framed
 from cluster.foundation.http2.server.response_budget import SHARED_BYTES, STALLED_LOOKS, ResponseBudget
 from cluster.v1 import documents_pb2 as wire
-from tests.router.http.test_http_secure import opened_to
+from tests.router.http.secure_browser import opened_to
 from tests.router.http_serving import MemoryBackend
 from tests.router.live_serving import socket
 from tests.router.secure import TRUSTING, bearer, identity, serving_securely, token_of

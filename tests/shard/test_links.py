@@ -15,7 +15,7 @@ from cluster.ids import DocumentId, Principal
 from cluster.shard.model.link_freshness import LinkFreshness
 from cluster.shard.proposals import links as proposals
 from cluster.shard.proposals.links import HOPS_AT_ONCE, LATER_MS, OPENED_AT_ONCE, PAUSE_MS, Links, pause_after
-from tests.documents.handlers.test_links import SOURCE, Linked
+from tests.documents.handlers.linked import SOURCE, Linked
 
 
 class Memory(dict[tuple[str, str], Any]):

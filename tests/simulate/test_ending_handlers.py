@@ -9,7 +9,7 @@ import pytest
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.simulate import Simulation
 from tests.simulate.conftest import Define
-from tests.simulate.test_endings import HOUR, assert_ends_after, exists
+from tests.simulate.lifetimes import HOUR, assert_ends_after, exists
 
 ROOM = """
 from datetime import timedelta

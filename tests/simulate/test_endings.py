@@ -13,8 +13,8 @@ from cluster.errors import DocumentDeleted, HandlerFailed, InvalidBundle, Permis
 from cluster.shard.storage.engine import Family
 from cluster.simulate import Simulation
 from tests.simulate.conftest import Define
+from tests.simulate.lifetimes import HOUR, MOMENT, assert_ends_after
 
-HOUR, MOMENT = timedelta(hours=1), timedelta(milliseconds=1)
 OPTION = ", delete_after=timedelta(hours=1)"
 ROOM = f"""
 from datetime import timedelta
@@ -72,18 +72,6 @@ def code(define: Define) -> ModuleType:
 @pytest.fixture
 def room(code: ModuleType) -> Simulation:
     return code.Room.simulate()
-
-
-def exists(room: Simulation) -> bool:
-    return room.node.document(room.document).alive
-
-
-def assert_ends_after(room: Simulation, period: timedelta) -> None:
-    room.advance(period - MOMENT)
-    assert exists(room)
-    room.advance(MOMENT)
-    assert not exists(room)
-    assert room.replay().chain == "verified"
 
 
 def test_a_handler_deletes_its_document_only_if_it_succeeds(room: Simulation) -> None:

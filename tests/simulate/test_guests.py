@@ -13,8 +13,7 @@ from cluster.foundation.guests import guest_named
 from cluster.foundation.session.operations import Kind
 from cluster.simulate import Simulation
 from cluster.simulate.importing import load
-
-SOURCE = Path(__file__).with_name("party.py").read_text()
+from tests.simulate.guest_source import SOURCE
 
 
 def party(folder: Path, old: str = "", new: str = "") -> type[Document]:

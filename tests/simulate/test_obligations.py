@@ -13,7 +13,7 @@ from cluster.shard.model import entries
 from cluster.shard.proposals import alarms
 from cluster.simulate import Simulation
 from tests.simulate.conftest import Define
-from tests.simulate.test_endings import HOUR, MOMENT, exists
+from tests.simulate.lifetimes import HOUR, MOMENT, exists
 
 ORDER = """
 from datetime import timedelta

@@ -12,6 +12,7 @@ from chaos.live.load import Load
 from chaos.live.processes import LiveCluster
 from cluster.tools.local import launcher
 from cluster.tools.local.local_cluster import LocalNode
+from cluster.tools.status.status import overview_data
 
 CALL_WAS_GONE = "grpc._cython.cygrpc: ExecuteBatchError raised in core by servicer method"
 """The server of grpcio logs this if a call breaks just before it sends the status. Only earlier releases run that server."""
@@ -50,3 +51,21 @@ class MixedCluster(LiveCluster):
             self.local.start(node)
             await self.healthy()
             await load.flows()
+
+
+async def releases_of(live: LiveCluster) -> list[str]:
+    """The releases that `moot nodes` shows when only the first node is named."""
+    return [row["version"] for row in (await overview_data([live.place(live.nodes[0])]))["nodes"]]
+
+
+async def none_halted(live: LiveCluster) -> bool:
+    return not any([(await live.ask(node, "ListHalted")).halted for node in live.nodes])
+
+
+async def same_record(live: LiveCluster, space: str, key: str) -> bool:
+    """Whether all replicas are at one position now. There they must have the same record, whatever code made it."""
+    found = await asyncio.gather(*(live.inspect(node, space, key) for node in live.nodes))
+    if len({each.position.index for each in found}) > 1:
+        return False
+    assert len({each.record_hash for each in found}) == 1
+    return True

@@ -21,7 +21,7 @@ from cluster.client import Client
 from cluster.tools.local import launcher
 from cluster.tools.local.local_cluster import LocalNode
 from cluster.tools.projects.scaffold import Language, guest_files
-from tests.upgrade.test_rolling_upgrade import none_halted, same_record
+from tests.upgrade.mixed_cluster import none_halted, same_record
 
 pytestmark = pytest.mark.slow
 

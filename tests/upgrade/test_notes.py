@@ -16,9 +16,9 @@ from cluster.shard.storage.bundles import HASH_BYTES, BundleStore, note_named
 from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.rocks import RocksEngine
+from tests.upgrade.mixed_cluster import MixedCluster, none_halted, releases_of
 from tests.upgrade.record import samples_of
 from tests.upgrade.release import Release
-from tests.upgrade.test_rolling_upgrade import MixedCluster, none_halted, releases_of
 
 pytestmark = pytest.mark.slow
 

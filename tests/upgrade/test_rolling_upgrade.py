@@ -11,14 +11,13 @@ import pytest
 
 import cluster
 from chaos.live.load import LEDGER, Load
-from chaos.live.processes import LiveCluster, until
+from chaos.live.processes import until
 from cluster.client import Client
 from cluster.documents.deploy.bundle import FORMAT
 from cluster.errors import InvalidBundle
-from cluster.tools.status.status import overview_data
 from tests.end_to_end.clusters import soon
 from tests.seeds import share
-from tests.upgrade.mixed_cluster import MixedCluster
+from tests.upgrade.mixed_cluster import MixedCluster, none_halted, releases_of, same_record
 from tests.upgrade.record import samples_of
 from tests.upgrade.release import Release, packed
 
@@ -86,11 +85,6 @@ async def upgrade_and_return(live: MixedCluster, code: Path, earlier: str) -> No
         await check_replicas(live)
 
 
-async def releases_of(live: LiveCluster) -> list[str]:
-    """The releases that `moot nodes` shows when only the first node is named."""
-    return [row["version"] for row in (await overview_data([live.place(live.nodes[0])]))["nodes"]]
-
-
 async def all_rung(client: Client, promised: int) -> bool:
     """Whether each alarm has rung once. A command whose answer was never seen may have set one more."""
     rung = (await client.read("showcase", "vitrine")).value["rung"]
@@ -106,16 +100,3 @@ async def check_replicas(live: MixedCluster, *more: tuple[str, str]) -> None:
     for node in live.nodes:
         assert not (await live.ask(node, "ListDivergences")).divergences
         assert not live.errors(node)
-
-
-async def none_halted(live: LiveCluster) -> bool:
-    return not any([(await live.ask(node, "ListHalted")).halted for node in live.nodes])
-
-
-async def same_record(live: LiveCluster, space: str, key: str) -> bool:
-    """Whether all replicas are at one position now. There they must have the same record, whatever code made it."""
-    found = await asyncio.gather(*(live.inspect(node, space, key) for node in live.nodes))
-    if len({each.position.index for each in found}) > 1:
-        return False
-    assert len({each.record_hash for each in found}) == 1
-    return True

@@ -9,11 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.chaos.authored.guide_code import printed
 from tests.cli.terminal import environment
 
 pytestmark = pytest.mark.slow
-
-GUIDE = Path(__file__).parents[3] / "docs" / "authoring" / "chaos.md"
 
 
 def run_pytest(folder: Path, source: str, *options: str) -> tuple[int, str]:
@@ -22,11 +21,6 @@ def run_pytest(folder: Path, source: str, *options: str) -> tuple[int, str]:
     command = [sys.executable, "-m", "pytest", "-p", "cluster.pytest_plugin", "-p", "no:cacheprovider", *options]
     done = subprocess.run(command, cwd=folder, env=environment(), capture_output=True, text=True, timeout=90, check=False)
     return done.returncode, done.stdout + done.stderr
-
-
-def printed() -> list[str]:
-    """The test files of the page: a card game, an auction and a chat."""
-    return re.findall(r"^```python\n(.*?)^```", GUIDE.read_text(), flags=re.MULTILINE | re.DOTALL)
 
 
 @pytest.mark.extended

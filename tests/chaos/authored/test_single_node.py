@@ -23,7 +23,7 @@ from cluster.examples.profiles import Profile
 from cluster.workers import Final
 from tests.chaos.authored.planted import ChattyPlayers, Players, Sellers
 from tests.chaos.authored.planted_documents import BrokenDoor, Budget, Maze, Notebook
-from tests.examples.test_cards import Table
+from tests.examples.players import Table
 from tests.workers.parcels import Shop
 
 pytestmark = pytest.mark.slow

@@ -11,8 +11,8 @@ import pytest
 from chaos.checkers.kept import HistoryDurabilityChecker
 from chaos.checkers.violation import Violation
 from cluster.node.core.replicas.split_cleanup import SplitCleanupGuard
-from tests.node.core.replicas.test_splits import AT, CHILD, KEYS, PARENT
-from tests.node.core.replicas.test_splits_with_one_history import back_after_splits
+from tests.node.core.replicas.returning_node import back_after_splits
+from tests.node.core.replicas.splitting import AT, CHILD, KEYS, PARENT
 from tests.node.core.world import SimulatedNode
 
 

@@ -16,7 +16,7 @@ from cluster.documents.handlers.flows import values
 from cluster.documents.state.values.dicts import Keyed
 from cluster.documents.state.values.record import RecordType
 from cluster.documents.views.evaluator import Evaluator
-from tests.seeds import seeds, stride
+from tests.seeds import seeds, thinned
 
 pytestmark = pytest.mark.slow
 
@@ -32,7 +32,7 @@ PLANTED = {
 
 
 @pytest.mark.parametrize("suite", SUITES)
-@pytest.mark.parametrize("seed", seeds(range(0, 80, stride(40))))
+@pytest.mark.parametrize("seed", seeds(thinned(range(80), 40)))
 def test_generated_programs_pass_every_check(seed: int, suite: str) -> None:
     SUITES[suite](seed)
 

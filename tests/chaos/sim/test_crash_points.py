@@ -12,7 +12,7 @@ from chaos.sim.run import run
 from chaos.sim.scenario import Scenario, draw
 from cluster.ids import NodeId
 from tests.chaos.sim.scenarios import trimmed
-from tests.seeds import share
+from tests.seeds import at_both_sizes, sample, share
 
 pytestmark = pytest.mark.slow
 
@@ -50,12 +50,13 @@ def _story() -> Scenario:
 
 
 @pytest.mark.parametrize(("point", "keep"), share(CRASHES, 3))
-def test_a_node_recovers_from_a_crash_at_any_write(point: str, keep: float) -> None:
+@at_both_sizes
+def test_a_node_recovers_from_a_crash_at_any_write(in_full: bool, point: str, keep: float) -> None:
     """Traps 4, 14, 24 and 25: votes, entries, records and snapshots are written in batches. The process may die
     between any two of them, with or without its unsynced writes."""
     story = _story()
     died = 0
-    for passes in share(WRITES_SPREAD, WRITES_TRIED):
+    for passes in sample(WRITES_SPREAD, WRITES_TRIED, in_full):
         crash: Fault = Crash(40.0, 1_400.0, VICTIM, point, keep, False, passes)
         outcome = run(replace(story, faults=(crash, *story.faults)), detailed=True)
         assert not outcome.failed, f"write {passes}\n" + "\n".join(failure_lines(outcome))

@@ -35,13 +35,13 @@ def test_a_document_that_diverges_on_one_node_is_found_and_healed(seed: int, vic
 
 
 @pytest.mark.extended
-def test_a_document_that_diverges_is_healed_although_leaders_die() -> None:
-    for seed in share(range(6, 9), 1):
-        outcome = planted(
-            seed, "n2", LeaderCrash(1_500.0, 2_000.0, 1, "applied", 0.0), LeaderCrash(2_200.0, 2_600.0, 1, "sent", 1.0)
-        )
-        assert not outcome.failed, "\n".join(failure_lines(outcome))
-        assert outcome.marks.get("divergences_found")
+@pytest.mark.parametrize("seed", share(range(6, 9), 1))
+def test_a_document_that_diverges_is_healed_although_leaders_die(seed: int) -> None:
+    outcome = planted(
+        seed, "n2", LeaderCrash(1_500.0, 2_000.0, 1, "applied", 0.0), LeaderCrash(2_200.0, 2_600.0, 1, "sent", 1.0)
+    )
+    assert not outcome.failed, "\n".join(failure_lines(outcome))
+    assert outcome.marks.get("divergences_found")
 
 
 @pytest.mark.parametrize("seed", share([1, 3], 1))

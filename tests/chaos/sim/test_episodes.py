@@ -20,7 +20,7 @@ from chaos.sim.disasters.traffic import Traffic
 from chaos.sim.report import failure_lines, verdict
 from chaos.sim.run import run
 from cluster.node.restore.catalog.catalog import read_catalog
-from tests.seeds import first_seed, share, thinned
+from tests.seeds import first_seed, sample, share, thinned
 
 RARER = (
     "shard_ids_skipped_twice",
@@ -147,17 +147,19 @@ RARER = (
     "shared_host_overlooked",
     "learner_overlooked",
 )
-"""Variants of the other planted bugs. A gating run has no time for them, nor for most episodes without a planted bug."""
+"""Variants of the other planted bugs. CI has no time for them, nor for most episodes without a planted bug."""
 BUGS = {
     mutant.name: mutant for mutant in (*diagnoses.MUTANTS, *disasters.MUTANTS, *restores.MUTANTS) if mutant.reach.first is None
 }
-PLANTED = share(sorted(BUGS, key=RARER.__contains__), len(BUGS) - len(RARER))
+PLANTED = sample(sorted(BUGS, key=RARER.__contains__), len(BUGS) - len(RARER))
 WITH_BUG = [episode for episode, suite in SCRIPTED.items() if any(BUGS[name].reach.suite is suite for name in PLANTED)]
-PLAYED = [*WITH_BUG, *share([episode for episode in SCRIPTED if episode not in WITH_BUG], 1)]
+PLAYED = [*WITH_BUG, *sample([episode for episode in SCRIPTED if episode not in WITH_BUG], 1)]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("episode", thinned(PLAYED, 2))
+@pytest.mark.parametrize(
+    "episode", [*thinned(PLAYED, 2), *share([episode for episode in SCRIPTED if episode not in PLAYED], 0)]
+)
 def test_the_operator_repairs_an_episode(episode):
     outcome = run(SCRIPTED[episode].draw(first_seed()))
     assert not outcome.failed, "\n".join(failure_lines(outcome, suite=SCRIPTED[episode]))
@@ -197,7 +199,7 @@ def test_a_child_returns_to_a_shard_map_that_lost_it_while_its_replica_was_reope
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", PLANTED)
+@pytest.mark.parametrize("name", [*PLANTED, *share([name for name in BUGS if name not in PLANTED], 0)])
 @pytest.mark.extended
 def test_the_intended_checker_finds_a_planted_bug(name):
     """The previous test runs the same scenario without the bug."""

@@ -28,7 +28,7 @@ from tests.seeds import first_seed, share
 pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[3]
-FRESH_SEEDS_MIN, FRESH_SEEDS_MAX = len(share(range(8), 3)), 25
+FRESH_SEEDS_MIN, FRESH_SEEDS_MAX = 3, 25
 """They find what a change has broken outright. Rare faults need hundreds: `moot chaos sim --seeds 200`."""
 KEPT_SEEDS = 1
 """How many of FOUND_BUGS a gating run replays, newest first. Later changes to the code turn an old seed into another run."""
@@ -269,9 +269,16 @@ def test_seeds_that_found_bugs_pass(seed: int, replayed: Callable[[int], Outcome
 
 
 @pytest.mark.extended
+@pytest.mark.parametrize("offset", range(FRESH_SEEDS_MIN, 8))
+def test_a_further_seed_passes(offset: int) -> None:
+    outcome = run(draw(first_seed() + offset))
+    assert not outcome.failed, "\n".join(failure_lines(outcome))
+
+
+@pytest.mark.extended
 def test_a_seed_is_reproducible(thorough: Swept) -> None:
     """The digests of all events are equal, also in another process with other string hashes."""
-    seeds = share(THOROUGH_SEEDS, 1)
+    seeds = list(THOROUGH_SEEDS)
     code = f"from chaos.sim.run import run; from chaos.sim.scenario import draw; print([run(draw(s)).trace for s in {seeds}])"
     environment = {**os.environ, "PYTHONHASHSEED": "4711", "PYTHONPATH": str(ROOT)}
     other = subprocess.run([sys.executable, "-c", code], env=environment, capture_output=True, text=True, check=True)

@@ -36,8 +36,8 @@ from cluster.shard.archive.names import log_name
 from cluster.shard.storage.files import PART_BYTES
 from tests.cli.scripted import ScriptedNode, typed
 from tests.node.core.archiving.store import Store, add, started
-from tests.node.membership.test_bootstrap import configured
-from tests.node.restore.planning.test_consistency import Bank
+from tests.node.membership.founding import configured
+from tests.node.restore.planning.bank import Bank
 
 CLUSTER = "0123456789abcdef" * 2
 runner = CliRunner()

@@ -9,7 +9,7 @@ from typing import Any
 from cluster.errors import Unavailable
 from cluster.foundation.command_errors import Exit
 from tests.cli.scripted import ScriptedNode, scripted, typed
-from tests.cli.status.test_status import well
+from tests.cli.status.healthy_cluster import well
 
 LIST = ("doc", "divergences")
 REPORT: dict[str, Any] = {

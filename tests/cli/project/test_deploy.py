@@ -15,12 +15,12 @@ import pytest
 
 from cluster.tools.local.local_cluster import LocalCluster
 from cluster.tools.local.routers import wait_for_router
-from tests.cli.project.test_new import npm_in
+from tests.cli.project.npm import npm_in
 from tests.cli.terminal import Finished, called, until
 from tests.documents.typescript.project import needs_node
-from tests.seeds import stride
+from tests.seeds import at_both_sizes
 from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
-from tests.tools.devserver.test_development_node import save
+from tests.tools.devserver.projects import save
 from tests.tools.devserver.vite_site import write_site
 
 pytestmark = pytest.mark.slow
@@ -134,13 +134,14 @@ def test_a_failed_build_deploys_nothing(deploy: Deploy, tmp_path: Path) -> None:
 
 @needs_node
 @pytest.mark.extended
-def test_the_party_template_passes_its_tests(deploy: Deploy, tmp_path: Path) -> None:
-    """With `ALL_SEEDS` and in `make fuzz`, it is also deployed and played, which is slow and races the countdown."""
+@at_both_sizes
+def test_the_party_template_passes_its_tests(in_full: bool, deploy: Deploy, tmp_path: Path) -> None:
+    """In full, it is also deployed and played, which is slow and races the countdown."""
     assert called("new", "my_game", "--template", "party", cwd=tmp_path).code == 0
     npm = npm_in(tmp_path / "my_game")
     npm("install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline")
     assert "4 passed" in npm("test")
-    if stride(2) == 1:
+    if in_full:
         done = deploy("my_game", "--host", "game.localhost", cwd=tmp_path)
         assert done.code == 0, done.out + done.err
         wait_for_page(done.json["urls"][0])

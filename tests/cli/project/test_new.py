@@ -10,7 +10,6 @@ import subprocess
 import sys
 import tomllib
 import urllib.request
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -23,8 +22,9 @@ from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import InvalidBundle
 from cluster.simulate.importing import load
 from cluster.tools.projects.scaffold import GUESTS, Language, Template, guest_files, project_files
+from tests.cli.project.npm import npm_in
 from tests.cli.terminal import called, environment, finished, moot
-from tests.project.test_docs import ROOT, blocks
+from tests.project.code_blocks import ROOT, blocks
 from tests.seeds import share
 from tests.tools.devserver.browser import CHROMIUM, browsing
 from tests.tools.devserver.serving import serving
@@ -65,21 +65,6 @@ def test_a_document_can_be_created_without_parameters_as_the_readme_says(tmp_pat
     project = made(tmp_path, "my_thing", template)
     assert "moot doc create my_thing/first --as alice@local\n" in (project / "README.md").read_text()
     assert load(project).simulate().state
-
-
-def npm_in(project: Path) -> Callable[..., str]:
-    """Runs npm in a project that finds this Moot. Returns what it prints."""
-    program = project.with_name("moot")
-    program.write_text(f'#!/bin/sh\nexec "{sys.executable}" -m cluster "$@"\n')
-    program.chmod(0o755)
-    variables = environment(MOOT=str(program), CHROME=CHROMIUM or "")
-
-    def npm(*arguments: str) -> str:
-        done = subprocess.run(["npm", *arguments], cwd=project, env=variables, capture_output=True, text=True, timeout=300)
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout
-
-    return npm
 
 
 @pytest.mark.skipif(shutil.which("npm") is None, reason="npm is not installed; this test builds a page")

@@ -17,7 +17,7 @@ from cluster.shard.storage.engine import Batch, Family
 from cluster.tools.status import lost_code
 from cluster.v1 import admin_pb2
 from tests.cli.terminal import called
-from tests.node.membership.test_bootstrap import a_cluster
+from tests.node.membership.founding import a_cluster
 
 SOURCE = "from cluster import Document, anyone\n\nclass Note(Document, version={}):\n    gate = anyone\n"
 

@@ -16,27 +16,17 @@ from cluster.foundation.humanize import size
 from cluster.tools.rpc.calls import NodeRoute, ask_one
 from cluster.tools.status.findings import MEMORY_FREE_LOW
 from tests.cli.scripted import ScriptedNode, scripted
+from tests.cli.status.healthy_cluster import SETTLED, well
 from tests.cli.terminal import Finished, called
 from tests.tools.status.facts import cluster_of, findings
 
 GB = 1 << 30
-SETTLED = {"node_id": "n1", "automatic": True, "settled": True, "nodes": [{"node_id": "n1"}]}
 VOTERS = [{"voters": ["n1", "n2", "n3"], "shards": [0, 1, 2, 3]}]
 
 
 async def typed(nodes: list[ScriptedNode], folder: Path, *arguments: str) -> Finished:
     addresses = ",".join(node.address for node in nodes)
     return await asyncio.to_thread(called, "status", *arguments, "--address", addresses, cwd=folder)
-
-
-def well(nodes: list[ScriptedNode], **more: Any) -> None:
-    """All nodes report a healthy cluster."""
-    count = len(nodes)
-    for node in nodes:
-        status = {"node_id": node.name, "cluster_id": "c1", "nodes_alive": count, "nodes_total": count, "shards_total": 4}
-        node.answers["GetStatus"] = [{**status, "healthy": True, "failures_tolerated": 1, **more}]
-        node.answers["ListHalted"] = [{}]
-        node.answers["ExplainPlacement"] = [SETTLED]
 
 
 def said(node: ScriptedNode, method: str) -> dict[str, Any]:

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import gc
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
 
-from cluster.client import Client, Settings, connect
+from cluster.client import Client, connect
 from cluster.client.connection import multiplexing, pool, token_refresh, users
 from cluster.errors import (
     Applied,
@@ -26,25 +24,10 @@ from cluster.router import Gateway
 from cluster.router.grpc import shared_stream
 from cluster.router.sessions.session import Session
 from cluster.v1 import documents_pb2 as wire
-from tests.client.cluster_of_gateways import Gateways, Relay, gateways
-from tests.client.connection.test_redirects import nodes
+from tests.client.cluster_of_gateways import Relay, gateways
+from tests.client.connection.servers import QUICK, SHOP, nodes, shop
 from tests.client.secure_gateway import secure_gateway
 from tests.router.serving import eventually
-
-SHOP = "shop@acme"
-QUICK = Settings(backoff_min_ms=1, backoff_max_ms=20)
-
-
-@asynccontextmanager
-async def shop(count: int = 1) -> AsyncIterator[tuple[Gateways, Relay, Client]]:
-    """Gateways, a relay before the first one, and a client that knows only the relay. There is a document text/a."""
-    async with (
-        gateways(count) as cluster,
-        Relay(cluster.addresses[0]) as relay,
-        connect(relay.address, principal=SHOP, settings=QUICK) as client,
-    ):
-        await client.create("text", "a")
-        yield cluster, relay, client
 
 
 async def say(client: Client, user: int) -> int:

@@ -87,3 +87,6 @@ def in_a_document(file: Path) -> dict[str, Outcome]:
             shown = "\n".join(line for line in outcome.error.splitlines() if not line.startswith("  ")) or outcome.code.name
         outcomes[name] = (_comparable(shown), "".join(instance.printed))
     return outcomes
+
+
+REFERENCE = Path(__file__).parents[3] / "docs" / "authoring" / "reference.md"

@@ -12,14 +12,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.documents.corpus.running import Outcome, files, functions, in_a_document, in_cpython
-from tests.documents.sandbox.test_python_versions import outcomes, worded_alike
+from tests.documents.corpus.running import REFERENCE, Outcome, files, functions, in_a_document, in_cpython
+from tests.documents.sandbox.interpreters import outcomes, worded_alike
 from tests.pythons import OTHERS, interpreter
 from tests.seeds import share
 
 pytestmark = pytest.mark.slow
 
-REFERENCE = Path(__file__).parents[3] / "docs" / "authoring" / "reference.md"
 SCRIPT = "../corpus/outcomes.py"
 
 

@@ -21,7 +21,7 @@ from cluster.documents.runtime import Code, Invocation
 from cluster.errors import InvalidBundle
 from cluster.ids import DocumentId, Principal
 from tests.documents.conftest import loaded
-from tests.documents.corpus.test_corpus import REFERENCE
+from tests.documents.corpus.running import REFERENCE
 
 
 @dataclass

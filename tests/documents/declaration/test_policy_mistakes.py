@@ -13,7 +13,7 @@ from cluster.documents.deploy.bundle import FORMAT
 from cluster.documents.runtime import Code
 from cluster.errors import InvalidBundle
 from cluster.ids import Principal
-from tests.documents.api.test_policies import IMPORTS, PEOPLE, Subject, policy
+from tests.documents.api.policy_documents import IMPORTS, PEOPLE, Subject, policy
 
 HEAD = f"""import functools
 from typing import Annotated, NewType

@@ -11,16 +11,7 @@ from cluster.documents.deploy.checks import mutable_globals
 from cluster.documents.deploy.checks.lint import MEMBERS_MAX
 from cluster.errors import InvalidBundle
 from tests.documents.conftest import loaded
-
-IMPORTED = "from cluster import Document, Record, anyone\n"
-
-
-def fields(count: int) -> str:
-    return "".join(f"    f{number}: int = 0\n" for number in range(count))
-
-
-def document(count: int) -> str:
-    return f"{IMPORTED}class Sheet(Document):\n    gate = anyone\n{fields(count)}"
+from tests.documents.deploy.generated_classes import IMPORTED, document, fields
 
 
 def record(count: int) -> str:

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.documents.http.multipart import PARTS_MAX, parts_of
 from cluster.documents.state import Blob
-from tests.documents.state.test_loaded_or_not import after_first, code_of, run
+from tests.documents.state.residency import after_first, code_of, run
 
 END = b"--x--\r\n"
 

@@ -22,7 +22,7 @@ from cluster.errors import InvalidBundle
 from tests.documents.conftest import handler_source, loaded
 from tests.documents.local_time.oracle import UNUSUAL, bundled, native
 from tests.pythons import OTHERS, OWN, ROOT, interpreter
-from tests.seeds import share
+from tests.seeds import at_both_sizes, sample
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -50,10 +50,11 @@ def seasons(*years):
     return [int(datetime(year, month, 15, tzinfo=UTC).timestamp()) for year in years for month in (1, 7)]
 
 
-def test_zones_agree_with_cpython():
+@at_both_sizes
+def test_zones_agree_with_cpython(in_full):
     zones = bundled()
     assert set(zones.rules) == set((resources.files("tzdata") / "zones").read_text().split())
-    for name in [*UNUSUAL, *share(sorted({rules.names[0] for rules in zones.rules.values()}), 10)]:
+    for name in [*UNUSUAL, *sample(sorted({rules.names[0] for rules in zones.rules.values()}), 10, in_full)]:
         transitions = zones.rules[name].transitions
         last = (EPOCH + timedelta(seconds=max(transitions, default=0))).year
         years = (1, last + 1, 2038, 2100, *range(last + 404, last + 410), 5000, 9999)

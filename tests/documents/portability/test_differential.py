@@ -17,14 +17,13 @@ import pytest
 
 from cluster.documents.deploy.bundle import FORMAT
 from tests.pythons import OTHERS, OWN, ROOT, interpreter
-from tests.seeds import first_seed, share, stride
+from tests.seeds import extended, first_seed, fuzz_seed, share
 from tests.upgrade.release import packed, unpacked
 
 pytestmark = pytest.mark.slow
 
 PROBES = Path(__file__).with_name("probes.py")
 RELEASED_FORMAT = 3
-STRIDE = stride(8)
 NEVER_STABLE = re.compile(r"__members__, .*(keys|items)\(\)|( |%20)at( |%20)0x")
 """Outcomes of released formats that differ from process to process: a set in hash order, or an address."""
 NOT_EMULATED = re.compile(
@@ -46,9 +45,10 @@ def probes(python, *arguments, known="", code=ROOT):
     return done.stdout
 
 
-@pytest.fixture(scope="module")
-def outcomes():
+@pytest.fixture(scope="module", params=[8, extended(1)] if fuzz_seed() is None else [1], ids="one_in_{}".format)
+def outcomes(request):
     """A function that gives the outcome of each probe, by its expression."""
+    one_in = request.param
     known = {"attributes": defaultdict(set), "keywords": defaultdict(set)}
     for version in (OWN, *OTHERS):
         for part, found in json.loads(probes(interpreter(version), "names")).items():
@@ -58,9 +58,9 @@ def outcomes():
 
     @functools.lru_cache(3)
     def run(version, format, seed, code=ROOT):
-        printed = probes(interpreter(version), "run", str(format), str(seed), str(STRIDE), known=union, code=code)
+        printed = probes(interpreter(version), "run", str(format), str(seed), str(one_in), known=union, code=code)
         lines = printed.split("\n")[:-1]
-        assert len(lines) > (250_000 if STRIDE == 1 else 60_000)
+        assert len(lines) > (250_000 if one_in == 1 else 60_000)
         return dict(line.split("\t", 1) for line in lines)
 
     return run

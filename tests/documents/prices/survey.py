@@ -4,6 +4,8 @@
     python -m tests.documents.prices.survey compare [PATTERN] prints each call that uses more of the budget than it used to
     python -m tests.documents.prices.survey time [PATTERN]    prints the CPU time of a step for each call, slowest first
 
+With `--full`, it makes every call instead of a sample.
+
 The names come from the allowlist, by way of the differential test. A recipe is a call that succeeds with small values; most are
 found by trying. Then each argument in turn is replaced by every other value that the function accepts, at a large size.
 
@@ -64,7 +66,7 @@ from tests.documents.prices.sized_values import (
     SOURCE,
     STATEMENTS,
 )
-from tests.seeds import share
+from tests.seeds import sample
 
 SMALL, MEDIUM, LARGE = 3, 200, 4_000
 STEPS = 80
@@ -384,15 +386,15 @@ def scaled(statement, operands, place):
         yield Call(statement, (*operands[:place], huge, *operands[place + 1 :]), small)
 
 
-def operations(lab, pattern):
+def operations(lab, pattern, in_full):
     """For each function and each piece of syntax: its name, whether it has a recipe, and its calls.
 
-    `share` limits the calls with other values than those of the recipes, unless ALL_SEEDS is set.
+    Unless `in_full` is set, it has only a sample of the calls with other values than those of the recipes.
     """
 
     def calls(own, others, most):
         Random(0).shuffle(others)
-        for statement, operands, place in [*own, *share(others, most)]:
+        for statement, operands, place in [*own, *sample(others, most, in_full)]:
             if lab.tried(statement, operands) is not TypeError:
                 yield from scaled(statement, operands, place)
 
@@ -420,10 +422,10 @@ def is_common(left, right=None):
     return right in (None, left) or not {left, right}.isdisjoint(COMMON)
 
 
-def count(lab, pattern):
+def count(lab, pattern, in_full):
     """Print what is wrong, and at last the numbers of names and of calls."""
     names = calls = 0
-    for name, has_recipe, found in operations(lab, pattern):
+    for name, has_recipe, found in operations(lab, pattern, in_full):
         names += 1
         if not has_recipe:
             print(f"{name}\thas no recipe")
@@ -441,12 +443,12 @@ def budget_used(make):
     return None if make() else COMPARED_STEPS - METER.steps_left
 
 
-def compare(lab, pattern):
+def compare(lab, pattern, in_full):
     """Print each call that uses more of the budget in the newest format than in an earlier one, and at last the totals."""
     newest = Lab(SEMANTICS, COMPARED_STEPS, Settings().steps_max)
     earlier = {format: Lab(format, COMPARED_STEPS) for format in range(1, SEMANTICS)}
     compared = Counter()
-    for name, _, found in operations(lab, pattern):
+    for name, _, found in operations(lab, pattern, in_full):
         # Earlier formats would not return from a call with a huge value.
         calls = [call for call in found if not any(each in huge for each in call.operands for huge in HUGE.values())]
         for call in dict.fromkeys(call._replace(sizes=tuple(min(size, MEDIUM) for size in call.sizes)) for call in calls):
@@ -473,23 +475,23 @@ def seconds(make):
     return (time.process_time() - began) * Settings().steps_max / steps
 
 
-def timed(lab, pattern):
+def timed(lab, pattern, in_full):
     """Print the slowest call of each name, slowest first."""
     slowest = []
-    for _, _, found in operations(lab, pattern):
+    for _, _, found in operations(lab, pattern, in_full):
         times = [(lab.run(call, seconds), str(call)) for call in dict.fromkeys(found)]
         slowest += [max(times)] if times else []
     for took, call in sorted(slowest, reverse=True):
         print(f"{took:6.1f} s  {call}")
 
 
-def main(mode, pattern=""):
+def main(mode, pattern="", *, in_full):
     warnings.simplefilter("ignore")
     resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_MAX, MEMORY_MAX))
     lab = Lab()
     gc.freeze()
-    {"count": count, "compare": compare, "time": timed}[mode](lab, pattern)
+    {"count": count, "compare": compare, "time": timed}[mode](lab, pattern, in_full)
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    main(*(word for word in sys.argv[1:] if word != "--full"), in_full="--full" in sys.argv)

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from cluster.documents.runtime import Code
-from tests.documents.state.test_loaded_or_not import after_first, code_of, run
+from tests.documents.state.residency import after_first, code_of, run
 
 FIELDS = """rows: Table[Row] = field.public(key="key")
     numbers: list[int] = field.public()

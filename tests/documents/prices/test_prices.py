@@ -1,6 +1,6 @@
 """Tests that every callable name has a recipe and does work in proportion to its steps. survey.py generates the calls.
 
-CI runs each recipe and a sample of the other calls. Set ALL_SEEDS=1 to run all of them, which takes some minutes.
+CI runs each recipe and a sample of the other calls. The extended tier runs all of them, which takes some minutes.
 """
 
 import re
@@ -12,6 +12,7 @@ import pytest
 from cluster.documents.meter import SEMANTICS
 from tests.documents.prices.sized_values import PLANTED
 from tests.pythons import ROOT
+from tests.seeds import at_both_sizes
 
 pytestmark = pytest.mark.slow
 
@@ -23,17 +24,18 @@ DEARER = {
 """By bundle format, a pattern for the names that cost less in it, or in an earlier one, than in the newest."""
 
 
-def surveyed(mode):
+def surveyed(mode, in_full):
     """The findings, each as a list of columns, and the totals."""
-    command = [sys.executable, "-m", "tests.documents.prices.survey", mode]
+    command = [sys.executable, "-m", "tests.documents.prices.survey", mode, *(["--full"] if in_full else [])]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr[-2000:]
     *findings, totals = done.stdout.splitlines()
     return [line.split("\t") for line in findings], [int(total) for total in totals.split()]
 
 
-def test_every_name_has_a_recipe_and_is_charged_for_its_work():
-    findings, (names, _) = surveyed("count")
+@at_both_sizes
+def test_every_name_has_a_recipe_and_is_charged_for_its_work(in_full):
+    findings, (names, _) = surveyed("count", in_full)
     assert names > 900
     planted = {statement: unit for unit, (statement, _) in PLANTED.items()}
     assert [(name, text) for name, text in findings if name not in planted] == []
@@ -41,8 +43,9 @@ def test_every_name_has_a_recipe_and_is_charged_for_its_work():
         assert any(name == statement and f" {unit} for " in text for name, text in findings), f"{unit} are not counted"
 
 
-def test_no_call_uses_more_of_the_budget_than_in_an_earlier_format():
-    findings, compared = surveyed("compare")
+@at_both_sizes
+def test_no_call_uses_more_of_the_budget_than_in_an_earlier_format(in_full):
+    findings, compared = surveyed("compare", in_full)
     assert len(compared) == SEMANTICS - 1
     assert min(compared) > 2_500
     unexpected = [

@@ -8,7 +8,7 @@ from __future__ import annotations
 import time
 
 from tests.documents.conftest import Stage, handler_source
-from tests.documents.sandbox.test_budget import WITHOUT_END, imports_and_body
+from tests.documents.sandbox.endless_code import WITHOUT_END, imports_and_body
 
 
 def cpu_seconds(name: str) -> float:

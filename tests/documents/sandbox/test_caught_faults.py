@@ -19,7 +19,7 @@ from cluster.documents.state import Text
 from cluster.errors import ApplyHalted, InvalidBundle
 from cluster.ids import Principal
 from tests.documents.conftest import loaded
-from tests.documents.state.test_loaded_or_not import agreed, code_of
+from tests.documents.state.residency import agreed, code_of
 
 pytestmark = pytest.mark.slow
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.documents.runtime import Code, Outcome
-from tests.documents.state.test_loaded_or_not import agreed, code_of
+from tests.documents.state.residency import agreed, code_of
 
 
 @pytest.mark.filterwarnings("ignore::SyntaxWarning")

@@ -7,7 +7,7 @@ import pytest
 from cluster.documents.meter import METER
 from cluster.documents.runtime import Code
 from cluster.documents.state import Text, state_type
-from tests.documents.state.test_loaded_or_not import after_first, agreed, code_of, run
+from tests.documents.state.residency import after_first, agreed, code_of, run
 
 FIELD = "count: int = field.public(0)"
 CLASSES = """

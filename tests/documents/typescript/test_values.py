@@ -25,7 +25,7 @@ from tests.cli.terminal import called
 from tests.documents.typescript.project import HERE, needs_node, project, with_packages
 from tests.documents.typescript.value_table import PYTHON, REJECTED, ROWS, TYPESCRIPT, Row
 from tests.end_to_end.clusters import kept_running
-from tests.router.test_client_js import SERVED
+from tests.router.javascript import SERVED
 
 pytestmark = needs_node
 in_both_languages = pytest.mark.parametrize("language", ["python", "typescript"])

@@ -12,7 +12,7 @@ import pytest
 from cluster.client import page_after, page_before
 from cluster.errors import InvalidArguments
 from tests.documents.secrets_model import window
-from tests.documents.views.test_privacy import ALICE, NUMBERED, ROWS, Follower
+from tests.documents.views.followers import ALICE, NUMBERED, ROWS, Follower
 from tests.seeds import share
 
 

@@ -16,7 +16,7 @@ from grpc import aio
 from cluster.foundation.http2.limits import Http2Limits
 from cluster.foundation.http2.server import descriptor_reserve
 from cluster.foundation.security.tls import gateway_context
-from tests.foundation.http2.test_grpc import serving, unary
+from tests.foundation.http2.grpc_service import serving, unary
 from tests.router.secure import AUTHORITY, CLUSTER, NAMES
 
 AT_ONCE = Http2Limits(silence_ms=0)

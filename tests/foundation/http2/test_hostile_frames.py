@@ -16,10 +16,9 @@ from cluster.foundation.http2.headers import REMEMBERED_BYTES_MAX
 from cluster.foundation.http2.limits import Http2Limits
 from cluster.foundation.http2.messages import metadata_of
 from cluster.foundation.http2.server.connection import TOO_LARGE, Connection
+from tests.foundation.http2.invalid_frames import ALL, FRAMES, REQUEST, block, ending, resets
 
 BEGIN = frames.PREFACE + frames.settings({})
-REQUEST = [(":method", "POST"), (":scheme", "http"), (":path", "/a"), (":authority", "here")]
-ALL = frames.END_HEADERS | frames.END_STREAM
 LIMITS = Http2Limits(
     streams_max=8,
     frame_bytes_max=16_384,
@@ -34,37 +33,8 @@ LIMITS = Http2Limits(
 )
 
 
-def block(*more: tuple[str, str], headers: list[tuple[str, str]] = REQUEST) -> bytes:
-    """A header block that any connection can decode, since it uses no table."""
-    return hpack.Encoder().encode([hpack.NeverIndexedHeaderTuple(*each) for each in [*headers, *more]])
-
-
 def request(number: int = 1, flags: int = ALL, *more: tuple[str, str]) -> bytes:
     return frame(frames.HEADERS, flags, number, block(*more))
-
-
-def ending(connection: Connection) -> ErrorCode | None:
-    """With which error a connection ended, None while it has not."""
-    if not connection.over:
-        return None
-    data, code = connection.take(), None
-    while data:
-        length = int.from_bytes(data[:3], "big")
-        if data[3] == frames.GOAWAY:
-            code = ErrorCode(int.from_bytes(data[13:17], "big"))
-        data = data[9 + length :]
-    return code
-
-
-def resets(connection: Connection) -> list[tuple[int, ErrorCode]]:
-    """Which streams were reset, and why."""
-    data, found = connection.take(), []
-    while data:
-        length = int.from_bytes(data[:3], "big")
-        if data[3] == frames.RST_STREAM:
-            found.append((int.from_bytes(data[5:9], "big"), ErrorCode(int.from_bytes(data[9:13], "big"))))
-        data = data[9 + length :]
-    return found
 
 
 def serve(*sent: bytes, limits: Http2Limits = LIMITS) -> tuple[Connection, list[Event]]:
@@ -323,15 +293,6 @@ def test_a_silent_connection_is_closed() -> None:
     assert not connection.over
     connection.tick(float(LIMITS.handshake_ms))
     assert ending(connection) is ErrorCode.SETTINGS_TIMEOUT
-
-
-FRAMES = st.builds(
-    frame,
-    st.integers(0, 10),
-    st.integers(0, 255),
-    st.integers(0, 9),
-    st.binary(max_size=12) | st.builds(block) | st.builds(lambda value: value.to_bytes(4, "big"), st.integers(0, 2**32 - 1)),
-)
 
 
 @pytest.mark.slow

@@ -12,8 +12,8 @@ from cluster.foundation.http2.client.connection import ClientConnection
 from cluster.foundation.http2.endpoint import Event, ResponseEnded, StreamReset
 from cluster.foundation.http2.frames import ErrorCode, frame
 from cluster.foundation.http2.limits import Http2Limits
-from tests.foundation.http2.client.test_connection import ANSWER, HEAD, TRAILERS
-from tests.foundation.http2.test_hostile_frames import ALL, FRAMES, block, ending, resets
+from tests.foundation.http2.client.responses import ANSWER, HEAD, TRAILERS
+from tests.foundation.http2.invalid_frames import ALL, FRAMES, block, ending, resets
 
 BEGIN = frames.settings({})
 LIMITS = Http2Limits(

@@ -21,24 +21,13 @@ from cluster.foundation.security.key_sets import read_key_set
 from cluster.foundation.security.tokens import LEEWAY_S, TokenSigner, TokenVerifier
 from cluster.ids import Principal
 from tests.foundation.security.providers import HOUR_S, PROVIDERS, Provider, jwk, keycloak, rsa_key, supabase
+from tests.foundation.security.signing_keys import Keys
 
 NOW_S = 1_800_000_000
 HERE = "10.0.0.7"
 BASE = "https://login.example"
 KEYCLOAK = keycloak(BASE)
 CLUSTER_KEY = Ed25519PrivateKey.generate()
-
-
-class Keys:
-    """Notes who is asked for newer keys. coming: what that promises."""
-
-    def __init__(self, *, coming: bool = False) -> None:
-        self.coming = coming
-        self.asked: list[float] = []
-
-    def refresh(self, authority: Authority, after_s: float) -> bool:
-        self.asked.append(after_s)
-        return self.coming
 
 
 def registered(provider: Provider, name: str = "acme", **changed: Any) -> Authority:

@@ -12,8 +12,8 @@ from cluster.client import connect
 from cluster.errors import Unavailable
 from cluster.node.admin import balances
 from cluster.node.system_document import send_until_answered
-from tests.node.admin.test_dropped_fields import FIRST, files
-from tests.node.membership.test_bootstrap import a_cluster
+from tests.node.admin.field_versions import FIRST, files
+from tests.node.membership.founding import a_cluster
 
 
 async def test_a_payment_counts_once_if_the_account_cannot_be_read_then(

@@ -20,8 +20,7 @@ from cluster.node import code_analysis
 from cluster.node.admin.spaces import deployments
 from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from cluster.simulate.node import SimulatedNode
-from tests.node.membership.test_bootstrap import a_cluster, comes
-from tests.node.membership.test_clone_detection import prepared
+from tests.node.membership.founding import a_cluster, comes, prepared
 
 CODE = bundle.from_source("x = 1\n")
 FIRST = "from cluster import Document, anyone\n\nclass Note(Document, version=1):\n    gate = anyone\n    text: str = ''\n"

@@ -17,12 +17,13 @@ from cluster.errors import InvalidRequest, InvalidSetting, PermissionDenied
 from cluster.foundation.access import on_behalf_of
 from cluster.foundation.security.tokens import TokenSigner
 from cluster.node.admin.spaces.hosts import would_change
+from cluster.node.membership.credentials import load_credentials
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.system.hosts import AssignHosts, decide
 from cluster.shard.system.program import OPERATOR
-from tests.node.test_access import a_cluster, load_credentials
-from tests.router.http.test_virtual_hosts import QUIZ, SOURCE, site
-from tests.shard.system.test_access import Cluster
+from tests.node.membership.founding import a_cluster
+from tests.router.http.sites import QUIZ, SOURCE, site
+from tests.shard.system.access_cluster import Cluster
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from chaos.sim.secrets import SimulatedSecrets
 from cluster.errors import InvalidRequest
 from cluster.ids import NodeId
 from cluster.node.admin.secrets import replace_secrets
-from tests.node.admin.test_access import Node
+from tests.node.admin.admin_node import Node
 
 PLANNED = {"stolen": False, "reason": "a year has passed"}
 

@@ -36,8 +36,8 @@ from tests.node.core.archiving.store import add, shard_of
 from tests.node.core.archiving.store import leader_of as leader_in
 from tests.node.core.archiving.store import started as archived
 from tests.node.core.moving import SHARD, followers, leader_of, move, started, step_of
-from tests.node.core.replicas.test_lagging import started as deaf_world
-from tests.node.core.replicas.test_lagging import write
+from tests.node.core.replicas.idle_shards import started as deaf_world
+from tests.node.core.replicas.idle_shards import write
 from tests.node.core.world import SHORT_LOGS, SimulatedNode, World
 
 

@@ -34,7 +34,7 @@ from cluster.node.node import Node
 from cluster.shard.archive.names import IDENTITY
 from cluster.shard.archive.objects import ObjectGone
 from tests.node.core.archiving.store import add, started
-from tests.node.membership.test_bootstrap import a_cluster, comes
+from tests.node.membership.founding import a_cluster, comes
 
 pytestmark = pytest.mark.slow
 

@@ -51,7 +51,7 @@ from cluster.tools.local.ports import choose_ports
 from tests.node.core.archiving.large_files import archived, hung
 from tests.node.core.archiving.store import Store, add, ask, leader_of, shard_of, started
 from tests.node.core.files.album import ALBUM
-from tests.node.membership.test_bootstrap import a_cluster, configured
+from tests.node.membership.founding import a_cluster, configured
 from tests.node.restore.restored import NODE, record, restored
 
 pytestmark = pytest.mark.slow

@@ -19,7 +19,7 @@ from cluster.shard.archive.names import DAY_MS, BaseName, log_name
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.map.map import Split
 from cluster.shard.model.entries import Entry, SplitEntry, encode_entry, encode_split
-from tests.node.restore.catalog.test_catalog import CLUSTER, NOON_MS, Bucket
+from tests.node.restore.catalog.buckets import CLUSTER, NOON_MS, Bucket
 
 DAYS, KEPT = 14, 3
 

@@ -12,7 +12,7 @@ from cluster.foundation.session.operations import Delta, Kind
 from cluster.ids import Principal
 from cluster.shard.reads.presence import connection_name
 from tests.node.core.alarm_cluster import authored
-from tests.node.core.test_real_documents import Viewer
+from tests.node.core.example_clients import Viewer
 from tests.node.core.world import Client, SimulatedNode, World
 
 SOURCE = textwrap.dedent(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cluster.ids import NodeId
-from tests.node.core.replicas.test_quiescence import sleeping_world
+from tests.node.core.replicas.idle_shards import sleeping_world
 from tests.node.core.world import tallies
 
 

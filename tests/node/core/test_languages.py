@@ -19,8 +19,8 @@ from cluster.foundation.session.operations import Kind
 from tests.documents.wasm import example
 from tests.node.core.actors import Actor, go_on
 from tests.node.core.alarm_cluster import AnyLoader
+from tests.node.core.example_clients import Speaker
 from tests.node.core.replays import replayed
-from tests.node.core.test_real_documents import Speaker
 from tests.node.core.world import tallies
 
 pytestmark = pytest.mark.slow

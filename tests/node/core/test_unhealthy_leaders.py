@@ -7,7 +7,7 @@ import pytest
 
 from cluster.errors import InvalidBundle
 from cluster.foundation.session.operations import Kind
-from cluster.ids import NodeId, ShardId
+from cluster.ids import NodeId
 from cluster.node.core.node_core import CoreConfig
 from cluster.raft.election import BEHIND_ENTRIES
 from cluster.shard.compaction import CompactionConfig
@@ -15,12 +15,11 @@ from cluster.shard.health import HealthEvent
 from cluster.shard.messages.divergence import ChainMark, CompareRequest
 from cluster.shard.reads.totals import Totals
 from cluster.shard.replica import ShardReplica
-from cluster.shard.storage.engine import Family
 from tests.node.core.alarm_cluster import leader_of, send, view, with_clock
+from tests.node.core.corruption import SHARD, rot
 from tests.node.core.tally import BUNDLE, session_id
 from tests.node.core.world import SimulatedNode, World, tallies
 
-SHARD = ShardId(1)
 MARK = ChainMark("tally", "a", 1, 1, b"")
 ELECTION_TIMEOUT_MS = CoreConfig().election_timeout_ms
 
@@ -29,16 +28,6 @@ def started(**more: object) -> World:
     world, _ = tallies(*"abc", shards=1, **more)
     world.run_until(lambda: len({node.core.replicas[SHARD].applied for node in world.nodes.values()}) == 1)
     return world
-
-
-def rot(node: SimulatedNode, key: str) -> None:
-    """Damage the record of a document on disk, and drop it from memory."""
-    replica = node.core.replicas[SHARD]
-    replica.save_all(node.core._turn)
-    node.world.run(5)
-    replica.cache._documents.clear()
-    stored = next(at for at, _ in node.engine.scan(Family.RECORDS, b"\0\0\0\1", b"\0\0\0\2") if at.endswith(key.encode()))
-    node.engine.corrupt(Family.RECORDS, stored, b"rotten")
 
 
 class UnfitLoader:

@@ -22,7 +22,7 @@ from cluster.node.membership.membership import Membership
 from cluster.node.transport.introduction import introduce
 from cluster.shard.map.nodes import MembershipState, RegisteredNode
 from cluster.shard.model.cluster_metadata import ClusterMetadata
-from tests.node.membership.test_bootstrap import a_cluster, boot, comes, configured, known
+from tests.node.membership.founding import a_cluster, boot, comes, configured, known
 
 LISTED = (InitialNode(NodeId("n1"), "one", 1, 2, 3), InitialNode(NodeId("n2"), "two", 1, 2, 3))
 

@@ -10,7 +10,6 @@ import contextlib
 import logging
 import shutil
 import socket
-from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -31,7 +30,7 @@ from cluster.foundation.session.failures import error_of
 from cluster.ids import NodeId
 from cluster.node.core import node_metadata
 from cluster.node.membership import bootstrap as bootstrap_module
-from cluster.node.membership.bootstrap import Bootstrap, bootstrap, check_answer, cluster_id_of, introduce_to, save_peers
+from cluster.node.membership.bootstrap import bootstrap, check_answer, cluster_id_of, introduce_to, save_peers
 from cluster.node.membership.cluster_file import CLUSTER_FILE, ClusterFile, load_cluster_file
 from cluster.node.membership.data_directory import IDENTITY_FILE, STORE, claim, identity_for_joining, load_directory_identity
 from cluster.node.membership.join_server import wall_ms
@@ -41,56 +40,9 @@ from cluster.node.transport.peer_wire import Introduction
 from cluster.shard.map import nodes as registry
 from cluster.shard.map.nodes import MembershipState, RegisteredNode
 from cluster.tools.local.ports import choose_ports
+from tests.node.membership.founding import PORTS, STEADY, a_cluster, boot, comes, configured, known
 
 pytestmark = pytest.mark.slow
-
-PORTS = (1, 2, 3)
-STEADY = {"heartbeat_interval_ms": 150, "election_timeout_ms": 1_000}
-"""For several nodes in this process. With less, each pause of it gives their shards other leaders."""
-
-
-def configured(data: Path, name: str = "n2", ports: tuple[int, ...] = PORTS, **more: Any) -> NodeConfig:
-    client, peer, gossip = ports
-    return NodeConfig(
-        node_id=name,
-        data_dir=str(data),
-        client_port=client,
-        peer_port=peer,
-        gossip_port=gossip,
-        disk_free_bytes_min=0,
-        **{"heartbeat_interval_ms": 20, "election_timeout_ms": 100, **more},
-    )
-
-
-@contextlib.asynccontextmanager
-async def a_cluster(folder: Path, **settings: Any) -> AsyncIterator[tuple[Node, str]]:
-    """A cluster of one, and where it can be joined."""
-    ports = choose_ports(1, 3)[0]
-    node = Node(configured(folder / "n1", "n1", ports, **{"init": "on", **settings}))
-    await node.start()
-    try:
-        await comes(lambda: bool(node.core.metadata.current.nodes) and bool(known(node, "n1").directory))
-        with patch.object(bootstrap_module, "CHECK_S", 20.0):  # it answers, also if this process stands still for a moment
-            yield node, f"127.0.0.1:{ports[1]}"
-    finally:
-        await node.stop()
-
-
-def known(node: Node, name: str) -> RegisteredNode:
-    return registry.get(node.core.metadata.current.nodes, name)
-
-
-async def comes(holds: Callable[[], bool]) -> None:
-    async with asyncio.timeout(60):
-        while not holds():  # noqa: ASYNC110 - what is waited for tells nobody
-            await asyncio.sleep(0.01)
-
-
-async def boot(config: NodeConfig) -> Bootstrap:
-    """Start as far as `bootstrap` goes, and close the store again."""
-    found = await asyncio.wait_for(bootstrap(config), 20)
-    found.engine.close()
-    return found
 
 
 async def standing(node: Node, name: str, *wanted: MembershipState) -> None:

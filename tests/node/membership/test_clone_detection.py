@@ -10,13 +10,7 @@ import pytest
 
 from cluster.errors import IdentityFenced
 from cluster.node.membership.data_directory import load_directory_identity
-from cluster.node.node import Node
-from cluster.tools.local.ports import choose_ports
-from tests.node.membership.test_bootstrap import a_cluster, comes, configured, known
-
-
-def prepared(folder: Path, name: str = "n2", **settings: object) -> Node:
-    return Node(configured(folder, name, choose_ports(1, 3)[0], **settings))
+from tests.node.membership.founding import a_cluster, comes, known, prepared
 
 
 async def test_a_copy_does_not_start_while_the_original_runs(tmp_path: Path) -> None:

@@ -26,7 +26,7 @@ from cluster.shard.storage.bundles import note_named
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.rocks import RocksEngine
 from cluster.tools.local.ports import choose_ports
-from tests.node.membership.test_bootstrap import boot, configured
+from tests.node.membership.founding import boot, configured
 
 
 async def with_damaged_table(path: Path, family: Family, nodes: int) -> NodeConfig:

@@ -6,7 +6,6 @@ The cluster is one real node in this process. Of most nodes that join it, only `
 from __future__ import annotations
 
 import asyncio
-import errno
 import itertools
 import shutil
 import time
@@ -45,31 +44,19 @@ from cluster.node.membership.credentials import load_credentials, newest_credent
 from cluster.node.membership.data_directory import SECRETS
 from cluster.node.membership.join_server import wall_ms
 from cluster.node.node import Node
-from cluster.node.security import NodeSecurity
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.tools.local.ports import choose_ports
 from cluster.tools.rpc.calls import ClusterAccess, ask_one
 from cluster.v1 import admin_pb2, admin_pb2_grpc
 from tests.listening import TIMEOUT_S
-from tests.node.membership.test_bootstrap import STEADY, a_cluster, boot, comes, configured, known
+from tests.node.membership.founding import STEADY, a_cluster, boot, comes, configured, invite, known, no_room, secrets_of
 
 pytestmark = pytest.mark.slow
-
-FAR_MS = 1 << 50
 
 
 async def introduce_at(address: str, config: NodeConfig, store: bytes, **more: Any) -> JoinResponse:
     host, port = address.split(":")
     return await introduce_to(host, int(port), config, b"", store, **more)
-
-
-async def invite(node: Node, expires_ms: int = FAR_MS, made_with: bytes = b"") -> str:
-    """made_with: the authority of other secrets, which the cluster had before."""
-    assert node._security is not None
-    authority = node._security.admin.authority_fingerprint
-    invitation = Invitation.create(made_with or authority)
-    await node.network.system_document.send("access", {"do": "invite", "secret": invitation.digest, "expires_ms": expires_ms})
-    return Invitation(authority, invitation.secret).text
 
 
 async def test_an_invited_node_gets_the_secrets_and_is_known_by_its_key(
@@ -271,11 +258,6 @@ async def three_nodes(tmp_path: Path) -> AsyncIterator[Three]:
         await asyncio.gather(*(node.stop() for node in three.running))
 
 
-def secrets_of(node: Node) -> NodeSecurity:
-    assert node._security is not None
-    return node._security
-
-
 async def test_secrets_are_rotated_online_without_stranding_a_node(tmp_path: Path, three: Three) -> None:
     n1, n2, n3 = three.running
     await three.stop(n3)
@@ -376,10 +358,6 @@ async def test_a_node_that_generates_secrets_concurrently_uses_the_committed_one
         first, _second = (own.make_next(CurrentSecrets(), 0, stolen=True) for _ in range(2))
         own.take_own(first)
         assert (own.number, Secrets.decode(own.text, "").fingerprint) == (1, first.fingerprint)
-
-
-def no_room(*_: object, **__: object) -> None:
-    raise OSError(errno.ENOSPC, "No space left on device")
 
 
 async def replace_at_full_disk(node: Node, monkeypatch: pytest.MonkeyPatch, writing: str, *, stolen: bool) -> None:

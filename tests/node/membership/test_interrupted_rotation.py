@@ -19,8 +19,7 @@ from cluster.node.membership import bootstrap
 from cluster.node.membership.credentials import newest_credentials
 from cluster.node.node import Node
 from cluster.tools.local.ports import choose_ports
-from tests.node.membership.test_bootstrap import a_cluster, boot, comes, configured
-from tests.node.membership.test_credentials import invite, no_room, secrets_of
+from tests.node.membership.founding import a_cluster, boot, comes, configured, invite, no_room, secrets_of
 
 pytestmark = pytest.mark.slow
 

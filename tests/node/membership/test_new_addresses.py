@@ -26,7 +26,7 @@ from cluster.node.node import Node
 from cluster.shard.map.nodes import MembershipState, RegisteredNode
 from cluster.tools.local.ports import choose_ports
 from tests.listening import TIMEOUT_S
-from tests.node.membership.test_bootstrap import STEADY, a_cluster, comes, configured
+from tests.node.membership.founding import STEADY, a_cluster, comes, configured
 
 pytestmark = pytest.mark.slow
 

@@ -23,8 +23,8 @@ from cluster.shard.archive.objects import Download
 from cluster.shard.proposals.links import Links
 from cluster.shard.replica import ShardReplica
 from tests.node.core.alarm_cluster import AnyLoader, authored
+from tests.node.core.archiving.archived_cluster import is_shelved
 from tests.node.core.archiving.store import Store, ask, started
-from tests.node.core.archiving.test_cold_storage import is_shelved
 from tests.node.core.world import OPERATOR, SimulatedNode
 from tests.node.restore.restored import record, restored
 

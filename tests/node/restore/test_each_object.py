@@ -18,12 +18,12 @@ from cluster.node.restore.restore import plan_restore
 from cluster.node.restore.verify import verify, verify_with_plan
 from cluster.shard.archive.logs import decode_log
 from cluster.shard.archive.names import BASES, CODE, LOGS, PACKS, parse_log_name
+from tests.node.core.archiving.archived_cluster import COLD, is_shelved
 from tests.node.core.archiving.store import Store, ask
-from tests.node.core.archiving.test_cold_storage import COLD, is_shelved
-from tests.node.core.replicas.test_recovery_ranges import AT, CHILD, KEYS, PARENT
+from tests.node.core.replicas.moved_child import AT, CHILD, KEYS, PARENT
 from tests.node.core.world import World, tallies
 from tests.node.restore.restored import record, restored
-from tests.seeds import stride
+from tests.seeds import at_both_sizes, stride
 
 pytestmark = pytest.mark.slow
 
@@ -126,14 +126,17 @@ def check_loss_is_named(store: Store) -> None:
 
 @pytest.mark.parametrize("is_deleted", [False, True], ids=["damaged", "deleted"])
 @pytest.mark.parametrize("is_pruned", [False, True], ids=["whole", "pruned"])
-def test_a_restore_gives_all_that_the_other_objects_contain(written: Store, is_pruned: bool, is_deleted: bool) -> None:
+@at_both_sizes
+def test_a_restore_gives_all_that_the_other_objects_contain(
+    in_full: bool, written: Store, is_pruned: bool, is_deleted: bool
+) -> None:
     intact = pruned(written) if is_pruned else written
     newest = newest_objects(written)
     if is_pruned:
         needed = {name for name in newest if not name.startswith(PACKS)} | {record(written.world, COLD_KEY).pack}
     else:
         needed = {name for name in newest if name.startswith(LOGS)}
-    for name in sorted(intact.objects)[is_deleted :: stride(STRIDE)]:
+    for name in sorted(intact.objects)[is_deleted :: 1 if in_full else stride(STRIDE)]:
         print(name)  # shown if the test fails
         others = {each: body for each, body in intact.objects.items() if each != name}
         store = with_objects(intact, others if is_deleted else others | {name: intact.objects[name][:-5]})

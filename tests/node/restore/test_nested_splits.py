@@ -9,16 +9,21 @@ from cluster.node.restore.catalog.catalog import Archive, read_catalog
 from cluster.shard.archive.names import BASES
 from cluster.shard.map.hashing import key_hash
 from tests.node.core.recoveries import recover
-from tests.node.core.replicas.test_quorum_recovery import lose as lose_nodes
-from tests.node.core.replicas.test_recovery_ranges import AT, CHILD, KEYS, PARENT
-from tests.node.restore.test_restore import forget_bases
-from tests.node.restore.test_split_histories import HIGH, LOW, Cluster, _one_release_and_no_old_nodes, child_on_lost_nodes  # noqa: F401
+from tests.node.core.replicas.losses import lose as lose_nodes
+from tests.node.core.replicas.moved_child import AT, CHILD, PARENT
+from tests.node.restore.archives import forget_bases
+from tests.node.restore.split_cluster import (
+    HIGH,
+    LOW,
+    MIDDLE,
+    Cluster,
+    _one_release_and_no_old_nodes,  # noqa: F401
+    child_on_lost_nodes,
+)
 
 pytestmark = pytest.mark.slow
 
 GRANDCHILD = ShardId(3)
-MIDDLE = KEYS[3]
-"""A document that stays in the child when the grandchild takes HIGH."""
 
 
 def test_a_range_that_only_its_grandparent_covers_is_reported() -> None:

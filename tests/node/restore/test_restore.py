@@ -30,24 +30,11 @@ from tests.node.core.archiving.store import Store, started
 from tests.node.core.moving import move
 from tests.node.core.recoveries import recover, recovered_epoch
 from tests.node.core.tally import session_id
-from tests.node.core.world import Client, World
+from tests.node.core.world import World
+from tests.node.restore.archives import KEYS, fill, forget_bases, forget_deployments, lose, recover_from_the_first
 from tests.node.restore.restored import NODE, comparable, record, restored
 
-KEYS = "abcdefghijkl"
 PARENT, CHILD = ShardId(1), ShardId(3)
-
-
-def fill(client: Client, store: Store, times: int, first: int = 1, keys: str = KEYS) -> None:
-    """Let each document take some messages of one session, and create those that are not there."""
-    for key in keys:
-        if first == 1 and key != "a":
-            assert client.insist(Kind.CREATE, key).failure is None
-        for sequence in range(first, first + times):
-            reply = client.insist(
-                Kind.SEND, key, "add", {"amount": sequence}, session=session_id(1), sequence=sequence, acked_through=0
-            )
-            assert reply.failure is None
-        store.run(20)
 
 
 def check_equal(after: World, before: World) -> None:
@@ -60,16 +47,6 @@ def check_equal(after: World, before: World) -> None:
         if not token:
             break
     assert sorted(listed) == list(KEYS), "each is in one shard"
-
-
-def recover_from_the_first(world, store) -> None:
-    """The first node comes back, and the others are lost."""
-    for name in ("n2", "n3"):
-        world.nodes[name].crash()
-    world.nodes[NODE].boot()
-    store.run(1_000)
-    recover(world, "n2", "n3", dated=True)
-    store.run(500)
 
 
 def test_cold_documents_are_restored_too(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -226,15 +203,6 @@ def test_missed_alarms_fire_at_the_configured_rate_and_later_ones_on_time() -> N
     assert rung() == 120
 
 
-def forget_deployments(store: Store) -> None:
-    """Remove the entries of the system shard that its newest base contains."""
-    point = store.bases(SYSTEM_SHARD)[-1][0].point
-    for name in store.names(LOGS):
-        pieces = decode_log(name, store.objects[name], "")
-        kept = [each for each in pieces if each[0].shard != SYSTEM_SHARD or each[0].last > point]
-        store.objects[name] = encode_log("", 1, kept)
-
-
 def test_nothing_is_restored_without_the_code_that_it_needs() -> None:
     _, store, _ = started()
     store.run(500)
@@ -344,21 +312,6 @@ def test_a_shard_that_was_split_off_is_restored(lost: str) -> None:
         lose(store, SYSTEM_SHARD, heard)
         forget_bases(store, SYSTEM_SHARD, heard)
     check_equal(restored(store), world)
-
-
-def forget_bases(store: Store, shard: ShardId, behind: int = 0) -> None:
-    """Take the bases of a shard that stand behind this entry out of the archive."""
-    for base, _, _ in store.bases(shard):
-        if base.point > behind:
-            del store.objects[base.end]
-
-
-def lose(store: Store, shard: ShardId, behind: int) -> None:
-    """Take the entries of a shard out of the archive that were shipped together with later ones than this."""
-    for name in store.names(LOGS):
-        pieces = decode_log(name, store.objects[name], "")
-        kept = [piece for piece in pieces if piece[0].shard != shard or piece[0].last <= behind]
-        store.objects[name] = encode_log("", 1, kept)
 
 
 def test_a_split_that_was_not_archived_is_undone() -> None:

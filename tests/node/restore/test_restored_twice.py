@@ -20,8 +20,8 @@ from cluster.shard.archive.names import BASES
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from tests.node.core.archiving.store import Store, started
+from tests.node.restore.archives import lose
 from tests.node.restore.restored import restored
-from tests.node.restore.test_restore import lose
 
 
 def _from_earlier(*arguments: Any, has_files: bool) -> ClusterMetadata:

@@ -21,7 +21,7 @@ from cluster.shard.recovery.surveys import Ceilings, ShardStart, Survey, Survivi
 from tests.node.core.archiving.store import SHARD, Store, add, shard_of, started
 from tests.node.core.recoveries import names, recover
 from tests.node.core.world import World
-from tests.node.restore.catalog.test_catalog import CLUSTER, Bucket
+from tests.node.restore.catalog.buckets import CLUSTER, Bucket
 from tests.node.restore.restored import record
 
 

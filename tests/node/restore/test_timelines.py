@@ -19,7 +19,7 @@ from cluster.shard.map.map import Split
 from cluster.shard.model.entries import SplitEntry, encode_split
 from tests.node.core.archiving.store import add, shard_of, started
 from tests.node.core.recoveries import planned, recover
-from tests.node.restore.catalog.test_catalog import CLUSTER, DAY_MS, NOON_MS, Bucket
+from tests.node.restore.catalog.buckets import CLUSTER, DAY_MS, NOON_MS, Bucket
 from tests.node.restore.restored import NODE, record, restored
 
 FIRST, SECOND = NOON_MS // 1000 + 100, NOON_MS // 1000 + 2 * DAY_MS // 1000

@@ -7,7 +7,7 @@ from cluster.documents.runtime import Settings
 from cluster.node.watchdogs.last_resort import BLOCKED_CHECKS_MAX, Watchdog
 from cluster.node.watchdogs.poison import PageMarker
 from cluster.node.watchdogs.runaway_guard import STEP_MS
-from tests.node.watchdogs.test_poison import COMMAND
+from tests.node.watchdogs.poison_command import COMMAND
 
 LIMIT_MS = 10_000
 

@@ -5,9 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from cluster.node.watchdogs.poison import PageMarker
-from cluster.shard.model.entries import CommandKind, LogCommand
-
-COMMAND = LogCommand(CommandKind.SEND, "text", "a", "edit", b"{}", "alice@acme", b"", 0, 0, b"")
+from tests.node.watchdogs.poison_command import COMMAND
 
 
 def die_while_running(directory: Path, index: int) -> None:

@@ -15,10 +15,10 @@ from cluster.router.auth.identity import InsecureHeader
 from cluster.router.limits import Limits
 from cluster.router.sessions.codec import adoption_payload
 from cluster.router.sessions.fairness import FairBackend
+from tests.router.auth.guest_token import TOKEN
 from tests.router.secure import ACCESS, bearer, identity
-from tests.router.sessions.test_fairness import Asker, Clock
+from tests.router.sessions.askers import Asker, Clock
 
-TOKEN = "guest:" + "5a" * 32
 GUEST = "~fbe7e2fad773671a5083121d5ce37355@guest"
 PROOF = [("authorization", f"Bearer {TOKEN}")]
 PEER = "ipv4:127.0.0.1:1"

@@ -15,23 +15,12 @@ import pytest
 from cluster.router import Limits
 from cluster.router.grpc import shared_stream
 from cluster.v1 import documents_pb2 as wire
+from tests.router.grpc.streams import frame, hear, read, sends, shared
+from tests.router.mutations import mutated, no_fault_of_ours
 from tests.router.serving import EOF, SESSION, Caller, ending_of, eventually, operation, serving
-from tests.router.test_hostile_input import mutated, no_fault_of_ours
 
 CREATE = wire.Create()
 READ = wire.Read()
-
-
-def shared(caller: Caller) -> Any:
-    """A stream. It has no metadata: its users say who they are."""
-    return caller.stream("Sessions", metadata=())
-
-
-def sends(number: int, *operations: wire.Operation, session: bytes = b"", principal: str = "") -> wire.UserRequest:
-    request = wire.SessionRequest(operations=operations)
-    if session:
-        request.open.session = session
-    return wire.UserRequest(user=number, request=request, principal=principal)
 
 
 def opens(number: int, who: str = "", *operations: wire.Operation) -> wire.UserRequest:
@@ -42,34 +31,14 @@ def leaves(number: int) -> wire.UserRequest:
     return wire.UserRequest(user=number, done=True)
 
 
-def frame(*parts: wire.UserRequest) -> wire.SessionsRequest:
-    return wire.SessionsRequest(users=parts)
-
-
 def echo(identifier: int, sequence: int, payload: bytes = b"1") -> wire.Operation:
     return operation(identifier, "a", sequence, send=("echo", payload))
-
-
-async def read(call: Any) -> list[wire.UserResponse]:
-    response = await asyncio.wait_for(call.read(), 10)
-    assert response is not EOF, await call.details()
-    return list(response.users)
 
 
 async def arrived(call: Any, count: int) -> None:
     """Read until so many users have been greeted."""
     while count:
         count -= sum(part.response.HasField("opened") for part in await read(call))
-
-
-async def hear(call: Any, count: int) -> dict[int, list[wire.Event | str]]:
-    """Read until there were so many events and errors. Returns them by user; an error is its reason."""
-    heard: dict[int, list[wire.Event | str]] = {}
-    while sum(map(len, heard.values())) < count:
-        for part in await read(call):
-            came = [part.error.reason] if part.HasField("error") else part.response.events
-            heard.setdefault(part.user, []).extend(came)
-    return heard
 
 
 async def test_users_keep_their_identities_and_all_responses_share_one_frame(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,9 +12,9 @@ from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 from cluster.router import server
 from cluster.router.grpc.unauthenticated_streams import UnauthenticatedStreamLimiter
 from cluster.v1 import documents_pb2 as wire
+from tests.router.mutations import no_fault_of_ours
 from tests.router.secure import serving_securely
 from tests.router.serving import ending_of
-from tests.router.test_hostile_input import no_fault_of_ours
 
 SERVING = health_pb2.HealthCheckResponse.SERVING
 

@@ -12,7 +12,7 @@ from urllib.parse import urljoin
 import pytest
 
 from tests.router.http_serving import browsing
-from tests.router.test_client_js import SERVED, STATIC
+from tests.router.javascript import SERVED, STATIC
 
 COMPRESSED_BYTES_MAX = 15_100
 """Every page waits for it."""

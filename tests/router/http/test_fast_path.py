@@ -29,12 +29,12 @@ from cluster.router.http.guard import Guard
 from cluster.router.limits import Limits
 from cluster.router.server import Gateway
 from cluster.router.sessions.unary import UnaryCalls
-from tests.router.http.test_http import FILES, JSON, NOTE
-from tests.router.http.test_http_secure import SecureBrowser, opened_to
+from tests.router.http.exchanges import FILES, JSON, NOTE
+from tests.router.http.secure_browser import SecureBrowser, opened_to
 from tests.router.http_serving import NOW_MS, TIMEOUT_S, Browser, MemoryBackend
 from tests.router.secure import SIGNER, identity, serving_securely, token_of
 from tests.router.serving import eventually
-from tests.router.test_http_port import SOURCE
+from tests.router.shared_port import SOURCE
 
 Asked = tuple[str, str, bytes, dict[str, str]]
 

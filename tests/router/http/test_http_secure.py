@@ -8,42 +8,14 @@ import logging
 from collections.abc import AsyncIterator
 
 import pytest
-from msgspec.structs import replace
 
-from cluster.foundation.access import Access, Authority
 from cluster.foundation.security.tokens import LEEWAY_S
 from cluster.router.http.websocket_sessions import PATH
-from tests.router.http_serving import TIMEOUT_S, Answered, MemoryBackend
-from tests.router.secure import ACCESS, TRUSTING, identity, serving_securely, token_of
+from tests.router.http.secure_browser import SecureBrowser, opened_to
+from tests.router.http_serving import MemoryBackend
+from tests.router.secure import identity, serving_securely, token_of
 from tests.router.serving import eventually
-from tests.router.test_http_port import SOURCE
-
-
-class SecureBrowser:
-    """Whoever speaks HTTPS. who: has a token; "" for none. received: of the last answer, also while it is coming."""
-
-    def __init__(self, port: int) -> None:
-        self.port = port
-        self.who = "alice@staff"
-        self.received = b""
-
-    async def get(self, path: str, method: str = "GET", **headers: str) -> Answered:
-        lines = {"host": f"localhost:{self.port}", "connection": "close"}
-        if self.who:
-            lines["authorization"] = f"Bearer {token_of(self.who)}"
-        lines |= {name.replace("_", "-"): value for name, value in headers.items()}
-        head = "".join(f"{name}: {value}\r\n" for name, value in lines.items())
-        reader, writer = await asyncio.open_connection("127.0.0.1", self.port, ssl=TRUSTING, server_hostname="moot.example")
-        writer.write(f"{method} {path} HTTP/1.1\r\n{head}\r\n".encode())
-        self.received = b""
-        try:
-            while piece := await asyncio.wait_for(reader.read(1 << 16), TIMEOUT_S):
-                self.received += piece
-        finally:
-            writer.close()
-        first, _, body = self.received.partition(b"\r\n\r\n")
-        status, *named = first.decode("latin-1").split("\r\n")
-        return Answered(int(status.split()[1]), dict(line.split(": ", 1) for line in named), body)
+from tests.router.shared_port import SOURCE
 
 
 @pytest.fixture
@@ -147,7 +119,3 @@ async def test_spaces_can_be_open_to_anonymous_callers() -> None:
         assert (await following).status == 200
         assert (await browser.get("/pages/a/")).status == 401
         assert (await browser.get("/pages/a/", authorization=token)).status == 401
-
-
-def opened_to(*spaces: str) -> Access:
-    return replace(ACCESS, authorities=(*ACCESS.authorities, Authority("public", "n1@node", 0, None, spaces)))

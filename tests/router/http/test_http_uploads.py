@@ -10,8 +10,8 @@ from cluster.router.http.files import HttpFiles
 from cluster.router.http.upload_body import UploadBody
 from cluster.shard.files import uploads
 from cluster.shard.storage.files import PART_BYTES
+from tests.router.albums import ALBUM, got, send
 from tests.router.http_serving import browsing
-from tests.router.test_http_blobs import ALBUM, got, send
 
 UPLOAD = "/album/wall/-upload"
 

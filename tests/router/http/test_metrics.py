@@ -11,7 +11,7 @@ import pytest
 
 from cluster.router.http.guard import App, Receive, Scope, Send
 from cluster.router.http.metrics import METRICS
-from tests.router.http.test_http_secure import SecureBrowser
+from tests.router.http.secure_browser import SecureBrowser
 from tests.router.http_serving import Browser, MemoryBackend
 from tests.router.secure import SIGNER, serving_securely
 from tests.router.serving import serving

@@ -22,12 +22,12 @@ from cluster.health import check
 from cluster.router import Limits, http_server, rejection
 from cluster.router.http.app import RULES
 from cluster.router.http.guard import Guard, Site
-from tests.router.http.test_http_secure import SecureBrowser, opened_to
+from tests.router.http.secure_browser import SecureBrowser, opened_to
 from tests.router.http_serving import Browser, MemoryBackend
 from tests.router.live_serving import socket
 from tests.router.secure import TRUSTING, identity, serving_securely, token_of
 from tests.router.serving import SESSION, eventually, serving
-from tests.router.test_http_port import SOURCE
+from tests.router.shared_port import SOURCE
 
 PAGE = "/pages/a/"
 SEND = "/cluster.v1.DocumentService/Send"

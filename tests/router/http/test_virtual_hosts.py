@@ -8,42 +8,24 @@ from typing import Any
 
 import pytest
 
-from cluster.documents.deploy.bundle import Bundle
 from cluster.router import Limits
 from cluster.router.http.fast_path import FastPathHandler
 from cluster.router.sessions.session import Dependencies
 from cluster.shard.model.code.deployments import RECENT_CODES_MAX
-from tests.router.http.test_http_secure import SecureBrowser
-from tests.router.http.test_websocket_sessions import asked
+from tests.router.http.exchanges import asked
+from tests.router.http.secure_browser import SecureBrowser
+from tests.router.http.sites import QUIZ, SOURCE, TEXT, site
 from tests.router.http_serving import Browser, MemoryBackend
 from tests.router.live_serving import HELLO, session, socket
 from tests.router.secure import TRUSTING, serving_securely, token_of
 from tests.router.serving import serving
 
-SOURCE = """
-from moot import Document, anyone, read
-
-class Room(Document, page="static/index.html", on_missing="create"):
-    gate = anyone
-
-    @read.http("/score")
-    def score(self) -> str:
-        return "7"
-"""
-QUIZ = "quiz.example"
 HOSTS = {QUIZ: "quiz", "moot.example": "shop"}
 """The second is also one of the gateway's own names."""
 
 
 GATED = SOURCE.replace('page="static/index.html", ', "")
 HASHED = "assets/index-B7xq2LmA.js"
-TEXT = b"All work and no play. " * 100
-
-
-def site(name: str, *files: str, source: str = SOURCE) -> Bundle:
-    static = {f"room/static/{file}": f"{name} {file}".encode() for file in ("index.html", "assets/app.js", *files)}
-    large = {"room/static/large.txt": TEXT, "room/static/large.png": TEXT}
-    return Bundle("room", tuple(sorted({"room/__init__.py": source.encode(), **static, **large}.items())))
 
 
 def backend() -> MemoryBackend:

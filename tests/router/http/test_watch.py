@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import json
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +16,7 @@ from cluster.router import Limits
 from cluster.router.http import watch
 from cluster.router.http.watch import SseWatches
 from tests.router.echo_backend import EchoBackend
+from tests.router.http.exchanges import WATCH, watching
 from tests.router.http_serving import TIMEOUT_S, Browser, browsing
 from tests.router.serving import eventually
 
@@ -67,27 +66,6 @@ class Counter(Document, on_missing="create"):
         self.total += 1
 """
 AUCTIONS = Path(market.__file__).read_text()
-WATCH = "/scores/one/-watch"
-
-
-class Stream:
-    """The events of one answer."""
-
-    def __init__(self, reader: asyncio.StreamReader) -> None:
-        self._reader = reader
-
-    async def next(self) -> dict[str, Any]:
-        """The next block: its fields, with `data` decoded."""
-        found: dict[str, Any] = {}
-        while True:
-            line = (await asyncio.wait_for(self._reader.readline(), TIMEOUT_S)).decode()
-            if not line:
-                raise EOFError
-            name, colon, value = line.strip().partition(": ")
-            if colon:  # others are the sizes of chunks, and empty lines
-                found[name] = json.loads(value) if name == "data" else value
-            elif not line.strip() and found:
-                return found
 
 
 @pytest.fixture(name="alice")
@@ -96,21 +74,6 @@ async def browser_of_a_document() -> AsyncIterator[Browser]:
         alice.backend.deploy("scores", SCORES)
         alice.backend.create("scores", "one", "alice@acme")
         yield alice
-
-
-@asynccontextmanager
-async def watching(browser: Browser, path: str = WATCH, **headers: str) -> AsyncIterator[Stream]:
-    reader, writer = await asyncio.open_connection("127.0.0.1", browser.port)
-    lines = {"host": f"127.0.0.1:{browser.port}", "moot-principal": browser.who, **headers}
-    given = "".join(f"{name.replace('_', '-')}: {value}\r\n" for name, value in lines.items())
-    writer.write(f"GET {path} HTTP/1.1\r\n{given}\r\n".encode())
-    head = await asyncio.wait_for(reader.readuntil(b"\r\n\r\n"), TIMEOUT_S)
-    assert b" 200 " in head.splitlines()[0], head
-    assert b"content-type: text/event-stream" in head
-    try:
-        yield Stream(reader)
-    finally:
-        writer.close()
 
 
 async def test_a_document_is_shown_with_its_changes(alice: Browser) -> None:

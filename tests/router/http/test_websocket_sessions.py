@@ -26,6 +26,7 @@ from cluster.router.http_server import HttpGateway
 from cluster.router.sessions.session import Dependencies
 from tests.foundation.session.leaders import Leaders
 from tests.nesting import TOO_DEEP
+from tests.router.http.exchanges import asked
 from tests.router.http_serving import Browser, MemoryBackend, browsing
 from tests.router.live_serving import BINARY, CLOSE, HELLO, PING, PONG, TEXT, Socket, session, socket
 from tests.router.secure import SIGNER, TRUSTING, bearer, identity, serving_securely, token_of
@@ -33,10 +34,6 @@ from tests.router.serving import NOW_MS, SESSION, Caller, eventually, serving
 
 SOCKET_BYTES = 64 * 1024
 """So few wait in the system; by default it could take megabytes."""
-
-
-def asked(number: int, **wanted: Any) -> dict[str, Any]:
-    return {"operations": [{"id": number, "document": {"space": "text", "key": "a"}, **wanted}]}
 
 
 async def test_a_page_creates_sends_and_watches() -> None:

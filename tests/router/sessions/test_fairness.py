@@ -9,21 +9,14 @@ from unittest.mock import Mock
 import pytest
 
 from cluster.errors import Overloaded
-from cluster.foundation.session.operations import Delta, Kind, Operation, Reply
+from cluster.foundation.session.operations import Kind
 from cluster.router.limits import Limits
 from cluster.router.sessions.fairness import KNOWN_MIN, FairBackend
 from cluster.v1 import documents_pb2 as wire
 from tests.router.serving import ask, error_of, eventually, info_of, operation, serving
+from tests.router.sessions.askers import Asker, Clock
 
 WAY_MORE = 1 << 30
-
-
-class Clock:
-    def __init__(self) -> None:
-        self.now = 100.0
-
-    def __call__(self) -> float:
-        return self.now
 
 
 class Silent:
@@ -31,22 +24,6 @@ class Silent:
 
     def open(self, deliver: Any, principal: str = "") -> Any:
         return Mock()
-
-
-class Asker:
-    """Sends over one stream, and keeps the reasons of refusals."""
-
-    def __init__(self, fair: FairBackend, principal: str, stream_of: str | None = None) -> None:
-        self.events: list[Reply | Delta] = []
-        self.principal = principal
-        self.stream = fair.open(self.events.extend, principal if stream_of is None else stream_of)
-
-    def send(self, count: int, kind: Kind = Kind.READ, payload: bytes = b"{}") -> list[Reply]:
-        """The refusals."""
-        self.events.clear()
-        self.stream.submit([Operation(n, kind.value, "text", "a", self.principal, "", payload) for n in range(1, count + 1)])
-        replies = [event for event in self.events if isinstance(event, Reply) and event.failure is not None]
-        return [reply for reply in replies if reply.failure is not None and reply.failure.reason == Overloaded.reason]
 
 
 def fair_backend(clock: Clock, operations: int = 100, size: int = WAY_MORE, streams: int = 10) -> FairBackend:

@@ -12,8 +12,8 @@ import pytest
 
 from cluster.router.http_server import HttpGateway
 from cluster.v1 import documents_pb2 as wire
-from tests.router.grpc.test_shared_stream import frame, hear, sends, shared
-from tests.router.http.test_http_secure import SecureBrowser
+from tests.router.grpc.streams import frame, hear, sends, shared
+from tests.router.http.secure_browser import SecureBrowser
 from tests.router.http_serving import Browser, MemoryBackend
 from tests.router.live_serving import socket
 from tests.router.secure import TRUSTING, bearer, identity, serving_securely

@@ -8,18 +8,11 @@ from cluster.foundation.session.operations import Kind
 from cluster.shard.apply.cold_storage import shelve_command, unshelve_command
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import decode_record
-from cluster.shard.model.entries import LogCommand
 from cluster.shard.persistence.last_rows import last_row
 from cluster.shard.reads.totals import Totals
 from tests.node.core.tally import session_id
+from tests.shard.apply.operations import shelved
 from tests.shard.parts import TALLY, Parts
-
-
-def shelved(parts: Parts, cluster: bytes = b"") -> tuple[LogCommand, LogCommand]:
-    """The commands that shelve the document as it is now, and bring it back."""
-    live = parts.live("a")
-    body = live.record()
-    return shelve_command(live.id, decode_record(body), "cold/1", cluster), unshelve_command(live.id, body, TALLY)
 
 
 def created() -> Parts:

@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-from cluster.shard.apply import heals
-from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, LiveDocument, decode_record
-from cluster.shard.model.entries import CommandKind, LogCommand
+from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, decode_record
+from cluster.shard.model.entries import CommandKind
+from tests.shard.apply.operations import heal_of
 from tests.shard.parts import Parts, with_tally
-
-
-def heal_of(live: LiveDocument, epoch: int) -> LogCommand:
-    return heals.command(live.id, decode_record(live.record()), epoch, "replicas differed")
 
 
 def test_a_heal_that_is_proposed_twice_runs_once() -> None:

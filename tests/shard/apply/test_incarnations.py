@@ -14,8 +14,7 @@ from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import CommandKind
 from cluster.v1 import documents_pb2 as wire
 from tests.node.core.tally import session_id
-from tests.shard.apply.test_cold_storage import shelved
-from tests.shard.apply.test_heals import heal_of
+from tests.shard.apply.operations import heal_of, shelved
 from tests.shard.parts import STREAM, Parts, with_tally
 
 DELETE = Operation(1, Kind.DELETE, "tally", "a", "alice@acme")

@@ -14,7 +14,7 @@ from cluster.shard.persistence.snapshot import MissingHistory, Piece, StoredShar
 from cluster.shard.persistence.split_data import SplitChild, SplitCleanup
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.log import ShardLog
-from tests.shard.apply.test_erasures import SECRET, A, erase, holds_secret, kept, told
+from tests.shard.apply.operations import SECRET, A, erase, holds_secret, kept, told
 from tests.shard.parts import SHARD, TALLY, Parts
 
 HEIR = ShardId(2)

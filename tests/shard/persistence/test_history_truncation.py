@@ -15,8 +15,7 @@ from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.persistence.split_data import SplitChild, SplitCleanup
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.log import ShardLog
-from tests.shard.apply.test_cold_storage import shelved
-from tests.shard.apply.test_erasures import SECRET, A, erase, holds_secret, kept, told
+from tests.shard.apply.operations import SECRET, A, erase, holds_secret, kept, shelved, told
 from tests.shard.parts import SHARD, Parts, with_tally
 
 HEIR = ShardId(2)

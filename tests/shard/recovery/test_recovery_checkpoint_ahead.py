@@ -7,7 +7,7 @@ import pytest
 from cluster.ids import LogIndex, Term
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.recovery.surveys import ArchivedHistory
-from tests.shard.recovery.test_planner import PARENT, live_parent, lost_child, reserve
+from tests.shard.recovery.surveys import PARENT, live_parent, lost_child, reserve
 
 
 @pytest.mark.parametrize("complete", [True, False])

@@ -13,7 +13,7 @@ from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.recovery.plan import Origin
 from cluster.shard.recovery.sources import Sources
 from cluster.shard.recovery.surveys import ArchivedHistory, Survey
-from tests.shard.recovery.test_planner import CHILD, CURRENT, LOST, MIDDLE, ONE_SPLIT, PARENT, lost_child, survey, unsplit
+from tests.shard.recovery.surveys import CHILD, CURRENT, LOST, MIDDLE, ONE_SPLIT, PARENT, lost_child, survey, unsplit
 
 LAGGING = NodeId("a")
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 from typing import Any
 
 import msgspec
@@ -10,7 +9,7 @@ import pytest
 
 from cluster.documents.runtime import Code, Invocation, Program
 from cluster.errors import ApplyHalted, InvalidBundle, InvalidName, InvalidPayload, RejectedError, UnknownChannel, UnknownSpace
-from cluster.ids import DocumentId, NodeId, Principal
+from cluster.ids import NodeId, Principal
 from cluster.node.membership.join_server import required_version
 from cluster.shard.map.map import MapState, bootstrap
 from cluster.shard.model.cluster_metadata import EVERYTHING_HELD, ClusterMetadata, HeldAlarms
@@ -19,26 +18,12 @@ from cluster.shard.model.code.deployments import Space
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.system import program as system
 from cluster.shard.system.chunked_deploy import PART_BYTES_MAX
-from cluster.shard.system.program import OPERATOR, SystemInstance, SystemProgram, bundle_hash
+from cluster.shard.system.program import OPERATOR, SystemProgram, bundle_hash
 from tests.node.core.tally import BUNDLE, TallyLoader, TallyProgram
 from tests.shard.parts import Parts
+from tests.shard.system.system_commands import SYSTEM, code, fresh, run
 
-SYSTEM = DocumentId("system", "cluster")
 MAP = bootstrap([NodeId("n1"), NodeId("n2")], 2, 3)
-
-
-def code(bundle: bytes) -> str:
-    return base64.b64encode(bundle).decode()
-
-
-def fresh() -> tuple[SystemProgram, SystemInstance]:
-    program = SystemProgram(TallyLoader(), {})
-    return program, program.new(SYSTEM)
-
-
-def run(program: SystemProgram, instance: SystemInstance, channel: str, who: Principal = OPERATOR, **fields: object) -> Code:
-    payload = program.check(channel, msgspec.json.encode(fields))
-    return instance.run(Invocation(channel, payload, who, 5, bytes(32), 1)).code
 
 
 def test_the_metadata_is_a_function_of_the_commands() -> None:

@@ -13,7 +13,7 @@ from cluster.foundation.session.operations import Kind
 from cluster.ids import DocumentId
 from cluster.shard.model.document import FREEZE_AFTER_POISON, decode_record
 from cluster.tools.admin import links
-from tests.node.core.clients.test_links import BUNDLE, SPACE, ask, comes_to_see, mirrors
+from tests.node.core.clients.linked_documents import BUNDLE, SPACE, ask, comes_to_see, mirrors
 from tests.node.core.world import Client, World
 
 

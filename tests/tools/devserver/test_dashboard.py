@@ -20,12 +20,13 @@ from cluster.tools.dashboard.history_cache import COMMANDS_MAX, CachedHistory, _
 from cluster.tools.dashboard.poller import parts_of, percentile
 from cluster.tools.dashboard.server import FILES
 from cluster.tools.dashboard.shards import shards_page
-from cluster.tools.rpc.calls import ClusterAccess, NodeRoute
+from cluster.tools.rpc.calls import ClusterAccess
 from cluster.tools.status import findings
 from cluster.v1 import admin_pb2
-from tests.cli.scripted import ScriptedNode, scripted
-from tests.cli.status.test_status import well
+from tests.cli.scripted import scripted
+from tests.cli.status.healthy_cluster import well
 from tests.tools.devserver.dashboard_serving import dashboard
+from tests.tools.devserver.projects import places_of
 
 ANN, EVE = Principal("ann", "acme"), Principal("eve", "acme")
 READING = {
@@ -39,10 +40,6 @@ READING = {
     "ListSpaces",
     "ListSpaceErrors",
 }
-
-
-def places_of(nodes: list[ScriptedNode]) -> list[NodeRoute]:
-    return ClusterAccess([node.address for node in nodes], lambda who: {"principal": "olga@staff"}).places
 
 
 def reachable(status: dict[str, Any]) -> bool:

@@ -17,11 +17,11 @@ from cluster.tools.local.connections import way_of_local
 from cluster.tools.local.examples import example
 from cluster.tools.status.status import overview_data
 from tests.cli.scripted import scripted
-from tests.cli.status.test_status import well
+from tests.cli.status.healthy_cluster import well
 from tests.cli.terminal import patience
 from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
 from tests.tools.devserver.dashboard_serving import dashboard
-from tests.tools.devserver.test_dashboard import places_of
+from tests.tools.devserver.projects import places_of
 
 pytestmark = [
     pytest.mark.slow,

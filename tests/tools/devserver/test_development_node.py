@@ -7,37 +7,8 @@ from pathlib import Path
 import pytest
 
 from cluster.errors import InvalidRequest
-from cluster.foundation.session.operations import Kind
 from cluster.tools.devserver.development_node import DevelopmentNode
-
-HEAD = "from cluster import Command, Document, anyone, field, on\n"
-
-
-def document(name: str) -> str:
-    return f"""
-class {name}(Document):
-    gate = anyone
-    count: int = field.public(0)
-
-    @on.message
-    def add(self, ctx: Command) -> int:
-        self.count += 1
-        return self.count
-"""
-
-
-def save(path: Path, *names: str) -> None:
-    path.write_text(HEAD + "".join(map(document, names)))
-
-
-def add(node: DevelopmentNode, space: str) -> int:
-    """How often this was called for the document `main` of a space."""
-    main = node.document(space, "main")
-    if node.position(main).index == 0:
-        node.reply(*node.submit("ann", main, Kind.CREATE, "", b"{}"))
-    answer = node.reply(*node.submit("ann", main, Kind.SEND, "add", b"{}"))
-    assert answer is not None
-    return int(answer["answer"])
+from tests.tools.devserver.projects import HEAD, add, document, save
 
 
 def test_classes_keep_their_documents_while_others_come_and_go(tmp_path: Path) -> None:

@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 from cluster.examples import album
-from tests.router import test_client_js as client_of_pages
-from tests.router.test_client_js import NODE
+from tests.router import javascript
+from tests.router.javascript import NODE
 from tests.tools.devserver.browser import CHROMIUM, browsing
+from tests.tools.devserver.projects import ERRANDS, PIXEL
 from tests.tools.devserver.serving import serving
-from tests.tools.devserver.test_page import ERRANDS, PIXEL
 
 FILM = hashlib.shake_128(b"film").digest(5 * 1024 * 1024)
 
@@ -40,8 +40,8 @@ async def test_a_program_posts_a_film_and_reads_a_range_of_it() -> None:
 @pytest.mark.slow
 @pytest.mark.skipif(NODE is None, reason="Node.js runs the browser's client here, and is not installed")
 async def test_a_page_uploads_a_film_over_its_session() -> None:
-    script = Path(client_of_pages.__file__).with_name("uploaded_file.mjs")
-    client = client_of_pages.STATIC / "moot" / "moot.js"
+    script = Path(javascript.__file__).with_name("uploaded_file.mjs")
+    client = javascript.STATIC / "moot" / "moot.js"
     async with serving(Path(album.__file__)) as page:
         process = await asyncio.create_subprocess_exec(
             *(str(NODE), "--experimental-websocket", "--no-warnings", str(script), client.as_uri()),

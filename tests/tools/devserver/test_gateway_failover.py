@@ -16,7 +16,7 @@ from cluster.tools.devserver.development_node import DevelopmentNode
 from cluster.tools.devserver.live_backend import DevelopmentBackend
 from tests.router.serving import eventually
 from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
-from tests.tools.devserver.test_live_page import COUNT, clicks
+from tests.tools.devserver.live_pages import COUNT, clicks
 
 pytestmark = [
     pytest.mark.slow,

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.project.test_docs import ROOT, blocks
+from tests.project.code_blocks import ROOT, blocks
 from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
+from tests.tools.devserver.live_pages import COUNT, NOTES, address, clicks
 from tests.tools.devserver.serving import Page, serving
 
-MANUAL = ROOT / "docs" / "authoring" / "browser.md"
 STARS = """(async () => {
   let given = 1000;
   const wrong = [];
@@ -31,28 +31,17 @@ STARS = """(async () => {
   return { wrong, stars: notes.view.stars, refused: name };
 })()"""
 VISITORS = ROOT / "cluster" / "examples" / "visitors"
-NOTES = Path(__file__).with_name("notes")
 MARKET = ROOT / "cluster" / "examples" / "market.py"
 PAGE = """
     @read.http("/")
     def page(self) -> Response:
         return Response('<pre></pre><script type="module" src="static/page.js"></script>', media_type="text/html")
 """
-COUNT = "document.querySelector('output')?.textContent"
 
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; these tests are about a page in a browser"),
 ]
-
-
-def clicks(folder: Path) -> Path:
-    """The package of the manual."""
-    package = folder / "clicks"
-    (package / "static").mkdir(parents=True)
-    (package / "__init__.py").write_text(blocks(MANUAL, "python")[0])
-    (package / "static" / "page.js").write_text(blocks(MANUAL, "javascript")[0])
-    return package
 
 
 async def test_pages_are_live_in_two_windows(tmp_path: Path) -> None:
@@ -72,10 +61,6 @@ async def test_pages_are_live_in_two_windows(tmp_path: Path) -> None:
             await tab.call("Page.navigate", url=address(third, who))
         await _write_together(ann, ben)
         assert ann.complaints + ben.complaints == []
-
-
-def address(server: Page, who: str) -> str:
-    return f"http://127.0.0.1:{server.port}/dev/main/?as={who}"
 
 
 async def _click(server: Page, ann: Tab, ben: Tab) -> None:

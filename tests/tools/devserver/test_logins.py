@@ -12,15 +12,14 @@ from typing import Any
 import pytest
 
 from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
+from tests.tools.devserver.login_pages import SETTLED, after, logging_in, logs_in
 from tests.tools.devserver.login_provider import LoginProvider
-from tests.tools.devserver.test_one_page import logging_in, logs_in
 
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; these tests are about a page in a browser"),
 ]
 
-SETTLED = "!window.isOld && ['login', 'connected'].includes(window.client?.status) && client.status"
 DUE = "sessionStorage['moot-login'] = JSON.stringify({ ...JSON.parse(sessionStorage['moot-login']), renewAt: 0 })"
 RENEW = f"{DUE}; client.token()"
 
@@ -38,12 +37,6 @@ async def site(folder: Path) -> AsyncIterator[tuple[LoginProvider, Tab, str]]:
 async def log_in(tab: Tab) -> Any:
     await tab.run("window.isOld = true")
     await logs_in(tab)
-    return await tab.until(SETTLED)
-
-
-async def after(tab: Tab, script: str) -> Any:
-    """Run a script that loads another page, and return that page's status."""
-    await tab.run(f"window.isOld = true; void setTimeout(() => {script})")  # so that the reply precedes the navigation
     return await tab.until(SETTLED)
 
 

@@ -10,8 +10,8 @@ from cluster.router.auth.identity import Caller
 from cluster.router.http.websocket_sessions import WebSocketConnection
 from cluster.router.limits import Limits
 from tests.tools.devserver.browser import CHROMIUM, browsing
+from tests.tools.devserver.live_pages import NOTES, address
 from tests.tools.devserver.serving import serving
-from tests.tools.devserver.test_live_page import NOTES, address
 
 pytestmark = [
     pytest.mark.slow,

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
+from tests.tools.devserver.live_pages import NOTES
 from tests.tools.devserver.serving import serving
-from tests.tools.devserver.test_live_page import NOTES
 
 pytestmark = [
     pytest.mark.slow,

@@ -5,41 +5,29 @@ from __future__ import annotations
 import json
 import ssl
 import time
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
-from cluster.foundation.access import REVOKED_AHEAD_S, Access, Authority, Issuer, Login, Revocation
-from cluster.foundation.security.issuers import IssuerTokenVerifier
-from cluster.foundation.security.key_sets import read_key_set
-from cluster.foundation.security.tls import gateway_context
-from cluster.foundation.security.tokens import TokenVerifier
+from cluster.foundation.access import REVOKED_AHEAD_S, Authority, Revocation
 from cluster.router import Gateway
-from cluster.router.auth.logins import providers
-from cluster.router.auth.token_identity import TokenIdentity
 from cluster.router.sessions.session import Dependencies
-from cluster.tools.devserver.development_node import DevelopmentNode
-from cluster.tools.devserver.live_backend import DevelopmentBackend
-from tests.foundation.security.test_issuers import Keys
-from tests.router.secure import ACCESS, AUTHORITY, CLUSTER, NAMES, SIGNER, TOKEN_KEY, serving_securely, token_of
+from tests.router.secure import AUTHORITY, token_of
 from tests.router.serving import eventually
 from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
-from tests.tools.devserver.login_provider import CLIENT, LoginProvider, login_provider
+from tests.tools.devserver.login_pages import CLICKS, clicks, http1, key_of, knowing, logging_in, logs_in, secure
 from tests.tools.devserver.proxy import proxy
 from tests.tools.devserver.serving import serving
-from tests.tools.devserver.test_secure_page import key_of
 
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; these tests are about a page in a browser"),
 ]
 
-CLICKS = Path(__file__).with_name("clicks")
 STATIC = {f"/dev/main/static/{file.name}": file.read_bytes() for file in (CLICKS / "static").iterdir()}
 FILES = {**STATIC, "/dev/main/": (CLICKS / "static" / "index.html").read_bytes()}
 TRUSTING = ssl.create_default_context(cadata=AUTHORITY.certificate_pem.decode())
@@ -59,13 +47,6 @@ class Place:
     who: str
     keys: str = ""
     logs_in: Callable[[Tab], Any] | None = None
-
-
-def clicks() -> DevelopmentBackend:
-    """A node in memory with the document."""
-    node = DevelopmentNode(CLICKS, lambda: time.time_ns() // 1_000_000, seed=1)
-    node.look_at_files()
-    return DevelopmentBackend(node, lambda: None)
 
 
 @asynccontextmanager
@@ -101,30 +82,6 @@ async def plain() -> AsyncIterator[Place]:
 
 
 @asynccontextmanager
-async def secure(
-    access: Access = ACCESS, logins: tuple[Login, ...] = (), revoked: Sequence[Revocation] = (), **options: Any
-) -> AsyncIterator[int]:
-    """A secure cluster, by its port. revoked: may grow."""
-    verifier = TokenVerifier([TOKEN_KEY.public_key()], CLUSTER, IssuerTokenVerifier(Keys()))
-    identity = TokenIdentity(verifier, lambda: replace(access, revocations=tuple(revoked)), signer=SIGNER)
-    around = Dependencies(logins=providers(access, logins), has_page=lambda space: True)
-    own = {"identity": identity, "access": lambda: access, "dependencies": lambda: around}
-    async with serving_securely(clicks(), clock_ms=lambda: time.time_ns() // 1_000_000, **own, **options) as caller:
-        yield caller.port
-
-
-def http1() -> ssl.SSLContext:
-    """For servers on this machine that speak nothing newer."""
-    context = gateway_context(AUTHORITY.sign_gateway(CLUSTER, "n1", NAMES))
-    context.set_alpn_protocols(["http/1.1"])
-    return context
-
-
-def knowing(*authorities: Authority) -> Access:
-    return replace(ACCESS, authorities=(*ACCESS.authorities, *authorities))
-
-
-@asynccontextmanager
 async def secure_and_open() -> AsyncIterator[Place]:
     """A secure cluster whose space is open to everybody."""
     async with secure(knowing(EVERYBODY)) as port:
@@ -142,24 +99,9 @@ async def secure_behind_a_proxy() -> AsyncIterator[Place]:
         yield Place(f"https://127.0.0.1:{port}/dev/main/", "ann@staff", await key_of(port))
 
 
-async def logs_in(page: Tab) -> None:
-    await page.run("document.querySelector('#login').click()")
-
-
 async def later(page: Tab, seconds: float) -> None:
     """Let time pass in a page that holds it, and only there."""
     await page.run(f"{{ const now = Date.now; Date.now = () => now() + {1000 * seconds}; pass({1000 * seconds}) }}")
-
-
-@asynccontextmanager
-async def logging_in(*others: Authority, **options: Any) -> AsyncIterator[tuple[LoginProvider, int, str]]:
-    """A provider, a secure cluster that knows its users, by its port, and the keys of both."""
-    async with login_provider(http1()) as (provider, there):
-        made = provider.made
-        issuer = Issuer(made.issuer, made.audience, read_key_set(json.dumps(made.key_set)))
-        access = knowing(Authority("acme", "n1@node", 0, issuer), *others)
-        async with secure(access, (Login("acme", CLIENT),), **options) as port:
-            yield provider, port, f"{await key_of(port)},{await key_of(there)}"
 
 
 @asynccontextmanager

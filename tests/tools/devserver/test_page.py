@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import shutil
 from pathlib import Path
 
@@ -10,12 +9,10 @@ import pytest
 
 from cluster.errors import Unavailable
 from tests.tools.devserver.browser import CHROMIUM, browsing
+from tests.tools.devserver.projects import ERRANDS, PIXEL, ROOM
 from tests.tools.devserver.serving import serving
-from tests.tools.devserver.test_server import ROOM
 
-ERRANDS = Path(__file__).with_name("errands.py")
 GAME = Path(__file__).with_name("game.py")
-PIXEL = base64.b64decode("iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mNk+M9QDwADhgGAWjR9awAAAABJRU5ErkJggg==")
 STOCK = """from cluster import Command, Document, Record, Table, anyone, field, on
 
 

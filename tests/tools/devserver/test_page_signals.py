@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.tools.devserver.browser import CHROMIUM, browsing
+from tests.tools.devserver.login_pages import CLICKS
 from tests.tools.devserver.serving import serving
-from tests.tools.devserver.test_one_page import CLICKS
 
 pytestmark = [
     pytest.mark.slow,

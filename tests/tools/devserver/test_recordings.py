@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.router.test_http_blobs import ALBUM
+from tests.router.albums import ALBUM
 from tests.tools.devserver.browser import CHROMIUM, browsing
 from tests.tools.devserver.serving import serving
 

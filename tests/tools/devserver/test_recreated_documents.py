@@ -3,75 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
 
 from cluster.client import connect
 from cluster.errors import DocumentDeleted, PositionRewound
-from cluster.router import Gateway
-from cluster.tools.devserver.development_node import DevelopmentNode
-from cluster.tools.devserver.live_backend import DevelopmentBackend
 from tests.tools.devserver.browser import CHROMIUM, browsing
+from tests.tools.devserver.live_pages import PAGE, serving_sheets
 
-SOURCE = """
-from moot import Command, Document, Record, Tally, Text, anyone, field, on
-
-class Splice(Record):
-    at: int
-    delete: int
-    insert: str
-
-class Sheet(Document):
-    gate = anyone
-    body: Text = field.public("")
-    likes: Tally = field.public(add=anyone)
-
-    @on.message
-    def edit(self, ctx: Command, patches: list[Splice], base: int) -> None:
-        self.body.edit([(each.at, each.delete, each.insert) for each in patches], base=base)
-
-    @on.message
-    def sign(self, ctx: Command) -> None:
-        self.body = "signed"
-
-    @on.delete
-    def remove(self, ctx: Command) -> bool:
-        return True
-"""
-PAGE = """(async () => {
-  window.WebSocket = class extends WebSocket {
-    constructor(...given) {
-      if (sessionStorage.isCut) throw new Error("no network");
-      super(...given);
-    }
-  };
-  window.client = (await import("/-/moot.js")).connect({ principal: "ann@acme", offline: true });
-  window.sheet = client.document("dev/a");
-  window.cut = () => ((sessionStorage.isCut = "yes"), client.link && client.lost(client.link));
-  window.mend = () => (delete sessionStorage.isCut, client.dial());
-  const end = (write) => write.then(() => "ran", (error) => `${error.reason} ${error.applied}`);
-  window.ends = (...writes) => Promise.all(writes.map(end));
-})()"""
 BLANK = {"body": "", "likes": 0}
 GONE = "DOCUMENT_DELETED no"
-
-
-@asynccontextmanager
-async def serving_sheets(folder: Path) -> AsyncIterator[tuple[DevelopmentNode, str]]:
-    """A node that runs `SOURCE`, and the address of its gateway."""
-    source = folder / "sheet.py"
-    source.write_text(SOURCE)
-    node = DevelopmentNode(source, lambda: time.time_ns() // 1_000_000, seed=1)
-    node.look_at_files()
-    gateway = Gateway(DevelopmentBackend(node, lambda: None))
-    try:
-        yield node, f"127.0.0.1:{await gateway.start()}"
-    finally:
-        await gateway.stop(grace_ms=0)
 
 
 @pytest.fixture

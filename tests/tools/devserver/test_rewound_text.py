@@ -14,9 +14,9 @@ from cluster.errors import PositionRewound
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId
 from cluster.tools.devserver.development_node import DevelopmentNode
-from tests.router.test_client_js import _told
+from tests.router.javascript import _told
 from tests.tools.devserver.browser import CHROMIUM, browsing
-from tests.tools.devserver.test_recreated_documents import PAGE, serving_sheets
+from tests.tools.devserver.live_pages import PAGE, serving_sheets
 
 SHEET = DocumentId("sheet", "a")
 REWOUND = "POSITION_REWOUND"

@@ -3,24 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-import ssl
 import time
-from base64 import b64encode
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from hashlib import sha256
 from pathlib import Path
 
 import pytest
-from cryptography import x509
-from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from cluster.tools.devserver.development_node import DevelopmentNode
 from cluster.tools.devserver.live_backend import DevelopmentBackend
 from tests.listening import listening
-from tests.router.secure import AUTHORITY, serving_securely, token_of
+from tests.router.secure import serving_securely, token_of
 from tests.tools.devserver.browser import CHROMIUM, browsing
-from tests.tools.devserver.test_live_page import NOTES
+from tests.tools.devserver.live_pages import NOTES
+from tests.tools.devserver.login_pages import key_of
 
 pytestmark = [
     pytest.mark.slow,
@@ -70,16 +66,6 @@ async def serving_application() -> AsyncIterator[tuple[Application, str]]:
     application = Application()
     async with listening(application.answer) as port:
         yield application, f"http://127.0.0.1:{port}"
-
-
-async def key_of(port: int, ca: bytes = AUTHORITY.certificate_pem, host: str = "127.0.0.1") -> str:
-    """The key in the certificate of a server, once the authority has vouched for it, as Chromium takes it."""
-    trusting = ssl.create_default_context(cadata=ca.decode())
-    _, writer = await asyncio.open_connection("127.0.0.1", port, ssl=trusting, server_hostname=host)
-    certificate = x509.load_der_x509_certificate(writer.get_extra_info("ssl_object").getpeercert(binary_form=True))
-    writer.transport.abort()
-    public = certificate.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
-    return b64encode(sha256(public).digest()).decode()
 
 
 async def test_pages_of_an_application_write_together_in_a_secure_cluster(tmp_path: Path) -> None:

@@ -14,6 +14,7 @@ import pytest
 from cluster.tools.devserver.server import FILES, PAGE_RULES
 from cluster.tools.local.examples import example
 from tests.router.serving import eventually
+from tests.tools.devserver.projects import ROOM
 from tests.tools.devserver.serving import live, serving
 
 NOTES = '''"""Notes."""
@@ -277,20 +278,6 @@ async def test_starting_over_forgets_the_documents_and_deploys_code_without_its_
         assert state["ended"]["reason"] == "UNKNOWN_DOCUMENT"
         await page.send("alice", "")
         assert (await alice.until("view", lambda state: state["view"] is not None))["view"]["lines"] == {}
-
-
-ROOM = """
-from cluster import Command, Document, anyone, field, on
-
-
-class Room(Document, on_missing="create"):
-    gate = anyone
-    size: int = field.public()
-
-    @on.construct
-    def open(self, ctx: Command, size: int = 2) -> None:
-        self.size = size
-"""
 
 
 async def test_a_document_that_its_first_use_would_create_can_be_created_with_parameters(tmp_path: Path) -> None:

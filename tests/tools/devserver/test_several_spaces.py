@@ -10,7 +10,7 @@ import pytest
 from cluster.cli.project.module_builder import ModuleBuilder
 from cluster.tools.devserver.development_node import DevelopmentNode
 from tests.documents.typescript.project import needs_node, project, with_packages
-from tests.tools.devserver.test_development_node import add, save
+from tests.tools.devserver.projects import add, save
 
 COUNTER = """
 import { anyone, document, int } from "moot-client/document";

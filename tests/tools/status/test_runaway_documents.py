@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.tools.status.test_bottlenecks import found, texts, told
+from tests.tools.status.findings import found, texts, told
 
 
 def looping(*keys: str, hops: int = 1_000) -> list[dict[str, Any]]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib.util
 import os
 import shutil
 import subprocess
@@ -10,15 +9,14 @@ import sys
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from pathlib import Path
-from types import ModuleType
-from typing import Any, TypedDict
+from typing import TypedDict
 from uuid import UUID
 
 import pytest
 
 from chaos.live.processes import LiveCluster
 from cluster.client import ClientOutdated, connect
-from cluster.documents.deploy.bundle import from_path, from_source
+from cluster.documents.deploy.bundle import from_source
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import Applied, InvalidPayload, UnknownChannel
 from cluster.tools.local.examples import EXAMPLES, example
@@ -26,16 +24,13 @@ from cluster.tools.projects.scaffold import Template, project_files
 from cluster.tools.stubs import python_stub, typescript_stub
 from tests.cli.terminal import called, moot
 from tests.foreign import packages
-from tests.simulate.test_guide import document_types
+from tests.simulate.guide_documents import document_types
+from tests.tools.stubs.generated import loaded, schema_of
 
 ROOT = Path(__file__).parents[3]
 AWKWARD = Path(__file__).parent / "awkward.py"
 NODE_MISSING = "Node.js and npm are not installed; this test is about a checker that runs on them"
 SOURCES = {**{name: example(name) for name in (*EXAMPLES, "cursors", "dice", "album")}, "awkward": AWKWARD}
-
-
-def schema_of(path: Path) -> dict[str, Any]:
-    return BundleLoader().load(from_path(path).encode()).schema()
 
 
 def generated(folder: Path) -> list[Path]:
@@ -45,16 +40,6 @@ def generated(folder: Path) -> list[Path]:
     for name in ("awkward", "dice"):
         (folder / f"{name}_sync_client.py").write_text(python_stub(schema_of(SOURCES[name]), name, blocking=True))
     return sorted(folder.glob("*_client.py"))
-
-
-def loaded(path: Path) -> ModuleType:
-    spec = importlib.util.spec_from_file_location(path.stem, path)
-    assert spec is not None
-    assert spec.loader is not None
-    module = importlib.util.module_from_spec(spec)
-    sys.modules[path.stem] = module
-    spec.loader.exec_module(module)
-    return module
 
 
 @pytest.mark.slow

@@ -27,7 +27,7 @@ from cluster.tools.transfer.restoring import Restorer, current_snapshot
 from tests.cli.terminal import called, patience
 from tests.documents.typescript.project import needs_node, project, with_packages
 from tests.documents.typescript.type_matrix import RECIPES, source
-from tests.node.membership.test_bootstrap import a_cluster
+from tests.node.membership.founding import a_cluster
 
 pytestmark = pytest.mark.slow
 

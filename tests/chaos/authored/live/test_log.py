@@ -18,7 +18,7 @@ from cluster.examples.auction import Auction
 from cluster.examples.counter import Counter
 from cluster.ids import DocumentId
 from cluster.simulate import Simulation, simulate
-from tests.examples.test_auction import Sale
+from tests.examples.players import Sale
 
 
 def checked(test: type[Chaos], simulation: Simulation) -> tuple[Log, SharedRunState]:

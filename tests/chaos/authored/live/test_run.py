@@ -22,11 +22,11 @@ from cluster.chaos import Actor, Chaos, Run, eventually, rule
 from cluster.chaos.declaration import read_declaration
 from cluster.errors import InvalidRequest
 from cluster.tools.local.connections import way_of_local
+from tests.chaos.authored.guide_code import printed
 from tests.chaos.authored.live.lobby import Lobby
-from tests.chaos.authored.test_guide import printed
 from tests.cli.terminal import called, environment, moot, until
-from tests.examples.test_visitors import Guests
-from tests.seeds import share
+from tests.examples.players import Guests
+from tests.seeds import sample
 
 
 class Visitors(Chaos[Lobby]):
@@ -97,7 +97,7 @@ async def test_an_existing_cluster_gets_only_faults_that_its_operators_allow(tmp
 
 def prepared(folder: Path) -> dict[str, str]:
     """Put a test of the guide into a folder. Returns the variables with which all temporary files are there, too."""
-    (folder / "test_it.py").write_text(share(printed(), 1)[0])
+    (folder / "test_it.py").write_text(sample(printed(), 1)[0])
     (folder / "temporary").mkdir()
     return {"TMPDIR": str(folder / "temporary")}
 

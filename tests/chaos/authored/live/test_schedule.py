@@ -7,7 +7,7 @@ import re
 import pytest
 
 from chaos.authored.live.schedule import PlannedFault, ScheduleInvalid, draw, read
-from tests.chaos.authored.test_guide import GUIDE
+from tests.chaos.authored.guide_code import GUIDE
 
 WRITTEN = """\
 seconds = 60

@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 
 from tests.documents.sandbox.random_flows import compare
-from tests.seeds import first_seed, share
+from tests.seeds import at_both_sizes, first_seed
 
 pytestmark = pytest.mark.slow
 
-SEEDS = len(share(range(200), 60))
 
-
-def test_random_flows_behave_like_coroutines() -> None:
-    found = compare(first_seed(), SEEDS)
-    assert found["equal"] >= SEEDS * 0.8, found
-    assert found["awaits"] >= 2 * SEEDS, found
+@at_both_sizes
+def test_random_flows_behave_like_coroutines(in_full: bool) -> None:
+    count = 200 if in_full else 60
+    found = compare(first_seed(), count)
+    assert found["equal"] >= count * 0.8, found
+    assert found["awaits"] >= 2 * count, found

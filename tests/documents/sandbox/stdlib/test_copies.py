@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from cluster.documents.runtime import Code, Outcome
-from tests.documents.state.test_loaded_or_not import agreed, code_of
+from tests.documents.state.residency import agreed, code_of
 
 NODE = """
 import copy

@@ -26,7 +26,7 @@ from cluster.documents.state.patches.differences import diff_at
 from cluster.documents.state.values.dicts import Dict
 from cluster.documents.state.values.lists import List
 from tests.documents.state.patch_operations import operations
-from tests.seeds import stride
+from tests.seeds import thinned
 
 
 class Card(Record):
@@ -143,7 +143,7 @@ def newest_semantics(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(0, 12, stride(4)))
+@pytest.mark.parametrize("seed", thinned(range(12), 4))
 def test_a_patch_is_the_difference_of_the_committed_states(make_desk: Any, seed: int) -> None:
     """So all operations that lead from one state to another give the same patch."""
     draw, desk = random.Random(seed), make_desk(DECLARED)
@@ -164,7 +164,7 @@ def test_a_patch_is_the_difference_of_the_committed_states(make_desk: Any, seed:
             assert encode(apply_patch(before, patch)) == encode(after)
 
 
-@pytest.mark.parametrize("seed", range(0, 40, stride(4)))
+@pytest.mark.parametrize("seed", thinned(range(40), 4))
 def test_two_random_paths_to_one_state_give_one_patch(make_desk: Any, seed: int) -> None:
     def patch(detour: int) -> bytes:
         desk, draw, goal = make_desk(DECLARED), random.Random(seed), make_desk(DECLARED)

@@ -5,7 +5,7 @@ import pytest
 from cluster.documents.runtime import Code
 from cluster.documents.state.json_coercion import read
 from cluster.documents.state.values.blob import BLOB, Blob
-from tests.documents.state.test_loaded_or_not import after_first, code_of, run
+from tests.documents.state.residency import after_first, code_of, run
 
 
 @pytest.mark.parametrize(

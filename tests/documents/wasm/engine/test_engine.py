@@ -15,36 +15,16 @@ pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 import wasmtime
 
 from cluster.documents.wasm.engine.engine import compile_module
-from cluster.documents.wasm.guest import CallOutcome, Guest, UnfitModule
+from cluster.documents.wasm.guest import CallOutcome, UnfitModule
 from tests.documents.wasm.auctions import as_component, never_kept
+from tests.documents.wasm.engine.modules import FUEL, growing, module, plain
 
 ROOT = Path(__file__).parents[4]
-FUEL = 1_000_000
 STEPS = CallOutcome(limit="steps", fuel=FUEL)
-
-
-def plain(module: str) -> str:
-    return module
 
 
 KINDS = pytest.mark.parametrize("kind", [plain, never_kept, as_component])
 KEPT_OR_NOT = pytest.mark.parametrize("kind", [plain, never_kept])
-
-
-def module(
-    handle: str = "(i32.const 8)",
-    more: str = "",
-    memory: str = '(memory (export "memory") 1)',
-    room: str = "(i32.const 64)",
-    kind: Callable[[str], str] = plain,
-) -> Guest:
-    """A module that answers `done`, unless it is said to do something else. kind: may put it into a component."""
-    text = f"""(module {memory} {more}
-      (data (i32.const 8) "\\10\\00\\00\\00\\04\\00\\00\\00done")
-      (func (export "cabi_realloc") (param i32 i32 i32 i32) (result i32) {room})
-      (func (export "handle") (param i32 i32) (result i32) {handle}))"""
-    compiled: Guest = compile_module(bytes(wasmtime.wat2wasm(kind(text))))
-    return compiled
 
 
 @KINDS
@@ -59,15 +39,9 @@ def test_no_state_persists_between_calls(kind: Callable[[str], str]) -> None:
     assert {counter.call(b"", FUEL) for _ in range(3)} == {CallOutcome(b"eone", fuel=10)}
 
 
-def growing() -> CallOutcome:
-    """A call that asks for more memory than there is, page by page."""
-    loop = "(loop $on (br_if $on (i32.lt_s (i32.add (memory.grow (i32.const 1)) (i32.load8_u (i32.const 0))) (i32.const 250))))"
-    return module(f"{loop} (i32.const 8)").call(b"", FUEL)
-
-
 @pytest.mark.slow
 def test_every_process_counts_the_same_fuel() -> None:
-    script = "from tests.documents.wasm.engine.test_engine import growing; print(growing())"
+    script = "from tests.documents.wasm.engine.modules import growing; print(growing())"
     there = subprocess.run([sys.executable, "-c", script], cwd=ROOT, capture_output=True, text=True, check=True, timeout=60)
     assert there.stdout.strip() == str(growing())
     assert growing().fuel > 250

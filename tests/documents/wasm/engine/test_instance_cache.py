@@ -22,7 +22,7 @@ from cluster.documents.wasm.engine.instance_cache import InstanceCache
 from cluster.documents.wasm.engine.pages import PAGE, PAGES_MAX, DirtyPageTracker, TooManyPages, pages_are_known
 from cluster.documents.wasm.guest import CallOutcome
 from tests.documents.wasm import example
-from tests.documents.wasm.engine.test_engine import FUEL, module
+from tests.documents.wasm.engine.modules import FUEL, module
 
 COUNTING = "(i32.store8 (i32.const 16) (i32.add (i32.load8_u (i32.const 16)) (i32.const 1))) (i32.const 8)"
 """Answers with a letter that rises, if the memory remembers."""

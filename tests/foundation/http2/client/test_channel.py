@@ -24,7 +24,7 @@ from cluster.foundation.http2.limits import OF_CLIENTS, Http2Limits
 from cluster.foundation.http2.messages import RESPONSE_HEAD, TRAILERS_OK, framed
 from cluster.foundation.http2.server.server import Http2Server
 from cluster.foundation.http2.status import RpcError, StatusCode
-from tests.foundation.http2.test_grpc import ABORTED, Service
+from tests.foundation.http2.grpc_service import ABORTED, Service
 from tests.router.serving import eventually
 
 HOST = "127.0.0.1"

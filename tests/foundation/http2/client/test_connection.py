@@ -15,12 +15,8 @@ from cluster.foundation.http2 import frames
 from cluster.foundation.http2.client.connection import STREAMS_AT_FIRST, ClientConnection
 from cluster.foundation.http2.endpoint import DataReceived, Event, ResponseEnded, Stream, StreamDrained, StreamReset
 from cluster.foundation.http2.frames import ErrorCode
-from cluster.foundation.http2.headers import literal
 from cluster.foundation.http2.limits import Http2Limits
-
-HEAD = b"\x83\x86" + literal(b":path", b"/a") + literal(b":authority", b"here")
-ANSWER = [(":status", "200"), ("content-type", "application/grpc")]
-TRAILERS = [("grpc-status", "0")]
+from tests.foundation.http2.client.responses import ANSWER, HEAD, TRAILERS
 
 
 class Pair:

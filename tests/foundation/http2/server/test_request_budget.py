@@ -7,7 +7,7 @@ import pytest
 from grpc import aio
 
 from cluster.foundation.http2.server.request_budget import ClientQuota, RequestBudget
-from tests.foundation.http2.test_grpc import serving, unary
+from tests.foundation.http2.grpc_service import serving, unary
 from tests.router.serving import eventually
 
 ANN, BEN, EVE = ("10.0.0.1", 1), ("10.0.0.1", 2), ("10.0.0.2", 1)

@@ -9,7 +9,8 @@ from typing import Any, cast
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.shards.placement import freeze_placement
 from cluster.shard.system.program import SystemInstance, SystemProgram
-from tests.shard.system.test_nodes import MAP, begun, run
+from tests.shard.system.node_commands import MAP, begun
+from tests.shard.system.system_commands import run
 
 
 class Node:

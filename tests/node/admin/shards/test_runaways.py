@@ -12,8 +12,8 @@ from cluster.node.admin import faults
 from cluster.shard.apply.aborts import ABORTS_TO_FREEZE
 from cluster.shard.map.hashing import key_hash
 from cluster.tools.status.halts import remedy_of, text_of
-from tests.node.core.replicas.test_aborts import SHARD, A, Cluster, replica_of
-from tests.node.core.replicas.test_halts import context_of, order, rows_of
+from tests.node.core.replicas.aborting_cluster import SHARD, A, Cluster, replica_of
+from tests.node.core.replicas.halted_shards import context_of, order, rows_of
 from tests.node.core.world import failure_of
 
 NAMED = {"space": "tally", "key": "a"}

@@ -16,10 +16,10 @@ from cluster.shard.archive.files import parse_file_name
 from cluster.shard.archive.identity import located
 from cluster.shard.archive.names import BASES, CODE, FILES, LOGS, PACKS, day_of
 from tests.node.core import nondeterminism
-from tests.node.core.archiving.identity.test_detection import CHECK_MS, findings, until_complete, used
+from tests.node.core.archiving.archived_cluster import COLD, with_cold
+from tests.node.core.archiving.identity.archive_checks import CHECK_MS, findings, until_complete, used
 from tests.node.core.archiving.large_files import CLUSTER, archived, hung, names
 from tests.node.core.archiving.store import Store, add, ask, leader_of, shard_of, started
-from tests.node.core.archiving.test_cold_storage import COLD, with_cold
 from tests.node.core.files.album import ALBUM
 from tests.node.core.world import tallies
 from tests.node.restore.restored import record, restored

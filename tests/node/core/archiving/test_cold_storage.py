@@ -14,7 +14,6 @@ from cluster.foundation.session.operations import Consistency, Kind
 from cluster.ids import DocumentId, LogIndex
 from cluster.node.admin.context import EpochCache
 from cluster.node.admin.spaces import documents
-from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.archiving.pack_fetcher import PATIENCE_MS
 from cluster.node.core.config import CoreConfig
 from cluster.node.core.retention import history as old_history
@@ -23,42 +22,24 @@ from cluster.shard.archive.names import DAY_MS, IDENTITY, PACKS, day_of
 from cluster.shard.archive.objects import Download
 from cluster.shard.archive_progress import Marks, last_before, marked
 from cluster.shard.health import HealthEvent
-from cluster.shard.model.document import STUB_FORMAT, decode_head, decode_record
+from cluster.shard.model.document import decode_record
 from cluster.shard.persistence.last_rows import drop_packed
 from cluster.shard.replica import ShardReplica
 from cluster.v1 import admin_pb2
+from tests.node.core.archiving.archived_cluster import COLD, COLD_MS, at_once, is_shelved, with_cold
 from tests.node.core.archiving.store import Store, ask, leader_of, shard_of, started, with_wrong_leader
-from tests.node.core.archiving.test_history import at_once
 from tests.node.core.tally import session_id
-from tests.node.core.world import Client, World, failure_of
+from tests.node.core.world import World, failure_of
 
 pytestmark = pytest.mark.slow
 
-COLD_MS = 1_000.0
 KEEP_MS = 500.0
-COLD = ArchiveConfig(every_ms=100, base_every_ms=300, cold_after_ms=COLD_MS, cold_bytes_min=0)
 
 
 @pytest.fixture(autouse=True)
 def upgraded(monkeypatch: pytest.MonkeyPatch) -> None:
     """No older release is left in the cluster."""
     monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
-
-
-def is_shelved(world: World, key: str) -> bool:
-    """Whether no node has the state of a document."""
-    return {decode_head(record).format for record in world.records(key)} == {STUB_FORMAT}
-
-
-def with_cold(key: str = "a", **more: object) -> tuple[World, Store, Client]:
-    """A world in which a document is in the archive: it was created, and 5 was added in a session."""
-    world, store, client = started(COLD, **more)
-    assert client.insist(Kind.SEND, key, "add", {"amount": 5}, session=session_id(1), sequence=1).failure is None
-    for _ in range(100):
-        store.run(100)
-        if is_shelved(world, key):
-            return world, store, client
-    raise AssertionError("it was never shelved")
 
 
 def test_an_idle_document_is_offloaded_from_all_disks_and_reloads_unchanged() -> None:

@@ -28,6 +28,7 @@ from cluster.shard.storage.history import StoredCommands
 from cluster.tools.admin.history import read_end, read_history
 from cluster.v1 import admin_pb2
 from tests.node.core import moving
+from tests.node.core.archiving.archived_cluster import at_once
 from tests.node.core.archiving.store import SMALL, Store, add
 from tests.node.core.world import Client, SimulatedNode
 
@@ -155,7 +156,3 @@ async def test_history_reads_continue_in_the_archive_or_report_why_they_cannot()
     assert (len(commands), answer.archive_trouble) == (6, "403 Forbidden")
     with pytest.raises(Unavailable, match="are in the archive"):
         await indexes(40, 1, archived=True)
-
-
-async def at_once(work: Callable[[], Any]) -> Any:
-    return work()

@@ -29,7 +29,7 @@ from cluster.shard.storage.keys import log_entry
 from tests.node.core import moving
 from tests.node.core.archiving.store import SMALL, Store, add, leader_of, shard_of, started
 from tests.node.core.world import SimulatedNode, World
-from tests.shard.apply.test_erasures import erase, told
+from tests.shard.apply.operations import erase, told
 from tests.shard.parts import SHARD
 
 FROM_DISK = RaftConfig(invariants_checked=True, tail_bytes_max=0)

@@ -6,7 +6,7 @@ from cluster.node.core.config import CoreConfig
 from cluster.node.restore.catalog.catalog import Archive
 from cluster.node.restore.restore import plan_restore
 from cluster.shard.archive.names import BASES, LOGS
-from tests.node.core.archiving.identity.test_detection import findings, until_complete, used
+from tests.node.core.archiving.identity.archive_checks import findings, until_complete, used
 from tests.node.core.archiving.store import SMALL, Store, shard_of
 from tests.node.core.tally import BUNDLE
 from tests.node.core.world import World

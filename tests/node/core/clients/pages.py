@@ -8,7 +8,7 @@ import msgspec
 
 from cluster.documents.state.patches.patch import apply_patch
 from cluster.foundation.session.operations import Kind
-from tests.node.core.clients.test_feeds import SCORE
+from tests.node.core.clients.feed_cluster import SCORE
 from tests.node.core.world import Client, World
 
 

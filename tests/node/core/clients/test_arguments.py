@@ -12,7 +12,7 @@ from cluster.foundation.session.operations import Delta, Kind, Operation
 from cluster.ids import NodeId
 from tests.documents.secrets_model import SOURCE
 from tests.node.core.alarm_cluster import authored
-from tests.node.core.test_real_documents import Speaker, Viewer, through_a_storm
+from tests.node.core.example_clients import Speaker, Viewer, through_a_storm
 from tests.node.core.world import SHORT_LOGS, Client, World, failure_of
 from tests.seeds import seeds
 

@@ -9,14 +9,10 @@ from cluster.ids import ShardId
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.persistence import cache
 from cluster.shard.proposals import asks
-from tests.node.core.alarm_cluster import SOURCE, Worker, answer, clocks, leader_of, make, send, view, with_clock
+from tests.node.core.alarm_cluster import SOURCE, Worker, answer, clocks, leader_of, make, view, with_clock
+from tests.node.core.clients.calls import asked
 from tests.node.core.tally import session_id
-from tests.node.core.world import Client, World, failure_of
-
-
-def asked(world: World, client: Client, key: str, question: str = "why", who: str = "bob") -> str:
-    found: str = send(client, key, "ask", who=who, question=question, within_ms=60_000)
-    return found
+from tests.node.core.world import failure_of
 
 
 def test_an_ask_is_leased_to_one_worker_at_a_time_and_again_after_expiry() -> None:

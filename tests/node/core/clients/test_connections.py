@@ -16,6 +16,7 @@ from cluster.shard.compaction import CompactionConfig
 from cluster.shard.messages.ready import ForwardItem
 from cluster.shard.reads.connections import GRACE_MS, Connections
 from cluster.shard.system.program import OPERATOR
+from tests.node.core.clients.calls import elsewhere
 from tests.node.core.lobby import (
     DEAF,
     SOURCE,
@@ -30,20 +31,14 @@ from tests.node.core.lobby import (
     watch,
     with_lobby,
 )
-from tests.node.core.test_storms import Storm
-from tests.node.core.world import SHORT_LOGS, STEP_MS, Client, World, failure_of
+from tests.node.core.storm import Storm
+from tests.node.core.world import SHORT_LOGS, STEP_MS, failure_of
 from tests.seeds import seeds, share
 
 pytestmark = pytest.mark.slow
 
 SEEDS = 6
 STEPS = 700
-
-
-def elsewhere(world: World, key: str = "one") -> Client:
-    """A client of a node that does not lead."""
-    leader = leader_of(world, key)
-    return world.client(next(name for name, node in world.nodes.items() if node is not leader and node.up))
 
 
 def test_a_document_sees_a_connect_before_the_first_view_and_a_disconnect_at_the_end() -> None:

@@ -1,16 +1,15 @@
 """Tests that expensive and runaway reads are time-sliced, halt no replica, and leave every watch with a consistent view."""
 
-import msgspec
 import pytest
 
 from cluster.documents.quarantine import PAUSE_MS
-from cluster.documents.state.patches.patch import apply_patch
 from cluster.documents.views import budget, visible_rows
 from cluster.documents.views.evaluator import Evaluator
 from cluster.foundation.session.operations import Consistency, Kind
 from cluster.node.core.node_core import NodeCore
 from tests.documents.interrupts import hosting
 from tests.node.core.alarm_cluster import authored
+from tests.node.core.clients.calls import view_of
 
 host = pytest.fixture(hosting)
 
@@ -68,15 +67,6 @@ def watch(client, who):
     number = client.submit(Kind.WATCH, "a", index=-1, principal=f"{who}@acme", **DESK)
     assert client.reply_to(number).failure is None
     return number
-
-
-def view_of(client, number):
-    view = None
-    for delta in client.deltas:
-        if delta.watch == number:
-            body = msgspec.json.decode(delta.body)
-            view = body if delta.reset else apply_patch(view, body)
-    return view
 
 
 def test_watches_recover_from_a_runaway_and_share_nothing_hidden(host):

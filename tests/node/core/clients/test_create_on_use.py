@@ -9,7 +9,7 @@ from cluster.foundation.session.operations import Kind
 from cluster.ids import LogIndex, Term
 from cluster.raft.messages import AppendEntriesReply
 from tests.node.core.alarm_cluster import authored
-from tests.node.core.test_real_documents import Speaker, Viewer, through_a_storm
+from tests.node.core.example_clients import Speaker, Viewer, through_a_storm
 from tests.node.core.world import SHORT_LOGS, World, failure_of
 from tests.seeds import seeds
 

@@ -20,9 +20,9 @@ from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.reads.viewers import WatchGroupLimits
 from cluster.shard.storage.engine import Family
 from tests.node.core.alarm_cluster import AnyLoader
-from tests.node.core.replicas.test_splits import divided
+from tests.node.core.replicas.splitting import divided
 from tests.node.core.world import Client, World, tallies
-from tests.seeds import stride
+from tests.seeds import at_both_sizes, stride
 
 pytestmark = pytest.mark.slow
 
@@ -159,12 +159,13 @@ def hold_parties(world: World, client: Client, keys: list[str]) -> None:
     gc.collect()
 
 
-def test_expired_rooms_leave_nothing_behind() -> None:
+@at_both_sizes
+def test_expired_rooms_leave_nothing_behind(in_full: bool) -> None:
     world, client = started()
     documents = (Family.RECORDS, Family.HISTORY, Family.WAITS)
     hold_parties(world, client, [f"first{number}" for number in range(10)])  # which fills the caches of code
     rows, disk, blocks = stored(world, *documents), stored(world, *Family), sys.getallocatedblocks()
-    count = 10_000 // stride(100)
+    count = 10_000 if in_full else 10_000 // stride(100)
     hold_parties(world, client, [f"room{number}" for number in range(count + 1)])
     assert (stored(world, *documents), stored(world, Family.WAITS)) == (rows, 0)
     assert stored(world, *Family) < disk + 100, "only counters have grown"

@@ -15,8 +15,8 @@ from cluster.node.core.snapshot.history import PULLS_MAX, HistoryPuller
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.persistence.snapshot import MissingHistory
 from cluster.shard.proposals.asks import Asks
-from tests.node.core.alarm_cluster import with_clock
-from tests.node.core.clients.test_asks import Worker, asked
+from tests.node.core.alarm_cluster import Worker, with_clock
+from tests.node.core.clients.calls import asked
 from tests.node.core.world import World, tallies
 
 

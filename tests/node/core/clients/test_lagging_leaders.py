@@ -14,7 +14,7 @@ from cluster.errors import CodeMissing
 from cluster.foundation.session.operations import Kind
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.reads.totals import CODE_WAIT_MS
-from tests.node.core.clients.test_feeds import CODE, KEYS, SCORE, Follower, put, started
+from tests.node.core.clients.feed_cluster import CODE, KEYS, SCORE, Follower, put, started
 from tests.node.core.world import Client, World
 
 Lag = Callable[[World, Client, pytest.MonkeyPatch], None]

@@ -13,7 +13,7 @@ from cluster.shard.messages.ready import AnswerItem
 from cluster.shard.reads import fanout
 from cluster.simulate import load, simulate
 from tests.node.core.alarm_cluster import authored
-from tests.node.core.clients.test_watch_groups import LIMITS
+from tests.node.core.clients.calls import LIMITS
 from tests.node.core.world import failure_of
 
 LIMIT = 20_000

@@ -20,8 +20,8 @@ from cluster.shard import request_tracker
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.messages.ready import CloseItem
 from cluster.shard.reads import totals
+from tests.node.core.clients.feed_cluster import KEYS, SCORE, put, started
 from tests.node.core.clients.pages import Page, agree
-from tests.node.core.clients.test_feeds import KEYS, SCORE, put, started
 from tests.node.core.world import Client, World, failure_of
 
 pytestmark = pytest.mark.slow

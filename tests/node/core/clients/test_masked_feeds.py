@@ -11,7 +11,7 @@ from cluster.foundation.session.operations import Kind
 from cluster.raft.lineage import LINE_MAX
 from cluster.shard.reads import totals
 from cluster.shard.reads.changes import Cursor
-from tests.node.core.clients.test_feeds import CODE, KEYS, SCORE, Follower, put, started
+from tests.node.core.clients.feed_cluster import CODE, KEYS, SCORE, Follower, put, started
 
 NUMBERS = {key: number for number, key in enumerate(KEYS, 1)}
 

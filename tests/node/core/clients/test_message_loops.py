@@ -8,7 +8,7 @@ from cluster.documents.deploy.bundle import from_source
 from cluster.foundation.session.operations import Kind
 from cluster.shard.model import message_chains
 from cluster.shard.model.message_chains import REPORTED_MS, MessageChains
-from tests.node.core.clients.test_sends import Purses
+from tests.node.core.clients.purses import Purses
 
 pytestmark = pytest.mark.slow
 

@@ -7,13 +7,12 @@ from typing import Any
 import msgspec
 import pytest
 
-from cluster.documents.deploy import bundle
 from cluster.foundation.session.operations import Delta, Kind
-from tests.node.core.alarm_cluster import authored
+from tests.node.core.clients.calls import deployed
+from tests.node.core.example_clients import Viewer
 from tests.node.core.lobby import DEAF, lobbies, send, watch
-from tests.node.core.test_real_documents import EXAMPLES, Viewer
-from tests.node.core.test_storms import Storm
-from tests.node.core.world import SHORT_LOGS, World
+from tests.node.core.storm import Storm
+from tests.node.core.world import World
 from tests.seeds import seeds
 
 SEEDS = 3
@@ -50,11 +49,6 @@ class Looker(Viewer):
         self.shows += 1
         value = {"at": self.shows}
         self.client.submit(Kind.PRESENT, "one", "", value, space=self.space, principal=self.principal, credit=self.watch)
-
-
-def deployed(seed: int) -> World:
-    world, _ = authored("cursors", bundle.from_path(EXAMPLES / "cursors.py").encode(), seed=seed, compaction=SHORT_LOGS)
-    return world
 
 
 def cursors(viewer: Looker) -> dict[str, int]:

@@ -6,8 +6,7 @@ import msgspec
 import pytest
 
 from cluster.foundation.session.operations import Kind
-from tests.node.core.clients.test_connections import elsewhere
-from tests.node.core.clients.test_presence import deployed
+from tests.node.core.clients.calls import deployed, elsewhere
 from tests.node.core.lobby import leader_of, name_of, send, view, watch, with_lobby
 from tests.node.core.world import Client, failure_of
 

@@ -9,7 +9,7 @@ import pytest
 from cluster.errors import PermissionDenied
 from cluster.foundation.session.operations import Kind
 from cluster.shard.model.link_freshness import GRACE_MS, LinkFreshness
-from tests.node.core.clients.test_link_freshness import AL, DI, SPACE, Office
+from tests.node.core.clients.office import AL, DI, SPACE, Office
 from tests.seeds import first_seed
 
 pytestmark = pytest.mark.slow

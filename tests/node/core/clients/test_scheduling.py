@@ -11,7 +11,7 @@ from cluster.shard.model import cluster_metadata
 from cluster.shard.proposals import alarms
 from cluster.shard.scheduling import read_scheduler
 from tests.node.core.alarm_cluster import authored
-from tests.node.core.clients.test_costly_reads import view_of
+from tests.node.core.clients.calls import view_of
 
 STEPS, BUDGET_MS = 2_000, 200
 SOURCE = """

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.errors import LeaderOutOfReach, NotLeader, Unavailable
-from cluster.foundation.session.operations import Consistency, Failure, Kind
+from cluster.errors import LeaderOutOfReach
+from cluster.foundation.session.operations import Consistency, Kind
 from cluster.ids import SYSTEM_SHARD, NodeId
 from cluster.node.core.node_core import CoreConfig
 from cluster.node.core.peers import frames
 from cluster.node.core.peers.lanes import Lane
 from cluster.shard.messages.ready import ReachRequest
 from tests.node.core import moving
-from tests.node.core.world import Client, SimulatedNode, World, tallies
+from tests.node.core.clients.calls import refused
+from tests.node.core.world import SimulatedNode, World, tallies
 
 ELECTION_MS = CoreConfig().election_timeout_ms
 
@@ -23,17 +24,6 @@ def lead_apart(world: World) -> tuple[SimulatedNode, SimulatedNode, SimulatedNod
     gateway, third = (node for node in world.nodes.values() if node is not leader)
     world.cut_off(leader.name, gateway.name)
     return leader, gateway, third
-
-
-def refused(client: Client, kind: Kind = Kind.SEND, **more: object) -> Failure:
-    """What a client is told in the end, which is another thing than to wait."""
-    for _ in range(100):
-        failure = client.call(kind, "a", "add" if kind is Kind.SEND else "", {"amount": 1}, **more).failure
-        if failure is None or failure.reason not in (Unavailable.reason, NotLeader.reason):
-            break
-        client.world.run(20)
-    assert failure is not None
-    return failure
 
 
 def test_a_gateway_partitioned_from_a_leader_names_gateways_that_reach_it() -> None:

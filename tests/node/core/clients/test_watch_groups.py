@@ -10,10 +10,10 @@ from cluster.node.core.clients.streams import Streams
 from cluster.node.core.clients.watches import Watch
 from cluster.shard.messages.ready import AnswerItem, ReadyBuilder
 from cluster.shard.reads.viewers import WatchGroupLimits
+from tests.node.core.clients.calls import LIMITS
 from tests.node.core.world import Client, World, tallies
 
 VIEWERS = 12
-LIMITS = WatchGroupLimits(viewers_min=2, joining_bytes=1, credit_bytes=1_000)
 
 
 def gathered(limits: WatchGroupLimits = LIMITS) -> tuple[World, list[Client], Client]:

@@ -8,7 +8,7 @@ from cluster.errors import CodeMissing, InvalidBundle
 from cluster.foundation.session.operations import Kind
 from cluster.node.core.deploy.analyses import ANALYSES_KEPT_MAX, AnalysedLoader
 from cluster.shard.system.program import bundle_hash
-from tests.node.core.deploy.test_upgrades import SECOND, code_of, deploy
+from tests.node.core.deploy.versions import SECOND, code_of, deploy
 from tests.node.core.tally import BUNDLE, TallyLoader
 from tests.node.core.world import SimulatedNode, World
 

@@ -26,26 +26,14 @@ from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.system.program import bundle_hash
 from tests.node.core.alarm_cluster import AnyLoader
-from tests.node.core.divergence.test_thaws import frozen_world, order, thaw
+from tests.node.core.deploy.versions import BROKEN, NATIVE, SECOND, THIRD, code_of, deploy
+from tests.node.core.divergence.frozen_documents import frozen_world, order, thaw
 from tests.node.core.moving import followers, move
 from tests.node.core.nondeterminism import BOARD, planted, replica_of
 from tests.node.core.tally import BUNDLE, TallyLoader, TallyProgram, session_id
 from tests.node.core.world import Client, SimulatedNode, World, failure_of, tallies
 
 pytestmark = pytest.mark.slow
-
-SECOND, THIRD, BROKEN, NATIVE = b"tally 2", b"tally 3", b"tally 2 broken", b"tally 2 native"
-
-
-def deploy(world: World, client: Client, code: bytes, **plan: object) -> None:
-    """Deploy, and wait until every node that is up knows it."""
-    client.deploy("tally", code, plan=plan)
-    world.run(50)
-
-
-def code_of(world: World, key: str) -> bytes:
-    node = world.leader(key)
-    return node.core.replicas[node.core.router.shard_of("tally", key)].cache.get("tally", key).code_hash
 
 
 def upgrades(node: SimulatedNode, key: str) -> list[tuple[int, int]]:

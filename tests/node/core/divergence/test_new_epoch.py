@@ -23,8 +23,8 @@ from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import decode_row
 from cluster.shard.request_tracker import RequestTracker
 from tests.node.core.archiving.store import Store
-from tests.node.core.clients.test_sends import FULL, Purses
-from tests.node.core.divergence.test_thaws import order, thaw
+from tests.node.core.clients.purses import FULL, Purses
+from tests.node.core.divergence.frozen_documents import order, thaw
 from tests.node.core.nondeterminism import (
     BOARD,
     MARKER,

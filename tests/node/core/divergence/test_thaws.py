@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import base64
 from collections.abc import Callable
 
 import msgspec
 
-from cluster.foundation.session.operations import Kind, Reply
+from cluster.foundation.session.operations import Kind
 from cluster.ids import DocumentId, NodeId
 from cluster.shard.apply import thaws as thawing
 from cluster.shard.divergence import freeze
@@ -15,6 +14,7 @@ from cluster.shard.messages.divergence import Resolution
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE
 from cluster.shard.storage.engine import Family
+from tests.node.core.divergence.frozen_documents import erase, frozen_world, order, thaw
 from tests.node.core.nondeterminism import (
     MARKER,
     claim,
@@ -28,27 +28,7 @@ from tests.node.core.nondeterminism import (
     state,
 )
 from tests.node.core.tally import session_id
-from tests.node.core.world import Client, SimulatedNode, World, failure_of
-
-
-def frozen_world() -> tuple[World, Client]:
-    """Three replicas, three states, and the document frozen on all of them."""
-    world = planted(lambda name: f"host-of-{name}")
-    client = world.client(leader_of(world).name)
-    session = session_id(5)
-    assert claim(client, 1, MARKER, session=session, sequence=1).failure is None
-    world.run_until(lambda: all(each and each[0].remedy is Resolution.FROZEN for each in reports(world).values()))
-    assert len(set(world.records("a", "board"))) == 3
-    return world, client
-
-
-def order(node: SimulatedNode, epoch: int, reason: str = "it is right", record: bytes | None = None) -> dict[str, object]:
-    found = replica_of(node).cache.get("board", "a").record() if record is None else record
-    return {"node": node.name, "reason": reason, "epoch": epoch, "record": base64.b64encode(found).decode()}
-
-
-def thaw(client: Client, told: dict[str, object]) -> Reply:
-    return client.insist(Kind.THAW, "a", payload=told, space="board", principal="root@acme")
+from tests.node.core.world import Client, World, failure_of
 
 
 def test_all_replicas_resume_from_the_chosen_one() -> None:
@@ -207,11 +187,6 @@ def with_secret(world: World) -> list[str]:
         if SECRET.encode() in replica_of(node).cache.get("board", "a").record()
         or any(SECRET.encode() in value for _, value in node.engine.scan(Family.HISTORY, b"", b"\xff" * 16))
     ]
-
-
-def erase(client: Client, *, history: bool) -> Reply:
-    told = {"reason": "she asked for it", "history": history}
-    return client.insist(Kind.ERASE, "a", payload=told, space="board", principal="root@acme")
 
 
 def with_one_frozen_early(leaks: Callable[[NodeId], str]) -> tuple[World, Client]:

@@ -12,7 +12,8 @@ from cluster.node.core.divergence.follower import FollowerComparer
 from cluster.node.core.peers.lanes import Lane
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.health import HealthEvent
-from cluster.shard.messages.divergence import Divergence, Resolution, Side
+from cluster.shard.messages.divergence import Resolution, Side
+from tests.node.core.divergence.frozen_documents import report_on
 from tests.node.core.nondeterminism import (
     MARKER,
     claim,
@@ -30,7 +31,7 @@ from tests.node.core.nondeterminism import (
     transfer,
     with_one_that_differs,
 )
-from tests.node.core.snapshot.test_transfers import Tap
+from tests.node.core.snapshot.laggards import Tap
 from tests.node.core.world import Client, SimulatedNode, World, failure_of
 
 pytestmark = pytest.mark.slow
@@ -60,10 +61,6 @@ def differing_without_the_third(seed: int = 1) -> tuple[World, SimulatedNode, Si
 
 def beside(client: Client, cell: int) -> Reply:
     return client.insist(Kind.SEND, "b", "claim", {"cell": cell, "owner": "ann"}, space="board")
-
-
-def report_on(node: SimulatedNode) -> Divergence:
-    return node.core.divergences.reports.all()[0]
 
 
 def test_a_shard_progresses_when_its_quorum_needs_a_snapshot_withheld_by_a_dispute() -> None:

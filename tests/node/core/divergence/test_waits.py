@@ -6,8 +6,7 @@ from cluster.documents.deploy.bundle import Bundle
 from cluster.foundation.session.operations import Kind
 from cluster.node.core.peers.lanes import Lane
 from cluster.shard.messages.divergence import Resolution
-from tests.node.core.divergence.test_thaws import erase, frozen_world, order
-from tests.node.core.divergence.test_unresolved import report_on
+from tests.node.core.divergence.frozen_documents import erase, frozen_world, order, report_on
 from tests.node.core.nondeterminism import (
     BOARD,
     MARKER,

@@ -18,8 +18,8 @@ from cluster.node.core.peers.liveness import Heartbeat
 from cluster.shard.messages.ready import CompiledItem, CompileRequest, ReachRequest
 from cluster.shard.system.program import bundle_hash
 from tests.node.core import moving
-from tests.node.core.clients.test_unreachable_leaders import refused
-from tests.node.core.deploy.test_upgrades import SECOND
+from tests.node.core.clients.calls import refused
+from tests.node.core.deploy.versions import SECOND
 from tests.node.core.world import World
 
 ROUND_MS, ELECTION_MS = CoreConfig().heartbeat_ms, CoreConfig().election_timeout_ms

@@ -17,7 +17,7 @@ from cluster.shard.map.hashing import key_hash
 from cluster.shard.messages.placement import ReportItem, ShardState, Weight
 from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.placement.plan import State
-from tests.node.core.placement.test_placement import RULES, plan, settled
+from tests.node.core.placement.movers import RULES, plan, settled
 from tests.node.core.world import World, tallies
 
 pytestmark = pytest.mark.slow

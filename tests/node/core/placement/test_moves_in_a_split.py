@@ -6,7 +6,7 @@ from cluster.foundation.session.operations import Kind
 from cluster.ids import NodeId
 from cluster.shard.messages.ready import InviteItem
 from cluster.shard.placement.move import Action
-from tests.node.core.replicas.test_splits import AT, CHILD, KEYS, LEAVES, PARENT
+from tests.node.core.replicas.splitting import AT, CHILD, KEYS, LEAVES, PARENT
 from tests.node.core.world import SHORT_LOGS, SimulatedNode, World, tallies
 
 SPARE = NodeId("n4")

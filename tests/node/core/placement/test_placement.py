@@ -15,43 +15,22 @@ from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId, Term
 from cluster.node.core.config import CoreConfig
 from cluster.node.core.peers.lanes import Lane
 from cluster.node.core.placement.confchange import BY_HAND_MS, DONE_BY_HAND_MS
-from cluster.node.core.placement.controller import ControllerRunner
 from cluster.raft.events import Transfer
 from cluster.shard.map.nodes import MembershipState
 from cluster.shard.messages.placement import OrderedMove, OrderItem, ReportItem
 from cluster.shard.placement.move import Action
-from cluster.shard.placement.plan import Plan
-from cluster.shard.placement.rules import PlacementRules
 from tests.node.core.actors import Writer
+from tests.node.core.placement.movers import RULES, controller, plan, settled
 from tests.node.core.world import SHORT_LOGS, SimulatedNode, World, tallies
 from tests.seeds import share, tiered
 
 pytestmark = pytest.mark.slow
-
-RULES = PlacementRules(dead_after_ms=4_000.0, warm_up_ms=5_000.0, balance_after_ms=3_000.0)
 
 
 def started(nodes: int = 4, shards: int = 4, apply_slice_ms: float = 5.0, **more: object) -> World:
     core = CoreConfig(placement=RULES, apply_slice_ms=apply_slice_ms)
     world, _ = tallies(*"abcdef", nodes=nodes, shards=shards, core=core, **more)
     return world
-
-
-def controller(world: World) -> ControllerRunner | None:
-    """The controller on the node that leads the system shard in the highest term."""
-    leading = [node for node in world.holders(SYSTEM_SHARD) if node.core.replicas[SYSTEM_SHARD].serves]
-    best = max(leading, key=lambda node: node.core.replicas[SYSTEM_SHARD].raft.term, default=None)
-    return best.core.placement.controller if best is not None else None
-
-
-def plan(world: World) -> Plan | None:
-    found = controller(world)
-    return found.plan if found is not None else None
-
-
-def settled(world: World) -> bool:
-    now = plan(world)
-    return now is not None and now.settled
 
 
 def balanced(**options: Any) -> World:

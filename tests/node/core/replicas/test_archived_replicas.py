@@ -20,7 +20,7 @@ from cluster.shard.recovery.surveys import Continuation, Extent
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.storage.keys import history_document_of
 from tests.node.core.recoveries import names, planned, recover
-from tests.node.core.replicas.test_quorum_recovery import lose
+from tests.node.core.replicas.losses import lose
 from tests.node.core.world import SimulatedNode, World, tallies
 
 SHARD = ShardId(1)

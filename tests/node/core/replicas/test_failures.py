@@ -28,7 +28,7 @@ from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Family
 from cluster.tools.status.halts import REMEDIES
 from tests.node.core.actors import go_on
-from tests.node.core.replicas import test_splits as splits
+from tests.node.core.replicas import splitting
 from tests.node.core.tally import TallyInstance
 from tests.node.core.world import tallies
 
@@ -165,20 +165,20 @@ def test_a_failed_replica_drops_no_writes_of_another_that_it_has_called(nested):
     ("owner", "name"), [(SplitStaging, "step"), (RequestTracker, "split_applied"), (StoredShard, "clear_away")]
 )
 def test_an_exception_in_a_split_halts_only_the_old_shard(monkeypatch, caplog, owner, name):
-    world, _ = splits.started()
-    writers, watchers, actors = splits.load(world)
+    world, _ = splitting.started()
+    writers, watchers, actors = splitting.load(world)
     for node in world.nodes.values():
         HaltLog().attach(node.core)
     fail_once(monkeypatch, owner, name, lambda _: True)
-    world.tell_system("split", {"shard": splits.PARENT, "at": splits.AT})
+    world.tell_system("split", {"shard": splitting.PARENT, "at": splitting.AT})
     go_on(world, actors, 100)
     world.run(2_000)
 
     [node] = [node for node in world.nodes.values() if node.core.failures.failed]
-    assert [line.args["shard"] for line in halts(caplog)] == [splits.PARENT]
-    assert (splits.CHILD in node.core.replicas) == (name == "clear_away")
+    assert [line.args["shard"] for line in halts(caplog)] == [splitting.PARENT]
+    assert (splitting.CHILD in node.core.replicas) == (name == "clear_away")
     node.crash()
-    splits.finish(world, writers, watchers)
+    splitting.finish(world, writers, watchers)
 
 
 def test_a_promise_whose_write_is_dropped_is_not_sent(monkeypatch):

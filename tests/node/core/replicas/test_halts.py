@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from types import SimpleNamespace
 
 import pytest
 
 from cluster.errors import ClusterError, CommandApplied, InvalidRequest, IsolationUnsafe, StorageDamaged, Unavailable
 from cluster.foundation.session.operations import Kind
-from cluster.ids import DocumentId, ShardId
+from cluster.ids import DocumentId
 from cluster.node.admin import faults
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.config import CoreConfig
@@ -22,49 +21,22 @@ from cluster.shard.model.entries import isolations_in
 from cluster.shard.model.outbox_queries import HEARD_CHANNEL
 from cluster.shard.reads import items
 from cluster.tools.status.halts import REMEDIES, remedy_of
-from tests.node.core.archiving.identity.test_detection import until_complete
+from tests.node.core.archiving.identity.archive_checks import until_complete
 from tests.node.core.archiving.store import Store
 from tests.node.core.moving import move
+from tests.node.core.replicas.halted_shards import (
+    CHILD,
+    SHARD,
+    await_kind,
+    context_of,
+    cut_off_after,
+    halt,
+    order,
+    replica_of,
+    rows_of,
+)
 from tests.node.core.world import SHORT_LOGS, failure_of, tallies
 from tests.node.restore.restored import restored
-
-SHARD, CHILD = ShardId(1), ShardId(2)
-
-
-def replica_of(node):
-    return node.core.replicas[SHARD]
-
-
-def context_of(node):
-    async def send(channel, payload):
-        node.world.tell_system(channel, payload)
-
-    return SimpleNamespace(core=node.core, system_document=SimpleNamespace(send=send), nodes=list)
-
-
-def rows_of(node):
-    return asyncio.run(faults.list_halted(context_of(node), {}))["halted"]
-
-
-def await_kind(node, kind):
-    replica = replica_of(node)
-    node.world.run_until(lambda: replica.health.halted and node.core.halts.remedy(replica, node.core.now_ms) == kind)
-
-
-def halt(world, nodes, key="a"):
-    """Send an entry whose second command halts these nodes. Returns its index."""
-    for node in nodes:
-        node.halts = True
-    leader = world.leader(key)
-    index, client = replica_of(leader).raft.last_index + 1, world.client(leader.name)
-    client.submit_all(client.operation(Kind.SEND, "b", "add", {"amount": 100}), client.operation(Kind.SEND, key, "halt"))
-    world.run_until(lambda: all(replica_of(node).health.halted for node in nodes))
-    return index
-
-
-def order(node, index, offset=1, *, unsafe=False):
-    request = {"shard_id": SHARD, "raft_index": index, "offset": offset, "cause": "test", "unsafe": unsafe}
-    return asyncio.run(faults.poison_command(context_of(node), request))
 
 
 def all_well(world):
@@ -299,22 +271,6 @@ def test_without_a_replica_isolation_needs_agreement_and_raises_the_epoch(restar
         for node in world.others()
     ]
     assert histories[0] == histories[1] == histories[2]
-
-
-def cut_off_after(world, act, key="a"):
-    """Only the leader applies a command, and acts behind it. Then the others isolate the command without the leader."""
-    strong = world.leader("a")
-    asked, _ = weak = world.others(strong)
-    world.tell_system("require", {"protocol": 4})
-    for node in weak:
-        node.core._transfers._receiving.look_after = lambda replica, turn: None
-    index = halt(world, weak, key)
-    act(strong)
-    world.cut_off(strong.name)
-    await_kind(asked, "command")
-    order(asked, index, unsafe=True)
-    world.run_until(lambda: any(replica_of(node).serves for node in weak))
-    return strong
 
 
 def test_a_replica_that_passed_the_document_on_in_a_split_is_rebuilt():

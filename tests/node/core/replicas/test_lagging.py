@@ -4,54 +4,17 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.foundation.session.operations import Kind
-from cluster.ids import NodeId, ShardId
+from cluster.ids import ShardId
 from cluster.node.core.node_core import CoreConfig
-from cluster.node.core.peers import frames
-from cluster.node.core.peers.lanes import Lane
 from cluster.node.core.replicas.lagging import LAGGING_AFTER_MS, LaggingFollower
 from cluster.raft.core import Raft
-from cluster.raft.messages import AppendEntries
-from cluster.shard.messages.ready import RaftItem, RaftLaneItem
-from tests.node.core.snapshot.test_transfers import with_laggard
-from tests.node.core.world import SimulatedNode, World
+from tests.node.core.replicas.idle_shards import SECONDS, started, write
+from tests.node.core.snapshot.laggards import with_laggard
+from tests.node.core.world import SimulatedNode
 
 pytestmark = pytest.mark.slow
 
 SHARD = ShardId(1)
-SECONDS = 1_000.0
-
-
-def brings_entries(item: RaftLaneItem) -> bool:
-    return isinstance(item, RaftItem) and isinstance(item.message, AppendEntries) and bool(item.message.runs)
-
-
-class DeafWorld(World):
-    """deaf: nodes that do not get entries of the log, but everything else. garbled: these frames arrive, and do not decode."""
-
-    deaf: frozenset[NodeId] = frozenset()
-    garbled = False
-
-    def send(self, sender: NodeId, receiver: NodeId, lane: Lane, frame: bytes) -> bool:
-        if receiver in self.deaf and lane is Lane.RAFT:
-            items = frames.unpack_raft(frame)
-            heard = [item for item in items if not brings_entries(item)]
-            if len(heard) < len(items):
-                frame = b"\x91\x91\x63" if self.garbled else frames.pack_raft(heard)[0]
-        return super().send(sender, receiver, lane, frame)
-
-
-def started() -> tuple[DeafWorld, SimulatedNode, list[SimulatedNode]]:
-    """A cluster with a document, the leader of its shard, and the followers."""
-    world = DeafWorld(shards=1)
-    world.start("a")
-    leader = world.leader("a")
-    world.run(2 * SECONDS)
-    return world, leader, [node for node in world.nodes.values() if node is not leader]
-
-
-def write(world: World, leader: SimulatedNode) -> None:
-    world.client(leader.name).submit(Kind.SEND, "a", "add", {"amount": 1})
 
 
 def lagging(leader: SimulatedNode) -> list[LaggingFollower]:

@@ -11,7 +11,6 @@ import pytest
 from cluster.errors import InvalidRequest
 from cluster.foundation.session.operations import Kind
 from cluster.ids import SYSTEM_SHARD, NodeId, ReplicaId, ShardId
-from cluster.node.core import node_metadata
 from cluster.node.core.peers import frames
 from cluster.node.core.peers.lanes import Lane
 from cluster.node.core.peers.liveness import Heartbeat, digest_of
@@ -21,13 +20,11 @@ from cluster.shard.messages.ready import RaftItem
 from cluster.shard.placement.move import Action
 from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Batch, Family
-from cluster.shard.storage.memory import MemoryEngine
 from tests.node.core import moving
+from tests.node.core.replicas.losses import SHARD, lose_store, rot_entry, rot_vote
 from tests.node.core.world import SimulatedNode, World, tallies
 
 pytestmark = pytest.mark.slow
-
-SHARD = ShardId(1)
 
 
 def started(**more: object) -> World:
@@ -67,14 +64,6 @@ def cut_tail(node: SimulatedNode, entries: int = 3, shard: ShardId = SHARD) -> N
         loss.delete(Family.META, keys.shard_meta(shard, kind))
     node.engine.write(loss)
     node.engine.sync()
-
-
-def rot_entry(node: SimulatedNode, index: int) -> None:
-    node.engine.corrupt(Family.LOG, keys.log_entry(SHARD, index), b"rotten")
-
-
-def rot_vote(node: SimulatedNode) -> None:
-    node.engine.corrupt(Family.META, keys.shard_meta(SHARD, keys.SHARD_HARD_STATE), b"rotten")
 
 
 class Listener:
@@ -285,17 +274,6 @@ def test_a_leader_does_not_count_the_node_of_a_lost_replica_for_its_reads() -> N
 
 
 # -- the whole store -----------------------------------------------------------------------------------------------------
-
-
-def lose_store(node: SimulatedNode) -> dict[ShardId, ReplicaId]:
-    """Lose a node's store; only the identity in its directory remains. Returns the replicas that it had."""
-    held = {shard: replica.replica for shard, replica in node.core.replicas.items()}
-    store = node.core.liveness.store_id
-    if node.up:
-        node.crash()
-    node.engine = MemoryEngine()
-    node_metadata.start_over(node.engine, store)
-    return held
 
 
 def test_a_node_that_lost_its_whole_store_holds_nothing_until_it_is_given_new_replicas() -> None:

@@ -15,21 +15,8 @@ from cluster.shard.recovery.planner import plan_recovery
 from cluster.shard.recovery.sources import TERMS_SKIPPED
 from cluster.tools.admin.recovery import Recovery
 from tests.node.core.recoveries import REASON, Bare, command, names, recover, surveys
-from tests.node.core.world import World, tallies
-
-SHARD = ShardId(1)
-LOST = names("n2", "n3")
-
-
-def without_majority() -> World:
-    """n4 has joined, and holds nothing."""
-    world, client = tallies("a", nodes=3, shards=1, registry=True)
-    world.join("n4", client)
-    world.run(500)
-    for name in LOST:
-        world.nodes[name].crash()
-    world.run(3_000)
-    return world
+from tests.node.core.replicas.losses import LOST, SHARD, without_majority
+from tests.node.core.world import tallies
 
 
 def test_a_silent_node_must_be_named_although_no_survivor_knows_a_replica_there() -> None:

@@ -8,11 +8,11 @@ from cluster.shard.archive.names import BASES, parse_base_name
 from cluster.shard.messages.divergence import VerdictItem
 from cluster.shard.recovery.plan import Origin
 from cluster.shard.storage import refused_heals
-from tests.node.core.archiving.identity.test_detection import until_complete
+from tests.node.core.archiving.identity.archive_checks import until_complete
 from tests.node.core.archiving.store import Store
 from tests.node.core.nondeterminism import MARKER, claim, leader_of, replica_of, state, with_one_that_differs
 from tests.node.core.recoveries import planned, recover
-from tests.node.core.replicas.test_quorum_recovery import lose
+from tests.node.core.replicas.losses import lose
 
 
 @pytest.fixture

@@ -10,8 +10,8 @@ from cluster.shard.map.hashing import key_hash
 from cluster.shard.recovery.plan import Origin
 from tests.node.core.archiving.store import Store, ask
 from tests.node.core.recoveries import planned, recover
-from tests.node.core.replicas.test_halts import CHILD, SHARD, cut_off_after, replica_of
-from tests.node.core.replicas.test_quorum_recovery import lose
+from tests.node.core.replicas.halted_shards import CHILD, SHARD, cut_off_after, replica_of
+from tests.node.core.replicas.losses import lose
 from tests.node.core.world import failure_of, tallies
 from tests.node.restore.restored import restored
 

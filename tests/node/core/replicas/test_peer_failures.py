@@ -10,7 +10,7 @@ from cluster.node.core.replicas import peer_failures
 from cluster.raft.core import Raft
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.replica import ShardReplica
-from tests.node.core.replicas.test_quiescence import ELECTION_MS, all_asleep, led_by, sleeping_document, sleeping_world
+from tests.node.core.replicas.idle_shards import ELECTION_MS, all_asleep, led_by, sleeping_document, sleeping_world
 from tests.node.core.world import World, tallies
 from tests.seeds import share, tiered
 

@@ -11,19 +11,17 @@ import pytest
 
 from cluster.errors import InvalidRequest
 from cluster.foundation.session.operations import Kind
-from cluster.ids import NodeId, ShardId
+from cluster.ids import NodeId
 from cluster.node.core import schedule
 from cluster.node.core.peers.lanes import Lane
 from cluster.node.core.replicas import unquiesce as waking
 from cluster.raft.core import Raft
 from cluster.raft.effects import Effects
 from cluster.raft.events import Campaign, Event
-from cluster.shard.replica import ShardReplica
-from tests.node.core.world import Client, SimulatedNode, World, tallies
+from tests.node.core.replicas.idle_shards import ELECTION_MS, all_asleep, led_by, replicas, sleeping_document, sleeping_world
+from tests.node.core.world import World, tallies
 
 pytestmark = pytest.mark.slow
-
-ELECTION_MS = 1_000.0
 
 
 @contextmanager
@@ -39,32 +37,6 @@ def counted_steps(monkeypatch: pytest.MonkeyPatch) -> Iterator[Counter[str]]:
     with monkeypatch.context() as patch:
         patch.setattr(Raft, "step", counting)
         yield counts
-
-
-def replicas(world: World) -> list[ShardReplica]:
-    return [replica for node in world.nodes.values() if node.up for replica in node.core.replicas.values()]
-
-
-def all_asleep(world: World) -> bool:
-    return all(replica.raft.asleep for replica in replicas(world))
-
-
-def sleeping_world(nodes: int = 3, shards: int = 8, seed: int = 1) -> tuple[World, Client]:
-    world, client = tallies(nodes=nodes, shards=shards, seed=seed)
-    world.run_until(lambda: all_asleep(world))
-    return world, client
-
-
-def sleeping_document(**options: int) -> tuple[World, Client]:
-    """A sleeping world that woke for the creation of a document, and sleeps again."""
-    world, client = sleeping_world(**options)
-    client.create("a")
-    world.run_until(lambda: all_asleep(world), 10_000)
-    return world, client
-
-
-def led_by(world: World, node: SimulatedNode) -> list[ShardId]:
-    return [shard for shard, replica in node.core.replicas.items() if replica.leads]
 
 
 def beats_only(world: World, duration_ms: float) -> None:

@@ -9,7 +9,6 @@ from types import SimpleNamespace
 from typing import Any
 from unittest import mock
 
-import msgspec
 import pytest
 
 from chaos.sim.bare_admin import run_command
@@ -43,8 +42,8 @@ from cluster.shard.recovery.plan import Origin
 from cluster.shard.system.program import OPERATOR
 from cluster.tools.admin.recovery_messages import fields_of
 from tests.node.core.recoveries import command, go_on, names, planned, recover, recovered_epoch, surveys
-from tests.node.core.replicas.test_lost_logs import lose_store
-from tests.node.core.world import Client, World, failure_of, tallies
+from tests.node.core.replicas.losses import listed, lose, lose_store
+from tests.node.core.world import World, failure_of, tallies
 
 pytestmark = pytest.mark.slow
 
@@ -62,29 +61,11 @@ def written(nodes: int = 3, **more: object) -> World:
     return world
 
 
-def lose(world: World, *lost: str) -> None:
-    for name in lost:
-        world.nodes[NodeId(name)].crash()
-    world.run(2_000)
-
-
 def bereft() -> World:
     """A cluster of three that has lost n2 and n3."""
     world = written()
     lose(world, "n2", "n3")
     return world
-
-
-def listed(client: Client) -> dict[str, tuple[int, int]]:
-    """The positions of all documents, as a listing tells them."""
-    found: dict[str, tuple[int, int]] = {}
-    token = b""
-    while True:
-        page = msgspec.json.decode(client.insist(Kind.LIST, "", "", token).payload)
-        found |= {document["key"]: (document["epoch"], document["index"]) for document in page["documents"]}
-        token = page["next_page_token"].encode()
-        if not token:
-            return found
 
 
 def test_a_cluster_of_three_recovers_from_the_last_node() -> None:

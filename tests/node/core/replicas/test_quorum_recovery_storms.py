@@ -17,7 +17,7 @@ from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.shard.model.entries import decode_entry
 from tests.node.core.actors import Actor, Watcher, Writer, settle
 from tests.node.core.recoveries import names, recover, recovered_epoch, survivors
-from tests.node.core.test_storms import Storm
+from tests.node.core.storm import Storm
 from tests.node.core.world import SimulatedNode, World, tallies
 from tests.seeds import seeds, share
 

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import base64
 import json
-from contextlib import suppress
 from itertools import islice
 from unittest import mock
 
 import pytest
 
 from chaos.sim.bare_admin import run_command
-from cluster.errors import InvalidSplit, RetryableError
+from cluster.errors import InvalidSplit
 from cluster.foundation.session.operations import Consistency, Kind
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.node.core.archiving.config import ArchiveConfig
@@ -19,8 +18,7 @@ from cluster.node.core.config import CoreConfig
 from cluster.shard import apply_loop
 from cluster.shard.archive.logs import decode_log, encode_log
 from cluster.shard.archive.names import LOGS
-from cluster.shard.map.hashing import HASH_SPACE, key_hash
-from cluster.shard.placement.move import Action
+from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.recovery import ranges
 from cluster.shard.recovery.plan import Origin, ShardRecovery
 from cluster.shard.recovery.planner import SHARD_IDS_SKIPPED
@@ -29,32 +27,18 @@ from cluster.tools.admin.recovery_messages import loading_calls
 from tests.node.core.archiving.store import Store, add, started
 from tests.node.core.moving import move
 from tests.node.core.recoveries import Interrupted, command, go_on, planned, recover, recovered_epoch
-from tests.node.core.replicas.test_quorum_recovery import listed, lose
+from tests.node.core.replicas.losses import listed, lose
+from tests.node.core.replicas.moved_child import AT, CHILD, KEYS, PARENT, move_child
 from tests.node.core.world import World, failure_of, tallies
-from tests.node.restore import test_restore
+from tests.node.restore import archives
 from tests.node.restore.restored import restored
 
 pytestmark = pytest.mark.slow
-
-PARENT, CHILD = ShardId(1), ShardId(2)
-KEYS = sorted("abcdef", key=lambda key: key_hash("tally", key))
-AT = key_hash("tally", KEYS[3])
 
 
 def served_ranges(world: World) -> list[tuple[int, int]]:
     replicas = [each for node in world.nodes.values() if node.up for each in node.core.replicas.values()]
     return sorted(each.cache.interval for each in replicas if each.serves and each.id != SYSTEM_SHARD)
-
-
-def move_child(world: World, leaving: str, joining: str) -> None:
-    for _ in range(1_000):
-        world.run(10)
-        for node in world.holders(CHILD):
-            with suppress(RetryableError):
-                leads, changes = node.core.replicas[CHILD].leads, node.core.changes
-                if leads and changes.move_step(CHILD, NodeId(leaving), NodeId(joining), world.now_ms).action is Action.DONE:
-                    return
-    raise AssertionError("the move does not end")
 
 
 def test_a_survivor_stops_routing_to_the_child_of_a_lost_split() -> None:
@@ -99,8 +83,8 @@ def test_archived_commands_come_with_code_that_the_system_shard_has_lost() -> No
     store.run(1_000)
     add(world.client("n2"), store, 3)
     store.run(500)
-    test_restore.lose(store, SYSTEM_SHARD, before_deploy)
-    test_restore.forget_bases(store, SYSTEM_SHARD, before_deploy)
+    archives.lose(store, SYSTEM_SHARD, before_deploy)
+    archives.forget_bases(store, SYSTEM_SHARD, before_deploy)
     lose(world, "n2", "n3")
     recover(world, "n2", "n3", store=store)
     store.run(2_000)
@@ -144,10 +128,10 @@ def test_a_child_without_a_copy_comes_from_the_archive_of_its_parent(split_archi
     store.run(4_000)
     assert not any(node.core.recovery.reserved for node in world.nodes.values())
     lose(world, "n3", "n4", "n5")
-    test_restore.forget_bases(store, CHILD)
+    archives.forget_bases(store, CHILD)
     if not split_archived:
-        test_restore.lose(store, PARENT, before_split)
-        test_restore.forget_bases(store, PARENT, before_split)
+        archives.lose(store, PARENT, before_split)
+        archives.forget_bases(store, PARENT, before_split)
     store.refuses = lambda name: True
     for name in store.names(LOGS):  # a gap follows the split
         pieces = decode_log(name, store.objects[name], "")
@@ -180,14 +164,14 @@ def test_the_id_of_a_lost_child_is_not_given_to_another_range(monkeypatch: pytes
         store.run(3_000)
         return next(each.shard for each in world.nodes[NodeId(node)].core.router.map.shards if each.start == at)
 
-    test_restore.fill(client, store, 1)
+    archives.fill(client, store, 1)
     store.run(500)
     survivor = world.nodes[NodeId("n1")]
     client = world.go_on_without(survivor)
     lost_child = split("n2", 1, HASH_SPACE // 4)
-    test_restore.fill(client, store, 2, first=2)
+    archives.fill(client, store, 2, first=2)
     store.run(500)
-    before, at_ms = {key: client.result(Kind.READ, key) for key in test_restore.KEYS}, world.wall_ms
+    before, at_ms = {key: client.result(Kind.READ, key) for key in archives.KEYS}, world.wall_ms
     lose(world, "n2", "n3")
     survivor.boot()
     store.run(1_000)
@@ -252,8 +236,8 @@ def missed_split(*, keeps_split: bool = False) -> tuple[World, Store]:
     store.run(1_000)
     lose(world, "n2", "n3")
     for shard, last in () if keeps_split else before.items():
-        test_restore.lose(store, shard, last)
-        test_restore.forget_bases(store, shard, last)
+        archives.lose(store, shard, last)
+        archives.forget_bases(store, shard, last)
     return world, store
 
 
@@ -290,7 +274,7 @@ def test_a_named_shard_is_recovered_with_the_child_that_its_log_splits_off() -> 
 
 def test_the_plan_names_archived_entries_of_a_child_that_it_cannot_use() -> None:
     world, store = missed_split()
-    test_restore.forget_bases(store, CHILD)
+    archives.forget_bases(store, CHILD)
     _, parent = run_command(command(world, "n2", "n3", store=store).plan(), store.run).shards
     assert f"entries of shard {CHILD} up to {max(store.entries(CHILD))}" in parent.caution
     assert parent.needs_give_up

@@ -11,7 +11,7 @@ from cluster.errors import NothingSurvives, OutcomeUnknown, StorageFull
 from cluster.tools.admin.recovery import RecoveryInterrupted
 from cluster.tools.admin.recovery_safety import SafetyCopyFailed, SafetyStep, SavedCopy
 from tests.node.core.recoveries import REASON, command, planned, recover, surveys
-from tests.node.core.replicas.test_missed_recovery import LOST, SHARD, without_majority
+from tests.node.core.replicas.losses import LOST, SHARD, without_majority
 
 
 def test_nothing_is_fenced_while_one_survivor_cannot_save_and_retries_repeat_their_token(monkeypatch) -> None:

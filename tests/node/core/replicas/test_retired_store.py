@@ -23,7 +23,7 @@ from cluster.shard.storage.rocks import RocksEngine
 from cluster.tools.admin.recovery import RecoveryInterrupted
 from tests.node.core.moving import KEY, SHARD, move, replica_at, step_of
 from tests.node.core.recoveries import command, recover
-from tests.node.core.replicas.test_quorum_recovery import lose
+from tests.node.core.replicas.losses import lose
 from tests.node.core.world import World, tallies
 
 pytestmark = pytest.mark.slow

@@ -12,7 +12,7 @@ from cluster.shard.recovery.plan import Origin
 from cluster.shard.recovery.planner import SHARD_IDS_SKIPPED
 from cluster.shard.split import is_unconfirmed
 from tests.node.core.recoveries import planned, recover, recovered_epoch
-from tests.node.core.replicas.test_splits import AT, CHILD, KEYS, LEAVES, PARENT, STAYS, split_at_one_node
+from tests.node.core.replicas.splitting import AT, CHILD, KEYS, LEAVES, PARENT, STAYS, split_at_one_node
 from tests.node.core.world import SHORT_LOGS, SimulatedNode, World, failure_of, tallies
 
 pytestmark = pytest.mark.slow

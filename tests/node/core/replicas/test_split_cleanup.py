@@ -13,7 +13,7 @@ from cluster.shard.messages.copies import CopyReply
 from cluster.shard.messages.ready import InviteItem
 from cluster.shard.storage import keys
 from tests.node.core.moving import move, step_of
-from tests.node.core.replicas.test_splits import AT, CHILD, KEYS, PARENT, STAYS, started
+from tests.node.core.replicas.splitting import AT, CHILD, KEYS, PARENT, STAYS, started
 from tests.node.core.world import SHORT_LOGS, SimulatedNode, World, tallies
 
 pytestmark = pytest.mark.slow

@@ -17,8 +17,8 @@ from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Family
 from cluster.shard.system.program import OPERATOR
 from tests.node.core.actors import Actor, ReaderOf, Watcher, Writer, settle
-from tests.node.core.placement.test_move_storms import Mover
-from tests.node.core.test_storms import MESSAGES, Storm, check_healthy, check_survived
+from tests.node.core.placement.movers import Mover
+from tests.node.core.storm import MESSAGES, Storm, check_healthy, check_survived
 from tests.node.core.world import SHORT_LOGS, World, tallies
 from tests.seeds import seeds, share
 

@@ -25,68 +25,31 @@ from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.storage.memory import MemoryEngine
-from tests.node.core.actors import Actor, ReaderOf, Watcher, Writer, go_on, settle, written_once
+from tests.node.core.actors import go_on
 from tests.node.core.moving import move
-from tests.node.core.replicas.test_lost_logs import lose_store
-from tests.node.core.world import SHORT_LOGS, Client, SimulatedNode, World, failure_of, tallies
+from tests.node.core.replicas.losses import lose_store
+from tests.node.core.replicas.splitting import (
+    AT,
+    CHILD,
+    KEYS,
+    LEAVES,
+    PARENT,
+    STAYS,
+    divided,
+    finish,
+    load,
+    split_at_one_node,
+    started,
+)
+from tests.node.core.world import SHORT_LOGS, SimulatedNode, World, failure_of, tallies
 
 pytestmark = pytest.mark.slow
-
-PARENT, CHILD = ShardId(1), ShardId(2)
-KEYS = [f"k{number}" for number in range(12)]
-AT = sorted(key_hash("tally", key) for key in KEYS)[6]
-"""Half of the documents leave."""
-STAYS = next(key for key in KEYS if key_hash("tally", key) < AT)
-LEAVES = next(key for key in KEYS if key_hash("tally", key) >= AT)
-
-
-def started(**more: object) -> tuple[World, Client]:
-    return tallies(*KEYS, nodes=3, shards=1, **more)
-
-
-def divided(world: World) -> bool:
-    """Whether every node knows the new shard, has its replica, and has erased the documents that moved."""
-    for node in world.nodes.values():
-        if not node.up:
-            continue
-        shard_map = node.core.metadata.current.shard_map
-        if shard_map is None or shard_map.splits or CHILD not in [shard.shard for shard in shard_map.shards]:
-            return False
-        if CHILD not in node.core.replicas or PARENT not in node.core.replicas:
-            return False
-        if node.core.replicas[PARENT].stored.leaving is not None or node.core.replicas[CHILD].stored.lacking is not None:
-            return False
-    return True
 
 
 def split(world: World) -> None:
     """Split the shard, and wait until the running nodes are done with it."""
     world.tell_system("split", {"shard": PARENT, "at": AT})
     world.run_until(lambda: divided(world))
-
-
-def finish(world: World, writers: list[Writer], watchers: list[Watcher]) -> None:
-    """With everything up: all is written once and in order, shown as it is, and equal everywhere."""
-    world.boot_all()
-    world.mend()
-    world.run_until(lambda: divided(world), 60_000)
-    settle(world, writers, lambda: all(writer.done for writer in writers), 20_000)
-    for watcher in watchers:
-        numbers = written_once(world, writers, watcher.key)
-        for _ in range(2_000):
-            go_on(world, [watcher], 1)
-            if watcher.numbers == numbers:
-                break
-        assert watcher.numbers == numbers
-    for key in KEYS:
-        world.run_until(lambda key=key: len(set(world.records(key))) == 1)
-
-
-def load(world: World) -> tuple[list[Writer], list[Watcher], list[Actor]]:
-    writers = [Writer(world, key, number, 60) for number, key in enumerate((STAYS, LEAVES))]
-    watchers = [Watcher(world, STAYS), Watcher(world, LEAVES)]
-    readers = [ReaderOf(world, writer.key, [writer]) for writer in writers]
-    return writers, watchers, [*writers, *watchers, *readers]
 
 
 def test_a_split_under_load_loses_nothing() -> None:
@@ -505,22 +468,6 @@ def test_a_split_that_waits_for_a_majority_is_rarely_polled() -> None:
     assert len(turns) < 250, "heartbeats and elections need fewer"
     world.boot_all()
     world.run_until(lambda: divided(world))
-
-
-def split_at_one_node(world: World, leader: SimulatedNode, acking: SimulatedNode) -> object:
-    """The third voter is down, and will need a snapshot. `acking` has the entry of the split, and crashes before it applies it.
-    Returns what a document that left has.
-    """
-    client = world.client(leader.name)
-    for _ in range(60):
-        client.result(Kind.SEND, LEAVES, "add", {"amount": 1})
-    written = client.result(Kind.READ, LEAVES)
-    world.tell_system_at(leader.name, "split", {"shard": PARENT, "at": AT})
-    world.delay_ms = lambda sender, receiver, lane: 5.0 * (receiver == acking.name)
-    world.run_until(lambda: CHILD in leader.core.replicas)
-    assert CHILD not in acking.core.replicas
-    acking.crash(lose_unsynced=False)
-    return written
 
 
 @pytest.mark.slow

@@ -4,53 +4,22 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.foundation.session.operations import Kind
 from cluster.ids import DocumentId, ShardId
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage.history import HistoryStore
-from tests.node.core.replicas.test_lost_logs import lose_store
-from tests.node.core.replicas.test_splits import AT, CHILD, KEYS, PARENT, started
-from tests.node.core.world import SHORT_LOGS, Client, SimulatedNode, World
+from tests.node.core.replicas.returning_node import ORDERED, back_after_splits, split, with_one_history, write
+from tests.node.core.replicas.splitting import AT, CHILD, KEYS, PARENT, started
+from tests.node.core.world import SHORT_LOGS, SimulatedNode, World
 
 pytestmark = pytest.mark.slow
 
 THIRD = ShardId(3)
-ORDERED = sorted(KEYS, key=lambda key: key_hash("tally", key))
 BELOW, ABOVE = (key_hash("tally", ORDERED[place]) for place in (3, 9))
-
-
-def write(client: Client, keys: list[str]) -> None:
-    """So much that whoever misses it needs a snapshot."""
-    for amount in range(36):
-        client.result(Kind.SEND, keys[amount % len(keys)], "add", {"amount": amount})
-
-
-def with_one_history() -> tuple[World, SimulatedNode]:
-    """Both followers are new, and wait for the history of the leader. That sends none until it is restarted."""
-    world, _ = started(compaction=SHORT_LOGS)
-    only = world.leader_of(PARENT)
-    sender = only.core._transfers._sending
-    send = sender._send_history
-    sender._send_history = lambda replica, *more: None if replica.id else send(replica, *more)
-    write(world.client(only.name), KEYS)
-    for node in world.others(only):
-        lose_store(node)
-        node.boot()
-        world.run_until(lambda node=node: PARENT in node.core.replicas and not node.core.lost)
-    world.run(1_000)
-    assert [node.core.replicas[PARENT].stored.lacking is None for node in (only, *world.others(only))] == [True, False, False]
-    return world, only
 
 
 def replicas(world: World) -> list[ShardReplica]:
     return [replica for node in world.nodes.values() if node.up for replica in node.core.replicas.values() if replica.id]
-
-
-def split(client: Client, shard: ShardId, at: int) -> None:
-    """A leader that lacks history splits when it has asked for it in vain."""
-    assert client.decide("split", shard=shard, at=at).failure is None
-    client.world.run_until(lambda: at in [each.start for each in client.node.core.metadata.current.shard_map.shards], 120_000)
 
 
 def check_histories(world: World) -> None:
@@ -64,18 +33,6 @@ def check_histories(world: World) -> None:
             rows = replica.stored.history.read(DocumentId("tally", key), 1, 1, 1_000)
             expected = replica.cache.get("tally", key).index if replica.cache.owns("tally", key) else 0
             assert sum(count for _, count, _ in rows) == expected
-
-
-def back_after_splits(*places: int) -> tuple[World, SimulatedNode]:
-    """The node with the history is back, and needs a snapshot."""
-    world, only = with_one_history()
-    client = world.go_on_without(only)
-    write(client, KEYS)
-    for at in places:
-        split(client, PARENT, at)
-    write(client, ORDERED[:1])
-    only.boot()
-    return world, only
 
 
 @pytest.mark.parametrize("places", [[AT], [AT, BELOW]], ids=["one split", "two splits"])

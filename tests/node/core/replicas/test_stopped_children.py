@@ -13,8 +13,8 @@ from cluster.shard.split import prepare
 from cluster.shard.storage import keys, shard_copy
 from cluster.shard.storage.engine import Batch
 from tests.node.core.recoveries import planned, recover
-from tests.node.core.replicas.test_quorum_recovery import lose
-from tests.node.core.replicas.test_splits import AT, CHILD, KEYS, LEAVES, PARENT
+from tests.node.core.replicas.losses import lose
+from tests.node.core.replicas.splitting import AT, CHILD, KEYS, LEAVES, PARENT
 from tests.node.core.world import SimulatedNode, World, tallies
 
 pytestmark = pytest.mark.slow

@@ -27,11 +27,10 @@ from cluster.shard.storage.engine import Batch, Family
 from cluster.tools.admin import recovery as procedure
 from cluster.tools.rpc.calls import ask_one
 from tests.node.core.archiving import store as archiving
+from tests.node.core.corruption import rot
 from tests.node.core.recoveries import REASON, Bare, command, planned, recover, recovered_epoch
-from tests.node.core.replicas.test_last_copies import HALF, LOST, WHOLE_IN_ARCHIVE, replica, survey
-from tests.node.core.replicas.test_lost_logs import SHARD, rot_entry, rot_vote
-from tests.node.core.replicas.test_quorum_recovery import lose
-from tests.node.core.test_unhealthy_leaders import rot
+from tests.node.core.replicas.losses import SHARD, lose, rot_entry, rot_vote
+from tests.node.core.replicas.surveys import HALF, LOST, WHOLE_IN_ARCHIVE, replica, survey
 from tests.node.core.world import tallies
 
 THREE = ("n1", "n2", "n3")

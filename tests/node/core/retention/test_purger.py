@@ -34,9 +34,9 @@ from cluster.shard.storage.keys import SHARD_PURGED
 from cluster.shard.system import deletions
 from cluster.tools.admin.history import export_from
 from cluster.v1 import admin_pb2
-from tests.node.core.archiving.test_history import at_once
-from tests.node.core.clients import test_feeds as feeds
-from tests.node.core.replicas.test_splits import divided
+from tests.node.core.archiving.archived_cluster import at_once
+from tests.node.core.clients import feed_cluster
+from tests.node.core.replicas.splitting import divided
 from tests.node.core.tally import BUNDLE
 from tests.node.core.world import Client, World, failure_of, tallies
 
@@ -181,17 +181,17 @@ def test_a_child_shard_inherits_tombstones_and_floors(purged_first: bool) -> Non
 
 
 def test_a_feed_that_missed_a_purged_document_must_start_over() -> None:
-    world, client = feeds.started(shards=1, core=QUICK)
-    feeds.put(client, KEY, 5)
-    prompt, late = feeds.Follower(client), feeds.Follower(client)
+    world, client = feed_cluster.started(shards=1, core=QUICK)
+    feed_cluster.put(client, KEY, 5)
+    prompt, late = feed_cluster.Follower(client), feed_cluster.Follower(client)
     assert KEY in prompt.catch_up()
     assert KEY in late.catch_up()
     for _ in range(2):  # the second erasure changes no export
         erase(client, space="score")
         assert KEY not in prompt.catch_up()
     await_purge(world)
-    assert failure_of(feeds.asked(client, late.after)).reason == "HISTORY_TRIMMED"
-    fresh = feeds.Follower(client)
+    assert failure_of(feed_cluster.asked(client, late.after)).reason == "HISTORY_TRIMMED"
+    fresh = feed_cluster.Follower(client)
     assert prompt.catch_up() == fresh.catch_up() == fresh.catch_up()
 
 
@@ -309,7 +309,7 @@ def test_a_replica_with_a_corrupt_record_of_purges_is_not_offered_for_salvage() 
 
 @pytest.mark.parametrize("kind", [Kind.CREATE, Kind.IMPORT])
 async def test_a_document_that_starts_above_a_floor_is_verified_by_replay(kind: Kind) -> None:
-    world, client = feeds.started(shards=1, core=QUICK)
+    world, client = feed_cluster.started(shards=1, core=QUICK)
     bundle = from_source("from moot import Document, anyone\nclass Note(Document):\n    gate = anyone\n    size: int = 0\n")
     client.deploy("note", bundle.encode())
     client.result(Kind.CREATE, KEY, space="note")

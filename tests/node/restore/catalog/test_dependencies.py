@@ -27,12 +27,12 @@ from cluster.shard.storage.bundles import bundle_hash
 from cluster.shard.storage.engine import Batch, Family
 from cluster.tools.admin.recovery import Recovery, RecoveryInterrupted
 from tests.node.core.archiving import large_files
+from tests.node.core.archiving.archived_cluster import COLD, is_shelved
 from tests.node.core.archiving.store import Store, add, ask, shard_of, started
-from tests.node.core.archiving.test_cold_storage import COLD, is_shelved
 from tests.node.core.files import album
 from tests.node.core.recoveries import command, recover
+from tests.node.restore.archives import forget_deployments
 from tests.node.restore.restored import record, restored
-from tests.node.restore.test_restore import forget_deployments
 
 pytestmark = pytest.mark.slow
 

@@ -6,8 +6,7 @@ from chaos.sim.bare_admin import run_command
 from cluster.errors import ForeignArchive
 from cluster.foundation.session.operations import Kind
 from cluster.shard.archive.names import IDENTITY
-from tests.node.core.archiving.identity.test_detection import until_complete
-from tests.node.core.archiving.identity.test_ownership import gone_back
+from tests.node.core.archiving.identity.archive_checks import gone_back, until_complete
 from tests.node.core.archiving.store import Store, add, leader_of, shard_of, started
 from tests.node.core.recoveries import command, recover
 from tests.node.core.world import World

@@ -23,13 +23,13 @@ from cluster.shard.archive.names import BASES, ERASED, LOGS
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.map.map import MapState, Shard
 from cluster.shard.recovery.surveys import ArchivedHistory
-from tests.node.core.archiving.identity.test_detection import findings
+from tests.node.core.archiving.identity.archive_checks import findings
 from tests.node.core.archiving.store import Store, add, started
 from tests.node.core.tally import session_id
 from tests.node.core.world import Client, World
-from tests.node.restore.catalog.test_catalog import CLUSTER, Bucket
+from tests.node.restore.archives import recover_from_the_first
+from tests.node.restore.catalog.buckets import CLUSTER, Bucket
 from tests.node.restore.restored import NODE, record, restored
-from tests.node.restore.test_restore import recover_from_the_first
 
 ORDER = {"reason": "she asked for it", "history": False}
 WHOLE = Shard(ShardId(1), 0, HASH_SPACE, 1, ())

@@ -12,10 +12,14 @@ from cluster.shard.archive.logs import decode_log, encode_log, part_of
 from cluster.shard.archive.names import LOGS, parse_base_name
 from cluster.shard.map.hashing import key_hash
 from tests.node.core.recoveries import recover
-from tests.node.core.replicas.test_quorum_recovery import lose as lose_nodes
-from tests.node.core.replicas.test_recovery_ranges import AT, CHILD, PARENT
-from tests.node.restore.test_restore import forget_bases
-from tests.node.restore.test_split_histories import HIGH, Cluster, _one_release_and_no_old_nodes  # noqa: F401
+from tests.node.core.replicas.losses import lose as lose_nodes
+from tests.node.core.replicas.moved_child import AT, CHILD, PARENT
+from tests.node.restore.archives import forget_bases
+from tests.node.restore.split_cluster import (
+    HIGH,
+    Cluster,
+    _one_release_and_no_old_nodes,  # noqa: F401
+)
 
 pytestmark = pytest.mark.slow
 HIGH_HASH = key_hash("tally", HIGH)

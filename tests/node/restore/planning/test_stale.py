@@ -9,10 +9,15 @@ from cluster.shard.archive.names import BASES
 from cluster.shard.map.hashing import key_hash
 from tests.node.core.moving import move
 from tests.node.core.recoveries import recover
-from tests.node.core.replicas.test_quorum_recovery import lose as lose_nodes
-from tests.node.core.replicas.test_recovery_ranges import CHILD, PARENT
-from tests.node.restore.test_restore import forget_bases
-from tests.node.restore.test_split_histories import HIGH, LOW, Cluster, _one_release_and_no_old_nodes  # noqa: F401
+from tests.node.core.replicas.losses import lose as lose_nodes
+from tests.node.core.replicas.moved_child import CHILD, PARENT
+from tests.node.restore.archives import forget_bases
+from tests.node.restore.split_cluster import (
+    HIGH,
+    LOW,
+    Cluster,
+    _one_release_and_no_old_nodes,  # noqa: F401
+)
 
 pytestmark = pytest.mark.slow
 

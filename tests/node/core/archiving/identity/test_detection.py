@@ -2,41 +2,17 @@
 
 import pytest
 
-from cluster.node.admin.status import _archive_progress
-from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.archiving.uploads import Uploads
 from cluster.node.restore.catalog.catalog import Archive
-from cluster.node.restore.restore import plan_restore
 from cluster.node.restore.verify import verify, verify_with_plan
 from cluster.shard.archive.names import BASES, CODE, ERASED, FILES, HINTS, IDENTITY, NODES, PACKS
 from cluster.shard.archive.objects import Upload
 from cluster.shard.archive_progress import ArchiveProgress, Backlog, LogHold
-from cluster.tools.status.archive_findings import archive_findings
-from cluster.tools.status.status import _archive_row
-from cluster.v1.admin_pb2 import GetStatusResponse
+from tests.node.core.archiving.archived_cluster import with_cold
+from tests.node.core.archiving.identity.archive_checks import CHECK_MS, findings, until_complete, used
 from tests.node.core.archiving.large_files import CLUSTER, archived, hung
 from tests.node.core.archiving.store import Store, add, leader_of, shard_of, started
-from tests.node.core.archiving.test_cold_storage import with_cold
 from tests.node.restore.restored import record, restored
-
-CHECK_MS = ArchiveConfig(every_ms=100).check_every_ms
-
-
-def findings(world) -> list[str]:
-    """What `moot status` says about the archive."""
-    nodes = [(name, _archive_progress(node.core)) for name, node in world.nodes.items() if node.up]
-    row = _archive_row([GetStatusResponse(node_id=name, archive=progress) for name, progress in nodes])
-    return [each["text"] for each in archive_findings(row)]
-
-
-def until_complete(store: Store) -> None:
-    """Run until the first moment without a finding. The archive must be restorable then."""
-    for _ in range(1_000):
-        if not findings(store.world):
-            plan_restore(Archive(store, store.world.cluster_id.hex()))
-            return
-        store.run(10)
-    raise AssertionError(findings(store.world))
 
 
 def emptied(store: Store) -> None:
@@ -46,14 +22,6 @@ def emptied(store: Store) -> None:
     store.run(CHECK_MS + 100)
     assert findings(store.world)
     store.refuses = lambda name: False
-
-
-def used() -> tuple:
-    world, store, client = started()
-    add(client, store, 30)
-    store.run(200)
-    until_complete(store)
-    return world, store
 
 
 def test_racing_nodes_agree_on_one_id() -> None:

@@ -1,7 +1,5 @@
 """Tests that a node writes to or deletes from an archive only if the archive holds its own cluster's history."""
 
-import copy
-
 import pytest
 
 from cluster.ids import SYSTEM_SHARD, NodeId
@@ -12,27 +10,10 @@ from cluster.node.core.archiving.uploads import EARLIER_CLUSTER, RETRY_MS
 from cluster.node.core.config import CoreConfig
 from cluster.shard.archive.names import BASES, DAY_MS, LOGS, NODES, log_name
 from cluster.shard.map.hashing import key_hash
-from cluster.shard.storage.memory import MemoryEngine
-from tests.node.core.archiving.identity.test_detection import findings, until_complete
+from tests.node.core.archiving.identity.archive_checks import findings, gone_back, until_complete
 from tests.node.core.archiving.store import Store, add, leader_of, shard_of, started
 from tests.node.core.world import SimulatedNode, World, tallies
 from tests.node.restore.restored import record, restored
-
-
-def gone_back(lost: int, **more: object) -> tuple[World, Store]:
-    """A cluster that runs from snapshots of its data directories, which lack so many archived commands."""
-    world, store, client = started(**more)
-    add(client, store, 5)
-    until_complete(store)
-    snapshots = [(node, copy.deepcopy(node.engine._tables), node.generation) for node in world.nodes.values()]
-    add(client, store, lost)
-    store.run(300)
-    for node, tables, generation in snapshots:
-        node.crash(lose_unsynced=False)
-        node.engine, node.generation = MemoryEngine(), generation
-        node.engine._tables = tables
-    world.boot_all()
-    return world, store
 
 
 def owners(world: World) -> list[str]:

@@ -1,0 +1,94 @@
+"""Configures, starts and joins the nodes of a new cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+from collections.abc import AsyncIterator, Callable
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+from cluster.foundation.config import NodeConfig
+from cluster.foundation.security.invitation import Invitation
+from cluster.node.membership import bootstrap as bootstrap_module
+from cluster.node.membership.bootstrap import Bootstrap, bootstrap
+from cluster.node.node import Node
+from cluster.node.security import NodeSecurity
+from cluster.shard.map import nodes as registry
+from cluster.shard.map.nodes import RegisteredNode
+from cluster.tools.local.ports import choose_ports
+
+PORTS = (1, 2, 3)
+STEADY = {"heartbeat_interval_ms": 150, "election_timeout_ms": 1_000}
+"""For several nodes in this process. With less, each pause of it gives their shards other leaders."""
+
+
+def configured(data: Path, name: str = "n2", ports: tuple[int, ...] = PORTS, **more: Any) -> NodeConfig:
+    client, peer, gossip = ports
+    return NodeConfig(
+        node_id=name,
+        data_dir=str(data),
+        client_port=client,
+        peer_port=peer,
+        gossip_port=gossip,
+        disk_free_bytes_min=0,
+        **{"heartbeat_interval_ms": 20, "election_timeout_ms": 100, **more},
+    )
+
+
+@contextlib.asynccontextmanager
+async def a_cluster(folder: Path, **settings: Any) -> AsyncIterator[tuple[Node, str]]:
+    """A cluster of one, and where it can be joined."""
+    ports = choose_ports(1, 3)[0]
+    node = Node(configured(folder / "n1", "n1", ports, **{"init": "on", **settings}))
+    await node.start()
+    try:
+        await comes(lambda: bool(node.core.metadata.current.nodes) and bool(known(node, "n1").directory))
+        with patch.object(bootstrap_module, "CHECK_S", 20.0):  # it answers, also if this process stands still for a moment
+            yield node, f"127.0.0.1:{ports[1]}"
+    finally:
+        await node.stop()
+
+
+def known(node: Node, name: str) -> RegisteredNode:
+    return registry.get(node.core.metadata.current.nodes, name)
+
+
+async def comes(holds: Callable[[], bool]) -> None:
+    async with asyncio.timeout(60):
+        while not holds():  # noqa: ASYNC110 - what is waited for tells nobody
+            await asyncio.sleep(0.01)
+
+
+async def boot(config: NodeConfig) -> Bootstrap:
+    """Start as far as `bootstrap` goes, and close the store again."""
+    found = await asyncio.wait_for(bootstrap(config), 20)
+    found.engine.close()
+    return found
+
+
+FAR_MS = 1 << 50
+
+
+async def invite(node: Node, expires_ms: int = FAR_MS, made_with: bytes = b"") -> str:
+    """made_with: the authority of other secrets, which the cluster had before."""
+    assert node._security is not None
+    authority = node._security.admin.authority_fingerprint
+    invitation = Invitation.create(made_with or authority)
+    await node.network.system_document.send("access", {"do": "invite", "secret": invitation.digest, "expires_ms": expires_ms})
+    return Invitation(authority, invitation.secret).text
+
+
+def secrets_of(node: Node) -> NodeSecurity:
+    assert node._security is not None
+    return node._security
+
+
+def no_room(*_: object, **__: object) -> None:
+    raise OSError(errno.ENOSPC, "No space left on device")
+
+
+def prepared(folder: Path, name: str = "n2", **settings: object) -> Node:
+    return Node(configured(folder, name, choose_ports(1, 3)[0], **settings))
