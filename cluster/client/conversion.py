@@ -7,6 +7,7 @@ from typing import Any
 import msgspec
 
 from cluster.documents.state.values.blob import BlobReference
+from cluster.documents.state.values.scalars import SCALARS
 
 
 def converted(value: Any, kind: Any) -> Any:
@@ -19,4 +20,6 @@ def _made(kind: type, value: Any) -> Any:
     """Decode a value of a type that msgspec does not support."""
     if kind is BlobReference:
         return BlobReference(value["hash"], value["size"], value["media_type"])
+    if kind in SCALARS:
+        return SCALARS[kind].from_json(value)
     raise TypeError(f"{kind.__name__} is not a supported type in a view")

@@ -28,6 +28,7 @@ from cluster.documents.state.types import check_encodable
 from cluster.documents.state.values.annotations import json_form
 from cluster.documents.state.values.blob import Blob, as_sent
 from cluster.documents.state.values.record import Record
+from cluster.documents.state.values.scalars import ENCODED_SCALARS
 from cluster.errors import InvalidArguments, InvalidPayload
 from cluster.ids import Principal
 
@@ -242,7 +243,7 @@ def _datetime(value: datetime) -> datetime:
     return moment.astimezone(UTC) if offset and offset.seconds % 60 else moment  # RFC 3339 offsets have no seconds
 
 
-_CONVERSIONS: Final[tuple[tuple[type, Callable[[Any], Any]], ...]] = (
+_CONVERSIONS: Final[tuple[tuple[type | tuple[type, ...], Callable[[Any], Any]], ...]] = (
     (Enum, _enum),
     (str, _text),
     (float, _float),
@@ -255,6 +256,6 @@ _CONVERSIONS: Final[tuple[tuple[type, Callable[[Any], Any]], ...]] = (
     (UUID, str),
     (Principal, lambda value: _text(str(value))),
     (Blob, as_sent),
-    (Record, json_form),
+    ((Record, *ENCODED_SCALARS), json_form),
 )
 """The conversion for each class and its subclasses. The first match applies."""

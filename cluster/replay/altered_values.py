@@ -7,34 +7,17 @@ from __future__ import annotations
 
 import base64
 import string
-from collections.abc import Callable
-from datetime import date, timedelta
-from decimal import Decimal
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from cluster.documents.state import StateType
 from cluster.documents.state.json_coercion import item_type
 from cluster.documents.state.types import KeyType, MembersType, OptionalType
 from cluster.documents.state.values.blob import BlobType
 from cluster.documents.state.values.dicts import DictType
-from cluster.documents.state.values.scalars import (
-    JSON_INT_MAX,
-    BytesType,
-    DatetimeType,
-    DateType,
-    DecimalType,
-    EnumType,
-    IntType,
-    LiteralType,
-    TimedeltaType,
-    UuidType,
-)
-
-D = TypeVar("D", bound=date)
+from cluster.documents.state.values.scalars import FLIPPED, NEXT_HEX_DIGIT, EnumType, LiteralType, ScalarType
 
 FILE_MEMBERS: Final = frozenset(("data", "media_type"))
 """The members of a Blob in a payload."""
-FLIPPED: Final = bytes(255 - byte for byte in range(256))
 _LETTERS: Final = "abcdefghijklmnopqrstuvwxyz"
 _TURNED: Final = str.maketrans(
     _LETTERS + _LETTERS.upper() + string.digits,
@@ -42,7 +25,6 @@ _TURNED: Final = str.maketrans(
 )
 _SIGNS: Final = " " + string.punctuation
 _OTHER_SIGNS: Final = str.maketrans(_SIGNS, _SIGNS[1:] + _SIGNS[0])
-_HEXADECIMAL: Final = str.maketrans("0123456789abcdef", "123456789abcdef0")
 
 
 def another(value: Any, kind: StateType | None = None) -> Any:
@@ -55,7 +37,7 @@ def another(value: Any, kind: StateType | None = None) -> Any:
         if value.keys() == FILE_MEMBERS and (data := _bytes_of(value["data"])) is not None:
             return {**value, "data": base64.b64encode(data.translate(FLIPPED)).decode("ascii")}
         if isinstance(kind, BlobType) and "hash" in value:  # an uploaded file, whose bytes no handler reads
-            return {**value, "hash": value["hash"].translate(_HEXADECIMAL)}
+            return {**value, "hash": value["hash"].translate(NEXT_HEX_DIGIT)}
         if isinstance(kind, DictType):
             return {_other_key(name, kind.key): another(each, kind.value) for name, each in value.items()}
         return {name: another(each, _member(kind, name)) for name, each in value.items()}
@@ -66,10 +48,8 @@ def another(value: Any, kind: StateType | None = None) -> Any:
         return members[(members.index(value) + 1) % len(members)]
     if isinstance(value, bool):
         return not value
-    made = _BY_TYPE.get(type(kind))
-    if made is not None:
-        assert kind is not None
-        return kind.to_json(made(kind.from_json(value)))
+    if isinstance(kind, ScalarType) and kind.altered is not None:
+        return kind.to_json(kind.altered(kind.from_json(value)))
     if isinstance(value, str):
         return _other_text(value)
     return value + 1 if value + 1 != value else value / 2  # adding one does not change a large float
@@ -99,34 +79,3 @@ def _bytes_of(text: object) -> bytes | None:
         return base64.b64decode(text, validate=True) if isinstance(text, str) else None
     except ValueError:
         return None
-
-
-def _later(moment: D) -> D:
-    day = timedelta(days=1)
-    return moment + day if moment.year < 9999 else moment - day
-
-
-def _longer(span: timedelta) -> timedelta:
-    return span + timedelta(seconds=1 if span < timedelta(days=1) else -1)
-
-
-def _next(number: int) -> int:
-    return number + 1 if number < JSON_INT_MAX else number - 1
-
-
-def _digits(number: Decimal) -> Decimal:
-    """Return a number with each digit incremented modulo 10."""
-    sign, digits, exponent = number.as_tuple()
-    assert isinstance(exponent, int), "state holds finite numbers"
-    return Decimal((sign, tuple((digit + 1) % 10 for digit in digits), exponent))
-
-
-_BY_TYPE: Final[dict[type, Callable[[Any], Any]]] = {
-    BytesType: lambda data: data.translate(FLIPPED),
-    DatetimeType: _later,
-    DateType: _later,
-    DecimalType: _digits,
-    IntType: _next,
-    TimedeltaType: _longer,
-    UuidType: lambda name: type(name)(str(name).translate(_HEXADECIMAL)),
-}

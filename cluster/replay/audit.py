@@ -23,10 +23,11 @@ from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.http.requests import FORM_MEDIA_TYPE, JSON_MEDIA_TYPE, BadRequest, decoded, encoded
 from cluster.documents.runtime import HTTP_CHANNEL, Instance, Outcome, Settings
 from cluster.documents.state.patches.differences import diff
+from cluster.documents.state.values.scalars import FLIPPED
 from cluster.errors import InvalidRequest
 from cluster.foundation.decoding import UNDECODABLE
 from cluster.ids import Position, Principal
-from cluster.replay.altered_values import FLIPPED, another
+from cluster.replay.altered_values import another
 from cluster.replay.file import position_of
 from cluster.replay.timeline import states, steps
 from cluster.replay.verify import Replay

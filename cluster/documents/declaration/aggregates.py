@@ -26,22 +26,9 @@ from cluster.documents.runtime import Verdict
 from cluster.documents.state import StateType
 from cluster.documents.state.fields import check_option
 from cluster.documents.state.record_redaction import is_public, public_part
-from cluster.documents.state.types import MembersType, OptionalType
+from cluster.documents.state.types import MembersType, OptionalType, Use
 from cluster.documents.state.values.lists import ListType
-from cluster.documents.state.values.scalars import (
-    BoolType,
-    DatetimeType,
-    DateType,
-    DecimalType,
-    EnumType,
-    FloatType,
-    IntType,
-    LiteralType,
-    PrincipalType,
-    StrType,
-    TimedeltaType,
-    UuidType,
-)
+from cluster.documents.state.values.scalars import DecimalType, FloatType, LiteralType, PrincipalType
 from cluster.documents.state.values.sets import OrderedSetType
 from cluster.documents.state.values.tuples import TupleType
 from cluster.documents.views.exports import COUNTED_BYTES_MAX, EXPORT_BYTES_MAX
@@ -60,11 +47,7 @@ MEASURES_MAX: Final = 32
 TOP_MAX: Final = 1000
 """Maximum number of documents that `measure.top` can return."""
 
-_SUMMED: Final = (IntType, DecimalType)
-_ORDERED: Final = (IntType, DecimalType, FloatType, StrType, DateType, DatetimeType, TimedeltaType)
-_SORTED: Final = (*_ORDERED, BoolType, PrincipalType, EnumType, LiteralType)
 _SEVERAL: Final = (ListType, TupleType, OrderedSetType)
-_NAMING: Final = (StrType, IntType, BoolType, PrincipalType, EnumType, LiteralType, UuidType, DateType)
 
 
 @dataclass(frozen=True, slots=True)
@@ -376,9 +359,9 @@ def _made(declared: Declared, exported: StateType, kinds: dict[str, StateType]) 
     if declared.kind in ("count", "sum"):
         return partial(Sum, _amount(declared, exported, kinds))
     if declared.kind == "group":
-        kinds[by] = _kind_of(declared, exported, _NAMING)
+        kinds[by] = _kind_of(declared, exported, Use.GROUP)
         return partial(Group, by, _amount(declared.of or Declared("count"), exported, kinds))
-    kinds[by] = _kind_of(declared, exported, _ORDERED)
+    kinds[by] = _kind_of(declared, exported, Use.RANK)
     if declared.kind == "top":
         return partial(
             Top, by, kinds[by], declared.most, lowest=declared.lowest, show=partial(public_part, exported, viewing=True)
@@ -390,7 +373,7 @@ def _order(name: str, declared: DeclaredIndex, exported: StateType, kinds: dict[
     """Return the sort order of an index. `kinds` and errors are as in `_made`."""
     fields: dict[str, StateType] = {}
     for by in declared.by:
-        kinds[by] = _kind_of(Declared("index", by), exported, _SORTED)
+        kinds[by] = _kind_of(Declared("index", by), exported, Use.INDEX)
         if not is_public(exported.without_none, by):
             raise ValueError(f"an index cannot use {by}: it is not public, and page queries could reveal its values")
         fields[by] = kind = kinds[by].without_none
@@ -399,7 +382,7 @@ def _order(name: str, declared: DeclaredIndex, exported: StateType, kinds: dict[
     if len(fields) < len(declared.by):
         raise ValueError("an index cannot list the same field twice")
     if declared.of:
-        kinds[declared.of] = _kind_of(Declared("index", declared.of), exported, (StateType,))
+        kinds[declared.of] = _kind_of(Declared("index", declared.of), exported, Use(0))
         people = kinds[declared.of].without_none
         if not isinstance(people.item if isinstance(people, _SEVERAL) else people, PrincipalType):
             raise ValueError(
@@ -411,18 +394,18 @@ def _order(name: str, declared: DeclaredIndex, exported: StateType, kinds: dict[
 def _amount(declared: Declared, exported: StateType, kinds: dict[str, StateType]) -> Amount:
     if declared.kind == "count":
         return Amount()
-    kind = kinds[declared.by] = _kind_of(declared, exported, _SUMMED)
+    kind = kinds[declared.by] = _kind_of(declared, exported, Use.SUM)
     return DecimalAmount(declared.by) if isinstance(kind.without_none, DecimalType) else Amount(declared.by)
 
 
-def _kind_of(declared: Declared, exported: StateType, allowed: tuple[type[StateType], ...]) -> StateType:
+def _kind_of(declared: Declared, exported: StateType, use: Use) -> StateType:
     """Return the type, possibly optional, of the field that a measure uses."""
     kind = exported.without_none
     if declared.by:
         if not isinstance(kind, MembersType) or declared.by not in kind.fields:
             raise ValueError(f"{kind.name} has no field {declared.by}")
         kind = kind.fields[declared.by]
-    if not isinstance(kind.without_none, allowed):
+    if use not in kind.without_none.uses:
         instead = ": use Decimal, whose sums are exact" if isinstance(kind.without_none, FloatType) else ""
         raise ValueError(f"{declared.kind} cannot use {kind.name}{instead}")
     return kind

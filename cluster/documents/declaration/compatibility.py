@@ -39,16 +39,7 @@ from cluster.documents.state.types import MembersType, OptionalType
 from cluster.documents.state.values.dicts import DictType
 from cluster.documents.state.values.lists import ListType
 from cluster.documents.state.values.record import RecordType
-from cluster.documents.state.values.scalars import (
-    DatetimeType,
-    DateType,
-    DecimalType,
-    IntType,
-    PrincipalType,
-    StrType,
-    TimedeltaType,
-    UuidType,
-)
+from cluster.documents.state.values.scalars import ScalarType, StrType
 from cluster.documents.state.values.sets import OrderedSetType
 from cluster.documents.state.values.table import TableType, unsendable
 from cluster.documents.state.values.tuples import FixedTupleType, TupleType
@@ -409,11 +400,6 @@ def _hook(old: Declaration) -> str:
     return f"write a hook: @on.upgrade(since={old.version})"
 
 
-_ALSO_READ_AS: Final[dict[type[StateType], tuple[type[StateType], ...]]] = {
-    IntType: (DecimalType,),
-    **dict.fromkeys((DateType, DatetimeType, PrincipalType, TimedeltaType, UuidType), (StrType,)),
-}
-"""For each type, the other types that accept all of its encoded values in a message."""
 _ARRAYS: Final = (ListType, TupleType)
 """Types that accept any array whose items they accept."""
 
@@ -488,8 +474,8 @@ def _unreadable(old: StateType, new: StateType, wire: bool, seen: set[tuple[int,
         return renumbered(old, new, texts.member) if wire else ""
     if type(old) is not type(new) and not (wire and isinstance(old, (*_ARRAYS, OrderedSetType)) and isinstance(new, _ARRAYS)):
         named = before is not None and isinstance(new, StrType) and all(kind is str for kind, _ in before)
-        readable = wire and (named or type(new) in _ALSO_READ_AS.get(type(old), ()))
-        return "" if readable else texts.other.format(old.name, new.name)
+        wider = isinstance(old, ScalarType) and isinstance(new, ScalarType) and new.python_type in old.read_as
+        return "" if wire and (named or wider) else texts.other.format(old.name, new.name)
     if getattr(old, "key_field", None) != getattr(new, "key_field", None):
         return "the key of its rows changed"
     parts = [(getattr(old, part), getattr(new, part)) for part in PARTS if isinstance(getattr(old, part, None), StateType)]

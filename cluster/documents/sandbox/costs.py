@@ -11,18 +11,17 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Set
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import datetime, time, timezone
 from decimal import Decimal
 from types import MappingProxyType, NoneType
 from typing import Any, Final, TypeVar, get_args
-from uuid import UUID
 
 from cluster.documents.local_time.zones import ZoneInfo
 from cluster.documents.meter import CHECKED_PER_STEP, METER, charge, charge_checked
 from cluster.documents.state import Dict, List, Record, Table
 from cluster.documents.state.large_values import TYPE_EXPRESSIONS
-from cluster.documents.state.values.scalars import DECIMAL_DIGITS_MAX
-from cluster.ids import Position, Principal
+from cluster.documents.state.values.scalars import DECIMAL_DIGITS_MAX, SCALARS
+from cluster.ids import Position
 
 T = TypeVar("T")
 
@@ -41,9 +40,7 @@ Times in UTC cost the same, because only one operand of a comparison is charged 
 DECIMAL_BYTES: Final = Decimal(0).__sizeof__()
 """The size of any decimal that is loaded from the state."""
 
-SCALAR_TYPES: Final = frozenset(
-    {int, bool, float, NoneType, Position, Principal, UUID, datetime, date, time, timedelta, timezone, ZoneInfo, Decimal}
-)
+SCALAR_TYPES: Final = frozenset({*SCALARS, NoneType, Position, time, timezone, ZoneInfo}) - {str, bytes}
 TIME_TYPES: Final = frozenset({datetime, time})
 FREE_TYPES: Final = SCALAR_TYPES - TIME_TYPES
 """The types whose values never cost steps to compare or hash."""

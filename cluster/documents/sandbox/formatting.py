@@ -20,7 +20,6 @@ from enum import Enum, EnumType, IntEnum, IntFlag, StrEnum
 from string import Formatter
 from types import EllipsisType, FunctionType, MethodType, NotImplementedType
 from typing import Any, Final
-from uuid import UUID
 
 from cluster.documents.local_time.zones import ZoneInfo
 from cluster.documents.meter import METER, charge, charge_items, charge_since, enter_call, leave_call, with_allowance
@@ -35,6 +34,7 @@ from cluster.documents.sandbox.ordered_sets import FrozenSet
 from cluster.documents.state import Dict, List, OrderedSet, Record, Refused, Table, Tally, Text
 from cluster.documents.state.errors import text_of_refusal
 from cluster.documents.state.values.record import repr_of_record
+from cluster.documents.state.values.scalars import ENCODED_SCALARS
 from cluster.errors import InvalidName
 from cluster.foundation.import_alias import PACKAGE
 from cluster.ids import Position, Principal
@@ -284,7 +284,7 @@ def _text_of(value: object) -> str:
     own = own_method(value, "__str__")
     if own is not None:
         return _own_text(own(), "__str__")
-    if isinstance(value, Decimal | datetime | date | time | timedelta | timezone | ZoneInfo | UUID | Principal | Position):
+    if isinstance(value, (ENCODED_SCALARS, time, timezone, ZoneInfo, Position)):
         return str(value)
     return _repr_of(value, NESTING_MAX)
 
@@ -344,7 +344,7 @@ def _repr_of(value: object, levels: int) -> str:
     if isinstance(value, Enum):
         name = "" if value.name is None else f".{value.name}"
         return f"<{type(value).__name__}{name}: {_repr_of(value.value, levels - 1)}>"
-    if isinstance(value, Decimal | UUID | Principal | datetime | date | time | timedelta):
+    if isinstance(value, (ENCODED_SCALARS, time)):
         return f"{kind.__name__}({_quoted(str(value))})"
     if isinstance(value, type):
         return f"<class {value.__name__!r}>"

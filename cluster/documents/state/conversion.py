@@ -20,7 +20,6 @@ Invariant: `find` inspects only types, never values, and its result holds for ev
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable, Mapping
-from decimal import Decimal
 from typing import Any, Final
 
 from cluster.documents.meter import METER
@@ -30,16 +29,7 @@ from cluster.documents.state.values.dicts import Dict, DictType
 from cluster.documents.state.values.frozen import FrozenType
 from cluster.documents.state.values.lists import List, ListType
 from cluster.documents.state.values.record import Record, RecordType, new_record
-from cluster.documents.state.values.scalars import (
-    DateType,
-    DecimalType,
-    EnumType,
-    IntType,
-    LiteralType,
-    PrincipalType,
-    StrType,
-    UuidType,
-)
+from cluster.documents.state.values.scalars import EnumType, IntType, LiteralType, ScalarType, StrType
 from cluster.documents.state.values.sets import OrderedSetType
 from cluster.documents.state.values.table import Table, TableType
 from cluster.documents.state.values.tally import TallyType
@@ -105,13 +95,6 @@ def _itself(value: Any) -> Any:
 
 READABLE: Final = Conversion(_itself, readable=True)
 _ORDERED: Final = (ListType, TupleType, OrderedSetType)
-_CHANGED: Final[dict[tuple[type, type], Conversion]] = {
-    (IntType, DecimalType): Conversion(Decimal),
-    (PrincipalType, StrType): Conversion(str, readable=True),
-    (DateType, StrType): Conversion(str, readable=True),
-    (UuidType, StrType): Conversion(str),
-    (TextType, StrType): Conversion(str),
-}
 
 
 def alike(kind: StateType, fields: Mapping[str, StateType], others: Container[str]) -> tuple[str, ...]:
@@ -315,8 +298,10 @@ def _plain(old: StateType, new: StateType) -> Conversion:
         return Conversion(new.admit, readable=isinstance(old, TextType))
     elif type(old) is type(new) and old.name == new.name:
         return READABLE
-    elif (type(old), type(new)) in _CHANGED:
-        return _CHANGED[type(old), type(new)]
+    elif isinstance(new, StrType) and isinstance(old, TextType):
+        return Conversion(str)
+    elif isinstance(new, ScalarType) and isinstance(old, ScalarType) and new.python_type in old.upgrades_to:
+        return Conversion(new.python_type, readable=old.plain_is_json and isinstance(new, StrType))
     raise Unconvertible(f"the type changed from {old.name} to {new.name}")
 
 

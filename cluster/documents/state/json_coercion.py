@@ -19,35 +19,20 @@ Invariant: an ambiguous value is never converted. The error states what is missi
 
 from __future__ import annotations
 
-import base64
-import binascii
 import math
-import re
 import sys
 import uuid
-from collections.abc import Callable
 from datetime import date, timedelta
 from decimal import Decimal
 from typing import Any, Final
 
 from cluster.documents.canonical_json import encode
-from cluster.documents.portable.iso_8601 import datetime_from
 from cluster.documents.state.types import MembersType, OptionalType, StateType, located
 from cluster.documents.state.values.blob import BlobType
 from cluster.documents.state.values.dicts import DictType
 from cluster.documents.state.values.lists import ListType
 from cluster.documents.state.values.media_types import normalized
-from cluster.documents.state.values.scalars import (
-    JSON_INT_MAX,
-    BytesType,
-    DatetimeType,
-    DecimalType,
-    EnumType,
-    FloatType,
-    IntType,
-    TimedeltaType,
-    UuidType,
-)
+from cluster.documents.state.values.scalars import JSON_INT_MAX, SCALARS, DecimalType, EnumType, FloatType, IntType, ScalarType
 from cluster.documents.state.values.sets import OrderedSetType
 from cluster.documents.state.values.tally import TallyType
 from cluster.documents.state.values.tuples import FixedTupleType, TupleType
@@ -55,11 +40,8 @@ from cluster.errors import InvalidName
 
 FLOAT_DIGITS: Final = sys.float_info.dig
 """The number of decimal digits that a float always preserves."""
-_MOMENT: Final = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::\d\d(?:[.,]\d+)?)? ?(Z|[+-]\d\d(?::?\d\d)?)?\Z", re.ASCII)
-_FINE_FRACTION: Final = re.compile(r"(\.\d{6})\d+", re.ASCII)
-_SCALARS: Final = frozenset((type(None), bool, int, float, str, bytes, Decimal, date, timedelta, uuid.UUID))
+_ENUM_VALUE_TYPES: Final = frozenset((type(None), bool, int, float, str, bytes, Decimal, date, timedelta, uuid.UUID))
 _ENUM_VALUE_SIZE_MAX: Final = 256
-_DATETIME: Final = DatetimeType("datetime")
 
 
 def readable(kind: StateType | None, value: Any) -> Any:
@@ -104,7 +86,7 @@ def respelled(kind: StateType | None, value: Any) -> Any:
     if isinstance(value, list):
         return [_inside(f"[{place}]", item_type(kind, place), each) for place, each in enumerate(value)]
     if isinstance(value, str):
-        return _TEXTS.get(type(kind), _text)(value)
+        return _string(kind, value)
     return _number(kind, value) if isinstance(value, float) else value
 
 
@@ -117,8 +99,8 @@ def item_type(kind: StateType | None, place: int) -> StateType | None:
 
 def _key(kind: StateType | None, name: str) -> Any:
     if isinstance(kind, EnumType) and kind.by_name and name not in kind.members:
-        return _names_by_value(kind).get(_text(name).encode()) or respelled(kind, name)
-    return _TEXTS.get(type(kind), _text)(name)
+        return _names_by_value(kind).get(_string(kind, name).encode()) or respelled(kind, name)
+    return _string(kind, name)
 
 
 def _names_by_value(kind: EnumType) -> dict[bytes, str | int | None]:
@@ -143,7 +125,7 @@ def _is_small_builtin(value: Any) -> bool:
             return False
         if type(item) is tuple:
             pending += item
-        elif type(item) not in _SCALARS:
+        elif type(item) not in _ENUM_VALUE_TYPES:
             return False
     return True
 
@@ -152,7 +134,7 @@ def _member(kind: StateType | None, name: str, value: Any) -> Any:
     if isinstance(kind, MembersType):
         return _inside(f"{kind.name}.{name}", kind.fields.get(name), value)
     if isinstance(kind, BlobType) and name == "data" and isinstance(value, str):
-        return _base64(value)
+        return SCALARS[bytes].normalized(value)
     if isinstance(kind, BlobType) and name == "media_type" and isinstance(value, str):
         return normalized(value)
     return _inside(f"[{name!r}]", kind.value if isinstance(kind, DictType) else None, value)
@@ -185,51 +167,5 @@ def _number(kind: StateType | None, value: float) -> int | float | str:
     return value
 
 
-def _text(value: str) -> str:
-    try:
-        value.encode("utf-8")
-    except UnicodeEncodeError as error:
-        raise ValueError(f"the string contains a lone surrogate at offset {error.start}") from None
-    return value
-
-
-def _base64(value: str) -> str:
-    """Normalize base64 that may be URL-safe, unpadded or split across lines."""
-    if value.startswith("data:"):
-        raise ValueError('expected base64, not a data URL: send what follows "base64,"')
-    digits = "".join(value.split()).rstrip("=").replace("-", "+").replace("_", "/")
-    try:
-        data = base64.b64decode(digits + "=" * (-len(digits) % 4), validate=True)
-    except (binascii.Error, ValueError):
-        raise ValueError("the string is not valid base64") from None
-    return base64.b64encode(data).decode("ascii")
-
-
-def _moment(value: str) -> str:
-    text = value.strip().upper()
-    match = _MOMENT.match(text)
-    if match is None:
-        raise ValueError(f"expected a time as in RFC 3339, such as 2026-01-31T12:00:00Z, got {value[:40]!r}")
-    if match[1] is None:
-        raise ValueError("the time has no time zone: end it with Z for UTC, or with an offset such as +01:00")
-    moment = datetime_from(text[: match.start(1)].rstrip() + match[1])
-    spelt: str = _DATETIME.plain_to_json(_DATETIME.to_plain(moment))
-    return spelt
-
-
-def _duration(value: str) -> str:
-    return _FINE_FRACTION.sub(r"\1", value.strip().upper().replace(",", "."))
-
-
-def _uuid(value: str) -> str:
-    """Normalize a UUID that may be written without hyphens, in braces or as a URN."""
-    text = value.strip().lower().removeprefix("urn:uuid:").removeprefix("{").removesuffix("}")
-    return str(uuid.UUID(text)) if re.fullmatch("[0-9a-f]{32}", text) else text
-
-
-_TEXTS: Final[dict[type, Callable[[str], str]]] = {
-    BytesType: _base64,
-    DatetimeType: _moment,
-    TimedeltaType: _duration,
-    UuidType: _uuid,
-}
+def _string(kind: StateType | None, value: str) -> str:
+    return (kind if isinstance(kind, ScalarType) else SCALARS[str]).normalized(value)

@@ -27,7 +27,7 @@ from cluster.documents.state.values.dicts import DictType
 from cluster.documents.state.values.frozen import FrozenType
 from cluster.documents.state.values.lists import ListType
 from cluster.documents.state.values.record import Record, RecordType
-from cluster.documents.state.values.scalars import BoolType, BytesType, FloatType
+from cluster.documents.state.values.scalars import ScalarType
 from cluster.documents.state.values.sets import OrderedSetType
 from cluster.documents.state.values.table import TableType
 from cluster.documents.state.values.tally import TallyType
@@ -39,18 +39,7 @@ PolicyCheck = Callable[[Policy, Record], bool]
 """A callback that evaluates a record's policy for the current viewer."""
 _COMPOSED: Final = (MembersType, DictType, TableType, BlobType, FixedTupleType, ListType, TupleType, OrderedSetType)
 """Types whose values are objects or arrays in JSON."""
-_WITHOUT_RECORDS: Final = (
-    KeyType,
-    BoolType,
-    BytesType,
-    FloatType,
-    NoneType,
-    BlobType,
-    TallyType,
-    TextType,
-    FrozenType,
-    OrderedSetType,
-)
+_WITHOUT_RECORDS: Final = (ScalarType, KeyType, NoneType, BlobType, TallyType, TextType, FrozenType, OrderedSetType)
 """Types that cannot contain a record. Tuples (which are key types), sets and frozen classes reject records as mutable."""
 
 

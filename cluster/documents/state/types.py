@@ -9,6 +9,7 @@ on every supported Python. Nothing depends on the interpreter's decimal context,
 
 from __future__ import annotations
 
+import enum
 from collections.abc import Collection, Iterable
 from typing import Any, Final
 
@@ -23,8 +24,6 @@ KEYS: Final = (
     "str, int, Decimal, date, datetime, timedelta, UUID, Principal, an Enum, a Literal of strings, or a tuple of these"
 )
 """The supported key types, for error messages."""
-_NEW_KEYS: Final = ("Decimal", "UUID", "datetime", "timedelta")
-"""The key types that bundle format 1 does not support."""
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -74,6 +73,15 @@ def check_encodable(text: str) -> None:
         raise ValueError("the text contains a lone surrogate") from None
 
 
+class Use(enum.Flag):
+    """The ways in which an aggregate can use a field. RANK covers minimum, maximum and top."""
+
+    SUM = enum.auto()
+    RANK = enum.auto()
+    INDEX = enum.auto()
+    GROUP = enum.auto()
+
+
 class StateType:
     """The validator and codec for one type that a document can declare.
 
@@ -87,6 +95,7 @@ class StateType:
     plain_is_json: whether the JSON form equals the plain form.
     is_key: whether the values can be keys. If so, the type is a KeyType.
     flat: whether the values are mutable containers (`Node`) that contain only immutable values.
+    uses: what aggregates can do with the values.
     """
 
     __slots__ = ("__weakref__", "name")
@@ -98,6 +107,7 @@ class StateType:
     plain_is_json = False
     is_key = False
     flat = False
+    uses = Use(0)
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -176,10 +186,13 @@ class KeyType(StateType):
     """A state type whose values can be dict or table keys.
 
     Each key has a string encoding, its wire key, which serves as its member name in JSON and as its component in a path.
+
+    key_since: the first bundle format that supports these keys.
     """
 
     __slots__ = ()
     is_key = True
+    key_since = 1
 
     def wire_key(self, plain: Any) -> str:
         """Return the JSON member name of a key, given its plain form. Distinct keys have distinct names."""
@@ -201,7 +214,7 @@ class KeyType(StateType):
 
 def as_key(kind: StateType, what: str) -> KeyType:
     """Return the type if its values can be keys. Otherwise, raise a TypeError whose message starts with `what`."""
-    if isinstance(kind, KeyType) and kind.is_key and (METER.semantics >= 2 or kind.name not in _NEW_KEYS):
+    if isinstance(kind, KeyType) and kind.is_key and METER.semantics >= kind.key_since:
         return kind
     raise TypeError(f"{what} {KEYS}, not {kind.name}")
 

@@ -1,6 +1,6 @@
 """Parses the types in a manifest: `Table[Bid]`, `dict[str, int]`, `Literal["new", "done"]`, `str | None`.
 
-Types are parsed as Python expressions but never evaluated. They may use only the names below, the manifest's records, and the
+Types are parsed as Python expressions but never evaluated. They may use only `NAMED_TYPES`, the manifest's records, and the
 forms in these examples. `state_type` checks whether the state can store a type.
 """
 
@@ -9,15 +9,11 @@ from __future__ import annotations
 import ast
 from collections.abc import Mapping
 from contextlib import suppress
-from datetime import date, datetime, timedelta
-from decimal import Decimal
 from typing import Any, Final, Literal
-from uuid import UUID
 
-from cluster.documents.state import Blob, OrderedSet, Table, Tally, Text
-from cluster.ids import Principal
+from cluster.documents.state import OrderedSet, Table
+from cluster.documents.state.values.annotations import NAMED_TYPES
 
-_PLAIN: Final = (int, float, bool, str, bytes, Decimal, UUID, date, datetime, timedelta, Principal, Blob, Text, Tally)
 _TAKING_OTHERS: Final[dict[str, Any]] = {each.__name__: each for each in (list, dict, tuple, Table, OrderedSet)}
 TYPE_CHARACTERS_MAX: Final = 500
 
@@ -30,7 +26,7 @@ def parse_type(text: str, records: Mapping[str, type]) -> Any:
         tree = ast.parse(text.strip(), mode="eval").body
     except (SyntaxError, ValueError):
         raise ValueError(f"{text!r} is not a valid type") from None
-    return _type_of(tree, {each.__name__: each for each in _PLAIN} | dict(records))
+    return _type_of(tree, NAMED_TYPES | dict(records))
 
 
 def _type_of(node: ast.expr, known: Mapping[str, Any]) -> Any:

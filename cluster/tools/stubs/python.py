@@ -11,6 +11,7 @@ import keyword
 import re
 from typing import Final
 
+from cluster.documents.state.values.scalars import SCALARS
 from cluster.tools.stubs.names import (
     Enums,
     Names,
@@ -26,13 +27,17 @@ from cluster.tools.stubs.names import (
 )
 from cluster.tools.stubs.records import Records
 
-FORMATS: Final = {"date": "date", "date-time": "datetime", "duration": "timedelta", "uuid": "UUID", "decimal": "Decimal"}
-IMPORTS: Final = {
+FORMATS: Final = {name: each for each, kind in SCALARS.items() if (name := kind.json_schema({}).get("format"))}
+"""The Python class for each `format` in a schema."""
+_STANDARD: Final = {
     "collections.abc": ("Mapping", "Sequence"),
-    "datetime": ("date", "datetime", "timedelta"),
-    "decimal": ("Decimal",),
     "typing": ("Any", "Final", "Literal", "NamedTuple", "NotRequired", "TypeAlias", "TypedDict"),
-    "uuid": ("UUID",),
+} | {
+    module: tuple(sorted(each.__name__ for each in FORMATS.values() if each.__module__ == module))
+    for module in {each.__module__ for each in FORMATS.values()}
+}
+IMPORTS: Final = {
+    **dict(sorted(_STANDARD.items())),
     "moot.client": ("Blob", "BlobReference", "Handle", "HandleWithArguments", "TypedRefusal", "TypedWatch"),
     "moot.ids": ("Position",),
 }
@@ -171,7 +176,7 @@ class _Writer:
         if schema.get("contentEncoding") == "base64":
             return "bytes"
         known = FORMATS.get(schema.get("format", ""))
-        return self._used(known) if known else "str"
+        return self._used(known.__name__) if known else "str"
 
     def _object(self, schema: Schema, member: str) -> str:
         if "properties" not in schema:

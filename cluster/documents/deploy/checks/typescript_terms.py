@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import Final
 
 from cluster.documents.deploy.checks.findings import Finding
+from cluster.documents.state.values.annotations import NAMED_TYPES
 
 _TYPESCRIPT: Final = (".ts", ".mts", ".tsx", ".js", ".mjs")
 _ADVICE: Final = (
@@ -26,18 +27,8 @@ _ADVICE: Final = (
     (r"\bchannel (?=\w+ was removed)", "message "),
     (r"\bforce=True", "{ force: true }"),
 )
-_TYPES: Final = {
-    "Blob": "blob",
-    "Decimal": "decimal",
-    "Literal": "literal",
-    "OrderedSet": "set",
-    "Principal": "principal",
-    "Table": "table",
-    "Tally": "tally",
-    "Text": "text",
-    "UUID": "uuid",
-    "timedelta": "duration",
-}
+_TYPES: Final = {name: name.lower() for name in (*NAMED_TYPES, "Literal", "Table")}
+_TYPES.update(OrderedSet="set", timedelta="duration")
 _NAME: Final = re.compile(rf"""(?<![\w.'"])({"|".join(_TYPES)})\b(?!\.\w)""")
 _INNERMOST: Final = re.compile(r"(\w+)\[([^\[\]]*)\]")
 _DECLARED: Final = re.compile(r'"document"\s*:\s*"(\w+)"|"(\w+)"\s*:')

@@ -8,24 +8,18 @@ from __future__ import annotations
 
 import typing
 from collections.abc import Mapping
-from datetime import date, datetime, timedelta
-from decimal import Decimal
 from typing import Any, Final
-from uuid import UUID
 
-from cluster.documents.state import Blob, OrderedSet, Record, StateType, state_type
+from cluster.documents.state import OrderedSet, Record, StateType, state_type
 from cluster.documents.state.types import OptionalType
+from cluster.documents.state.values.annotations import NAMED_TYPES
 from cluster.documents.state.values.dicts import DictType
 from cluster.documents.state.values.lists import ListType
 from cluster.documents.state.values.scalars import LiteralType
 from cluster.documents.state.values.sets import OrderedSetType
-from cluster.documents.state.values.tally import Tally
-from cluster.documents.state.values.text import Text
 from cluster.documents.state.values.tuples import FixedTupleType, TupleType
-from cluster.ids import Principal
 
-_SIMPLE: Final = (int, float, bool, str, bytes, Decimal, datetime, timedelta, date, UUID, Principal, Blob, Text, Tally)
-_NAMED: Final[dict[str, Any]] = {kind.__name__: kind for kind in _SIMPLE} | {"None": None}
+_NAMED: Final[dict[str, Any]] = {**NAMED_TYPES, "None": None}
 _GENERIC: Final[dict[str, Any]] = {"list": list, "dict": dict, "ordered": OrderedSet, "tuple": tuple}
 
 

@@ -17,10 +17,8 @@ from __future__ import annotations
 import types
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from datetime import date, datetime, timedelta, timezone
-from decimal import Decimal
+from datetime import datetime, timedelta, timezone
 from typing import TYPE_CHECKING, Any, Final, NoReturn
-from uuid import UUID
 
 import msgspec
 
@@ -39,14 +37,15 @@ from cluster.documents.state import Blob, Dict, List, OrderedSet, Record, Table,
 from cluster.documents.state.errors import StaleHandle
 from cluster.documents.state.node import DEPTH_MAX, Node, hand_out
 from cluster.documents.state.values.frozen import FrozenType
+from cluster.documents.state.values.scalars import ENCODED_SCALARS
 from cluster.documents.state.values.tuples import FixedTupleType
-from cluster.ids import Position, Principal
+from cluster.ids import Position
 
 if TYPE_CHECKING:
     from cluster.documents.api.document import Document
 
 _PLAIN: Final = frozenset({str, bool, float, bytes, types.NoneType})
-_SCALARS: Final = {kind.__name__: kind for kind in (Principal, date, timedelta, Decimal, UUID)}
+_SCALARS: Final = {kind.__name__: kind for kind in ENCODED_SCALARS}
 _PLACE: Final = "@"
 _SAME: Final = "&"
 _RECORD: Final = "."

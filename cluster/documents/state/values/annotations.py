@@ -5,17 +5,15 @@ Document fields, record fields, and handler parameters and results all use the s
 
 from __future__ import annotations
 
-import decimal
 import enum
 import sys
 import types
 import typing
-import uuid
 import weakref
 from collections import abc
 from collections.abc import Callable
 from dataclasses import dataclass
-from datetime import date, datetime, time, timedelta
+from datetime import time
 from typing import Any, Final
 
 from cluster.documents.meter import METER
@@ -26,51 +24,19 @@ from cluster.documents.state.values.dicts import Dict, DictType
 from cluster.documents.state.values.frozen import frozen_type, is_frozen
 from cluster.documents.state.values.lists import List, ListType
 from cluster.documents.state.values.record import Record, RecordType, record_type_of
-from cluster.documents.state.values.scalars import (
-    BoolType,
-    BytesType,
-    DatetimeType,
-    DateType,
-    DecimalType,
-    EnumType,
-    FloatType,
-    IntType,
-    LiteralType,
-    PrincipalType,
-    StrType,
-    TimedeltaType,
-    UuidType,
-)
+from cluster.documents.state.values.scalars import SCALARS, EnumType, LiteralType
 from cluster.documents.state.values.sets import OrderedSet, OrderedSetType
 from cluster.documents.state.values.table import SentTableType, Table, TableType
 from cluster.documents.state.values.tally import TALLY, Tally
 from cluster.documents.state.values.text import Text, TextType
 from cluster.documents.state.values.tuples import FixedTupleType, TupleType, check_items, is_named_tuple, named_tuple_type
-from cluster.ids import Principal
 
 __all__ = ["KeyType", "RecordType", "Schema", "StateType", "TableType", "state_type"]
 
-_SIMPLE: dict[Any, StateType] = {
-    int: IntType("int"),
-    float: FloatType("float"),
-    bool: BoolType("bool"),
-    str: StrType("str"),
-    bytes: BytesType("bytes"),
-    decimal.Decimal: DecimalType("Decimal"),
-    datetime: DatetimeType("datetime"),
-    timedelta: TimedeltaType("timedelta"),
-    date: DateType("date"),
-    uuid.UUID: UuidType("UUID"),
-    Principal: PrincipalType("Principal"),
-    Blob: BLOB,
-    Text: TextType("Text"),
-    Tally: TALLY,
-    None: NoneType("None"),
-    types.NoneType: NoneType("None"),
-}
-
-_NEW: Final = frozenset((date,))
-"""The types that bundle format 1 does not support."""
+_NAMED: Final[dict[type, StateType]] = {**SCALARS, Blob: BLOB, Text: TextType("Text"), Tally: TALLY}
+_SIMPLE: Final[dict[Any, StateType]] = {**_NAMED, None: NoneType("None"), types.NoneType: NoneType("None")}
+NAMED_TYPES: Final = {kind.name: annotation for annotation, kind in _NAMED.items()}
+"""The annotations that take no type arguments, by their name in manifests and in stored flows."""
 
 _INSTEAD: dict[Any, str] = {
     tuple: "specify the item types: tuple[int, str] or tuple[T, ...]",
@@ -153,7 +119,7 @@ def _of(annotation: Any, owner: type, sent: bool = False) -> StateType:
         simple = _SIMPLE.get(resolved)
     except TypeError:
         simple = None
-    if simple is not None and (METER.semantics >= 2 or resolved not in _NEW):
+    if simple is not None and (resolved not in SCALARS or METER.semantics >= SCALARS[resolved].since):
         return simple
     if isinstance(resolved, type) and typing.get_origin(resolved) is None:
         if issubclass(resolved, Record) and resolved is not Record:

@@ -9,11 +9,13 @@ import enum
 import math
 import re
 import uuid
+from collections.abc import Callable
 from datetime import UTC, date, datetime, timedelta
-from typing import Any
+from typing import Any, ClassVar, Final
 
 from cluster.documents.meter import CHECKED_PER_STEP, METER, charge_checked
-from cluster.documents.state.types import KeyType, Schema, StateType, check_encodable, expected
+from cluster.documents.portable.iso_8601 import datetime_from
+from cluster.documents.state.types import KeyType, Schema, StateType, Use, check_encodable, expected
 from cluster.errors import InvalidName
 from cluster.ids import AGENT_BYTES_MAX, Principal
 
@@ -21,6 +23,8 @@ INT_MIN, INT_MAX = -(2**63), 2**63 - 1
 JSON_INT_MAX = 2**53 - 1
 DECIMAL_DIGITS_MAX = 34
 DECIMAL_EXPONENT_MAX = 6144
+FLIPPED = bytes(255 - byte for byte in range(256))
+NEXT_HEX_DIGIT = str.maketrans("0123456789abcdef", "123456789abcdef0")
 
 _decimals = decimal.Context(
     prec=DECIMAL_DIGITS_MAX,
@@ -37,6 +41,8 @@ _MILLISECOND = timedelta(milliseconds=1)
 _MICROSECOND = timedelta(microseconds=1)
 _DAY = re.compile(r"\d{4}-\d\d-\d\d\Z", re.ASCII)
 _MOMENT = re.compile(r"(\d{4})-(\d\d)-(\d\d)T(\d\d):(\d\d):(\d\d)(?:\.(\d{1,3}))?(Z|[+-]\d\d:\d\d)\Z", re.ASCII)
+_ANY_MOMENT = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::\d\d(?:[.,]\d+)?)? ?(Z|[+-]\d\d(?::?\d\d)?)?\Z", re.ASCII)
+_FINE_FRACTION = re.compile(r"(\.\d{6})\d+", re.ASCII)
 _DURATION = re.compile(r"(-?)P(?:(\d{1,9})D)?(?:T(?:(\d{1,9})H)?(?:(\d{1,9})M)?(?:(\d{1,14})(?:\.(\d{1,6}))?S)?)?\Z", re.ASCII)
 _INTEGER = re.compile(r"-?(0|[1-9][0-9]{0,18})\Z", re.ASCII)
 _DECIMAL = re.compile(r"-?[0-9]{1,64}(\.[0-9]{1,64})?([eE][+-]?[0-9]{1,5})?\Z", re.ASCII)
@@ -44,7 +50,35 @@ _WITH_ZEROS = re.compile(r"-?([0-9]{34}0|0\.0{31,33}[1-9][0-9]{0,33})\Z", re.ASC
 """Matches wire keys with more digits than a decimal can have, because the exponent is written out as zeros."""
 
 
-class IntType(KeyType):
+class ScalarType(StateType):
+    """The state type of one immutable Python class. Each subclass has a row in `SCALARS`.
+
+    python_type: the class of the values. Except for str and bytes, they have a bounded size, and so a flat price in steps.
+    example: a value in JSON form.
+    since: the first bundle format that supports the type.
+    read_as: the other classes whose types accept all of this type's JSON forms, so that a parameter can change to them.
+    upgrades_to: the classes whose constructors convert a value losslessly, so that a field can change to them without a hook.
+    altered: returns a different valid value, for audits. If it is None, audits alter the JSON form as if it had no type.
+    """
+
+    __slots__ = ()
+    python_type: ClassVar[type]
+    example: ClassVar[Any]
+    since = 1
+    read_as: tuple[type, ...] = ()
+    upgrades_to: tuple[type, ...] = ()
+    altered: Callable[[Any], Any] | None = None
+
+    def normalized(self, text: str) -> str:
+        """Convert a client's JSON string to the encoding that `from_json` accepts (see json_coercion.py). Raises ValueError."""
+        try:
+            text.encode("utf-8")
+        except UnicodeEncodeError as error:
+            raise ValueError(f"the string contains a lone surrogate at offset {error.start}") from None
+        return text
+
+
+class IntType(ScalarType, KeyType):
     """The state type of 64-bit signed integers.
 
     The JSON form is a number up to a magnitude of 2**53 - 1, and a string of decimal digits beyond that. Input may use either
@@ -52,6 +86,10 @@ class IntType(KeyType):
     """
 
     __slots__ = ()
+    python_type, example = int, 42
+    uses = Use.SUM | Use.RANK | Use.INDEX | Use.GROUP
+    read_as: tuple[type, ...] = (decimal.Decimal,)
+    upgrades_to = (decimal.Decimal,)
     plain_is_value = True
     fixed_size = True
 
@@ -89,11 +127,16 @@ class IntType(KeyType):
     def name_schema(self, definitions: dict[str, Schema]) -> Schema:
         return {"type": "string", "pattern": "^-?(0|[1-9][0-9]{0,18})$"}
 
+    def altered(self, value: int) -> int:
+        return value + 1 if value < JSON_INT_MAX else value - 1
 
-class FloatType(StateType):
+
+class FloatType(ScalarType):
     """The state type of finite 64-bit floats. It accepts integers up to a magnitude of 2**53, which convert exactly."""
 
     __slots__ = ()
+    python_type, example = float, 0.5
+    uses = Use.RANK | Use.INDEX
     plain_is_value = True
     plain_is_json = True
     fixed_size = True
@@ -114,10 +157,12 @@ class FloatType(StateType):
         return {"type": "number"}
 
 
-class BoolType(StateType):
+class BoolType(ScalarType):
     """The state type of `bool`."""
 
     __slots__ = ()
+    python_type, example = bool, True
+    uses = Use.INDEX | Use.GROUP
     plain_is_value = True
     plain_is_json = True
     fixed_size = True
@@ -134,10 +179,12 @@ class BoolType(StateType):
         return 1
 
 
-class StrType(KeyType):
+class StrType(ScalarType, KeyType):
     """The state type of `str`: Unicode text without lone surrogates."""
 
     __slots__ = ()
+    python_type, example = str, "text"
+    uses = Use.RANK | Use.INDEX | Use.GROUP
     plain_is_value = True
     plain_is_json = True
 
@@ -172,10 +219,11 @@ class StrType(KeyType):
         return len(value) + 5
 
 
-class BytesType(StateType):
+class BytesType(ScalarType):
     """The state type of `bytes`. Its JSON form is padded base64."""
 
     __slots__ = ()
+    python_type, example = bytes, "+/8="
     plain_is_value = True
 
     def admit(self, value: Any, depth: int = 0) -> bytes:
@@ -210,15 +258,31 @@ class BytesType(StateType):
     def size(self, value: Any) -> int:
         return len(value) + 5
 
+    def normalized(self, text: str) -> str:
+        """Normalize base64 that may be URL-safe, unpadded or split across lines."""
+        if text.startswith("data:"):
+            raise ValueError('expected base64, not a data URL: send what follows "base64,"')
+        digits = "".join(text.split()).rstrip("=").replace("-", "+").replace("_", "/")
+        try:
+            return self.plain_to_json(base64.b64decode(digits + "=" * (-len(digits) % 4), validate=True))
+        except (binascii.Error, ValueError):
+            raise ValueError("the string is not valid base64") from None
 
-class DecimalType(KeyType):
+    def altered(self, value: bytes) -> bytes:
+        return value.translate(FLIPPED)
+
+
+class DecimalType(ScalarType, KeyType):
     """The state type of finite decimals with at most 34 digits (decimal128). Its JSON form is a string.
 
     Trailing zeros are part of the value, but as dict or table keys, 1.0 and 1.00 are equal. A key is therefore encoded without
-    trailing zeros. Bundle format 1 does not support decimal keys.
+    trailing zeros.
     """
 
     __slots__ = ()
+    python_type, example = decimal.Decimal, "12.50"
+    uses = Use.SUM | Use.RANK | Use.INDEX
+    key_since = 2
     fixed_size = True
     exact = False
 
@@ -273,11 +337,19 @@ class DecimalType(KeyType):
     def size(self, value: Any) -> int:
         return 21
 
+    def altered(self, value: decimal.Decimal) -> decimal.Decimal:
+        sign, digits, exponent = value.as_tuple()
+        return decimal.Decimal((sign, tuple((digit + 1) % 10 for digit in digits), int(exponent)))
 
-class UuidType(KeyType):
-    """The state type of UUIDs. Its JSON form is a lower-case string. Bundle format 1 does not support UUID keys."""
+
+class UuidType(ScalarType, KeyType):
+    """The state type of UUIDs. Its JSON form is a lower-case string."""
 
     __slots__ = ()
+    python_type, example = uuid.UUID, "0190a1b2-c3d4-8e5f-8a6b-7c8d9e0f1a2b"
+    uses = Use.GROUP
+    key_since = 2
+    read_as = upgrades_to = (str,)
     fixed_size = True
 
     def admit(self, value: Any, depth: int = 0) -> uuid.UUID:
@@ -321,14 +393,26 @@ class UuidType(KeyType):
     def size(self, value: Any) -> int:
         return 18
 
+    def normalized(self, text: str) -> str:
+        """Normalize a UUID that may be written without hyphens, in braces or as a URN."""
+        text = text.strip().lower().removeprefix("urn:uuid:").removeprefix("{").removesuffix("}")
+        return str(uuid.UUID(text)) if re.fullmatch("[0-9a-f]{32}", text) else text
 
-class DatetimeType(KeyType):
+    def altered(self, value: uuid.UUID) -> uuid.UUID:
+        return uuid.UUID(value.hex.translate(NEXT_HEX_DIGIT))
+
+
+class DatetimeType(ScalarType, KeyType):
     """The state type of timezone-aware datetimes, which are stored in UTC and truncated to whole milliseconds.
 
-    The JSON form is RFC 3339, always written with milliseconds and Z. Bundle format 1 does not support datetime keys.
+    The JSON form is RFC 3339, always written with milliseconds and Z.
     """
 
     __slots__ = ()
+    python_type, example = datetime, "2026-01-31T12:00:00.000Z"
+    uses = Use.RANK | Use.INDEX
+    key_since = 2
+    read_as = (str,)
     fixed_size = True
 
     def admit(self, value: Any, depth: int = 0) -> datetime:
@@ -389,11 +473,27 @@ class DatetimeType(KeyType):
     def json_schema(self, definitions: dict[str, Schema]) -> Schema:
         return {"type": "string", "format": "date-time"}
 
+    def normalized(self, text: str) -> str:
+        upper = text.strip().upper()
+        match = _ANY_MOMENT.match(upper)
+        if match is None:
+            raise ValueError(f"expected a time as in RFC 3339, such as 2026-01-31T12:00:00Z, got {text[:40]!r}")
+        if match[1] is None:
+            raise ValueError("the time has no time zone: end it with Z for UTC, or with an offset such as +01:00")
+        return self.plain_to_json(self.to_plain(datetime_from(upper[: match.start(1)].rstrip() + match[1])))
 
-class DateType(KeyType):
+    def altered(self, value: datetime) -> datetime:
+        return value + timedelta(days=1 if value.year < 9999 else -1)
+
+
+class DateType(ScalarType, KeyType):
     """The state type of calendar dates, written as 2030-01-31."""
 
     __slots__ = ()
+    python_type, example = date, "2030-01-31"
+    uses = Use.RANK | Use.INDEX | Use.GROUP
+    since = 2
+    read_as = upgrades_to = (str,)
     plain_is_json = True
     fixed_size = True
 
@@ -426,14 +526,21 @@ class DateType(KeyType):
     def size(self, value: Any) -> int:
         return 11
 
+    def altered(self, value: date) -> date:
+        return value + timedelta(days=1 if value.year < 9999 else -1)
 
-class TimedeltaType(KeyType):
+
+class TimedeltaType(ScalarType, KeyType):
     """The state type of durations, which are stored as a 64-bit number of microseconds.
 
-    The JSON form is an ISO 8601 duration in seconds (PT90S, -PT0.5S). Bundle format 1 does not support timedelta keys.
+    The JSON form is an ISO 8601 duration in seconds (PT90S, -PT0.5S).
     """
 
     __slots__ = ()
+    python_type, example = timedelta, "PT90S"
+    uses = Use.RANK | Use.INDEX
+    key_since = 2
+    read_as = (str,)
     fixed_size = True
 
     def admit(self, value: Any, depth: int = 0) -> timedelta:
@@ -475,11 +582,20 @@ class TimedeltaType(KeyType):
     def json_schema(self, definitions: dict[str, Schema]) -> Schema:
         return {"type": "string", "format": "duration"}
 
+    def normalized(self, text: str) -> str:
+        return _FINE_FRACTION.sub(r"\1", text.strip().upper().replace(",", "."))
 
-class PrincipalType(KeyType):
+    def altered(self, value: timedelta) -> timedelta:
+        return value + timedelta(seconds=1 if value < timedelta(days=1) else -1)
+
+
+class PrincipalType(ScalarType, KeyType):
     """The state type of principals. A principal is stored and shown in JSON as `agent@authority`."""
 
     __slots__ = ()
+    python_type, example = Principal, "alice@acme"
+    uses = Use.INDEX | Use.GROUP
+    read_as = upgrades_to = (str,)
     plain_is_json = True
 
     def admit(self, value: Any, depth: int = 0) -> Principal:
@@ -527,15 +643,37 @@ class PrincipalType(KeyType):
         return len(value.agent) + len(value.authority) + 6
 
 
+SCALARS: Final[dict[type, ScalarType]] = {
+    kind.python_type: kind
+    for kind in (
+        IntType("int"),
+        FloatType("float"),
+        BoolType("bool"),
+        StrType("str"),
+        BytesType("bytes"),
+        DecimalType("Decimal"),
+        UuidType("UUID"),
+        DatetimeType("datetime"),
+        DateType("date"),
+        TimedeltaType("timedelta"),
+        PrincipalType("Principal"),
+    )
+}
+"""The scalar types by Python class. Other modules derive their lookups from this table (docs/internals/adding.md)."""
+ENCODED_SCALARS: Final = tuple(each for each, kind in SCALARS.items() if not kind.plain_is_value)
+"""The scalar classes that MessagePack cannot hold directly."""
+
+
 class EnumType(KeyType):
     """The state type of one Enum. Members are stored by value if the values are all str or all int, and otherwise by name.
 
     of: the Enum class.
     members: the members, keyed by their stored form.
-    names_by_value: a cache for spellings.py.
+    names_by_value: a cache for json_coercion.py.
     """
 
     __slots__ = ("_text", "by_name", "members", "names_by_value", "of")
+    uses = Use.INDEX | Use.GROUP
     plain_is_json = True
 
     def __init__(self, of: type[enum.Enum]) -> None:
@@ -603,6 +741,7 @@ class LiteralType(KeyType):
     """
 
     __slots__ = ("exact", "is_key", "options")
+    uses = Use.INDEX | Use.GROUP
     plain_is_value = True
 
     def __init__(self, options: tuple[Any, ...]) -> None:

@@ -165,6 +165,7 @@ class AddedType(IntType):
     """The state type of the amount that one message adds to a Tally."""
 
     __slots__ = ()
+    read_as = ()
 
     def admit(self, value: Any, depth: int = 0) -> int:
         if not 1 <= super().admit(value) <= ADDED_MAX:
