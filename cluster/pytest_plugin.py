@@ -148,7 +148,7 @@ class RunChaos:
         declaration = import_module("cluster.chaos.declaration").read_declaration(chaos)
         reached = import_module("chaos.authored.coverage").Reached()
         seeds = range(self.first, self.first + self.runs)
-        ways = (("chaos.authored.single_node", "run"), ("chaos.authored.seeds", "run_seed"))
+        ways = (("chaos.authored.single_node", "run"), ("chaos.sim.authored_seeds", "run_seed"))
         for module, name in ways:
             run = getattr(import_module(module), name)
             for failure in filter(None, (run(declaration, seed, reached) for seed in seeds)):

@@ -1,7 +1,6 @@
 """Runners for the chaos tests that authors write for their own documents (`cluster.chaos`).
 
 loading.py      loads a test from a file
-seeds.py        runs a test in simulated clusters
 single_node.py  runs a test on `simulate()`: one node, with restarts and client disconnects
 steps.py        schedules the steps of actors, and executes one step
 workers.py      answers the document's asks, with @worker functions and the test's `@answers` methods
@@ -9,12 +8,10 @@ timer_queue.py  a timer queue that follows the document's clock
 checks.py       runs the author's checks and turns failures into violations
 handlers.py     describes alarm and answer commands for the log of a run
 effects.py      determines which messages took effect
-parts.py        names the faults and steps of a run, so that a subset can be replayed
 coverage.py     reports the messages and labels that no run covered
 report.py       formats the report of a failed test
 code.py         compiles the document types
 payloads.py     encodes and decodes messages
-live/           runs a test against real processes
 
-`chaos.sim.authored` is the simulator component that executes a test.
+`chaos.sim.authored_seeds` runs a test in simulated clusters, and `chaos.live.authored` runs it against real processes.
 """

@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple
 import chaos
 import cluster
 from chaos.checkers.violation import Violation
-from chaos.sim.guard import AmbientAccess
+from chaos.determinism.guard import AmbientAccess
 from cluster.chaos.declaration import Chaos, Declaration, Silent, Worker
 from cluster.documents.state import Refused
 from cluster.errors import ClusterError, InvalidPayload, TooLarge

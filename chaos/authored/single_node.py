@@ -36,7 +36,7 @@ from chaos.authored.steps import (
 from chaos.authored.timer_queue import TimerQueue
 from chaos.authored.workers import OnReply, Workers
 from chaos.checkers.violation import Violation
-from chaos.sim.guard import sealed
+from chaos.determinism.guard import sealed
 from cluster.chaos.actor import DONE, Actor, Call, Run
 from cluster.chaos.declaration import Declaration
 from cluster.documents.execution.instance import DocumentInstance

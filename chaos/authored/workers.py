@@ -27,7 +27,7 @@ from chaos.authored.report import in_one_line
 from chaos.authored.steps import TWICE
 from chaos.authored.timer_queue import TimerQueue
 from chaos.checkers.violation import Violation
-from chaos.sim.event_loop import SimulatedLoop
+from chaos.determinism.event_loop import SimulatedLoop
 from cluster.chaos.declaration import Chaos, Declaration, Worker
 from cluster.documents import sent_values
 from cluster.documents.handlers.context import EPOCH

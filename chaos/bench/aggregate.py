@@ -21,8 +21,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from chaos.bench.measuring import ProgressCallback, RunFailed
+from chaos.documents import score
 from chaos.live.processes import LiveCluster
-from chaos.sim.documents import score
 from cluster.client import Client, Counted
 from cluster.foundation.session.client_events import Settings
 

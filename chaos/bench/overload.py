@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from chaos.bench.measuring import ProgressCallback, do_job, generate
+from chaos.documents import work
 from chaos.live.processes import LiveCluster
-from chaos.sim.documents import work
 from cluster.client import Client, connect
 from cluster.errors import ClusterError, Overloaded
 

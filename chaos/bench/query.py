@@ -13,8 +13,8 @@ from typing import Any
 from chaos.bench.lists import SPACE, Job
 from chaos.bench.measuring import ProgressCallback, generate
 from chaos.bench.pages import OPEN_TIMEOUT_S
+from chaos.documents import score
 from chaos.live.processes import LiveCluster
-from chaos.sim.documents import score
 
 SPARE_S = 120
 

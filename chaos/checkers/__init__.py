@@ -1,5 +1,6 @@
 """Checkers for the invariants that must hold in every simulated run.
 
+observer.py                  the events that checkers and the other components of a run receive
 checker.py                   base classes of checkers
 violation.py                 the exception for a violated invariant
 history.py                   the history of client calls and their responses

@@ -10,10 +10,14 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
-from chaos.sim.access_changes import AUTHORITY, GIVEN
+from cluster.foundation.access import SigningKey
 
 if TYPE_CHECKING:
     from chaos.sim.world import World
+
+AUTHORITY = "acme"
+GIVEN = (SigningKey("given", "RS256", b"by an operator"),)
+"""The keys that the operator sets for the issuer of `AUTHORITY`."""
 
 
 class Access(Checker):

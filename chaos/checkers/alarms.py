@@ -17,7 +17,6 @@ import msgspec
 from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.history import Call, Name
 from chaos.checkers.violation import Violation
-from chaos.sim.clients import UnaryCall
 from cluster.errors import StorageDamaged
 from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import DocumentId
@@ -72,7 +71,7 @@ class Alarms(WorkloadChecker):
             elif reply.failure.reason == "ASK_CLOSED":
                 self.world.marks["asks_closed"] += 1
 
-        UnaryCall(self.world, self._source, operation, told).start()
+        self.world.call_unary(self._source, operation, told)
 
     def behind(self) -> list[str]:
         """Answers in flight, and alarms that have not fired."""

@@ -18,7 +18,7 @@ from chaos.checkers import balances
 from chaos.checkers.checker import Checker
 from chaos.checkers.history import NOWHERE, Call, Name, Revision
 from chaos.checkers.violation import Violation
-from chaos.sim import random_documents, wasm_residue
+from chaos.plans.operations import RANDOM_SPACE, WASM_SPACES
 from cluster.errors import BalanceExhausted, Overloaded
 from cluster.foundation.session.client_events import OVERLOADED_MS, Settings
 from cluster.foundation.session.operations import Consistency, Failure, Kind
@@ -31,7 +31,7 @@ _OPERATOR = frozenset(
     ("STORAGE_ERROR", "STORAGE_DAMAGED", "APPLY_HALTED", "LOG_LOST", "INTERNAL", "HANDLER_FAILED", "POISONED")
 )
 """Error reasons that concern only operators and must never reach a client."""
-_FAIL = (random_documents.SPACE, balances.SPACE, *wasm_residue.SPACES)
+_FAIL = (RANDOM_SPACE, balances.SPACE, *WASM_SPACES)
 """Spaces in which some handlers fail on purpose. `SimulatedNode` checks that no other handler fails."""
 PAUSE_MS_MAX = Settings().backoff_max_ms * 1.5
 """A session's longest backoff between two attempts, including jitter, unless the server requests a longer one."""

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 
 from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.violation import Violation
-from chaos.sim.documents import till
+from chaos.documents import till
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import ALARM_CHANNEL, CONSTRUCT_CHANNEL, Invocation

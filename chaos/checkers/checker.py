@@ -1,10 +1,10 @@
-"""Base classes of checkers. `chaos.sim.observer` defines the events that they receive."""
+"""Base classes of checkers. `chaos.checkers.observer` defines the events that they receive."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from chaos.sim.observer import Observer
+from chaos.checkers.observer import Observer
 
 if TYPE_CHECKING:
     from chaos.sim.world import World

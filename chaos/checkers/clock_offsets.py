@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.violation import Violation
-from chaos.sim.faults import ClocksAhead, WrongClock
+from chaos.plans.faults import ClocksAhead, WrongClock
 from cluster.ids import ShardId
 from cluster.node.core.clocks import ROUND_TRIP_MS_MAX
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.violation import Violation
-from chaos.sim import old_code
+from chaos.plans.operations import OLD_CODE_SPACE
 from cluster.documents.deploy.bundle import code_hash
 from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.raft.quorum import majority
@@ -39,7 +39,7 @@ class CompiledCode(WorkloadChecker):
         self._processes.append((node.name, node.core.programs.compilations))
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
-        if command.space == old_code.SPACE:
+        if command.space == OLD_CODE_SPACE:
             return  # nodes evict code that has left its timeline, possibly before a slow replica runs the upgrade
         if command.kind == CommandKind.UPGRADE or (command.kind == CommandKind.CREATE and command.code_hash == self._code):
             have = {name for name, compilations in self._processes if command.code_hash in compilations.own}

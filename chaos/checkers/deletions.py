@@ -18,13 +18,13 @@ from chaos.checkers.authorized_deletions import ANSWER_MS, AuthorizedDeletions
 from chaos.checkers.checker import Checker
 from chaos.checkers.disk_contents import AppliedCommands, Command, DiskContents, document_in, entry_in, intact
 from chaos.checkers.violation import Violation
-from chaos.sim.disk import Disk
 from cluster.ids import DocumentId, NodeId, ShardId
 from cluster.shard.map.nodes import PlacementSettings
 from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Batch, Family
 
 if TYPE_CHECKING:
+    from chaos.sim.disk import Disk
     from chaos.sim.node import SimulatedNode
     from chaos.sim.world import World
 

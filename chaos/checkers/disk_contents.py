@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
-from chaos.sim.disk import Disk
 from cluster.documents.state.blob_store import files_of
 from cluster.errors import StorageDamaged
 from cluster.ids import DocumentId, ShardId
@@ -16,6 +15,9 @@ from cluster.shard.model.document import DocumentCheckpoint, decode_record
 from cluster.shard.model.entries import CHAIN_MARK_BYTES, SPLIT_MARK, Entry, decode_entry, decode_row
 from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Family
+
+if TYPE_CHECKING:
+    from chaos.sim.disk import Disk
 
 _TERM_BYTES = 8
 _STORAGE_BYTES = 4

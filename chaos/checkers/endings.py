@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from chaos.checkers.observer import Observer
 from chaos.checkers.violation import Violation
-from chaos.sim.observer import Observer
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

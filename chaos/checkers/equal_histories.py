@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
-from chaos.sim.faults import Divergence
+from chaos.plans.faults import Divergence
 from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Family
 

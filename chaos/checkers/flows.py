@@ -21,8 +21,7 @@ from chaos.checkers.alarms import waiting
 from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.history import Call, Name
 from chaos.checkers.violation import Violation
-from chaos.sim.clients import UnaryCall
-from chaos.sim.documents import clock
+from chaos.documents import clock
 from cluster.documents.deploy.bundle import decode, from_path
 from cluster.errors import StorageDamaged
 from cluster.foundation.session.operations import Kind, Operation, Reply
@@ -86,7 +85,7 @@ class Flows(WorkloadChecker):
     def _answer(self, name: Name, ask: str) -> None:
         payload = msgspec.json.encode({"ask": ask, "value": "done"})
         operation = Operation(0, Kind.ANSWER, *name, PRINCIPAL, payload=payload, session=self._source.randbytes(16))
-        UnaryCall(self.world, self._source, operation, lambda reply: None).start()
+        self.world.call_unary(self._source, operation, lambda reply: None)
 
     def _deploy(self) -> None:
         self._deploying = True

@@ -23,8 +23,7 @@ from typing import TYPE_CHECKING
 from chaos.checkers.checker import Checker
 from chaos.checkers.history import Name
 from chaos.checkers.violation import Violation
-from chaos.sim.disk import Disk
-from chaos.sim.fault_plan import COSTLY
+from chaos.plans.faults import COSTLY
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ReplicaId, ShardId
 from cluster.shard.model.document import NO_CHAIN, decode_record
 from cluster.shard.model.entries import CHAIN_MARK_BYTES, CommandKind, HistoryRow, decode_row
@@ -32,6 +31,7 @@ from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Family
 
 if TYPE_CHECKING:
+    from chaos.sim.disk import Disk
     from chaos.sim.node import SimulatedNode
     from chaos.sim.world import World
 

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.history import Name, Revision
 from chaos.checkers.violation import Violation
-from chaos.sim.workload import ScheduledOperation
+from chaos.plans.operations import ScheduledOperation
 from cluster.errors import StorageDamaged
 from cluster.foundation.session.operations import Kind
 from cluster.ids import NodeId, Principal

@@ -14,7 +14,7 @@ import msgspec
 
 from chaos.checkers.history import Name
 from chaos.checkers.violation import Violation
-from chaos.sim.privacy.plan import CONTROL_SPACE, VIEWER
+from chaos.plans.privacy import CONTROL_SPACE, VIEWER
 from cluster.foundation.session.operations import Delta, Reply
 
 Channel = tuple[str, str, str]

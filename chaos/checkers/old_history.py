@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 from chaos.checkers.checker import Checker
 from chaos.checkers.history import Name
 from chaos.checkers.violation import Violation
-from chaos.sim.faults import ClocksAhead
+from chaos.plans.faults import ClocksAhead
 from cluster.documents.runtime import Code
 from cluster.errors import CodeMissing, HistoryTrimmed, StorageError
 from cluster.ids import DocumentId

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Final
 
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
-from chaos.sim.node import TIMER_MS_MIN, SimulatedNode
 from cluster.ids import NodeId
 from cluster.node.core.archiving.archiver import Archiver
 from cluster.node.core.clients.live_queries import LiveQueries
@@ -20,8 +19,11 @@ from cluster.node.core.peers.lanes import Lane
 from cluster.shard.storage.engine import Batch
 
 if TYPE_CHECKING:
+    from chaos.sim.node import SimulatedNode
     from chaos.sim.world import World
 
+TIMER_MS_MIN: Final = 0.001
+"""The resolution of the timers of simulated nodes."""
 WINDOW_MS: Final = 1_000.0
 """The period, on the node's clock, to which the limits apply."""
 WAKEUPS_MAX: Final = 80

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
-from chaos.sim.faults import Divergence
+from chaos.plans.faults import Divergence
 from cluster.ids import Name, NodeId, ShardId
 from cluster.shard.apply.cold_storage import shelve_order
 from cluster.shard.apply.kinds import Trait, kinds_with

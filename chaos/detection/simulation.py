@@ -7,8 +7,8 @@ from contextlib import ExitStack
 from unittest.mock import patch
 
 from chaos.detection.journal import Journal
+from chaos.plans.disasters import Scripted
 from chaos.sim import batch
-from chaos.sim.disasters.plan import Scripted
 from chaos.sim.report import verdict
 from chaos.sim.run import run
 from chaos.sim.scenario import Scenario

@@ -13,6 +13,7 @@ small_disks.py      the small tmpfs disks for that test
 routers.py          a test that repeatedly kills and replaces routers: `moot chaos routers`
 drill/              disaster recovery drills: `moot chaos drill`
 hooks.py            runs setup functions in node processes before they start
+authored/           an author's chaos test: `moot chaos live`
 history/            a black-box linearizability test under faults: `moot chaos history`
 viewers.py          a subprocess that runs many viewers, each with its own session
 tally.py            the document type for the soak and disk tests

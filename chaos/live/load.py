@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from chaos.checkers.availability import Availability, availability
+from chaos.documents import ledger
 from chaos.live.processes import WITHIN_S, LiveCluster, NotReached, until
 from chaos.live.workload import LiveWorkload
-from chaos.sim.documents import ledger
 from cluster.client import Client, PendingAnswer
 from cluster.foundation.session.client_events import Settings
 

@@ -14,14 +14,15 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from chaos.checkers import own_writes
-from chaos.sim import batch, bounds, faults, wasm_residue
+from chaos.plans import faults
+from chaos.plans.faults import COSTLY, Fault
+from chaos.plans.operations import WASM_SPACES
+from chaos.sim import batch, bounds
 from chaos.sim.batch import LARGE, ORDINARY, ROUTINES, SCRIPTED, Suite
 from chaos.sim.clients import is_balanced
 from chaos.sim.days import MembershipScenario
 from chaos.sim.disasters.draw import BRIEF_CUSTODY
 from chaos.sim.endings import has_endings
-from chaos.sim.fault_plan import COSTLY
-from chaos.sim.faults import Fault
 from chaos.sim.faulty_leader import LeaderFault
 from chaos.sim.gateway_partition import PartitionKind, parting_of
 from chaos.sim.guests import has_guests
@@ -186,7 +187,7 @@ SETTINGS = SeedFilter("settings", lambda scenario: any(work.space == "drawn" for
 TILLS = SeedFilter("payments", lambda scenario: any(work.space == "till" for work in scenario.work))
 SCORES = SeedFilter("aggregates", lambda scenario: any(work.space == "score" for work in scenario.work))
 SCORES_AND_SPLITS = SeedFilter("aggregates, splits", lambda scenario: SCORES.reaches(scenario) and bool(scenario.splits_ms))
-REMAINS = SeedFilter("WebAssembly", lambda scenario: any(work.space in wasm_residue.SPACES for work in scenario.work))
+REMAINS = SeedFilter("WebAssembly", lambda scenario: any(work.space in WASM_SPACES for work in scenario.work))
 NOTES = SeedFilter("cursors", lambda scenario: any(work.space == "notes" for work in scenario.work))
 CROWDS = SeedFilter("crowds", lambda scenario: scenario.crowd is not None)
 SMALL_CROWDS = SeedFilter("small crowds", lambda scenario: scenario.limits.crowds != USUAL_CROWDS)

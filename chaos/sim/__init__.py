@@ -7,7 +7,6 @@ One run:
     scenario.py             generates everything that a seed determines: limits, operations, faults
     run.py                  the phases of a run and its outcome
     world.py                simulated time, the event queue, and the components of a run
-    observer.py             the events that these components receive
     quiescence.py           the last phase before the audit: every replica must quiesce
 
 The simulated cluster:
@@ -21,14 +20,12 @@ The simulated cluster:
     gateway.py              client streams, served by the real gateway session
     routers.py              stateless routers, which are killed and replaced
     membership.py           joining and leaving, using the real coroutines
+    fleet.py                grows a large cluster, and runs the membership tasks of its nodes
     gossip.py               gossip, using the real protocol core
     secrets.py              cluster secrets and node authentication
-    event_loop.py           an event loop that runs these coroutines on simulated time
     randomness.py           the random streams of a seed
-    guard.py                forbids real clocks, sockets, threads and global randomness during a run
 
 Faults:
-    faults.py               all kinds of faults, as data
     fault_plan.py           generates the faults of a seed
     injector.py             starts and ends faults
     buggify.py              makes nodes do routine work early, late or in small pieces
@@ -55,6 +52,8 @@ Clients and operators:
     wasm_residue.py         WebAssembly documents
     random_documents.py     document classes generated from the seed
     authored.py             the chaos test of an author's document
+    authored_seeds.py       runs such a test with one seed
+    authored_parts.py       names the faults and steps of its run, so that a subset can be replayed
     operator.py             moves replicas and transfers leadership
     space_settings.py       changes the limits of a space
     payments.py             prepays a space and exhausts its balance

@@ -10,9 +10,10 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from chaos.checkers.access import AUTHORITY, GIVEN
+from chaos.checkers.observer import Observer
+from chaos.plans.faults import SAFETY_MS
 from chaos.sim.clients import UnaryCall
-from chaos.sim.faults import SAFETY_MS
-from chaos.sim.observer import Observer
 from cluster.foundation.access import SigningKey
 from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import Principal
@@ -24,11 +25,9 @@ if TYPE_CHECKING:
 
 SHARE = 0.3
 """Share of seeds with access changes."""
-AUTHORITY = "acme"
 ISSUER = "https://login.example"
 USERS = tuple([f"u{number}@{AUTHORITY}" for number in range(4)])
 FETCHES = 5
-GIVEN = (SigningKey("given", "RS256", b"by an operator"),)
 _OPERATOR = str(Principal("operator", "moot"))
 
 

@@ -42,11 +42,11 @@ from chaos.authored.timer_queue import TimerQueue
 from chaos.authored.workers import OnReply, Workers
 from chaos.checkers.history import NOWHERE, Name, Revision
 from chaos.checkers.history import Call as Operated
+from chaos.checkers.observer import Observer
 from chaos.checkers.violation import Violation
+from chaos.plans.operations import ScheduledOperation
 from chaos.sim.buggify import late_alarms
 from chaos.sim.clients import UnaryCall, asker_gone
-from chaos.sim.observer import Observer
-from chaos.sim.workload import ScheduledOperation
 from cluster.chaos.actor import DONE, Actor, Call, Run
 from cluster.chaos.declaration import Declaration
 from cluster.documents.execution.instance import DocumentInstance

@@ -16,7 +16,7 @@ from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
-from chaos.sim.event_loop import SimulatedLoop
+from chaos.determinism.event_loop import SimulatedLoop
 from chaos.sim.safety_copies import MemorySafetyCopies
 from cluster.errors import Unavailable
 from cluster.foundation.session.operations import Operation, Reply

@@ -11,11 +11,11 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
 
+from chaos.plans.disasters import CUSTODY_ACTIONS, Action
 from chaos.sim.aimed.draw import AIMED_MARKS, draw_aimed
 from chaos.sim.coverage import DISASTER_MARKS, MARKS
 from chaos.sim.disasters.draw import draw_composed, draw_custody, draw_disasters, draw_episode
 from chaos.sim.disasters.episodes import EPISODES
-from chaos.sim.disasters.plan import CUSTODY_ACTIONS, Action
 from chaos.sim.large.draw import LARGE_MARKS, draw_growth, draw_large, draw_maintenance
 from chaos.sim.privacy.draw import draw_privacy
 from chaos.sim.privacy.paths import PAIRS

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from chaos.sim.faults import SAFETY_MS
+from chaos.plans.faults import SAFETY_MS
+from chaos.plans.operations import ScheduledOperation
 from chaos.sim.gateway_partition import NAME, leader_and_gateway
-from chaos.sim.workload import ScheduledOperation
 from cluster.foundation.session.operations import Kind
 from cluster.node.core.peers.lanes import Lane
 

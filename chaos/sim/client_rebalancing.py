@@ -9,9 +9,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from chaos.checkers.violation import Violation
+from chaos.plans.faults import SAFETY_MS
+from chaos.plans.operations import ScheduledOperation
 from chaos.sim.clients import SessionClient
-from chaos.sim.faults import SAFETY_MS
-from chaos.sim.workload import ScheduledOperation
 from cluster.foundation.session import spreading
 from cluster.foundation.session.operations import Kind
 from cluster.ids import NodeId

@@ -11,9 +11,9 @@ import msgspec
 
 from chaos.checkers.history import Call, Name
 from chaos.checkers.listings import Row, decode_page
+from chaos.plans.operations import ScheduledOperation
 from chaos.sim.gateway import SessionStream, Stream, UnaryStream
 from chaos.sim.randomness import Streams
-from chaos.sim.workload import ScheduledOperation
 from cluster.foundation.payloads import Stateless
 from cluster.foundation.session.client import ClientSession
 from cluster.foundation.session.client_backoff import RetryQueue

@@ -12,11 +12,12 @@ import dataclasses
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from chaos.checkers.observer import Observer
+from chaos.plans.faults import SAFETY_MS
+from chaos.plans.operations import ScheduledOperation
 from chaos.sim.clients import SessionClient
-from chaos.sim.faults import SAFETY_MS
-from chaos.sim.observer import Observer
 from chaos.sim.randomness import Streams
-from chaos.sim.workload import ScheduledOperation, Workload
+from chaos.sim.workload import Workload
 from cluster.foundation.session.client import ClientSession
 from cluster.foundation.session.client_events import Changed, WatchClosed, WatchEnded, WatchOpened
 from cluster.foundation.session.operations import Kind

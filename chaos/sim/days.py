@@ -21,16 +21,15 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from chaos.checkers.configurations import is_quorum
+from chaos.checkers.observer import Observer
 from chaos.checkers.violation import Violation
-from chaos.sim.fault_plan import COSTLY
-from chaos.sim.faults import SAFETY_MS, Fault, WrongClock
+from chaos.plans.faults import COSTLY, SAFETY_MS, Fault, WrongClock
+from chaos.plans.operations import ScheduledOperation
 from chaos.sim.membership import CLUSTER, SimulatedMembership, config_of, introduce, join, listed
 from chaos.sim.network import SILENCE_MS
-from chaos.sim.observer import Observer
 from chaos.sim.old_code import outdate_code
 from chaos.sim.randomness import Streams
 from chaos.sim.secrets import SimulatedSecrets
-from chaos.sim.workload import ScheduledOperation
 from cluster.errors import ClusterError
 from cluster.foundation.config import InitialNode
 from cluster.foundation.session.operations import Kind

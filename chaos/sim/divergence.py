@@ -37,9 +37,9 @@ from chaos.checkers.checker import Checker
 from chaos.checkers.history import Name
 from chaos.checkers.positions import ObservedPositions, ObservedState
 from chaos.checkers.violation import Violation
+from chaos.documents import leaky
+from chaos.plans.faults import Divergence
 from chaos.sim.clients import UnaryCall
-from chaos.sim.documents import leaky
-from chaos.sim.faults import Divergence
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Settings

@@ -7,11 +7,12 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from chaos import documents
 from chaos.checkers.endings import PERIOD_MS, SPACE, Expiries
+from chaos.checkers.observer import Observer
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import SessionClient
 from chaos.sim.final_phase import FinalPhase
-from chaos.sim.observer import Observer
 from chaos.sim.randomness import Streams
 from cluster.foundation.session.client_events import Answered, ArgumentsRefused, Changed, WatchClosed, WatchEnded, WatchOpened
 from cluster.foundation.session.operations import Kind
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
 
 SHARE: Final = 0.2
 """Share of the seeds with erasures that have this phase."""
-SOURCE: Final = Path(__file__).parent / "documents" / "party.py"
+SOURCE: Final = Path(documents.__file__).with_name("party.py")
 WATCHED: Final = ("hall", "left0", "left1")
 """The first is watched to the end, and receives the messages of the documents that delete themselves."""
 ROUNDS: Final = 4

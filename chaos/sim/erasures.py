@@ -9,8 +9,8 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from chaos.sim.faults import SAFETY_MS
-from chaos.sim.observer import Observer
+from chaos.checkers.observer import Observer
+from chaos.plans.faults import SAFETY_MS
 from chaos.sim.operator_client import OperatorClient
 from cluster.foundation.session.operations import Kind, Reply
 from cluster.ids import Principal

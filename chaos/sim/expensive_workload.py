@@ -12,9 +12,10 @@ from typing import Final
 
 import msgspec
 
-from chaos.sim.faults import SAFETY_MS
+from chaos.plans.faults import SAFETY_MS
+from chaos.plans.operations import ScheduledOperation
 from chaos.sim.overload import DEAR_SPACE, STEPS, WORK_MS
-from chaos.sim.workload import ScheduledOperation, Workload
+from chaos.sim.workload import Workload
 from cluster.foundation.session.operations import Kind
 
 SHARE: Final = 0.08

@@ -7,8 +7,8 @@ import random
 from collections.abc import Callable
 from dataclasses import replace
 
-from chaos.sim import faults
-from chaos.sim.faults import CRASH_POINTS, SAFETY_MS, Fault, Link
+from chaos.plans import faults
+from chaos.plans.faults import COSTLY, CRASH_POINTS, SAFETY_MS, Fault, Link
 from chaos.sim.randomness import Streams
 from cluster.ids import NodeId
 from cluster.shard.storage.engine import Family
@@ -369,8 +369,6 @@ _LIKELIHOOD = {
     "clocks_ahead": 0.2,
     "wrong_clock": 0.2,
 }
-COSTLY = faults.Wipe | faults.BitFlip | faults.Misdirected | faults.TornCrash | faults.Divergence
-"""Faults that cost a node its synced data, its process for good, or its vote on a document's state."""
 
 
 class Theme(enum.Enum):

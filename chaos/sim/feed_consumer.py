@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from chaos.checkers import aggregates
+from chaos.checkers.observer import Observer
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
-from chaos.sim.observer import Observer
 from cluster.errors import StorageDamaged, UnknownSpace
 from cluster.foundation.access import NODE_AUTHORITY
 from cluster.foundation.session.operations import Kind, Operation, Reply

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.history import Call
 from chaos.checkers.violation import Violation
-from chaos.sim.faults import SAFETY_MS
+from chaos.plans.faults import SAFETY_MS
+from chaos.plans.operations import ScheduledOperation
 from chaos.sim.faulty_leader import FOR_EVER_MS
 from chaos.sim.randomness import Streams
-from chaos.sim.workload import ScheduledOperation
 from cluster.foundation.session.operations import Kind
 
 if TYPE_CHECKING:

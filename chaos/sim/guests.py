@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from chaos import documents
 from chaos.checkers.guests import check_admission, check_points
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
@@ -26,7 +27,7 @@ if TYPE_CHECKING:
 
 SHARE: Final = 0.1
 CRASH_SHARE: Final = 0.3
-SOURCE: Final = Path(__file__).parent / "documents" / "quiz.py"
+SOURCE: Final = Path(documents.__file__).with_name("quiz.py")
 SPACE, KEY = "quiz", "main"
 USER: Final = "user@sim"
 TOKENS: Final = tuple(f"{GUEST_TOKEN}{number:064x}" for number in range(2))

@@ -8,8 +8,8 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from chaos.sim import faults
-from chaos.sim.faults import Fault, Link
+from chaos.plans import faults
+from chaos.plans.faults import Fault, Link
 from cluster.errors import StorageError, StorageFull
 from cluster.ids import NodeId, ShardId
 from cluster.shard.storage import keys

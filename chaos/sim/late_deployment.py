@@ -20,10 +20,10 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from chaos.checkers.observer import Observer
+from chaos.documents import novelty
+from chaos.plans.faults import SAFETY_MS
 from chaos.sim.clients import UnaryCall
-from chaos.sim.documents import novelty
-from chaos.sim.faults import SAFETY_MS
-from chaos.sim.observer import Observer
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.program import DocumentProgram

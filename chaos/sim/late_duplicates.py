@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from chaos.checkers.observer import Observer
+from chaos.plans.faults import SAFETY_MS
 from chaos.sim.clients import UnaryCall
-from chaos.sim.faults import SAFETY_MS
-from chaos.sim.observer import Observer
 from cluster.documents.handlers.outbox import decode_delivery
 from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.shard.model.causes import NO_CAUSE

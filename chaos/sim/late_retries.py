@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from chaos.checkers.observer import Observer
 from chaos.checkers.violation import Violation
+from chaos.plans.faults import SAFETY_MS
 from chaos.sim.clients import UnaryCall
-from chaos.sim.faults import SAFETY_MS
-from chaos.sim.observer import Observer
 from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import Principal
 

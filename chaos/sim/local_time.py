@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from chaos import documents
 from chaos.checkers.local_time import NIGHTS, has_fired
 from chaos.sim.final_phase import FinalPhase
 from chaos.sim.purges import allows_extra_phase
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 SHARE: Final = 0.05
-SOURCE: Final = Path(__file__).parent / "documents" / "belfry.py"
+SOURCE: Final = Path(documents.__file__).with_name("belfry.py")
 HALF_HOUR: Final = timedelta(minutes=30)
 SETTLING_MS: Final = 3_000.0
 """Heartbeat replies that are in flight during a skip report the old time, which leaders then use until the next round."""

@@ -18,7 +18,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from chaos.sim.faults import Link, Unruly
+from chaos.plans.faults import Link, Unruly
 from cluster.ids import NodeId, is_router
 from cluster.node.core.peers.lanes import Lane
 

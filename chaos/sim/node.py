@@ -13,10 +13,12 @@ from typing import TYPE_CHECKING
 
 from chaos.authored.checks import fail_handler
 from chaos.checkers import balances, flows, kiosks
+from chaos.checkers.polling import TIMER_MS_MIN
 from chaos.checkers.violation import Violation
+from chaos.plans.faults import Crash
+from chaos.plans.operations import RANDOM_SPACE, WASM_SPACES
 from chaos.sim import counted_work, overload, random_documents, space_settings, wasm_residue
 from chaos.sim.disk import Disk
-from chaos.sim.faults import Crash
 from chaos.sim.randomness import Streams
 from chaos.sim.slow_loader import SlowLoader
 from cluster.documents.deploy.loader import BundleLoader
@@ -49,7 +51,7 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 LIMIT_REACHED = "BudgetExceeded: "
-SPACES_WITH_LIMITS = (random_documents.SPACE, space_settings.SPACE, balances.SPACE, overload.DEAR_SPACE)
+SPACES_WITH_LIMITS = (RANDOM_SPACE, space_settings.SPACE, balances.SPACE, overload.DEAR_SPACE)
 """Spaces in which some handlers reach a limit on purpose."""
 WALL_EPOCH_MS = 1_750_000_000_000
 ENTRIES_BYTES = 2_000
@@ -57,7 +59,6 @@ ENTRIES_BYTES = 2_000
 LOG_KEPT_MS = 400.0
 """The log retention in seeds with erasures, so that erased data leaves the logs during the run."""
 UPLOADS_KEPT_MS = 3_000
-TIMER_MS_MIN = 0.001
 TURN_MS = 0.01, 0.6
 """The range of delays between an input and the next turn. More inputs can arrive in between, as on a busy real node."""
 
@@ -389,13 +390,13 @@ class SimulatedNode:
         return None
 
     def _handler_failed(self, failure: HandlerFailure) -> None:
-        if failure.document.space in (random_documents.SPACE, balances.SPACE) and random_documents.FAULT in failure.traceback:
+        if failure.document.space in (RANDOM_SPACE, balances.SPACE) and random_documents.FAULT in failure.traceback:
             self.world.marks["handlers_failed"] += 1
             return
         if failure.document.space in (flows.SPACE, kiosks.SPACE) and flows.is_meant(failure.traceback):
             self.world.marks["parts_failed"] += 1
             return
-        if failure.document.space in wasm_residue.SPACES and any(trap in failure.traceback for trap in wasm_residue.TRAPS):
+        if failure.document.space in WASM_SPACES and any(trap in failure.traceback for trap in wasm_residue.TRAPS):
             self.world.marks["guests_trapped"] += 1
             return
         if failure.document.space in SPACES_WITH_LIMITS and LIMIT_REACHED in failure.traceback:

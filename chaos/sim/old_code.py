@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from chaos.plans.operations import OLD_CODE_SPACE
 from chaos.sim.bounds import Bound
 from chaos.sim.clients import UnaryCall
 from chaos.sim.late_deployment import BUNDLE
@@ -25,7 +26,6 @@ from cluster.ids import SYSTEM_SPACE, Principal
 if TYPE_CHECKING:
     from chaos.sim.world import World
 
-SPACE = "relic"
 VERSIONS = 4
 SHORT_TIMELINES = Bound("shard.model.code.deployments", "DEPLOYMENTS_KEPT_MAX", 2)
 LOOK_S = 0.02
@@ -43,13 +43,13 @@ def _version(number: int) -> str:
 async def outdate_code(world: World) -> None:
     """Deploy all versions, and use the documents in between."""
     for number in range(VERSIONS):
-        deployment = msgspec.json.encode({"space": SPACE, "bundle": _version(number)})
+        deployment = msgspec.json.encode({"space": OLD_CODE_SPACE, "bundle": _version(number)})
         await _send(world, Kind.SEND, SYSTEM_SPACE, "cluster", "deploy", deployment)
         if number:
-            await _send(world, Kind.SEND, SPACE, "used", "raise_it")
+            await _send(world, Kind.SEND, OLD_CODE_SPACE, "used", "raise_it")
         else:
-            await _send(world, Kind.CREATE, SPACE, "used")
-            await _send(world, Kind.CREATE, SPACE, "unused")
+            await _send(world, Kind.CREATE, OLD_CODE_SPACE, "used")
+            await _send(world, Kind.CREATE, OLD_CODE_SPACE, "unused")
 
 
 async def _send(world: World, kind: Kind, space: str, key: str, channel: str = "", payload: bytes = b"{}") -> None:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from chaos.sim.observer import Observer
+from chaos.checkers.observer import Observer
 from cluster.documents.deploy.bundle import Bundle, decode
 from cluster.foundation.session.operations import Kind, Reply
 

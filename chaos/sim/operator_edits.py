@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from chaos.sim.faults import SAFETY_MS
-from chaos.sim.observer import Observer
+from chaos.checkers.observer import Observer
+from chaos.plans.faults import SAFETY_MS
+from chaos.plans.operations import ScheduledOperation
 from chaos.sim.operator_client import AGAIN_MS, OperatorClient
-from chaos.sim.workload import ScheduledOperation
 from cluster.foundation.session.operations import Kind, Reply
 from cluster.ids import Principal
 from cluster.shard.model.document import LiveDocument

@@ -16,11 +16,11 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from chaos.checkers.kiosks import SPACE
+from chaos.checkers.observer import Observer
+from chaos.determinism.event_loop import SimulatedLoop
+from chaos.plans.faults import SAFETY_MS
 from chaos.sim.clients import UnaryCall
-from chaos.sim.event_loop import SimulatedLoop
-from chaos.sim.faults import SAFETY_MS
 from chaos.sim.gateway import LIMITS, Stream, _Backend, _NodeStream
-from chaos.sim.observer import Observer
 from cluster.client.asks import Ask as LeasedAsk
 from cluster.client.worker_runner import WorkerPool
 from cluster.documents.runtime import UNDO_PREFIX

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from chaos.checkers.balances import LEASE_STEPS, SPACE, cost_of
+from chaos.checkers.observer import Observer
 from chaos.checkers.violation import Violation
+from chaos.plans.faults import SAFETY_MS
 from chaos.sim.clients import UnaryCall
-from chaos.sim.faults import SAFETY_MS
-from chaos.sim.observer import Observer
 from cluster.errors import BalanceExhausted, DocumentExists
 from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.shard.model.usage import ACCOUNTS

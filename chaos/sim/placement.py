@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from chaos.checkers.leaderships import Leaderships
-from chaos.sim.faults import SAFETY_MS
-from chaos.sim.observer import Observer
+from chaos.checkers.observer import Observer
+from chaos.plans.faults import SAFETY_MS
 from chaos.sim.randomness import Streams
 from cluster.foundation.session.operations import Kind, Reply
 from cluster.ids import SYSTEM_SHARD, NodeId

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from chaos.checkers.violation import Violation
-from chaos.sim.documents import purse
+from chaos.documents import purse
 from cluster.documents.deploy.bundle import from_path
 from cluster.foundation.session.operations import Consistency, Delta, Kind, Operation, Reply
 from cluster.shard.model.entries import LogCommand

@@ -9,12 +9,12 @@ from __future__ import annotations
 import random
 from dataclasses import dataclass
 
-from chaos.sim.faults import SAFETY_MS
-from chaos.sim.workload import ScheduledOperation, Workload
+from chaos.plans.faults import SAFETY_MS
+from chaos.plans.operations import RANDOM_SPACE, ScheduledOperation
+from chaos.sim.workload import Workload
 from cluster.documents.deploy.bundle import from_source
 from cluster.foundation.session.operations import Kind
 
-SPACE = "drawn"
 SHARE = 0.15
 """Share of seeds with such a document."""
 HANDLERS = (2, 5)
@@ -185,7 +185,7 @@ class RandomDocumentWorkload(Workload):
         source = self.source
         if source.random() >= SHARE:
             return ()
-        place = (SPACE, "d")
+        place = (RANDOM_SPACE, "d")
         self._add(30.0, source.randrange(self.clients), Kind.CREATE, *place, payload=b"{}")
         at_ms, pace_ms = 70.0, source.choice((10.0, 40.0, 100.0))
         while at_ms < SAFETY_MS:

@@ -19,10 +19,10 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from chaos.checkers.history import Name
+from chaos.checkers.observer import Observer
 from chaos.checkers.violation import Violation
+from chaos.plans.faults import SAFETY_MS
 from chaos.sim.clients import UnaryCall
-from chaos.sim.faults import SAFETY_MS
-from chaos.sim.observer import Observer
 from chaos.sim.randomness import Streams
 from cluster.documents.deploy.bundle import Bundle, code_hash, decode
 from cluster.errors import StorageDamaged

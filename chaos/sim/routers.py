@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from chaos.checkers.observer import Observer
 from chaos.sim.days import MembershipScenario
 from chaos.sim.membership import CLUSTER, config_of
 from chaos.sim.network import SILENCE_MS, Network
 from chaos.sim.node import SimulatedNode
-from chaos.sim.observer import Observer
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import Unavailable
 from cluster.ids import NodeId, router_id

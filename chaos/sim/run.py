@@ -38,7 +38,12 @@ import msgspec
 
 from chaos.checkers.availability import Availability, availability
 from chaos.checkers.noninterference import Noninterference
+from chaos.checkers.observer import Observer
 from chaos.checkers.violation import Violation
+from chaos.determinism.guard import AmbientAccess, sealed
+from chaos.plans import journal
+from chaos.plans.faults import SAFETY_MS, NoRoom
+from chaos.plans.operations import RANDOM_SPACE, WASM_SPACES, ScheduledOperation
 from chaos.sim import counted_work, overload, random_documents, transfers, uploading, wasm_residue
 from chaos.sim.aimed.world import RARE_SCANS, AimedWorld
 from chaos.sim.bounds import bounded
@@ -50,16 +55,13 @@ from chaos.sim.disasters import traffic
 from chaos.sim.disasters.run import run_disasters
 from chaos.sim.disasters.world import DisasterWorld
 from chaos.sim.endings import ExpiryPhase, has_endings
-from chaos.sim.faults import SAFETY_MS, NoRoom
 from chaos.sim.faulty_leader import SICK_SHARD, LeaderFault, begin_leader_fault, end_leader_fault
 from chaos.sim.filled_disks import elect_on_full_disks
 from chaos.sim.gateway_partition import partition_gateway
-from chaos.sim.guard import AmbientAccess, sealed
 from chaos.sim.guests import Guests, has_guests
 from chaos.sim.large.maintenance import maintain_host
 from chaos.sim.local_time import LocalTime, has_local_time
 from chaos.sim.node import SimulatedNode
-from chaos.sim.observer import Observer
 from chaos.sim.older_code import as_of_0_2
 from chaos.sim.power_cuts import cut_power
 from chaos.sim.privacy import spaces as privacy_spaces
@@ -73,7 +75,6 @@ from chaos.sim.scenario import Scenario
 from chaos.sim.steering import steer_pages
 from chaos.sim.webhooks import Webhooks, has_webhooks
 from chaos.sim.widening import widen_and_roll_back
-from chaos.sim.workload import ScheduledOperation
 from chaos.sim.world import SPACES, World
 from cluster.errors import CodeMissing
 from cluster.foundation.session.operations import COMMAND_KINDS, Kind, Reply
@@ -357,7 +358,7 @@ def _spaces(world: World) -> dict[str, bytes]:
     if world.scenario.authored is not None:
         return world.scenario.authored.spaces
     if world.scenario.disasters is not None:
-        return {traffic.SPACE: traffic.BUNDLE.encode()}
+        return {journal.SPACE: traffic.BUNDLE.encode()}
     if world.scenario.privacy is not None:
         return privacy_spaces.SPACES
     asked = {work.space for work in world.scenario.work}
@@ -367,9 +368,9 @@ def _spaces(world: World) -> dict[str, bytes]:
     asked |= set(transfers.SPACES) if world.scenario.transfers else set()
     asked |= {overload.SPACE} if world.scenario.overload else set()
     spaces = {name: bundle for name, bundle in SPACES.items() if name not in OPTIONAL_SPACES or name in asked}
-    if random_documents.SPACE in asked:
-        spaces[random_documents.SPACE] = random_documents.bundle(world.streams.named("drawn/class"))
-    if wasm_residue.SPACES[0] in asked:
+    if RANDOM_SPACE in asked:
+        spaces[RANDOM_SPACE] = random_documents.bundle(world.streams.named("drawn/class"))
+    if WASM_SPACES[0] in asked:
         spaces |= wasm_residue.spaces()
     spaces |= world.divergences.spaces()
     if world.scenario.newest_code_ms is None:

@@ -15,8 +15,13 @@ from dataclasses import dataclass, replace
 from typing import TypeGuard
 
 from chaos.checkers.own_writes import CREDIT_BYTES_MIN
+from chaos.plans.aimed import AimedPlan
+from chaos.plans.disasters import SPARES, DisasterPlan
+from chaos.plans.faults import COSTLY, SAFETY_MS, ClocksAhead, Divergence, Fault, LeaderCut, WrongClock
+from chaos.plans.large import LargePlan
+from chaos.plans.operations import ScheduledOperation
+from chaos.plans.privacy import PrivacyPlan
 from chaos.sim import expensive_workload, uploading
-from chaos.sim.aimed.plan import AimedPlan
 from chaos.sim.authored import AuthoredPlan
 from chaos.sim.bounds import PACED, PACED_SHARE, Bound, draw_bounds
 from chaos.sim.broken_lanes import BROKEN_LANES
@@ -38,19 +43,15 @@ from chaos.sim.days import (
     shifted,
     steady_work,
 )
-from chaos.sim.disasters.plan import SPARES, DisasterPlan
-from chaos.sim.fault_plan import COSTLY, Theme, draw_faults, with_file_rot
-from chaos.sim.faults import SAFETY_MS, ClocksAhead, Divergence, Fault, LeaderCut, WrongClock
+from chaos.sim.fault_plan import Theme, draw_faults, with_file_rot
 from chaos.sim.faulty_leader import SEEN_BY_RAFT, LeaderFault
 from chaos.sim.gateway_partition import GATEWAY_PARTITION
-from chaos.sim.large.plan import LargePlan
 from chaos.sim.old_code import SHORT_TIMELINES
 from chaos.sim.operator import OperatorTask
 from chaos.sim.operator_edits import CLOCK, STEPS
 from chaos.sim.overload import OVERLOADED
 from chaos.sim.placement import PlacementScenario, draw_placement
 from chaos.sim.power_cuts import CUT_OFF
-from chaos.sim.privacy.plan import PrivacyPlan
 from chaos.sim.random_documents import RandomDocumentWorkload
 from chaos.sim.randomness import Streams
 from chaos.sim.rollouts import Rollout, draw_rollouts
@@ -67,7 +68,6 @@ from chaos.sim.workload import (
     PresenceWorkload,
     PurseWorkload,
     RecreateWorkload,
-    ScheduledOperation,
     TallyWorkload,
     WasmWorkload,
     WorkerWorkload,

@@ -11,10 +11,10 @@ from dataclasses import dataclass, replace
 from typing import TypeVar
 
 from chaos.authored.steps import Step
-from chaos.sim.aimed.plan import Trigger
-from chaos.sim.disasters.plan import Disaster
-from chaos.sim.disasters.plan import Step as ComposedStep
-from chaos.sim.privacy.plan import Episode
+from chaos.plans.aimed import Trigger
+from chaos.plans.disasters import Disaster
+from chaos.plans.disasters import Step as ComposedStep
+from chaos.plans.privacy import Episode
 from chaos.sim.run import Outcome, run
 from chaos.sim.scenario import Scenario
 

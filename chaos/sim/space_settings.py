@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from chaos.checkers.observer import Observer
 from chaos.checkers.violation import Violation
-from chaos.sim import random_documents
+from chaos.plans.faults import SAFETY_MS
+from chaos.plans.operations import RANDOM_SPACE
 from chaos.sim.clients import UnaryCall
-from chaos.sim.faults import SAFETY_MS
-from chaos.sim.observer import Observer
 from cluster.errors import BudgetExceeded
 from cluster.foundation.session.operations import Kind, Operation, Reply
 
@@ -40,13 +40,13 @@ class SpaceSettings(Observer):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._source = world.streams.named("settings")
-        self.needed = any(work.space == random_documents.SPACE for work in world.scenario.work)
+        self.needed = any(work.space == RANDOM_SPACE for work in world.scenario.work)
 
     def begin(self) -> None:
         for _ in range(CHANGES):
             limits = {"steps_max": self._source.choice(STEPS), "state_bytes_max": self._source.choice(BYTES)}
             at_ms = self._source.uniform(0.0, SAFETY_MS)
-            self.world.after(at_ms, "call", self._configure, random_documents.SPACE, limits, lambda reply: None)
+            self.world.after(at_ms, "call", self._configure, RANDOM_SPACE, limits, lambda reply: None)
 
     def _configure(self, space: str, limits: dict[str, int | None], answered: object) -> None:
         request = msgspec.json.encode({"space": space, **limits})

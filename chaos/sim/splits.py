@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from chaos.checkers.history import Name
+from chaos.checkers.observer import Observer
 from chaos.sim.clients import UnaryCall
-from chaos.sim.observer import Observer
 from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import SYSTEM_SPACE, LogIndex, Principal, ShardId
 from cluster.raft.messages import Configuration

@@ -10,9 +10,9 @@ from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 from chaos.checkers.violation import Violation
+from chaos.plans.faults import SAFETY_MS
+from chaos.plans.operations import ScheduledOperation
 from chaos.sim.clients import SessionClient
-from chaos.sim.faults import SAFETY_MS
-from chaos.sim.workload import ScheduledOperation
 from cluster.foundation.session.operations import Kind
 from cluster.foundation.session.steering import Page, Steering
 from cluster.ids import NodeId

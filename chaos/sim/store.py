@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
-from chaos.sim.faults import SAFETY_MS
+from chaos.plans.faults import SAFETY_MS
 from chaos.sim.randomness import Streams
 from cluster.errors import ArchiveDamaged, StorageDamaged, Unavailable
 from cluster.node.archive.encryption import KEY_BYTES, ArchiveKeys
@@ -163,6 +163,10 @@ class Bucket:
         if self._world.began_ms and any(begins_ms <= at_ms < ends_ms for begins_ms, ends_ms in self._plan.away_ms):
             return "away"
         return self._source.choice(("busy", "conflict", "lost")) if self._source.random() < self._plan.troubled else ""
+
+    def client(self) -> SimulatedStore:
+        """Return an object store client that is connected to this bucket."""
+        return SimulatedStore(self)
 
 
 class SimulatedStore(ObjectStore):

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from chaos.checkers.violation import Violation
+from chaos.plans.operations import ScheduledOperation
 from chaos.sim.clients import UnaryCall
-from chaos.sim.workload import ScheduledOperation
 from cluster.errors import CodeMissing, StorageError
 from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import Principal

@@ -17,10 +17,10 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import msgspec
 
+from chaos.checkers.observer import Observer
 from chaos.checkers.transfers import check_export, check_numbers
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
-from chaos.sim.observer import Observer
 from cluster.errors import ClusterError, DocumentExists, StorageError, Unavailable
 from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import DocumentId

@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from chaos.checkers.observer import Observer
 from chaos.checkers.violation import Violation
+from chaos.plans.faults import SAFETY_MS
 from chaos.sim.clients import UnaryCall
-from chaos.sim.faults import SAFETY_MS
-from chaos.sim.observer import Observer
 from cluster.documents.state.values.blob import BLOB_BYTES_MAX
 from cluster.errors import FileGone, OutcomeUnknown, StorageError, UploadLost
 from cluster.foundation.session.operations import Kind, Operation, Reply

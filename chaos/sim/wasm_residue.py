@@ -18,7 +18,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 import msgspec
 
-from chaos.sim import documents
+from chaos import documents
+from chaos.plans.operations import WASM_SPACES
 from cluster.documents.deploy import bundle as bundles
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.deploy.wasm_loading import CompiledManifest
@@ -27,9 +28,8 @@ from cluster.documents.wasm.compiling import engine
 from cluster.documents.wasm.guest import CallOutcome, Guest, Program, ReadState
 
 if TYPE_CHECKING:
-    from chaos.sim.workload import ScheduledOperation
+    from chaos.plans.operations import ScheduledOperation
 
-SPACES: Final = ("remains", "remains_of_tables", "remains_of_programs")
 TRAPS: Final = ("unreachable", "accessed the clock")
 """The traps with which the modules' `fail` functions end."""
 _TEXT: Final = Path(documents.__file__).with_name("remains.wat")
@@ -137,7 +137,7 @@ def can_run() -> bool:
 
 def begin(work: Iterable[ScheduledOperation]) -> dict[str, Watched]:
     """Begin a run. Returns the modules that it uses, by space."""
-    if not any(each.space in SPACES for each in work):
+    if not any(each.space in WASM_SPACES for each in work):
         return {}
     _compiled()
     for guest in _guests().values():
@@ -150,7 +150,7 @@ def _guests() -> dict[str, Watched]:
     """The modules, by space."""
     text = _TEXT.read_text()
     guests = RecordingGuest(text), RecordingGuest(text.replace(*_CHANGES_TABLE)), RecordingProgram(_PROGRAM.read_bytes())
-    return dict(zip(SPACES, guests, strict=True))
+    return dict(zip(WASM_SPACES, guests, strict=True))
 
 
 @cache

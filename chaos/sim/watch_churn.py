@@ -8,10 +8,10 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Final
 
-from chaos.sim.faults import SAFETY_MS
-from chaos.sim.observer import Observer
+from chaos.checkers.observer import Observer
+from chaos.plans.faults import SAFETY_MS
+from chaos.plans.operations import ScheduledOperation
 from chaos.sim.randomness import Streams
-from chaos.sim.workload import ScheduledOperation
 from cluster.foundation.session.operations import Kind
 from cluster.ids import NodeId
 

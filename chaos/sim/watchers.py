@@ -14,11 +14,11 @@ import msgspec
 
 from chaos.checkers import aggregates
 from chaos.checkers.live_pages import LiveQuery
+from chaos.checkers.observer import Observer
 from chaos.checkers.violation import Violation
+from chaos.plans.faults import SAFETY_MS
+from chaos.plans.operations import ScheduledOperation
 from chaos.sim.clients import SessionClient
-from chaos.sim.faults import SAFETY_MS
-from chaos.sim.observer import Observer
-from chaos.sim.workload import ScheduledOperation
 from cluster.documents.deploy.bundle import Bundle, decode
 from cluster.errors import CodeMissing, StorageDamaged, UnknownSpace
 from cluster.foundation.session.client_events import (

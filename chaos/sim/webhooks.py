@@ -13,8 +13,8 @@ import msgspec
 
 from chaos.checkers.violation import Violation
 from chaos.checkers.webhooks import check_deliveries
+from chaos.documents import payee
 from chaos.sim.clients import UnaryCall
-from chaos.sim.documents import payee
 from chaos.sim.purges import allows_extra_phase
 from chaos.sim.randomness import Streams
 from cluster.documents.deploy.bundle import from_path

@@ -7,8 +7,9 @@ import random
 from dataclasses import dataclass, field
 from typing import Any
 
+from chaos.plans.faults import SAFETY_MS
+from chaos.plans.operations import WASM_SPACES, ScheduledOperation
 from chaos.sim import wasm_residue
-from chaos.sim.faults import SAFETY_MS
 from cluster.foundation.session.operations import Consistency, Kind
 
 HANDS_SHARE = 0.3
@@ -48,36 +49,6 @@ KIOSKS_SHARE = 0.2
 """Share of seeds with documents whose asks worker functions answer (`kiosk`)."""
 LONE_ALARMS_SHARE = 0.15
 LONE_ALARMS = 6
-
-
-@dataclass(frozen=True, slots=True)
-class ScheduledOperation:
-    """One scheduled client operation in a simulated workload.
-
-    kind: the kind of operation, including WATCH, UNWATCH and PRESENT.
-    unary: whether it is a call with an idempotency key, outside the client's session.
-    keyless: whether it is a unary call without an idempotency key, which is attempted only once.
-    """
-
-    at_ms: float
-    client: int
-    kind: Kind
-    space: str
-    key: str
-    channel: str = ""
-    payload: bytes = b""
-    consistency: Consistency = Consistency.LINEARIZABLE
-    unary: bool = False
-    keyless: bool = False
-
-    @property
-    def writes(self) -> bool:
-        return self.kind in (Kind.SEND, Kind.CREATE, Kind.DELETE)
-
-    def __str__(self) -> str:
-        how = "unary " if self.unary else ""
-        what = f"{self.channel} {self.payload.decode()}" if self.payload or self.channel else ""
-        return f"{self.at_ms:7.0f} c{self.client} {how}{self.kind.name.lower()} {self.space}/{self.key} {what}".rstrip()
 
 
 @dataclass(slots=True)
@@ -524,7 +495,7 @@ class WasmWorkload(Workload):
         source = self.source
         if source.random() >= REMAINS_SHARE or not wasm_residue.can_run():
             return ()
-        documents = [(space, f"r{number}") for space in wasm_residue.SPACES for number in range(2)]
+        documents = [(space, f"r{number}") for space in WASM_SPACES for number in range(2)]
         for place, document in enumerate(documents):
             self._add(20.0 + place, source.randrange(self.clients), Kind.CREATE, *document, payload=b"{}")
             self._add(50.0 + place, source.randrange(self.clients), Kind.WATCH, *document)

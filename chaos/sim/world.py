@@ -8,6 +8,7 @@ are identical.
 from __future__ import annotations
 
 import heapq
+import random
 from collections import Counter, deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -53,6 +54,7 @@ from chaos.checkers.live_pages import LiveQueryChecker
 from chaos.checkers.log_bytes import LogBytes
 from chaos.checkers.newcomers import NewSessionChecker
 from chaos.checkers.newest_code import NewestCode
+from chaos.checkers.observer import Observer, by_event
 from chaos.checkers.old_history import OldHistory
 from chaos.checkers.orphans import Orphans
 from chaos.checkers.own_writes import ReadYourWritesChecker
@@ -69,6 +71,9 @@ from chaos.checkers.trust import SecretRotationChecker
 from chaos.checkers.upgrades import Upgrades
 from chaos.checkers.violation import Violation
 from chaos.checkers.watches import Watches
+from chaos.determinism.event_loop import Runs, SimulatedLoop, immediately
+from chaos.documents import clock, ledger
+from chaos.plans.operations import ScheduledOperation
 from chaos.sim import late_deployment, transfers, wasm_residue
 from chaos.sim.access_changes import AccessChanges
 from chaos.sim.authored import AuthoredTestDriver
@@ -79,19 +84,16 @@ from chaos.sim.crowds import Crowd
 from chaos.sim.days import MembershipRunner
 from chaos.sim.disk import Disk
 from chaos.sim.divergence import Divergences
-from chaos.sim.documents import clock, ledger
 from chaos.sim.erasures import Erasures
-from chaos.sim.event_loop import Runs, SimulatedLoop, immediately
 from chaos.sim.feed_consumer import FeedConsumer
+from chaos.sim.fleet import Fleet
 from chaos.sim.gateway import Stream
 from chaos.sim.injector import Injector
-from chaos.sim.large.fleet import Fleet
 from chaos.sim.late_deployment import LateDeployment
 from chaos.sim.late_duplicates import LateDuplicates
 from chaos.sim.late_retries import LateRetries
 from chaos.sim.network import Network
 from chaos.sim.node import WALL_EPOCH_MS, SimulatedNode
-from chaos.sim.observer import Observer, by_event
 from chaos.sim.older_code import OlderCode, as_of_0_2
 from chaos.sim.operator import Operator
 from chaos.sim.operator_edits import OperatorEdits
@@ -110,7 +112,6 @@ from chaos.sim.thaws import Thaws
 from chaos.sim.uploading import UploadWorkload
 from chaos.sim.watch_churn import WatchChurn
 from chaos.sim.watchers import Watchers
-from chaos.sim.workload import ScheduledOperation
 from cluster import examples
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.loader import BundleLoader
@@ -621,7 +622,11 @@ class World:
     def operate(self, channel: str, kind: Kind, payload: bytes, on_reply: Callable[[Reply], None]) -> None:
         """Send an operator's command to the system document, and retry until it gets a response."""
         operation = Operation(0, kind, "system", "cluster", str(Principal("operator", "moot")), channel, payload)
-        UnaryCall(self, self.streams.named("operator"), operation, on_reply).start()
+        self.call_unary(self.streams.named("operator"), operation, on_reply)
+
+    def call_unary(self, source: random.Random, operation: Operation, on_reply: Callable[[Reply], None]) -> None:
+        """Send an operation on its own stream, and retry until it gets a final response."""
+        UnaryCall(self, source, operation, on_reply).start()
 
     def begin(self, client: str, work: ScheduledOperation) -> Call:
         name = (work.space, work.key)

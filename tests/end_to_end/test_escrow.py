@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-import chaos.sim.documents.purse
+import chaos.documents.purse
 from chaos.live.processes import LiveCluster, until
 from cluster.client import Client, Settings
 from tests.end_to_end.clusters import run_moot
@@ -26,7 +26,7 @@ PURSES = [f"escrow-{number}" for number in range(6)]
 
 @pytest.mark.timeout(600 + TRANSFERS)
 async def test_no_coin_is_lost_or_made_while_leaders_are_killed(live: LiveCluster) -> None:
-    await live.deploy("purse", Path(chaos.sim.documents.purse.__file__))
+    await live.deploy("purse", Path(chaos.documents.purse.__file__))
     async with live.client(settings=PATIENT) as client:
         await asyncio.gather(*(client.create("purse", key) for key in PURSES))
         for first in range(0, TRANSFERS, PER_LEADER):

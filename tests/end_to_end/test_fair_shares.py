@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from chaos.documents import work
 from chaos.live.processes import LiveCluster
-from chaos.sim.documents import work
 from cluster.errors import BudgetExceeded, Overloaded
 from cluster.foundation.session.client_events import Settings
 

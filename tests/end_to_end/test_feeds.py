@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-import chaos.sim.documents
+import chaos.documents
 import cluster.examples.market
 from chaos.live.processes import LiveCluster
 from cluster.client import Client
@@ -27,7 +27,7 @@ async def put(client: Client, key: str, number: int) -> None:
 
 
 async def test_a_feed_resumes_after_a_leader_is_killed_and_the_cli_resumes_from_a_token(live: LiveCluster) -> None:
-    await live.deploy("score", Path(chaos.sim.documents.__file__).with_name("score.py"))
+    await live.deploy("score", Path(chaos.documents.__file__).with_name("score.py"))
     async with live.client() as client:
         for number, key in enumerate(KEYS, 1):
             await client.create("score", key, {"name": key})

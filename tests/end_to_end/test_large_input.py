@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from chaos.documents import club
 from chaos.live.processes import LiveCluster
-from chaos.sim.documents import club
 from cluster.documents.deploy.bundle import from_source
 from cluster.errors import InvalidBundle, InvalidPayload, PermissionDenied
 from cluster.router.limits import Limits

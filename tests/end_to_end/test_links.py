@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import chaos.sim.documents.mirror
+import chaos.documents.mirror
 from chaos.live.processes import LiveCluster
 from cluster.foundation.command_errors import Exit
 from tests.cli.terminal import Finished
@@ -19,7 +19,7 @@ async def links_when(live: LiveCluster, why: str) -> Finished:
 
 
 async def test_a_viewer_sees_a_change_of_another_document_and_moot_reports_what_is_missing(live: LiveCluster) -> None:
-    await live.deploy("mirror", Path(f"{chaos.sim.documents.mirror.__file__}:Mirror"))
+    await live.deploy("mirror", Path(f"{chaos.documents.mirror.__file__}:Mirror"))
     async with live.client(principal="ann@acme") as ann:
         one, other = ann.document("mirror", "one"), ann.document("mirror", "other")
         await one.create()

@@ -17,7 +17,7 @@ import asyncio, ctypes, itertools, os, signal, socket, subprocess, sys, threadin
 from pathlib import Path
 import psutil, pytest
 from hypothesis import given, strategies
-from chaos.sim.guard import sealed
+from chaos.determinism.guard import sealed
 
 short = pytest.mark.timeout(1)
 

@@ -9,7 +9,7 @@ import pytest
 
 TIERS = ("fast", "slow", "extended")
 SLOW_DIRECTORIES = (
-    "tests/chaos/authored/live",
+    "tests/chaos/live/authored",
     "tests/chaos/bench",
     "tests/chaos/live",
     "tests/chaos/mutants",

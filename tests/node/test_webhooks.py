@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from chaos.sim.documents import payee
+from chaos.documents import payee
 from cluster.client import connect
 from cluster.documents.deploy.bundle import from_source
 from cluster.documents.http.webhooks import webhook_sender

@@ -72,9 +72,20 @@ def test_every_upward_or_sideways_import_is_found(skeleton: Path) -> None:
     assert found == planted.keys()
 
 
-def test_a_cycle_between_inner_packages_is_found(skeleton: Path) -> None:
-    (skeleton / "cluster" / "shard" / "reads" / "reader.py").write_text("import cluster.shard.apply.applier\n")
-    (skeleton / "cluster" / "shard" / "apply" / "runner.py").write_text("def late():\n    import cluster.shard.reads.fanout\n")
+@pytest.mark.parametrize(
+    "planted",
+    [
+        {
+            "cluster.shard.reads.reader": "cluster.shard.apply.applier",
+            "cluster.shard.apply.runner": "cluster.shard.reads.fanout",
+        },
+        {"chaos.sim.world": "chaos.checkers.consensus", "chaos.checkers.alarms": "chaos.sim.clients"},
+    ],
+    ids=["cluster", "chaos"],
+)
+def test_a_cycle_between_inner_packages_is_found(skeleton: Path, planted: dict[str, str]) -> None:
+    for module, imported in planted.items():
+        (skeleton / (module.replace(".", "/") + ".py")).write_text(f"def late():\n    import {imported}\n")
     assert "No two packages import each other, at any depth BROKEN" in lint_imports(skeleton).stdout
 
 

@@ -6,7 +6,7 @@ from datetime import timedelta
 
 import pytest
 
-from chaos.sim.documents.mirror import Echo, Mirror
+from chaos.documents.mirror import Echo, Mirror
 from cluster.errors import DocumentFrozen, PermissionDenied, Unavailable
 from cluster.simulate import Screen, Simulation, Visitor
 from tests.simulate.desk import Org, Ticket

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.disasters.archive_copy import ArchiveCopy
 from chaos.checkers.violation import Violation
-from chaos.sim.disasters.traffic import SPACE
+from chaos.plans.journal import SPACE
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, ShardId
 from cluster.node.restore.catalog.catalog import Archive

@@ -17,7 +17,7 @@ import msgspec
 
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
-from chaos.sim.disasters.traffic import CLIENT, SPACE, number_of
+from chaos.plans.journal import CLIENT, SPACE, number_of
 from cluster.foundation.session.operations import Reply
 from cluster.ids import LogIndex, NodeId, Principal, ShardId
 from cluster.shard.map.hashing import Interval, key_hash

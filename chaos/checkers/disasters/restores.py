@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING
 from chaos.checkers.disasters.corruption import check_corruption
 from chaos.checkers.disasters.targets import Contents, RestoreTrial
 from chaos.checkers.violation import Violation
-from chaos.sim.store import SimulatedStore
 from cluster.errors import ArchiveDamaged
 from cluster.node.archive.retention import judged
 from cluster.node.core.archiving.identity.known_timelines import KnownHistory
@@ -119,7 +118,7 @@ def check_retention(world: DisasterWorld, leader: NodeCore) -> None:
     """Run retention on a copy of the archive, as the leader of the system shard would if nothing happened for days."""
     cluster, bucket = world.machines.cluster.hex(), copy.copy(world.stores.bucket)
     bucket.objects, bucket.healed = dict(bucket.objects), True
-    store = SimulatedStore(bucket).of(cluster)
+    store = bucket.client().of(cluster)
     try:
         before = plan_restore(Archive(store, cluster), latest=True, before_gaps=True)
     except ArchiveDamaged:

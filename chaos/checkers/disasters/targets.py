@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from chaos.checkers.disasters.archive_copy import ArchiveCopy
 from chaos.checkers.violation import Violation
-from chaos.sim.disasters.traffic import SPACE, number_of
+from chaos.plans.journal import SPACE, number_of
 from cluster.errors import ArchiveDamaged, InvalidRequest
 from cluster.ids import SYSTEM_SHARD, DocumentId, ShardId
 from cluster.node.restore.catalog.catalog import Archive, sound

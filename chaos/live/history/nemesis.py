@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any, Final
 
-from chaos.authored.live.links import Link, ways_of
-from chaos.authored.live.network import Network
+from chaos.live.authored.links import Link, ways_of
+from chaos.live.authored.network import Network
 from chaos.live.history import wall_clock
 from chaos.live.history.callers import SPACE
 from chaos.live.history.clients import Clients

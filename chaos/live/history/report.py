@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from typing import Final
 from xml.etree.ElementTree import Element
 
-from chaos.authored.live.record import FailedCheck, Fault, LiveCall, LiveRecord
-from chaos.authored.live.report import framed, timeline_section, verdict_header
-from chaos.authored.live.report.elements import make
+from chaos.live.authored.record import FailedCheck, Fault, LiveCall, LiveRecord
+from chaos.live.authored.report import framed, timeline_section, verdict_header
+from chaos.live.authored.report.elements import make
 from chaos.live.history.check import Anomaly
 from chaos.live.history.nemesis import Injection
 from chaos.live.history.operations import Operation, Outcome

@@ -10,7 +10,7 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from chaos.authored.live.network import Network
+from chaos.live.authored.network import Network
 from chaos.live.history import append_list, stale_reads, wall_clock
 from chaos.live.history.callers import SPACE
 from chaos.live.history.check import check

@@ -1,6 +1,5 @@
 """Runs whose faults are triggered by the steps of splits, moves, uploads and other mechanisms: `moot chaos sim --aimed`.
 
-plan.py         the triggers of a run, as data
 steps.py        derives the observable steps from the protocol's types
 mechanisms.py   adds each mechanism's workload to a scenario
 draw.py         generates the scenario of a seed

@@ -10,10 +10,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from chaos.sim import buggify, faults
-from chaos.sim.aimed.plan import Action, Target, Trigger
+from chaos.plans import faults
+from chaos.plans.aimed import Action, Target, Trigger
+from chaos.plans.faults import CRASH_POINTS, Fault, Link
+from chaos.sim import buggify
 from chaos.sim.aimed.steps import Step
-from chaos.sim.faults import CRASH_POINTS, Fault, Link
 from chaos.sim.operator import OperatorTask
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.node.core.node_core import NodeCore

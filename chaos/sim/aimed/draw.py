@@ -12,14 +12,14 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Final
 
+from chaos.plans.aimed import Action, AimedPlan, Target, Trigger
+from chaos.plans.operations import ScheduledOperation
 from chaos.sim import workload
 from chaos.sim.aimed.mechanisms import MECHANISMS, always
-from chaos.sim.aimed.plan import Action, AimedPlan, Target, Trigger
 from chaos.sim.aimed.steps import STEPS
 from chaos.sim.bounds import draw_bounds
 from chaos.sim.randomness import Streams
 from chaos.sim.scenario import LEASES, Limits, Scenario, draw_limits, resized
-from chaos.sim.workload import ScheduledOperation
 
 AIMED_MARKS: Final = (*[f"at_{step}" for step in STEPS], *[action.mark for action in Action])
 CLIENTS: Final = 2

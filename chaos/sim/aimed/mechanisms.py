@@ -7,10 +7,10 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Final, TypeVar
 
-from chaos.sim import faults, uploading
+from chaos.plans import faults
+from chaos.plans.faults import COSTLY, SAFETY_MS, Fault
+from chaos.sim import uploading
 from chaos.sim.days import MembershipScenario, compatible, draw_story
-from chaos.sim.fault_plan import COSTLY
-from chaos.sim.faults import SAFETY_MS, Fault
 from chaos.sim.old_code import SHORT_TIMELINES
 from chaos.sim.operator import OperatorTask
 from chaos.sim.operator_edits import CLOCK

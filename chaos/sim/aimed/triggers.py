@@ -6,12 +6,12 @@ from collections import Counter
 from typing import TYPE_CHECKING
 
 from chaos.checkers.history import Name
+from chaos.checkers.observer import Observer
+from chaos.plans.aimed import Trigger
 from chaos.sim.aimed import steps
 from chaos.sim.aimed.actions import Firing
-from chaos.sim.aimed.plan import Trigger
 from chaos.sim.aimed.steps import Step
 from chaos.sim.clients import UnaryCall
-from chaos.sim.observer import Observer
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import NodeId, ShardId
 from cluster.shard.model.entries import LogCommand

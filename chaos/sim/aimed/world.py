@@ -7,13 +7,13 @@ from typing import Final
 
 from chaos.checkers.completion import Completion
 from chaos.checkers.equal_histories import EqualHistories
+from chaos.checkers.observer import Observer
 from chaos.checkers.polling import Polling
 from chaos.sim.aimed import steps
 from chaos.sim.aimed.steps import Step
 from chaos.sim.aimed.triggers import Triggers
 from chaos.sim.bounds import Bound
 from chaos.sim.node import SimulatedNode
-from chaos.sim.observer import Observer
 from chaos.sim.scenario import Scenario
 from chaos.sim.store import SimulatedArchiveIo
 from chaos.sim.world import World

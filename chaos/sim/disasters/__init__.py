@@ -6,7 +6,6 @@ faults, but have their own workload and checkers (`chaos.checkers.disasters`).
 An episode is a scripted disaster. The source of a recovery is the replica from which a shard is recovered. In identifiers,
 `line` usually means timeline.
 
-plan.py                the disasters of a run, as data
 draw.py                generates the scenario for a seed
 run.py                 the phases of a run
 world.py               the simulated world, and nodes that a command can halt

@@ -7,13 +7,14 @@ from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
 
 from chaos.checkers.violation import Violation
+from chaos.plans.journal import SPACE
 from chaos.sim.disasters.custody import RetiredCopies
 from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.operator import Interrupted
 from chaos.sim.disasters.overlap_episodes import LAST_KEY
 from chaos.sim.disasters.split_episodes import MIDDLE, PARENT, base_of, delete_bases, elect_and_archive
 from chaos.sim.disasters.survivor_episodes import damage_entry, restart_after
-from chaos.sim.disasters.traffic import KEYS, SPACE
+from chaos.sim.disasters.traffic import KEYS
 from cluster.errors import ArchiveDamaged, NothingSurvives
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
 from cluster.node.core.replicas.pending_splits import unapplied_splits

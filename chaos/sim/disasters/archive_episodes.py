@@ -15,10 +15,10 @@ import msgspec
 from chaos.checkers.disasters.archives import NOTICE_MS, restored_in_memory
 from chaos.checkers.disasters.restores import known_history
 from chaos.checkers.violation import Violation
+from chaos.plans.disasters import BACKLOG_COMMANDS
+from chaos.plans.journal import CLIENT, SPACE
 from chaos.sim import divergence, uploading
 from chaos.sim.disasters.injector import until
-from chaos.sim.disasters.plan import BACKLOG_COMMANDS
-from chaos.sim.disasters.traffic import CLIENT, SPACE
 from chaos.sim.world import SPACES
 from cluster.errors import ArchiveDamaged
 from cluster.foundation.session.operations import Kind, Operation

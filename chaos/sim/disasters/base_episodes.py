@@ -8,8 +8,9 @@ from itertools import count
 from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
+from chaos.plans.journal import CLIENT
 from chaos.sim.disasters.injector import until
-from chaos.sim.disasters.traffic import BUNDLE, CLIENT
+from chaos.sim.disasters.traffic import BUNDLE
 from chaos.sim.disasters.world import HaltingNode
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId, NodeId, ShardId

@@ -8,11 +8,12 @@ from unittest.mock import patch
 import msgspec
 
 from chaos.checkers.violation import Violation
+from chaos.plans.journal import CLIENT
 from chaos.sim import divergence
 from chaos.sim.disasters.archive_episodes import FIRST, KEY, N1, N2, N3, _diverge
 from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.machines import Stores
-from chaos.sim.disasters.traffic import CLIENT, KEYS
+from chaos.sim.disasters.traffic import KEYS
 from chaos.sim.store import Bucket, SimulatedStore
 from cluster.documents.deploy.bundle import from_source
 from cluster.foundation.session.operations import Kind, Operation

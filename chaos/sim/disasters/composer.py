@@ -11,15 +11,16 @@ from functools import partial
 
 from chaos.checkers.disasters.restores import check_retention
 from chaos.checkers.violation import Violation
+from chaos.plans.disasters import Action, Step
+from chaos.plans.journal import SPACE
 from chaos.sim import uploading
 from chaos.sim.disasters.archive_episodes import hang_picture
 from chaos.sim.disasters.custody import RetiredCopies
 from chaos.sim.disasters.episode_context import RETRY_S, EpisodeContext
 from chaos.sim.disasters.injector import DisasterInjector, until
 from chaos.sim.disasters.operator import DisasterOperator, Interrupted
-from chaos.sim.disasters.plan import Action, Step
 from chaos.sim.disasters.stops import ReplicaStopper
-from chaos.sim.disasters.traffic import KEYS, SPACE
+from chaos.sim.disasters.traffic import KEYS
 from chaos.sim.world import SPACES
 from cluster.errors import ClusterError, NodeAlive
 from cluster.ids import SYSTEM_SHARD, NodeId

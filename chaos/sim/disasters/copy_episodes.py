@@ -11,9 +11,10 @@ from typing import TYPE_CHECKING
 from unittest.mock import patch
 
 from chaos.checkers.violation import Violation
+from chaos.plans.journal import SPACE
 from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.split_episodes import base_of
-from chaos.sim.disasters.traffic import KEYS, SPACE
+from chaos.sim.disasters.traffic import KEYS
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.node.core import node_metadata
 from cluster.shard.health import HealthEvent

@@ -7,10 +7,8 @@ import random
 from collections.abc import Iterator
 from dataclasses import replace
 
-from chaos.sim import faults
-from chaos.sim.bounds import Bound
-from chaos.sim.disasters.episodes import EPISODES, OLD_CODE, OLD_COMMANDS, SMALL_BACKLOG, SMALL_LOGS
-from chaos.sim.disasters.plan import (
+from chaos.plans import faults
+from chaos.plans.disasters import (
     Action,
     ArchiveExchanged,
     Blow,
@@ -26,6 +24,8 @@ from chaos.sim.disasters.plan import (
     SourceLost,
     Step,
 )
+from chaos.sim.bounds import Bound
+from chaos.sim.disasters.episodes import EPISODES, OLD_CODE, OLD_COMMANDS, SMALL_BACKLOG, SMALL_LOGS
 from chaos.sim.fault_plan import Theme, draw_faults
 from chaos.sim.old_code import SHORT_TIMELINES
 from chaos.sim.randomness import Streams

@@ -11,11 +11,12 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from chaos.checkers.violation import Violation
+from chaos.plans.disasters import BACKLOG_COMMANDS
+from chaos.plans.journal import SPACE
 from chaos.sim.disasters.custody import RetiredCopies
 from chaos.sim.disasters.injector import LOOK_S, links_of, silence, until
 from chaos.sim.disasters.operator import DisasterOperator, Interrupted
-from chaos.sim.disasters.plan import BACKLOG_COMMANDS
-from chaos.sim.disasters.traffic import KEYS, SPACE, Traffic
+from chaos.sim.disasters.traffic import KEYS, Traffic
 from chaos.sim.disasters.world import Halt
 from chaos.sim.network import SILENCE_MS
 from cluster.errors import ApplyHalted, ClusterError, NodeAlive

@@ -11,6 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from chaos.checkers.violation import Violation
+from chaos.plans.disasters import BACKLOG_BYTES, BACKLOG_COMMANDS
 from chaos.sim.disasters import (
     ancestor_episodes,
     archive_episodes,
@@ -42,7 +43,6 @@ from chaos.sim.disasters import (
     unsurveyed_episodes,
     upgrade_episodes,
 )
-from chaos.sim.disasters.plan import BACKLOG_BYTES, BACKLOG_COMMANDS
 from chaos.sim.disasters.traffic import KEYS
 from cluster.errors import QuorumStands
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId

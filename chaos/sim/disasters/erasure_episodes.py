@@ -9,11 +9,11 @@ import math
 from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
+from chaos.plans.journal import SPACE
 from chaos.sim.disasters.archive_episodes import FIRST, KEY, N1, N2, N3, run_retention_days_later
 from chaos.sim.disasters.copy_episodes import N4, N5, N6
 from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.split_episodes import elect_and_archive
-from chaos.sim.disasters.traffic import SPACE
 from cluster.ids import DocumentId
 from cluster.node.restore.restore import plan_restore
 from cluster.shard.archive.names import BASES, ERASED

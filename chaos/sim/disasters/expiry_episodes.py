@@ -7,7 +7,7 @@ from itertools import count
 from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
-from chaos.sim.disasters.traffic import CLIENT
+from chaos.plans.journal import CLIENT
 from cluster.documents.deploy.bundle import code_hash, from_source
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId

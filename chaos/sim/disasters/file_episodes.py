@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from chaos.checkers.violation import Violation
+from chaos.plans.journal import CLIENT
 from chaos.sim import uploading
 from chaos.sim.disasters.archive_episodes import KEY, PICTURE, hang_picture
 from chaos.sim.disasters.injector import LOOK_S, until
-from chaos.sim.disasters.traffic import CLIENT
 from chaos.sim.world import SPACES
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId

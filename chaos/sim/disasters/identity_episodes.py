@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from chaos.checkers.violation import Violation
+from chaos.plans.journal import CLIENT
 from chaos.sim import divergence
 from chaos.sim.disasters.injector import until
-from chaos.sim.disasters.traffic import CLIENT, KEYS
+from chaos.sim.disasters.traffic import KEYS
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.shard.archive.names import BASES, LOGS, PACKS, node_name

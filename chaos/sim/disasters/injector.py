@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from chaos.sim.disasters.plan import (
+from chaos.plans.disasters import (
     ArchiveExchanged,
     Blow,
     Change,
@@ -19,9 +19,10 @@ from chaos.sim.disasters.plan import (
     OnlyVoterLost,
     SourceLost,
 )
-from chaos.sim.disasters.traffic import KEYS, SPACE, Traffic
+from chaos.plans.faults import Link
+from chaos.plans.journal import SPACE
+from chaos.sim.disasters.traffic import KEYS, Traffic
 from chaos.sim.disasters.world import Halt
-from chaos.sim.faults import Link
 from chaos.sim.network import SILENCE_MS
 from cluster.errors import ClusterError, StorageDamaged
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId

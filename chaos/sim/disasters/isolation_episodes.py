@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from chaos.checkers.violation import Violation
-from chaos.sim.disasters.traffic import CLIENT, SPACE
+from chaos.plans.journal import CLIENT, SPACE
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.shard.archive.names import BASES

@@ -5,10 +5,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
+from chaos.plans.journal import SPACE
 from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.removal_episodes import FIRST, MIDDLE, N1, N2, N5, _fill_first, _lose_child
 from chaos.sim.disasters.survivor_episodes import damage_entry, restart_after
-from chaos.sim.disasters.traffic import KEYS, SPACE
+from chaos.sim.disasters.traffic import KEYS
 from cluster.errors import NodeAlive, QuorumStands
 from cluster.ids import LogIndex
 from cluster.node.core.node_core import NodeCore

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from chaos.checkers.observer import Observer
 from chaos.sim.disasters.admin import SimulatedAdmin, SimulatedClusterAccess
 from chaos.sim.membership import SimulatedMembership, join, listed
-from chaos.sim.observer import Observer
 from chaos.sim.safety_copies import MemorySafetyCopies
 from chaos.sim.store import Bucket, SimulatedArchiveIo, SimulatedStore
 from cluster.foundation.config import InitialNode

@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.disasters.archive_copy import ArchiveCopy
 from chaos.checkers.violation import Violation
+from chaos.plans.journal import SPACE
 from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.operator import REASON
 from chaos.sim.disasters.split_episodes import MIDDLE, PARENT, base_of, elect_and_archive
-from chaos.sim.disasters.traffic import KEYS, SPACE
+from chaos.sim.disasters.traffic import KEYS
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.node.restore.catalog.catalog import Archive, read_catalog

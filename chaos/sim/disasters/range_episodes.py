@@ -6,9 +6,10 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 from unittest.mock import patch
 
+from chaos.plans.journal import SPACE
 from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.split_episodes import base_of, elect_and_archive
-from chaos.sim.disasters.traffic import KEYS, SPACE
+from chaos.sim.disasters.traffic import KEYS
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.node.core.replicas.splits import SplitExecutor
 from cluster.shard.map.hashing import HASH_SPACE, key_hash

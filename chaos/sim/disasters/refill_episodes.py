@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.disasters.archives import NOTICE_MS
 from chaos.checkers.violation import Violation
+from chaos.plans.journal import SPACE
 from chaos.sim.disasters.archive_episodes import FIRST, KEY, N1, N2, N3
 from chaos.sim.disasters.injector import until
-from chaos.sim.disasters.traffic import SPACE
 from cluster.ids import DocumentId, LogIndex
 from cluster.shard.archive.history import HistoryPosition, history_folder, parse_history_name
 from cluster.shard.archive.names import BASES, ERASED, HISTORY, LOGS, node_name

@@ -8,9 +8,10 @@ from collections.abc import Awaitable
 from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
+from chaos.plans.journal import SPACE
 from chaos.sim import divergence
 from chaos.sim.disasters.injector import until
-from chaos.sim.disasters.traffic import KEYS, SPACE
+from chaos.sim.disasters.traffic import KEYS
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.tools.admin.recovery import Recovery
 

@@ -7,10 +7,11 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
+from chaos.plans.journal import SPACE
 from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.plan_episodes import replace_by_newcomers
 from chaos.sim.disasters.survivor_episodes import damage_entry, damage_value, restart_after, save_one_record_ahead
-from chaos.sim.disasters.traffic import KEYS, SPACE
+from chaos.sim.disasters.traffic import KEYS
 from cluster.errors import ClusterError, NothingSurvives
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, NodeId, ShardId
 from cluster.node.core.node_core import NodeCore

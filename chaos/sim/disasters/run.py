@@ -8,13 +8,13 @@ from collections.abc import Callable
 
 from chaos.checkers.disasters.restores import check_restores
 from chaos.checkers.violation import Violation
+from chaos.plans.disasters import Scripted
 from chaos.sim.disasters.composer import Composer
 from chaos.sim.disasters.custody import RetiredCopies
 from chaos.sim.disasters.episode_context import EpisodeContext
 from chaos.sim.disasters.episodes import EPISODES
 from chaos.sim.disasters.injector import LOOK_S, DisasterInjector
 from chaos.sim.disasters.operator import DisasterOperator
-from chaos.sim.disasters.plan import Scripted
 from chaos.sim.disasters.traffic import KEYS, Traffic
 from chaos.sim.disasters.world import DisasterWorld
 from cluster.errors import DocumentFrozen

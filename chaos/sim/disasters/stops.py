@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import random
 
+from chaos.plans.journal import SPACE
 from chaos.sim.disasters.episode_context import EpisodeContext
 from chaos.sim.disasters.injector import LOOK_S, until
-from chaos.sim.disasters.traffic import KEYS, SPACE
+from chaos.sim.disasters.traffic import KEYS
 from chaos.sim.disasters.world import Halt
 from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE, DocumentId, LogIndex, NodeId
 from cluster.shard.replica import ShardReplica

@@ -7,9 +7,10 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from chaos.checkers.violation import Violation
+from chaos.plans.journal import SPACE
 from chaos.sim.disasters.injector import LOOK_S, until
 from chaos.sim.disasters.plan_episodes import propose_burst
-from chaos.sim.disasters.traffic import KEYS, SPACE
+from chaos.sim.disasters.traffic import KEYS
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, NodeId, ShardId
 from cluster.shard.archive.names import BASES
 from cluster.shard.health import HealthEvent

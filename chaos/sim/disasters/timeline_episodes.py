@@ -9,9 +9,10 @@ from unittest.mock import patch
 
 from chaos.checkers.disasters.archives import NOTICE_MS
 from chaos.checkers.violation import Violation
+from chaos.plans.journal import SPACE
 from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.plan_episodes import propose_burst
-from chaos.sim.disasters.traffic import KEYS, SPACE
+from chaos.sim.disasters.traffic import KEYS
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.node.restore.catalog.catalog import read_catalog

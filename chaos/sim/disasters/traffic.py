@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from chaos.documents import journal
+from chaos.plans.journal import CLIENT, SPACE
 from chaos.sim.clients import UnaryCall
-from chaos.sim.documents import journal
 from cluster.documents.deploy.bundle import from_path
 from cluster.errors import BudgetExceeded, ClusterError
 from cluster.foundation.session.operations import Consistency, Kind, Operation, Reply
 from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE, NodeId, ShardId
 from cluster.shard.map.hashing import Interval
-from cluster.shard.model.entries import LogCommand
 from cluster.shard.storage.bundles import bundle_hash
 from cluster.shard.system.program import OPERATOR
 from cluster.tools.rpc.calls import NodeRoute, ask_one
@@ -28,26 +28,14 @@ from cluster.tools.rpc.calls import NodeRoute, ask_one
 if TYPE_CHECKING:
     from chaos.sim.disasters.world import DisasterWorld
 
-SPACE = "journal"
 BUNDLE = from_path(Path(journal.__file__))
 KEYS = tuple("abcdefgh")
-CLIENT = "client@sim"
 PATIENCE_MS = 1_500.0
 WRITE_EVERY_S = 0.15
 READ_EVERY_S = 0.4
 CHANGE_EVERY_S = 0.9
 SHARDS_MAX = 4
 MOVE_STEPS_MAX = 40
-
-
-def number_of(command: LogCommand) -> int:
-    """Return the number that a client assigned to a command, or 0 if the command has none."""
-    return int(msgspec.json.decode(command.payload)["number"]) if command.channel in ("note", "pay", "halt") else 0
-
-
-def halting_number(command: LogCommand) -> int:
-    """Return the number of a command on the `halt` channel, or 0 for any other command."""
-    return number_of(command) if command.channel == "halt" else 0
 
 
 class Traffic:

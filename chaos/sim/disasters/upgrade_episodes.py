@@ -10,11 +10,11 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
+from chaos.plans.journal import SPACE
 from chaos.sim.disasters.injector import until
 from chaos.sim.disasters.isolation_episodes import check_isolated
 from chaos.sim.disasters.split_episodes import elect_and_archive
 from chaos.sim.disasters.survivor_episodes import recover_with_padding
-from chaos.sim.disasters.traffic import SPACE
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.node.admin.context import Row
 from cluster.node.core.replicas.halts import HALTS_PROTOCOL_VERSION

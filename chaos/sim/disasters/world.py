@@ -12,13 +12,13 @@ from chaos.checkers.disasters.journals import Journals
 from chaos.checkers.disasters.owners import RangeOwnershipChecker
 from chaos.checkers.disasters.safety_copies import SafetyCopyChecker
 from chaos.checkers.disasters.targets import PointInTimeChecker
+from chaos.checkers.observer import Observer
+from chaos.determinism.event_loop import SimulatedLoop
+from chaos.plans.faults import Crash
+from chaos.plans.journal import halting_number
 from chaos.sim.disasters.machines import Machines, Stores
 from chaos.sim.disasters.operator import Interrupted
-from chaos.sim.disasters.traffic import halting_number
-from chaos.sim.event_loop import SimulatedLoop
-from chaos.sim.faults import Crash
 from chaos.sim.node import Killed, SimulatedNode
-from chaos.sim.observer import Observer
 from chaos.sim.scenario import Scenario
 from chaos.sim.world import World
 from cluster.documents.meter import METER

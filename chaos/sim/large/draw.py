@@ -10,9 +10,9 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
+from chaos.plans.faults import SAFETY_MS, Crash, Fault, LeaderCrash, Partition
+from chaos.plans.large import LargePlan, Member
 from chaos.sim.bounds import Bound
-from chaos.sim.faults import SAFETY_MS, Crash, Fault, LeaderCrash, Partition
-from chaos.sim.large.plan import LargePlan, Member
 from chaos.sim.network import SILENCE_MS
 from chaos.sim.randomness import Streams
 from chaos.sim.scenario import LEASE_DRIFT, LEASES, PATIENT_MS, Limits, Scenario, draw_limits, node_names, resized

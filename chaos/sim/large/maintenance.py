@@ -13,8 +13,8 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Final, cast
 
 from chaos.checkers.violation import Violation
+from chaos.plans.operations import ScheduledOperation
 from chaos.sim.node import SimulatedNode
-from chaos.sim.workload import ScheduledOperation
 from cluster.errors import Unavailable
 from cluster.foundation.session.operations import Kind
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
@@ -24,7 +24,7 @@ from cluster.node.admin.maintenance import DURATION_MS_MAX, RETRY_AFTER_MS, set_
 from cluster.shard.replica import ShardReplica
 
 if TYPE_CHECKING:
-    from chaos.sim.large.plan import LargePlan
+    from chaos.plans.large import LargePlan
     from chaos.sim.world import World
 
 CHECKER: Final = "maintenance"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from chaos.sim.privacy.plan import CONTROL_SPACE, Step
+from chaos.plans.privacy import CONTROL_SPACE, Step
 
 PLACES = {
     "room": ("board", "safe"),

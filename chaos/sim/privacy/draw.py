@@ -5,11 +5,11 @@ from __future__ import annotations
 import random
 from dataclasses import replace
 
+from chaos.plans.privacy import RESUMING, Circumstance, Episode, Interruption, PrivacyPlan, Step
 from chaos.sim.disasters.draw import ORDINARY
 from chaos.sim.fault_plan import Theme, draw_faults
 from chaos.sim.privacy.actions import ACTIONS, CONTROL, PLACES, Action, write
 from chaos.sim.privacy.model import admits_after, hidden_steps
-from chaos.sim.privacy.plan import RESUMING, Circumstance, Episode, Interruption, PrivacyPlan, Step
 from chaos.sim.privacy.visitors import CROWD_CREDIT_BYTES
 from chaos.sim.randomness import Streams
 from chaos.sim.scenario import PATIENT_MS, Limits, Scenario, draw_limits, node_names, resized

@@ -1,6 +1,6 @@
 """A reference model that determines which values of a script are hidden from the viewer.
 
-It encodes the intent of the author of `chaos.sim.documents.rooms`. It never evaluates the real policies, because a bug in their
+It encodes the intent of the author of `chaos.documents.rooms`. It never evaluates the real policies, because a bug in their
 evaluation would then go unnoticed.
 """
 
@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Sequence
 
-from chaos.sim.privacy.plan import Step
+from chaos.plans.privacy import Step
 
 
 def hidden_steps(steps: Sequence[Step]) -> set[int]:

@@ -11,8 +11,8 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 from chaos.checkers.history import Name
+from chaos.plans.privacy import VIEWER, Circumstance, Interruption
 from chaos.sim.privacy.actions import ACTIONS
-from chaos.sim.privacy.plan import VIEWER, Circumstance, Interruption
 from cluster.ids import NodeId, ShardId
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.viewers import Viewer, WatchGroup

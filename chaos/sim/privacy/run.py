@@ -18,10 +18,10 @@ from itertools import count
 import msgspec
 
 from chaos.checkers.violation import Violation
+from chaos.documents.rooms import OWNER
+from chaos.plans.privacy import RESUMING, VIEWER, Circumstance, Episode, Interruption, Step
 from chaos.sim.clients import UnaryCall
-from chaos.sim.documents.rooms import OWNER
 from chaos.sim.privacy.paths import PathCoverage
-from chaos.sim.privacy.plan import RESUMING, VIEWER, Circumstance, Episode, Interruption, Step
 from chaos.sim.privacy.spaces import AGGREGATE, INDEX, UPGRADES
 from chaos.sim.privacy.visitors import CREDIT_BYTES, CROWD_CREDIT_BYTES, ScriptedClient
 from chaos.sim.privacy.world import PrivacyWorld

@@ -6,8 +6,8 @@ from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
-from chaos.sim.documents import rooms
-from chaos.sim.privacy.plan import CONTROL_SPACE
+from chaos.documents import rooms
+from chaos.plans.privacy import CONTROL_SPACE
 from cluster.documents.deploy.bundle import decode, from_path
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Program

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.history import Name
 from chaos.checkers.violation import Violation
+from chaos.plans.privacy import VIEWER
 from chaos.sim.clients import SessionClient
 from chaos.sim.gateway import Stream
-from chaos.sim.privacy.plan import VIEWER
 from cluster.errors import PermissionDenied
 from cluster.foundation.session.client import ClientSession
 from cluster.foundation.session.client_events import (

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from chaos.checkers.noninterference import Noninterference, Transcript
-from chaos.sim.event_loop import SimulatedLoop
+from chaos.checkers.observer import Observer
+from chaos.determinism.event_loop import SimulatedLoop
+from chaos.plans.privacy import Interruption
 from chaos.sim.node import SimulatedNode
-from chaos.sim.observer import Observer
-from chaos.sim.privacy.plan import Interruption
 from chaos.sim.privacy.spaces import SPACES, UPGRADES, compiled
 from chaos.sim.scenario import Scenario
 from chaos.sim.world import World

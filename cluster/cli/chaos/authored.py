@@ -29,7 +29,7 @@ def run_test(place: str, seeds: range, jobs: int) -> Exit:
     """Run a test with the given seeds and print the outcomes. Raises WrongUsage if the test does not exist."""
     _fix_hashes()
     declaration = loaded(place)
-    from chaos.authored.seeds import draw_test
+    from chaos.sim.authored_seeds import draw_test
     from chaos.sim.batch import sweep
 
     with progress("seeds", len(seeds)) as advance:
@@ -69,10 +69,10 @@ def run_again(place: str, seed: int, only: str, *, debug: bool) -> Exit:
     _fix_hashes()
     only_text()
     loaded(place)
-    from chaos.authored import parts
     from chaos.authored.report import failure_text
-    from chaos.authored.seeds import draw_test, failure_of
     from chaos.checkers.violation import Violation
+    from chaos.sim import authored_parts as parts
+    from chaos.sim.authored_seeds import draw_test, failure_of
     from chaos.sim.run import run
 
     scenario = draw_test(place, seed)
@@ -118,9 +118,9 @@ def loaded(place: str) -> Declaration:
 
 def _show_shrunk(place: str, outcome: Outcome) -> None:
     """Shrink a failing run and print the result."""
-    from chaos.authored import parts
     from chaos.authored.report import failure_text
-    from chaos.authored.seeds import draw_test, failure_of
+    from chaos.sim import authored_parts as parts
+    from chaos.sim.authored_seeds import draw_test, failure_of
     from chaos.sim.shrink import Shrinker
 
     drawn = draw_test(place, outcome.seed)

@@ -1,4 +1,4 @@
-"""`moot chaos live FILE::CLASS`: runs an author's chaos test against real processes. The run is in chaos/authored/live."""
+"""`moot chaos live FILE::CLASS`: runs an author's chaos test against real processes. The run is in chaos/live/authored."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ from cluster.foundation.humanize import counted
 from cluster.tools.local.connections import NamedCluster
 
 if TYPE_CHECKING:
-    from chaos.authored.live.record import LiveRecord
-    from chaos.authored.live.schedule import Schedule
+    from chaos.live.authored.record import LiveRecord
+    from chaos.live.authored.schedule import Schedule
     from cluster.chaos.declaration import Declaration
 
 SECONDS: Final = 60
@@ -69,7 +69,7 @@ def live(
     Example: moot chaos live test_cards.py::Table; moot chaos live test_cards.py::Table --seconds 10 --seed 7 --report run.html
     """
     declaration = loaded(test)
-    from chaos.authored.live.schedule import draw
+    from chaos.live.authored.schedule import draw
 
     seed = secrets.randbelow(SEED_MAX) if seed is None else seed
     if schedule is not None and (seconds is not None or write is not None):
@@ -94,7 +94,7 @@ def live(
         raise WrongUsage(f"cannot write {report}: no such directory", state="nothing was started")
     record = _run(test, declaration, planned, seed, context, there)
     if report is not None:
-        from chaos.authored.live.report import page
+        from chaos.live.authored.report import page
 
         _write(report, page(record))
     if wants_json():
@@ -116,7 +116,7 @@ def _command(test: str, *options: str, context: str) -> str:
 
 def _read(path: Path, nodes: Sequence[str]) -> Schedule:
     """Read a schedule file. `nodes` are the nodes of the target cluster, if it already exists. Raises WrongUsage."""
-    from chaos.authored.live.schedule import ScheduleInvalid, read
+    from chaos.live.authored.schedule import ScheduleInvalid, read
 
     try:
         with named_file("read", path, "nothing was started"):
@@ -133,15 +133,15 @@ def _write(path: Path, text: str) -> None:
 
 def _nodes_of(there: NamedCluster) -> Sequence[str]:
     """Return the node names of a running cluster. Raises ClusterError."""
-    from chaos.authored.live.running_cluster import RunningCluster
+    from chaos.live.authored.running_cluster import RunningCluster
 
     return run(RunningCluster.reach(there)).nodes
 
 
 def _draw_for(there: NamedCluster, seed: int, seconds: float) -> Schedule:
     """Generate a schedule with only the faults that all nodes allow. Raises InvalidRequest if they allow none."""
-    from chaos.authored.live.running_cluster import RunningCluster
-    from chaos.authored.live.schedule import draw
+    from chaos.live.authored.running_cluster import RunningCluster
+    from chaos.live.authored.schedule import draw
 
     async def ask() -> Schedule:
         tested = await RunningCluster.reach(there)
@@ -154,9 +154,9 @@ def _run(
     test: str, declaration: Declaration, schedule: Schedule, seed: int, context: str, there: NamedCluster | None
 ) -> LiveRecord:
     """Run the test on the cluster `there`, or on a new one if that is None. Raises CommandFailed and ClusterError."""
-    from chaos.authored.live.guard import guarded
-    from chaos.authored.live.run import run_live, run_there
     from chaos.checkers.violation import Violation
+    from chaos.live.authored.guard import guarded
+    from chaos.live.authored.run import run_live, run_there
     from chaos.live.processes import NotReached
 
     if there is None:

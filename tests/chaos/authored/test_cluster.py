@@ -15,9 +15,9 @@ import pytest
 from chaos.authored import single_node
 from chaos.authored.loading import NoSuchTest, load_test
 from chaos.authored.report import Failure
-from chaos.authored.seeds import draw_test, run_seed
+from chaos.plans.faults import ClientRestart
 from chaos.sim.authored import ENDED, plan_of
-from chaos.sim.faults import ClientRestart
+from chaos.sim.authored_seeds import draw_test, run_seed
 from chaos.sim.run import run
 from chaos.sim.scenario import draw_authored
 from cluster.chaos import Actor, Chaos, Run, eventually, rule
@@ -70,7 +70,7 @@ def test_correct_documents_cause_no_false_positives(sound: type[Chaos]) -> None:
 
 @pytest.mark.extended
 def test_a_seed_is_reproducible_under_any_string_hash_seed() -> None:
-    source = f"from chaos.authored.seeds import *; print(run(draw_test({CARDS!r}, 3)).trace)"
+    source = f"from chaos.sim.authored_seeds import *; print(run(draw_test({CARDS!r}, 3)).trace)"
     other = environment() | {"PYTHONHASHSEED": "7"}
     done = subprocess.run([sys.executable, "-c", source], env=other, capture_output=True, text=True, timeout=100, check=True)
     assert done.stdout.strip() == run(draw_test(CARDS, 3)).trace

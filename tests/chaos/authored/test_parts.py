@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from chaos.authored import parts
 from chaos.authored.coverage import labels_of
-from chaos.authored.seeds import draw_authored, plan_of
+from chaos.sim import authored_parts as parts
+from chaos.sim.authored_seeds import draw_authored, plan_of
 from chaos.sim.run import run
 from chaos.sim.scenario import Scenario
 from chaos.sim.shrink import Shrinker

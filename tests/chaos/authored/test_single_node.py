@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from chaos.authored import single_node
-from chaos.authored.seeds import run_seed
+from chaos.sim.authored_seeds import run_seed
 from cluster.chaos import Actor, Chaos, Run, answers, eventually, invariant, rule, shown
 from cluster.chaos.declaration import read_declaration
 from cluster.errors import InvalidName

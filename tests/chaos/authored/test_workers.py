@@ -13,7 +13,7 @@ import pytest
 
 from chaos.authored import single_node
 from chaos.authored.report import Failure
-from chaos.authored.seeds import run_seed
+from chaos.sim.authored_seeds import run_seed
 from cluster.chaos import Actor, Chaos, Run, Silent, answers, eventually, rule
 from cluster.chaos.actor import Call
 from cluster.chaos.declaration import read_declaration

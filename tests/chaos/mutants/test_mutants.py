@@ -16,7 +16,7 @@ from chaos.mutants.mutant import Mutant, Patch, collector
 from chaos.mutants.results import markdown
 from chaos.mutants.runner import MUTANTS, SEEDS_MAX, MutantResult, fails_by_itself, hunt, hunt_all
 from chaos.mutants.seed_filters import WIPES
-from chaos.sim.faults import Wipe
+from chaos.plans.faults import Wipe
 from chaos.sim.run import Outcome
 from chaos.sim.scenario import Scenario, draw
 from cluster.documents.wasm.engine.pages import pages_are_known

@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 
 from chaos.mutants.runner import MUTANTS
+from chaos.plans.aimed import Action, AimedPlan, Trigger
 from chaos.sim.aimed import steps
 from chaos.sim.aimed.actions import Firing
 from chaos.sim.aimed.draw import draw_aimed
-from chaos.sim.aimed.plan import Action, AimedPlan, Trigger
 from chaos.sim.days import steady_work
 from chaos.sim.operator import OperatorTask
 from chaos.sim.run import run

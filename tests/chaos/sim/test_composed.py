@@ -12,10 +12,10 @@ import pytest
 from chaos.checkers.disasters.restores import _check_arrivals
 from chaos.checkers.disasters.targets import RestoreTrial
 from chaos.checkers.violation import Violation
+from chaos.plans.disasters import Action
 from chaos.sim.batch import COMPOSED, CUSTODY
 from chaos.sim.disasters.draw import STOPS, draw_without_stops
 from chaos.sim.disasters.operator import DisasterOperator
-from chaos.sim.disasters.plan import Action
 from chaos.sim.disk import Disk
 from chaos.sim.report import failure_lines
 from chaos.sim.run import run

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.sim.faults import Crash, Fault, Pause
+from chaos.plans.faults import Crash, Fault, Pause
 from chaos.sim.report import failure_lines
 from chaos.sim.run import run
 from chaos.sim.scenario import Scenario, draw

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.sim.faults import Divergence, LeaderCrash
+from chaos.plans.faults import Divergence, LeaderCrash
 from chaos.sim.report import failure_lines
 from chaos.sim.run import Outcome, run
 from chaos.sim.scenario import draw

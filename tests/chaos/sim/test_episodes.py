@@ -13,9 +13,9 @@ import pytest
 
 from chaos.mutants import diagnoses, disasters, restores
 from chaos.mutants.expected_checkers import MEANT
+from chaos.plans.disasters import BACKLOG_COMMANDS, Scripted
 from chaos.sim.batch import DISASTERS, SCRIPTED
 from chaos.sim.disasters import plan_episodes
-from chaos.sim.disasters.plan import BACKLOG_COMMANDS, Scripted
 from chaos.sim.disasters.traffic import Traffic
 from chaos.sim.report import failure_lines, verdict
 from chaos.sim.run import run

@@ -14,18 +14,18 @@ from chaos.checkers import flows
 from chaos.checkers.history import Name
 from chaos.checkers.old_history import OldHistory
 from chaos.checkers.violation import Violation
+from chaos.determinism.guard import sealed
+from chaos.plans.faults import ClockJump, ReadsFail
+from chaos.plans.operations import ScheduledOperation
 from chaos.sim.bounds import bounded
 from chaos.sim.counted_work import _WorkBoundPhase, count_work
-from chaos.sim.faults import ClockJump, ReadsFail
 from chaos.sim.feed_consumer import FeedConsumer
-from chaos.sim.guard import sealed
 from chaos.sim.lone_node import LoneNode
 from chaos.sim.node import SimulatedNode
 from chaos.sim.restoring import restore_archive
 from chaos.sim.run import _converge, _warm_up
 from chaos.sim.scenario import Scenario, draw
 from chaos.sim.store import ArchivePlan
-from chaos.sim.workload import ScheduledOperation
 from chaos.sim.world import World
 from cluster.documents.deploy.bundle import code_hash
 from cluster.foundation.access import Access

@@ -7,12 +7,12 @@ from collections.abc import Iterator
 
 import pytest
 
+from chaos.determinism.guard import sealed
+from chaos.plans.operations import ScheduledOperation
 from chaos.sim.faulty_leader import LeaderFault, begin_leader_fault, keeps_state
-from chaos.sim.guard import sealed
 from chaos.sim.node import SimulatedNode
 from chaos.sim.run import _warm_up
 from chaos.sim.scenario import draw
-from chaos.sim.workload import ScheduledOperation
 from chaos.sim.world import World
 from cluster.foundation.session.operations import Kind
 from cluster.ids import ShardId

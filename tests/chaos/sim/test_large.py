@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 
 from chaos.mutants.runner import MUTANTS
+from chaos.plans.large import Member
 from chaos.sim.batch import ROUTINES
 from chaos.sim.large.draw import draw_large
-from chaos.sim.large.plan import Member
 from chaos.sim.run import run
 from chaos.sim.scenario import Scenario, node_names, resized
 from chaos.sim.world import World

@@ -9,17 +9,17 @@ from typing import Any
 
 import pytest
 
+from chaos.determinism.guard import sealed
+from chaos.plans.faults import SAFETY_MS, ClockJump
+from chaos.plans.operations import ScheduledOperation
 from chaos.sim.bounds import bounded
 from chaos.sim.days import MembershipScenario, draw_story
-from chaos.sim.faults import SAFETY_MS, ClockJump
-from chaos.sim.guard import sealed
 from chaos.sim.operator import OperatorTask
 from chaos.sim.randomness import Streams
 from chaos.sim.run import _converge, _warm_up, run
 from chaos.sim.scenario import Scenario, draw
 from chaos.sim.steering import steer_pages
 from chaos.sim.store import ArchivePlan
-from chaos.sim.workload import ScheduledOperation
 from chaos.sim.world import World
 from cluster.foundation.session.operations import Kind
 from cluster.node.core.archiving.config import ArchiveConfig

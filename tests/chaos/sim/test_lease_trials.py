@@ -8,7 +8,7 @@ from itertools import count, islice
 
 import pytest
 
-from chaos.sim.faults import ClockSlew, LeaderCut, LeaderPause, LeaderSlow
+from chaos.plans.faults import ClockSlew, LeaderCut, LeaderPause, LeaderSlow
 from chaos.sim.run import run
 from chaos.sim.scenario import Scenario, deafens, draw
 from tests.seeds import first_seed

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from chaos.sim.guard import sealed
+from chaos.determinism.guard import sealed
 from chaos.sim.node import SimulatedNode
 from chaos.sim.run import _warm_up
 from chaos.sim.scenario import draw

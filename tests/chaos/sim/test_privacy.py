@@ -14,10 +14,10 @@ import pytest
 from chaos.checkers.noninterference import Noninterference, Transcript
 from chaos.checkers.violation import Violation
 from chaos.mutants.runner import MUTANTS
+from chaos.plans.privacy import CONTROL_SPACE, Circumstance, Episode, Interruption
 from chaos.sim.batch import PRIVACY
 from chaos.sim.privacy.actions import ACTIONS, write
 from chaos.sim.privacy.model import hidden_steps
-from chaos.sim.privacy.plan import CONTROL_SPACE, Circumstance, Episode, Interruption
 from chaos.sim.report import failure_lines
 from chaos.sim.run import Outcome, run
 from chaos.sim.scenario import Scenario

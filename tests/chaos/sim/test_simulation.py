@@ -14,11 +14,11 @@ from pathlib import Path
 
 import pytest
 
+from chaos.determinism.guard import AmbientAccess, sealed
 from chaos.mutants.runner import MUTANTS
 from chaos.sim import shrink as shrinking
 from chaos.sim.batch import Totals, run_seeds, sweep
 from chaos.sim.coverage import MARKS
-from chaos.sim.guard import AmbientAccess, sealed
 from chaos.sim.report import failure_lines, lines_of, summary
 from chaos.sim.run import Outcome, run
 from chaos.sim.scenario import Scenario, draw

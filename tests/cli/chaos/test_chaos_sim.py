@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from chaos.plans.disasters import CommandHalts
 from chaos.sim.coverage import DISASTER_MARKS
 from chaos.sim.disasters.draw import draw_disasters
-from chaos.sim.disasters.plan import CommandHalts
 from chaos.sim.privacy.paths import PAIRS
 from chaos.sim.run import Outcome
 from tests.cli.terminal import called

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from chaos.authored import single_node
-from chaos.authored.seeds import run_seed
+from chaos.sim.authored_seeds import run_seed
 from cluster.chaos import Actor, Chaos, Run, eventually, invariant, rule
 from cluster.chaos.declaration import Declaration, read_declaration
 from cluster.documents.api.document import Document

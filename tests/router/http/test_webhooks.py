@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from chaos.sim.documents import payee
+from chaos.documents import payee
 from cluster.documents.http.requests import REQUEST_BODY_BYTES_MAX, decoded
 from cluster.errors import ConfigurationInvalid, InvalidPayload, Unauthenticated, Unavailable
 from cluster.ids import DocumentId

@@ -8,14 +8,14 @@ from typing import Any
 
 import msgspec
 
-import chaos.sim.documents
+import chaos.documents
 from cluster.documents.deploy import bundle
 from cluster.foundation.session.operations import Kind, Reply
 from tests.node.core.alarm_cluster import AnyLoader
 from tests.node.core.world import Client, World, tallies
 
 KEYS = [f"k{number}" for number in range(8)]
-SOURCE = Path(chaos.sim.documents.__file__).with_name("score.py")
+SOURCE = Path(chaos.documents.__file__).with_name("score.py")
 CODE = bundle.from_path(SOURCE).encode()
 SCORE = {"space": "score"}
 

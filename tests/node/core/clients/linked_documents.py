@@ -5,14 +5,14 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-import chaos.sim.documents.mirror
+import chaos.documents.mirror
 from cluster.documents.deploy.bundle import from_path
 from cluster.foundation.session.operations import Kind
 from tests.node.core.alarm_cluster import authored
 from tests.node.core.world import Client, World
 
 SPACE = "mirror"
-BUNDLE, ECHO = (from_path(Path(f"{chaos.sim.documents.mirror.__file__}:{name}")).encode() for name in ("Mirror", "Echo"))
+BUNDLE, ECHO = (from_path(Path(f"{chaos.documents.mirror.__file__}:{name}")).encode() for name in ("Mirror", "Echo"))
 
 
 def mirrors(*keys: str, **options: Any) -> tuple[World, Client]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-import chaos.sim.documents.purse
+import chaos.documents.purse
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.runtime import Settings
 from cluster.foundation.session.operations import Kind
@@ -15,7 +15,7 @@ from tests.node.core.alarm_cluster import authored
 from tests.node.core.world import SimulatedNode
 
 SPACE = "purse"
-BUNDLE = from_path(Path(chaos.sim.documents.purse.__file__)).encode()
+BUNDLE = from_path(Path(chaos.documents.purse.__file__)).encode()
 DIARY = """
 from cluster import Command, Document, Maybe, Principal, field, on, read
 

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 import pytest
 
-import chaos.sim.documents
+import chaos.documents
 from cluster.documents.deploy import bundle
 from cluster.foundation.session.operations import Kind
 from cluster.ids import NodeId, ShardId
@@ -26,7 +26,7 @@ from tests.node.core.world import Client, World, failure_of
 
 pytestmark = pytest.mark.slow
 
-SOURCE = Path(chaos.sim.documents.__file__).with_name("score.py")
+SOURCE = Path(chaos.documents.__file__).with_name("score.py")
 GATE = "    @read.gate\n    def enter(self, who: Principal) -> bool:\n        return who.agent == 'eve'\n"
 FOR_EVE = GATE.join(SOURCE.read_text().rsplit("    gate = anyone\n", 1))
 """Code whose aggregate admits nobody else."""
