@@ -26,7 +26,7 @@ from random import Random
 
 sys.path.insert(0, os.getcwd())
 
-import edge_texts
+import edge_strings
 import known_differences
 from edge_values import ANNOTATIONS, DECLARATIONS, VALUES
 
@@ -84,17 +84,21 @@ OF_ANNOTATION = [
 ]
 NUMBERS = [*VALUES["int"], *VALUES["float"], *VALUES["decimal"], "True", "Level.LOW", "Bits(7)", "'ab'", "'é'"]
 TEXT_TAKERS = [
-    (edge_texts.iso_text, 40, ["datetime.fromisoformat(a)", "date.fromisoformat(a)", "time.fromisoformat(a)"]),
-    (edge_texts.format_spec, 100, ["format(b, a)"]),
-    (edge_texts.percent_template, 20, ["a % b"]),
+    (edge_strings.iso_text, 40, ["datetime.fromisoformat(a)", "date.fromisoformat(a)", "time.fromisoformat(a)"]),
+    (edge_strings.format_spec, 100, ["format(b, a)"]),
+    (edge_strings.percent_template, 20, ["a % b"]),
     (
-        edge_texts.number_text,
+        edge_strings.number_text,
         10,
         ["int(a)", "int(a, 0)", "float(a)", "Decimal(a)", "UUID(a)", "float.fromhex(a)", "bytes.fromhex(a)"],
     ),
-    (edge_texts.prose, 5, ["textwrap.wrap(a, 5)", "textwrap.shorten(a, 12)", "textwrap.dedent(a)", "textwrap.indent(a, '>')"]),
-    (edge_texts.prose, 5, ["list(csv.reader(io.StringIO(a)))", "list(csv.reader([a], escapechar='\\\\', strict=True))"]),
-    (edge_texts.prose, 5, ["csv.writer(io.StringIO()).writerow([a, ''])", "urllib.parse.quote(a)", "a.title().split()"]),
+    (
+        edge_strings.prose,
+        5,
+        ["textwrap.wrap(a, 5)", "textwrap.shorten(a, 12)", "textwrap.dedent(a)", "textwrap.indent(a, '>')"],
+    ),
+    (edge_strings.prose, 5, ["list(csv.reader(io.StringIO(a)))", "list(csv.reader([a], escapechar='\\\\', strict=True))"]),
+    (edge_strings.prose, 5, ["csv.writer(io.StringIO()).writerow([a, ''])", "urllib.parse.quote(a)", "a.title().split()"]),
 ]
 """A generator of texts, how many times `SAMPLES` it is asked, and expressions in a text `a` and a number `b`."""
 DECLARING = re.compile(
