@@ -25,103 +25,105 @@ EPILOG = (
 LOCAL: Final = "Local cluster"
 COMMANDS: Final[dict[str, LazyCommand | Group]] = {
     "demo": LazyCommand(
-        "local.demo", "Start here", "Start a cluster, kill leaders while a client writes, and verify that no write is lost."
+        ".local.demo", "Start here", "Start a cluster, kill leaders while a client writes, and verify that no write is lost."
     ),
     "play": LazyCommand(
-        "local.play", "Start here", "Run a multi-user browser demo (chat, editor, cards) in which you can kill the leader."
+        ".local.play", "Start here", "Run a multi-user browser demo (chat, editor, cards) in which you can kill the leader."
     ),
-    "new": LazyCommand("project.new", "Documents", "Create a project with a working document type."),
-    "dev": LazyCommand("project.dev", "Documents", "Run a document type in a local development server with live reload."),
-    "deploy": LazyCommand("project.deploy", "Documents", "Build a project, and deploy its documents and pages."),
+    "new": LazyCommand(".project.new", "Documents", "Create a project with a working document type."),
+    "dev": LazyCommand(".project.dev", "Documents", "Run a document type in a local development server with live reload."),
+    "deploy": LazyCommand(".project.deploy", "Documents", "Build a project, and deploy its documents and pages."),
     "testkit": LazyCommand(
-        "project.testkit", "Documents", "Run the simulator as a backend for document tests written in other languages."
+        ".project.testkit", "Documents", "Run the simulator as a backend for document tests written in other languages."
     ),
     "wasm": Group(
         "Documents",
         "Create, build and validate WebAssembly document types.",
-        {"project.new": "new", "project.wasm": "build check"},
+        {".project.new": "new", ".project.wasm": "build check"},
         defaults={"new": {"lang": "c"}},  # users also look for `moot new` here
     ),
     "space": Group(
         "Documents",
         "Deploy and manage document types.",
         {
-            "space.commands": "list show errors",
-            "space.aggregate": "aggregate find",
-            "space.feed": "feed",
-            "space.deploy": "deploy rollback retry",
-            "space.editions": "check",
-            "space.restore": "restore",
-            "space.restore_code": "restore-code",
-            "space.restore_fields": "restore-fields",
-            "space.explain": "explain",
-            "space.schema": "schema",
-            "space.transfer": "export import",
-            "space.fork": "fork",
-            "space.usage": "usage fund",
-            "space.settings": "settings",
-            "space.delete": "delete",
+            ".space.commands": "list show errors",
+            ".space.aggregate": "aggregate find",
+            ".space.feed": "feed",
+            ".space.deploy": "deploy rollback retry",
+            ".space.editions": "check",
+            ".space.restore": "restore",
+            ".space.restore_code": "restore-code",
+            ".space.restore_fields": "restore-fields",
+            ".space.explain": "explain",
+            ".space.schema": "schema",
+            ".space.transfer": "export import",
+            ".space.fork": "fork",
+            ".space.usage": "usage fund",
+            ".space.settings": "settings",
+            ".space.delete": "delete",
         },
     ),
-    "worker": LazyCommand("project.worker", "Documents", "Run a project's worker functions, which answer asks from documents."),
+    "worker": LazyCommand(
+        ".project.worker", "Documents", "Run a project's worker functions, which answer asks from documents."
+    ),
     "doc": Group(
         "Documents",
         "Create, update, read, watch, inspect and repair documents.",
         {
-            "doc.commands": "create send read blob watch list delete",
-            "doc.history": "inspect log replay",
-            "doc.time_travel": "show diff why audit",
-            "doc.fork": "fork",
-            "doc.repair": "repair thaw",
-            "doc.erase": "erase",
-            "doc.divergences": "divergences",
-            "doc.links": "links",
-            "doc.flows": "flows",
-            "doc.answer": "answer",
+            ".doc.commands": "create send read blob watch list delete",
+            ".doc.history": "inspect log replay",
+            ".doc.time_travel": "show diff why audit",
+            ".doc.fork": "fork",
+            ".doc.repair": "repair thaw",
+            ".doc.erase": "erase",
+            ".doc.divergences": "divergences",
+            ".doc.links": "links",
+            ".doc.flows": "flows",
+            ".doc.answer": "answer",
         },
     ),
-    "up": LazyCommand("local.commands", LOCAL, "Start a local cluster and deploy the example document types."),
-    "down": LazyCommand("local.commands", LOCAL, "Stop all nodes of the local cluster."),
-    "kill": LazyCommand("local.commands", LOCAL, "Kill a node (SIGKILL) to simulate a crash."),
+    "up": LazyCommand(".local.commands", LOCAL, "Start a local cluster and deploy the example document types."),
+    "down": LazyCommand(".local.commands", LOCAL, "Stop all nodes of the local cluster."),
+    "kill": LazyCommand(".local.commands", LOCAL, "Kill a node (SIGKILL) to simulate a crash."),
     "pause": LazyCommand(
-        "local.commands",
+        ".local.commands",
         LOCAL,
         "Pause a node (SIGSTOP) to simulate a hang: its connections stay open, but it does not respond.",
     ),
-    "restart": LazyCommand("local.commands", LOCAL, "Restart a running node, start a stopped node, or resume a paused node."),
+    "restart": LazyCommand(".local.commands", LOCAL, "Restart a running node, start a stopped node, or resume a paused node."),
     "status": LazyCommand(
-        "status.commands", "Any cluster", "Show the health of a cluster, with a suggested action for each problem."
+        ".status.commands", "Any cluster", "Show the health of a cluster, with a suggested action for each problem."
     ),
     "top": LazyCommand(
-        "status.top", "Any cluster", "Show the current load by node, shard, document, user, handler and worker."
+        ".status.top", "Any cluster", "Show the current load by node, shard, document, user, handler and worker."
     ),
     "dashboard": LazyCommand(
-        "status.dashboard", "Any cluster", "Serve a web dashboard of a cluster's problems, nodes, shards, rates and documents."
+        ".status.dashboard", "Any cluster", "Serve a web dashboard of a cluster's problems, nodes, shards, rates and documents."
     ),
     "nodes": LazyCommand(
-        "status.commands",
+        ".status.commands",
         "Any cluster",
         "List the nodes with their state, address, leader and replica counts, versions and labels.",
     ),
     "where": LazyCommand(
-        "status.commands", "Any cluster", "Show the shard, leader and replicas of a document, whether or not it exists."
+        ".status.commands", "Any cluster", "Show the shard, leader and replicas of a document, whether or not it exists."
     ),
     "shards": Group(
         "Any cluster",
         "Show, move, split and repair shards.",
         {
-            "shards.commands": "list show transfer isolate",
-            "shards.move": "move",
-            "shards.split": "split",
-            "shards.recover": "recover",
-            "shards.placement": "why freeze thaw",
-            "shards.time": "time",
+            ".shards.commands": "list show transfer isolate",
+            ".shards.move": "move",
+            ".shards.split": "split",
+            ".shards.recover": "recover",
+            ".shards.placement": "why freeze thaw",
+            ".shards.time": "time",
         },
         groups={
             "retired": Group(
                 "",
                 "List, keep or give up the data of replicas that have left service.",
-                {"shards.retired": "list keep give-up"},
+                {".shards.retired": "list keep give-up"},
             )
         },
     ),
@@ -129,63 +131,63 @@ COMMANDS: Final[dict[str, LazyCommand | Group]] = {
         "Operating",
         "Start, invite, drain, decommission or fence a node.",
         {
-            "node.start": "start",
-            "node.invite": "invite",
-            "node.maintenance": "maintenance",
-            "node.drain": "drain decommission",
-            "node.distrust": "distrust",
-            "node.upgrade": "finish-upgrade",
+            ".node.start": "start",
+            ".node.invite": "invite",
+            ".node.maintenance": "maintenance",
+            ".node.drain": "drain decommission",
+            ".node.distrust": "distrust",
+            ".node.upgrade": "finish-upgrade",
         },
     ),
     "backup": Group(
         "Operating",
         "List and verify archives (continuous backups), and restore a cluster from one.",
-        {"backup.commands": "list verify restore release"},
+        {".backup.commands": "list verify restore release"},
         details="Nodes with the `archive` setting back up continuously. `moot status` shows how far the archive lags behind.",
     ),
-    "config": Group("Operating", "Show a node's configuration.", {"config": "show"}),
+    "config": Group("Operating", "Show a node's configuration.", {".config": "show"}),
     "secrets": Group(
         "Operating",
         "Create, inspect and rotate the secrets of a secure cluster.",
-        {"security.secrets": "create router status rotate"},
+        {".security.secrets": "create router status rotate"},
     ),
-    "support": Group("Operating", "Collect diagnostics for a bug report.", {"status.support": "bundle"}),
+    "support": Group("Operating", "Collect diagnostics for a bug report.", {".status.support": "bundle"}),
     "bench": Group(
         "Operating",
         "Measure throughput, latency, CPU and recovery of a local cluster.",
         {
-            "bench.commands": "send flood runaways strangers watch recover failover gossip idle aggregate query grow "
+            ".bench.commands": "send flood runaways strangers watch recover failover gossip idle aggregate query grow "
             "links services crowd tally http views steps wasm",
-            "bench.peers": "peers",
-            "bench.transfer": "transfer",
-            "bench.rooms": "rooms",
-            "bench.scale": "scale",
+            ".bench.peers": "peers",
+            ".bench.transfer": "transfer",
+            ".bench.rooms": "rooms",
+            ".bench.scale": "scale",
         },
     ),
     "chaos": Group(
         "Operating",
         "Test clusters under injected faults, in simulation or with real processes.",
         {
-            "chaos.sim": "sim shrink mutants",
-            "chaos.gossip": "gossip",
-            "chaos.privacy": "privacy",
-            "chaos.days": "days",
-            "chaos.live": "live",
-            "chaos.history": "history",
-            "chaos.disks": "disks",
-            "chaos.routers": "routers",
-            "chaos.soak": "soak",
-            "chaos.drill": "drill",
+            ".chaos.sim": "sim shrink mutants",
+            ".chaos.gossip": "gossip",
+            ".chaos.privacy": "privacy",
+            ".chaos.days": "days",
+            ".chaos.live": "live",
+            ".chaos.history": "history",
+            ".chaos.disks": "disks",
+            ".chaos.routers": "routers",
+            ".chaos.soak": "soak",
+            ".chaos.drill": "drill",
         },
     ),
     "authority": Group(
         "Access",
         "Manage the identity providers (authorities) that a secure cluster trusts.",
-        {"security.authority": "add remove"},
+        {".security.authority": "add remove"},
     ),
-    "token": Group("Access", "Create and revoke authentication tokens.", {"security.token": "create revoke"}),
-    "access": Group("Access", "Manage user roles in a secure cluster.", {"security.access": "grant revoke list changes"}),
-    "context": Group("Access", "Manage named cluster connections (contexts).", {"context": "add use list remove"}),
+    "token": Group("Access", "Create and revoke authentication tokens.", {".security.token": "create revoke"}),
+    "access": Group("Access", "Manage user roles in a secure cluster.", {".security.access": "grant revoke list changes"}),
+    "context": Group("Access", "Manage named cluster connections (contexts).", {".context": "add use list remove"}),
 }
 """The commands in help order. A test checks each summary against the command's own help."""
 

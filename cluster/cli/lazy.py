@@ -53,7 +53,10 @@ class Group(NamedTuple):
 
 
 CommandTable = Mapping[str, str | LazyCommand | Group]
-"""The declaration of each command. A string is the name of a module in this package."""
+"""The declaration of each command. A string is the name of a module.
+
+Module names are relative to this package and start with a dot, which distinguishes `.chaos.sim` from the simulator.
+"""
 
 
 class _Commands(Mapping[str, Any]):
@@ -94,7 +97,7 @@ def _group(group: Group) -> typer.Typer:
 
 
 def _function(module: str, command: str) -> Any:
-    found, name = import_module(f"{PACKAGE}.{module}"), command.replace("-", "_")
+    found, name = import_module(module, PACKAGE), command.replace("-", "_")
     return getattr(found, f"{name}_", None) or getattr(found, name)
 
 

@@ -398,9 +398,8 @@ def origins(data: bytes, root: Path) -> dict[str, str]:
 
 def has_workers(source: bytes) -> bool:
     """Whether a module defines workers, which run outside the cluster and are not bundled."""
-    return b"workers" in source and not {"moot.workers", "cluster.workers"}.isdisjoint(
-        vendoring.imported(source, "", package=False)
-    )
+    names = {f"{package}.workers" for package in ("moot", "cluster")}  # the wheel's build would rename a literal
+    return b"workers" in source and not names.isdisjoint(vendoring.imported(source, "", package=False))
 
 
 def _read(file: Path, bytes_max: int = FILE_BYTES_MAX) -> bytes:
