@@ -2,7 +2,7 @@
 
 The hook maps `cluster/` to `moot` and `chaos/` to `moot.harness`. It rewrites only imports and string literals that are exactly
 a module name, so line numbers match the repository. `checkout/moot.py` becomes `cluster.py`, an alias of the package
-(`cluster.foundation.import_alias`) that keeps `import cluster` working.
+(`cluster.foundation.import_alias`) that keeps `import cluster` working. `DEVELOPER_TOOLS` are left out.
 
 The `moot-client` wheel contains only the modules listed under `only` in its pyproject.toml, and their imports. Its sdist cannot
 refer to the repository, so it contains the same renamed modules and a pyproject.toml that needs no hook.
@@ -23,7 +23,18 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 ROOT: Final = Path(__file__).resolve().parents[1]
 FOLDERS: Final = {"cluster": "moot", "chaos": "moot/harness"}
-LEFT_OUT: Final = ("__pycache__", "node_modules")
+CACHES: Final = ("__pycache__", "node_modules")
+DEVELOPER_TOOLS: Final = (
+    "chaos/bench/codec.py",
+    "chaos/bench/frames.py",
+    "chaos/demo/make_recording.py",
+    "chaos/detection",
+    "chaos/model",
+    "chaos/programs",
+    "chaos/runaways/__main__.py",
+    "cluster/client/make_sync.py",
+)
+"""What no `moot` command needs. These run only in a checkout."""
 SDIST_TABLES: Final = """\
 [tool.hatch.version]
 path = "moot/__init__.py"
@@ -62,7 +73,7 @@ def write_package(target: Path, only: Collection[str]) -> None:
     kept = {*map(file_of, needed(only, modules))} if only else None
     for folder, name in FOLDERS.items():
         for path in (ROOT / folder).rglob("*"):
-            if not path.is_file() or any(part in LEFT_OUT for part in path.relative_to(ROOT).parts):
+            if not path.is_file() or is_left_out(path.relative_to(ROOT)):
                 continue
             if kept is None or path.with_suffix(".py") in kept or path.name == "py.typed":
                 place = target / name / path.relative_to(ROOT / folder)
@@ -72,6 +83,11 @@ def write_package(target: Path, only: Collection[str]) -> None:
                 else:
                     shutil.copyfile(path, place)
     (target / "cluster.py").write_text(renamed((ROOT / "deploy" / "checkout" / "moot.py").read_text("utf-8"), modules), "utf-8")
+
+
+def is_left_out(path: Path) -> bool:
+    """Return whether no wheel contains this file, whose path is relative to the repository."""
+    return any(part in CACHES for part in path.parts) or any(map(path.is_relative_to, DEVELOPER_TOOLS))
 
 
 def modules_of(root: Path) -> Iterator[str]:

@@ -1,15 +1,18 @@
-"""Tests that the wheel, built from the files that the image copies, contains the complete packages and nothing else."""
+"""Tests that the wheel, built from the files that the image copies, contains the packages without the developer tools."""
 
 from __future__ import annotations
 
+import json
 import os
 import re
+import runpy
 import subprocess
 import sys
 import tarfile
 import textwrap
 import zipfile
 from email import message_from_bytes
+from itertools import filterfalse
 from pathlib import Path
 
 import pytest
@@ -19,6 +22,8 @@ from tests.prerequisites import skip_outside_ci
 pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
+HOOK = runpy.run_path(str(ROOT / "deploy" / "hatch_build.py"))
+TOOLS = [ROOT / tool for tool in HOOK["DEVELOPER_TOOLS"]]
 PACKAGES = {"cluster": "moot", "chaos": "moot/harness"}
 """Folders of the repository, and what they are called in the wheel."""
 RUNTIME_MODULES = {
@@ -55,16 +60,36 @@ def wheel_names(wheel: Path) -> list[str]:
         return archive.namelist()
 
 
-def test_wheel_holds_every_module_and_file_of_the_packages(wheel: Path) -> None:
-    names = set(wheel_names(wheel))
+def is_tool(path: Path) -> bool:
+    return any(map(path.is_relative_to, TOOLS))
+
+
+def test_the_wheel_has_every_file_of_the_packages_except_the_developer_tools(wheel: Path) -> None:
+    names = {name for name in wheel_names(wheel) if name.startswith("moot/")}
     wanted = {
         f"{name}/{path.relative_to(ROOT / package).as_posix()}"
         for package, name in PACKAGES.items()
         for path in (ROOT / package).rglob("*")
+        if not is_tool(path)
         if path.is_file() and not any(part == "__pycache__" or part.startswith(".") for part in path.relative_to(ROOT).parts)
     }
-    assert wanted - names == set()
+    assert names == wanted
     assert "moot/py.typed" in names
+
+
+def test_nothing_in_the_wheel_imports_a_developer_tool() -> None:
+    """A string that is a module's name counts too, because it may be imported lazily or run with `python -m`."""
+    assert [tool for tool in TOOLS if not tool.exists()] == []
+    files = {module: HOOK["file_of"](module) for module in HOOK["modules_of"](ROOT)}
+    tools = {module for module, file in files.items() if is_tool(file)}
+    used = {}
+    for module in files.keys() - tools:
+        source = files[module].read_text()
+        used[module] = set(re.findall(r'(?:import |")((?:chaos|cluster)\.[\w.]+)', source))
+        for package, names in re.findall(r"from ([\w.]+) import (\([^)]*|.*)", source):
+            used[module] |= {package, *(f"{package}.{name}" for name in re.findall(r"\w+", names))}
+    assert "chaos.sim.world" in set().union(*used.values())
+    assert {module: names & tools for module, names in used.items() if names & tools} == {}
 
 
 def test_the_wheel_contains_only_the_package_and_its_alias(wheel: Path) -> None:
@@ -105,6 +130,27 @@ def test_both_names_give_the_same_objects(installed: Path) -> None:
     run(installed, "-c", f"import sys; FOLDER = {str(installed)!r}\n" + textwrap.dedent(program))
 
 
+def test_every_command_loads(installed: Path) -> None:
+    """Commands are imported by name, and the build rewrites strings that are the names of modules."""
+    program = """
+        from typer.main import get_command
+        from moot.cli.app import app
+        commands = [get_command(app)]
+        for command in commands:
+            commands += [command.commands[name] for name in getattr(command, "commands", ())]
+            print(command.name)
+    """
+    assert {"sim", "up"} <= set(run(installed, "-c", textwrap.dedent(program)).split())
+
+
+@pytest.mark.parametrize("package", ["moot", "cluster"])
+def test_the_released_command_writes_the_npm_package(installed: Path, package: str, tmp_path: Path) -> None:
+    run(installed, "-m", f"{package}.gateway.npm_package", str(tmp_path / "client"))
+    files = json.loads((tmp_path / "client" / "package.json").read_text())["files"]
+    assert "moot.js" in files
+    assert [file for file in files if not (tmp_path / "client" / file).is_file()] == []
+
+
 def test_an_installed_moot_works_beside_the_package_that_is_called_cluster(installed: Path) -> None:
     """PyPI has one, and its folder comes before our file of that name."""
     command = [
@@ -135,14 +181,13 @@ def test_packages_import_only_what_the_wheel_depends_on() -> None:
     allowed = {*sys.stdlib_module_names, *PACKAGES, *RUNTIME_MODULES, shown}
     strangers = set()
     for package in PACKAGES:
-        for path in (ROOT / package).rglob("*.py"):
+        for path in filterfalse(is_tool, (ROOT / package).rglob("*.py")):
             names = re.findall(r"^ *(?:import|from) ([\w.]+)(?: import .*| as \w+)?$", path.read_text(), flags=re.MULTILINE)
             strangers |= {f"{path.relative_to(ROOT)}: {name}" for name in names if name.partition(".")[0] not in allowed}
     store = "cluster/node/archive/object_store.py: obstore"
     traces = {each for each in strangers if ": opentelemetry" in each}
     assert {each.partition(":")[0] for each in traces} == {"cluster/client/traces.py", "cluster/node/telemetry/span_export.py"}
-    in_checkout = {f"chaos/detection/generated.py: {name}" for name in ("hypothesis", "pytest")}  # it runs the tests
-    assert strangers - traces - in_checkout == {"cluster/pytest_plugin.py: pytest", f"{store}.exceptions", f"{store}.store"}
+    assert strangers - traces == {"cluster/pytest_plugin.py: pytest", f"{store}.exceptions", f"{store}.store"}
 
 
 def test_wheel_names_its_command_license_and_oldest_python(wheel: Path) -> None:
