@@ -1,7 +1,8 @@
 """The source of all seeds in the tests.
 
-Every gating run uses the same seeds, whatever the commit or the machine. Only `make fuzz` varies them, through `FUZZ_SEED`.
-It selects the tests that use the functions of this module, so import them by name: `from tests.seeds import first_seed`.
+Every gating run uses the same seeds, whatever the commit or the machine. Only `make fuzz` and the nightly run vary them,
+through `FUZZ_SEED`. `make fuzz` selects the tests that use the functions of this module, so import them by name:
+`from tests.seeds import first_seed`.
 """
 
 from __future__ import annotations

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ast
 import re
-import subprocess
 import tomllib
 from collections import Counter
 from collections.abc import Iterator
@@ -14,34 +13,13 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.version import Version
 
-ROOT = Path(__file__).parents[2]
+from tests.project.checkout import ROOT, TRACKED, name_of
+
 PURE = ("documents/", "foundation/session/", "gossip/", "node/core/", "raft/", "router/routing.py", "shard/")
 MODULES_MAX = 22
 AMBIENT_CALLS = {"os.urandom", "os.getrandom", "os.environ.get", "os.getenv", "uuid.uuid1", "uuid.uuid4", "os.getpid"}
-
-
-def tracked() -> list[Path]:
-    """Files of the checkout as git knows them, or, without git, everything outside hidden and generated folders."""
-    try:
-        listing = subprocess.run(["git", "ls-files", "-z"], cwd=ROOT, capture_output=True, check=True, timeout=30).stdout
-        paths = [ROOT / name for name in listing.decode().split("\0") if name]
-    except (OSError, subprocess.CalledProcessError):
-        skipped = {"node_modules", "__pycache__", "build", "dist", "data"}
-        paths = [
-            path
-            for path in ROOT.rglob("*")
-            if path.is_file() and not any(part.startswith(".") or part in skipped for part in path.relative_to(ROOT).parts[:-1])
-        ]
-    return sorted(path for path in paths if path.is_file())
-
-
-TRACKED = tracked()
 PYTHON = [path for path in TRACKED if path.suffix == ".py" and not path.is_relative_to(ROOT / "cluster" / "v1")]
 MARKDOWN = [path for path in TRACKED if path.suffix == ".md"]
-
-
-def name_of(path: Path) -> str:
-    return path.relative_to(ROOT).as_posix()
 
 
 def is_in(path: Path, places: tuple[str, ...]) -> bool:
