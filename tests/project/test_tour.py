@@ -14,14 +14,17 @@ from tests.node.membership.founding import a_cluster
 
 ROOT = Path(__file__).parents[2]
 SOURCE = b"""
-from moot import Command, Document, anyone, on
+from moot import Command, Document, anyone, field, on
 
 class Tour(Document):
     gate = anyone
+    knocks: int = field.public(0)
+    secret: int = field.private(0)
 
     @on.message
     def knock(self, ctx: Command) -> None:
-        pass
+        self.knocks += 1
+        self.secret += 1
 """
 
 
@@ -40,7 +43,7 @@ def noting(calls):
         threading.setprofile(None)
 
 
-def check_way(section: str, calls: Iterator[tuple[str, str]]) -> None:
+def check_path(section: str, calls: Iterator[tuple[str, str]]) -> None:
     stops = re.findall(r"^\| `(\S+)` \| `(\S+)` \|", section, re.MULTILINE)
     assert len(stops) > 10
     for file, function in stops:
@@ -49,13 +52,19 @@ def check_way(section: str, calls: Iterator[tuple[str, str]]) -> None:
 
 
 async def test_a_node_calls_the_functions_of_the_tour_in_their_order(tmp_path: Path) -> None:
-    _, message, code = (ROOT / "docs/internals/tour.md").read_text().split("\n## ")
-    of_message, of_code = [], []
+    _, message, delta, code = (ROOT / "docs/internals/tour.md").read_text().split("\n## ")
+    of_message, of_delta, of_code = [], [], []
     async with a_cluster(tmp_path) as (node, _), connect(f"127.0.0.1:{node.config.client_port}", principal="a@b") as client:
         with noting(of_code):
             await client.admin("DeploySpace", space="tour", files=[{"path": "tour.py", "content": SOURCE}])
             await client.create("tour", "a", {})
         with noting(of_message):
             await client.send("tour", "a", "knock", {})
-    check_way(message, iter(of_message))
-    check_way(code, iter(of_code))
+        async with client.watch("tour", "a") as watch:
+            await anext(watch)
+            with noting(of_delta):
+                await client.send("tour", "a", "knock", {})
+                await anext(watch)
+    check_path(message, iter(of_message))
+    check_path(delta, iter(of_delta))
+    check_path(code, iter(of_code))

@@ -41,7 +41,7 @@ CODE: Final = "manifest"
 _HOW: Final = "see docs/authoring/wasm.md"
 _HOW_IN_TYPESCRIPT: Final = "see docs/authoring/typescript.md"
 _ADVISED_IN_TYPESCRIPT: Final = ("construct", "on-missing", "upgrade")
-"""The class rules whose advice also applies to TypeScript, once deploy/spelling.py has translated it."""
+"""The class rules whose advice also applies to TypeScript, once checks/typescript_terms.py has translated it."""
 
 
 @dataclass(frozen=True, slots=True)

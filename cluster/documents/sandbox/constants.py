@@ -123,7 +123,7 @@ ALIASES: Final[dict[Any, type]] = {}
 
 
 def constant(value: Any) -> Any:
-    """Return the immutable form of a value that a module assigns. deploy/mutable_globals.py reports values that have none."""
+    """Return the immutable form of a module's value. deploy/checks/mutable_globals.py reports values that have none."""
     if METER.semantics < 2:
         return value
     if value.__class__ is FunctionType:

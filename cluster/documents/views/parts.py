@@ -7,8 +7,8 @@ class of viewers. `advance` updates a part and returns the patch. Its cost is pr
 that must run again.
 
 Invariant: after `advance`, a part equals the result of `make`, and the patch transforms the old value into the new one. The
-patch is a function of these two values (`state/differences.py`), so it reveals nothing about intermediate positions. The only
-exception is the edits of a Text, for a viewer who could see it throughout (`state/trace.py`).
+patch is a function of these two values (`state/patches/differences.py`), so it reveals nothing about intermediate positions.
+The only exception is the edits of a Text, for a viewer who could see it throughout (`state/patches/trace.py`).
 """
 
 from __future__ import annotations

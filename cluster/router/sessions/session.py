@@ -3,7 +3,7 @@
 All operations in a frame go to the backend in one submit, and all events delivered since the last write go to the client in one
 frame. An operation needs no coroutine, task or future.
 
-`Session` is independent of the transport: it takes frames and signals when there are events to write (see `session_grpc.py`).
+`Session` is independent of the transport: it takes frames and signals when there are events to write (see `grpc/session.py`).
 
 A session can outlive its connection. `lost` leaves everything open, and the client resumes on a new connection. No events are
 buffered meanwhile: the client resends unanswered operations, and reopens its watches at their last positions.

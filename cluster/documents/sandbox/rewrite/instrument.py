@@ -12,8 +12,8 @@ Operations whose cost depends on their input become calls of functions in this p
 Inserted names contain `@` (see inserted_code.py).
 
 Invariant: the charge for a block depends only on the author's source: its statements, calls, operators and container literal
-elements, counted before any rewriting. This module does not validate the code: deploy/lint.py has already rejected unsupported
-constructs.
+elements, counted before any rewriting. This module does not validate the code: deploy/checks/lint.py has already rejected
+unsupported constructs.
 """
 
 from __future__ import annotations

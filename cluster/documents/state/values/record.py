@@ -44,7 +44,7 @@ class Record(Node):
     _record_type: ClassVar[RecordType | None] = None
     _declared: ClassVar[dict[str, Declaration]] = {}
     _moot_unchanging: ClassVar[bool] = False
-    """Whether no code mutates these records after construction (see deploy/immutable_records.py)."""
+    """Whether no code mutates these records after construction (see deploy/checks/immutable_records.py)."""
     _moot_constant: ClassVar[frozenset[str]] = frozenset()
     """The fields whose values no code mutates. Several records may be built from the same list, and each gets a copy."""
 
