@@ -84,7 +84,7 @@ class Alarms(WorkloadChecker):
         found: dict[Name, tuple[int, int]] = {}
         for node in self.world.running():
             for shard, replica in node.core.replicas.items():
-                now_ms = replica.time_at(node.clock_ms, node.core.clocks.stamp(replica, node.wall_ms))
+                now_ms = replica.time_at(node.clock_ms, node.core.context.clocks.stamp(replica, node.wall_ms))
                 for name in self.world.documents_of(shard) if replica.serves else ():
                     due = waiting(replica, name).due_ms if name[0] == SPACE else None
                     if due is not None:

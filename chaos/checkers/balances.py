@@ -97,7 +97,7 @@ class Balances(WorkloadChecker):
 
     def applied(self, node: SimulatedNode) -> None:
         """Compare the node's usage counters with the expected totals."""
-        process, usage = (node.name, node.lives), node.core.usage
+        process, usage = (node.name, node.lives), node.core.context.usage
         if process not in self._costs:
             return
         use, lease = usage.spaces.get(SPACE), usage.leases.get(SPACE)

@@ -40,6 +40,6 @@ class BusyLoops(Checker):
 def _causes(node: SimulatedNode) -> list[str]:
     """The background tasks and shards that request the next turn."""
     core = node.core
-    parts = [type(part).__name__ for part in core._parts if part.busy or part.deadline_ms <= node.clock_ms]
+    parts = [type(part).__name__ for part in core.tasks.all if part.busy or part.deadline_ms <= node.clock_ms]
     shards = [f"shard {shard}" for shard in core._schedule.ready | core._schedule.to_apply]
     return [*parts, *shards] or ["a timer"]

@@ -48,6 +48,6 @@ class ClockOffsetChecker(WorkloadChecker):
         return [
             f"{node.name} takes the clock of {peer} to be {ahead_ms:.0f} ms ahead of its own"
             for node in running.values()
-            for peer, ahead_ms in node.core.clocks.peers_ahead_ms().items()
+            for peer, ahead_ms in node.core.context.clocks.peers_ahead_ms().items()
             if peer in running and abs(ahead_ms - (running[peer].wall_ms - node.wall_ms)) > ERROR_MS_MAX
         ]

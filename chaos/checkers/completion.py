@@ -30,10 +30,10 @@ class Completion(Checker):
 
     def _unfinished(self, node: SimulatedNode) -> Iterator[str]:
         core = node.core
-        sender = core._transfers._sending
+        sender = core.replica_set.transfers._sending
         work: dict[str, object] = {
             "an outgoing snapshot": sender._outgoing or sender._waiting,
-            "an incoming snapshot": core._transfers._receiving._incoming,
+            "an incoming snapshot": core.replica_set.transfers._receiving._incoming,
         }
         for shard, replica in core.replicas.items():
             work |= {

@@ -102,12 +102,12 @@ class Files(Checker):
 
     def _awaits_witness(self, node: SimulatedNode) -> bool:
         """Whether a node may keep its files, because it has a retired copy while another node stays down."""
-        return bool(node.core.custody.copies()) and not all(each.up for each in self.world.nodes.values())
+        return bool(node.core.replica_set.custody.copies()) and not all(each.up for each in self.world.nodes.values())
 
     def _promises(self) -> list[str]:
         """The holds that must still expire. A hold granted while clocks were far ahead lasts until that time, and is exempt."""
         nodes = self.world.running()
-        wall_ms = min((node.core.clocks.wall_ms(node.clock_ms) for node in nodes), default=0)
+        wall_ms = min((node.core.context.clocks.wall_ms(node.clock_ms) for node in nodes), default=0)
         return [
             f"{node.name} still promises file {hold.hash[:8]}"
             for node in nodes

@@ -23,15 +23,19 @@ class HeartbeatRates(Checker):
 
     def turned(self, node: SimulatedNode) -> None:
         core = node.core
-        if not core.pacer.enabled:
+        if not core.context.pacer.enabled:
             return
         round_ms = core.liveness.full_round_ms
         before_ms, before = self._rounds.get(node.name, (None, set()))
         if round_ms == before_ms:
             return
         needed = {name for replica in core.replicas.values() for _, name in replica.members._places}
-        needed |= {watch.node for watches in core.streams._by_shard.values() for watch in watches.values() if watch.node}
-        paused = {peer for peer in needed.intersection(core.peers) - core.barred if core.liveness.pauses(peer, round_ms)}
+        needed |= {
+            watch.node for watches in core.clients.streams._by_shard.values() for watch in watches.values() if watch.node
+        }
+        paused = {
+            peer for peer in needed.intersection(core.peers) - core.context.barred if core.liveness.pauses(peer, round_ms)
+        }
         if late := paused & before:
             raise Violation("heartbeat rates", f"{node.name} depends on {min(late)}, but pauses its heartbeats to it")
         self._rounds[node.name] = round_ms, paused

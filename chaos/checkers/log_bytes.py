@@ -48,7 +48,7 @@ class LogBytes(Checker):
         if is_due:
             self._due_ms[name] = node.clock_ms + EVERY_MS
         size = sum(_truncatable_bytes(node, replica) for replica in node.core.replicas.values())
-        if node.core._log_budget.deadline_ms < float("inf"):
+        if node.core.tasks.log_budget.deadline_ms < float("inf"):
             self.world.marks["log_budgets_reached"] += 1
         self._excesses[name] = self._excesses[name] + is_due if size > self._limit else 0
         if self._excesses[name] > EXCESSES_MAX:

@@ -20,7 +20,7 @@ class NewSessionChecker(Checker):
 
     def finished(self) -> None:
         running = list(self.world.running())
-        times = {node.name: node.core.cluster_time.read(node.clock_ms) for node in running}
+        times = {node.name: node.core.context.cluster_time.read(node.clock_ms) for node in running}
         gateway = min(times, key=lambda name: times[name])
         for node in running:
             for shard, replica in node.core.replicas.items():

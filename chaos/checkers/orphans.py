@@ -43,4 +43,4 @@ class Orphans(Checker):
     def _stream(self, key: StreamKey) -> LocalStream | None:
         """The gateway's state for a stream, or None if the stream is closed."""
         node = self.world.gateway(key[0])
-        return node.core.streams._streams.get(key[1]) if node.up else None
+        return node.core.clients.streams._streams.get(key[1]) if node.up else None

@@ -51,7 +51,7 @@ class ReadYourWritesChecker(Checker):
                 self._check(node, stream, name, event)
 
     def _check(self, node: SimulatedNode, stream: int, name: Name, reply: Reply) -> None:
-        open_here = node.core.streams._streams.get(stream)
+        open_here = node.core.clients.streams._streams.get(stream)
         for watch in open_here.watches.values() if open_here is not None else ():
             if (
                 (watch.operation.space, watch.operation.key) != name

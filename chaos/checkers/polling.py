@@ -68,13 +68,13 @@ class Polling(Checker):
         if not node.answers or not self._waits.get(node.name):
             return
         core, now_ms, wakeups = node.core, node.clock_ms, self._window(node).wakeups
-        cursors = [cursor for each in core._parts if isinstance(each, Archiver) for cursor in _scan_cursors(each)]
+        cursors = [cursor for each in core.tasks.all if isinstance(each, Archiver) for cursor in _scan_cursors(each)]
         if any(cursors) and cursors != self._cursors.get(node.name):
             wakeups[Archiver.__name__] -= 1  # a rate limit wakes a scan for each read
         self._cursors[node.name] = cursors
-        tasks = {type(each).__name__: each.deadline_ms for each in core._parts if not isinstance(each, _PER_WATCH)}
+        tasks = {type(each).__name__: each.deadline_ms for each in core.tasks.all if not isinstance(each, _PER_WATCH)}
         shards = {f"shard {shard}": each.deadline_ms for shard, each in core.replicas.items()}
-        for cause, deadline_ms in (tasks | shards | {"a split": core._splits.deadline_ms}).items():
+        for cause, deadline_ms in (tasks | shards | {"a split": core.replica_set.splits.deadline_ms}).items():
             wakeups[cause] += abs(deadline_ms - now_ms) <= TIMER_MS_MIN
             if wakeups[cause] > WAKEUPS_MAX:
                 raise Violation("polling", f"{node.name} woke up {wakeups[cause]} times in {WINDOW_MS:.0f} ms for {cause}")

@@ -31,16 +31,16 @@ class Routers(Checker):
 
     def turned(self, node: SimulatedNode) -> None:
         core = node.core
-        for peer in (*core.peers, *core.connected, *core.clocks.peers_ahead_ms()):
+        for peer in (*core.peers, *core.connected, *core.context.clocks.peers_ahead_ms()):
             if is_router(peer):
                 raise Violation("routers", f"{node.name} counts the router {peer} as a node")
 
     def behind(self) -> list[str]:
         running = {router.name for router in self.world.routers.current.values()}
         return [
-            f"{node.name} serves the routers {sorted(node.core.routers.attached)} instead of {sorted(running)}"
+            f"{node.name} serves the routers {sorted(node.core.network.routers.attached)} instead of {sorted(running)}"
             for node in self.world.running()
-            if not running == node.core.routers.connected == node.core.routers.attached.keys()
+            if not running == node.core.network.routers.connected == node.core.network.routers.attached.keys()
         ]
 
     def finished(self) -> None:

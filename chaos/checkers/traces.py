@@ -32,7 +32,7 @@ class Traces(Checker):
         self._last = 0
 
     def booted(self, node: SimulatedNode) -> None:
-        traces = node.core.traces
+        traces = node.core.context.traces
         traces.spans = []
         traces.clock = lambda: (
             node.clock_ms
@@ -46,10 +46,10 @@ class Traces(Checker):
                 self._last += 1
                 if self._last % ONE_IN == 0:
                     context = self._last.to_bytes(CONTEXT_BYTES, "big")
-                    node.core.traces.arrived((node.name, stream), [(operation.id, context)])
+                    node.core.context.traces.arrived((node.name, stream), [(operation.id, context)])
 
     def turned(self, node: SimulatedNode) -> None:
-        traces = node.core.traces
+        traces = node.core.context.traces
         if not traces.spans:
             return
         spans, traces.spans = traces.spans, []

@@ -18,7 +18,6 @@ from cluster.node.core import node_metadata
 from cluster.node.core.archiving.code_fetcher import ArchivedCodeFetcher
 from cluster.node.core.deploy import metadata
 from cluster.node.core.deploy.bundles import BundleFetch
-from cluster.node.core.node_core import NodeCore
 from cluster.node.core.replicas import aborts, halts, lifecycle, quorum_recovery, registry
 from cluster.node.core.replicas.archived_replicas import ArchivedReplicas
 from cluster.node.core.replicas.custody import Custody
@@ -29,6 +28,7 @@ from cluster.node.core.replicas.retired_store import CopyRelocator
 from cluster.node.core.replicas.split_cleanup import SplitCleanupGuard
 from cluster.node.core.replicas.survivors import Survivors
 from cluster.node.core.snapshot.history import HistoryPuller
+from cluster.node.core.subsystems.network import PeerNetwork
 from cluster.node.restore.planning import omissions
 from cluster.node.restore.survivors import ArchiveSource
 from cluster.router.routing import Router
@@ -341,7 +341,7 @@ def outvoted_source_not_announced(patch: Patch) -> None:
 
 @mutant("a node does not register again when a peer falls silent", _in("two-unregistered-survivors"), checker="repairs")
 def silent_peer_not_asked(patch: Patch) -> None:
-    patch.set(NodeCore, "unanswering", property(lambda core: core.connected - core._heartbeats.identified))
+    patch.set(PeerNetwork, "unanswering", property(lambda network: network._context.connected - network.heartbeats.identified))
 
 
 @mutant("a survivor from before a split keeps the range of the new shard", _in("missed-split"), checker="owners")

@@ -32,8 +32,8 @@ from cluster.node.core.clients.watch_failover import WatchFailover
 from cluster.node.core.clients.watch_groups import WatchMultiplexer
 from cluster.node.core.clients.watches import Watch
 from cluster.node.core.inbox import Inbox
-from cluster.node.core.node_core import NodeCore
 from cluster.node.core.peers.liveness import NodeLiveness
+from cluster.node.core.subsystems.network import PeerNetwork
 from cluster.raft import core, reads
 from cluster.raft.state import State
 from cluster.shard.model.document import LiveDocument
@@ -323,8 +323,8 @@ def refused_arguments_kept(patch: Patch) -> None:
 
 @mutant("a gateway hears that its watches were closed only when all lanes to it are connected again", BROKEN_LANES)
 def answers_pass_a_broken_lane(patch: Patch) -> None:
-    def on_disconnected(core: NodeCore, node: NodeId, refused: bool, now_ms: float) -> None:
-        original(core, node, refused, now_ms)
-        core._outbox.resets.discard(node)
+    def on_disconnected(network: PeerNetwork, node: NodeId, refused: bool, now_ms: float) -> None:
+        original(network, node, refused, now_ms)
+        network._outbox.resets.discard(node)
 
-    original = patch.set(NodeCore, "on_disconnected", on_disconnected)
+    original = patch.set(PeerNetwork, "on_disconnected", on_disconnected)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.seed_filters import ROUTERS, ROUTERS_RESTARTS
 from cluster.ids import NodeId
-from cluster.node.core.node_core import NodeCore
 from cluster.node.core.peers.liveness import NodeLiveness
+from cluster.node.core.subsystems.network import PeerNetwork
 from cluster.node.router.attachments import Attachments
 
 MUTANTS, mutant = collector()
@@ -19,7 +19,7 @@ def router_liveness_kept(patch: Patch) -> None:
 
 @mutant("a leader keeps the watches of a router that it has forgotten", ROUTERS)
 def router_watches_kept(patch: Patch) -> None:
-    patch.set(NodeCore, "forget_router", lambda core, router: core.routers.forget(router))
+    patch.set(PeerNetwork, "forget_router", lambda network, router: network.routers.forget(router))
 
 
 @mutant("a router introduces itself to each member only once, so a restarted member never serves it", ROUTERS_RESTARTS)

@@ -24,9 +24,9 @@ from cluster.foundation.session.operations import Operation, Reply
 from cluster.ids import DocumentId, LogIndex, NodeId, ShardId, Term
 from cluster.node.core.clients.routes import Routes
 from cluster.node.core.inbox import Inbox
-from cluster.node.core.node_core import NodeCore
 from cluster.node.core.outbox import Ready
 from cluster.node.core.snapshot.receiver import SnapshotReceiver
+from cluster.node.core.subsystems.disk import DiskPressure
 from cluster.raft.effects import Persist
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, HardState
 from cluster.shard import refusals
@@ -122,7 +122,7 @@ def first_entry_dropped(patch: Patch) -> None:
 @mutant("a node does not notice that its disk is full, and takes writes", FULL_DISKS)
 def full_disk_unnoticed(patch: Patch) -> None:
     patch.set(Routes, "_refuse_commands", lambda routes, stream, operations, full: operations)
-    patch.set(NodeCore, "set_room", lambda core, no_room, now_ms: None)
+    patch.set(DiskPressure, "set_room", lambda disk, no_room, now_ms: None)
 
 
 @mutant("a node whose disk is full refuses reads too", FULL_DISKS)
@@ -137,11 +137,11 @@ def full_disk_refuses_reads(patch: Patch) -> None:
 
 @mutant("a node whose disk was full does not notice that it has room again", FULL_DISKS)
 def room_never_comes_back(patch: Patch) -> None:
-    def set_room(core: NodeCore, no_room: str, now_ms: float) -> None:
+    def set_room(disk: DiskPressure, no_room: str, now_ms: float) -> None:
         if no_room:
-            original(core, no_room, now_ms)
+            original(disk, no_room, now_ms)
 
-    original = patch.set(NodeCore, "set_room", set_room)
+    original = patch.set(DiskPressure, "set_room", set_room)
 
 
 # damage

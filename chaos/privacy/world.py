@@ -119,7 +119,7 @@ class World:
                 parameters["slot"] = self.code.slot
             payload, session = msgspec.json.encode(parameters), node.random.randbytes(SESSION_BYTES)
             operations.append(Operation(number, Kind.SEND, *self.subject.document, OWNER, "run", payload, session))
-        scheduler = node.core.scheduler  # skip slow start, which would split the batch
+        scheduler = node.core.context.scheduler  # skip slow start, which would split the batch
         cost = scheduler.cost_of(handler_of(self.subject.space, CommandKind.SEND, "run", OWNER))
         cost.window = max(cost.window, len(operations))
         cost.finish(scheduler.clock(), 0, applied=False)

@@ -89,7 +89,7 @@ class Node:
 
     def _send(self, receiver: NodeId, lane: Lane, frame: bytes) -> bool:
         peer = self._cluster.nodes[receiver]
-        arrive = partial(peer.take, lambda: peer.core.on_frame(self.name, lane, frame, peer.clock_ms))
+        arrive = partial(peer.take, lambda: peer.core.network.on_frame(self.name, lane, frame, peer.clock_ms))
         self._cluster.at(self.clock_ms + LATENCY_MS, arrive)
         return True
 
@@ -139,7 +139,7 @@ class StepCluster:
         self.nodes = {name: Node(self, name, names, loader) for name in names}
         self.running = self.nodes[names[0]]
         for node, peer in itertools.permutations(self.nodes.values(), 2):
-            node.core.on_connected(peer.name, 0.0)
+            node.core.network.on_connected(peer.name, 0.0)
         for node in self.nodes.values():
             node.driver.turn()  # starts the election timers
             self.at(ELECTION_MS + 1.0, partial(node.take, lambda: None))

@@ -246,7 +246,7 @@ class AuthoredTestDriver(Observer):
         for node in self.world.running():
             for shard, replica in node.core.replicas.items():
                 if replica.serves or shard not in times_ms:
-                    times_ms[shard] = replica.time_at(node.clock_ms, node.core.clocks.stamp(replica, node.wall_ms))
+                    times_ms[shard] = replica.time_at(node.clock_ms, node.core.context.clocks.stamp(replica, node.wall_ms))
         shard_of = self.world.splits.shard_map.shard_of
         now_ms = self.world.true_wall_ms
         return min(

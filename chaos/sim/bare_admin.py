@@ -73,7 +73,7 @@ class BareClusterAccess(ClusterAccess):
         core = node.core
         if method == "GetStatus":
             archive: Row | None = None if core.archiver is None else {"ended": core.archiver.ended}
-            return {"node_id": core.node, "cluster_id": core.cluster_id.hex(), "archive": archive}
+            return {"node_id": core.node, "cluster_id": core.context.cluster_id.hex(), "archive": archive}
         if method == "ListNodes":
             return {"nodes": [{"node_id": name, "gateway_address": name} for name in self.nodes]}
         if method in METHODS_WITH_PRINCIPAL:

@@ -292,7 +292,7 @@ class SessionClient:
         if self.stream.resumes:
             self.world.marks["clients_resumed"] += 1
         self.world.opened(self.stream)
-        self._ahead_ms = node.core.cluster_time.read(node.clock_ms) - self.world.true_wall_ms
+        self._ahead_ms = node.core.context.cluster_time.read(node.clock_ms) - self.world.true_wall_ms
         self._step(Connected(StreamLimits(), self.machine.session))
 
     def _on_events(self, stream: Stream, events: list[Reply | Delta]) -> None:

@@ -473,7 +473,7 @@ class MembershipRunner(Observer):
                     for other in self.world.first_names
                     if node.membership is not None and node.membership.holds_dead(other)
                 ]
-                plan = node.core.placement.controller.plan
+                plan = node.core.replica_set.placement.controller.plan
                 orders = [str(order) for order in (plan.orders if plan is not None else ()) if order.cause <= Cause.DEAD]
                 if dead or orders:
                     raise Violation("days", f"everybody is well, and {node.name} holds {dead} dead and orders {orders}")

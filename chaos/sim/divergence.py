@@ -245,7 +245,7 @@ class Divergences(Checker):
             self.world.marks["heals"] += 1
         elif node.name in self.leaking and MARKER.encode() in command.payload:
             self._wrong.setdefault((command.key, live.epoch), set()).add(node.name)
-            report = node.core.divergences.reports.open.get((ShardId(shard), (SPACE, command.key)))
+            report = node.core.replica_set.divergences.reports.open.get((ShardId(shard), (SPACE, command.key)))
             if report is not None and node.name in report.right:
                 self._again.add((command.key, live.epoch))
 
@@ -275,7 +275,7 @@ class Divergences(Checker):
         """Pending commands, unresolved reports, and replicas that differ."""
         found = [f"{self._in_flight} commands to {SPACE} are unanswered"] if self._in_flight else []
         for node in self.world.running() if not self.world.avoided else ():
-            opened = node.core.divergences.reports.open.values()
+            opened = node.core.replica_set.divergences.reports.open.values()
             # A report stays open while a lost node cannot confirm it. But the other nodes must reach a decision.
             due = [report for report in opened if report.remedy is Resolution.WAITING or not self._a_node_is_lost]
             found += [f"{node.name} holds open: {report.told()}" for report in due]
@@ -307,7 +307,7 @@ class Divergences(Checker):
         if node is self.world.avoided or now_ms - self._turned_ms.get(node.name, 0.0) > ANSWER_MS:
             self._back_ms[node.name] = now_ms
         self._turned_ms[node.name] = now_ms
-        for report in node.core.divergences.reports.all():
+        for report in node.core.replica_set.divergences.reports.all():
             if report.space == SPACE and report.right:
                 self._positions[report.key].outvoted.add(report.epoch)
                 if report.remedy is Resolution.HEALED:
@@ -379,7 +379,7 @@ class Divergences(Checker):
     def finished(self) -> None:
         """Check that no acknowledged command is lost or duplicated, and that no document is frozen without a reason."""
         for node in self.world.running():
-            for report in node.core.divergences.reports.all():
+            for report in node.core.replica_set.divergences.reports.all():
                 self.world.marks["divergences_found"] += 1
                 if not self.differs(report.name, report.epoch):
                     raise Violation("divergence", f"a document that nothing was done to diverged: {report.told()}")

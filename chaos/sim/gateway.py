@@ -229,7 +229,7 @@ class _NodeStream:
         self._node.submit(self._number, [], [(watch, credit_bytes)])
 
     def connection(self, principal: str, watch: int) -> str:
-        return self._node.core.streams.connection(self._number, principal, watch)
+        return self._node.core.clients.streams.connection(self._number, principal, watch)
 
     def close(self) -> None:
         self._node.close_stream(self._number)

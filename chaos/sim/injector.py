@@ -281,7 +281,7 @@ class Injector:
             if self._world.streams.named("faults/slower documents").random() < SLOWED:
                 self._world.note("slows", "documents", str(SLOW))
                 for each in self._world.running():
-                    each.core.slow_documents(SLOW)
+                    each.core.rounds.slow_documents(SLOW)
             return
         network = self._world.network
         if isinstance(fault, faults.LeaderCrash | faults.LeaderCut | faults.LeaderSlow):

@@ -87,7 +87,7 @@ class SimulatedMembership:
         self.loop = node.world.new_loop(node.run)
         self.secrets = secrets
         self.gossip = SimulatedGossip(node, listed(node.name), zone, CLUSTER.hex(), known, secrets, host)
-        core.placement.controller.gossip_liveness = self.gossip.liveness
+        core.replica_set.placement.controller.gossip_liveness = self.gossip.liveness
         keys = node.world.streams.named(f"node/{node.name}/keys")
         self.system_document = system_document = SystemDocumentClient(core, self.ask, keys.randbytes)
         self.members = members = Membership(
@@ -173,7 +173,7 @@ class SimulatedMembership:
         other = self._world.nodes.get(name)
         if other is None or not other.up or name not in self.core.connected:
             raise Unavailable(f"there is no connection to {name}")
-        return other.core.has_copies
+        return other.core.replica_set.lifecycle.has_copies
 
     async def ask(
         self, operation: Operation, timeout_ms: float, shard: ShardId | None = None, node: NodeId | None = None
@@ -190,7 +190,7 @@ class SimulatedMembership:
         try:
             own = msgspec.structs.replace(operation)
             if node is not None:
-                self._node.ask(lambda core, now_ms: core.streams.submit_to_node(stream, node, own, now_ms))
+                self._node.ask(lambda core, now_ms: core.clients.streams.submit_to_node(stream, node, own, now_ms))
             elif shard is not None:
                 self._node.submit_to(stream, shard, own)
             else:

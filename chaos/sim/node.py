@@ -35,7 +35,8 @@ from cluster.errors import (
 from cluster.foundation.session.operations import Delta, Operation, Reply
 from cluster.ids import NodeId, ShardId
 from cluster.node.core.assembly import CoreDependencies, open_core
-from cluster.node.core.node_core import CoreConfig, NodeCore
+from cluster.node.core.config import CoreConfig
+from cluster.node.core.node_core import NodeCore
 from cluster.node.core.peers.frames import pack_liveness
 from cluster.node.core.peers.lanes import Lane
 from cluster.node.watchdogs.stall_heartbeats import LOOKS_PER_TIMEOUT
@@ -206,7 +207,7 @@ class SimulatedNode:
             passed=self._passed,
         )
         nodes = self.world.nodes
-        self.core.placement.controller.full_nodes = lambda: [
+        self.core.replica_set.placement.controller.full_nodes = lambda: [
             name for name, node in nodes.items() if node.storage_full or node.no_room
         ]
         self.up = True
@@ -345,7 +346,7 @@ class SimulatedNode:
         """End the step. The node then reads what arrived, before its next turn."""
         if life == self.lives and self._long_step_ms is not None:
             began_ms, self._long_step_ms = self._long_step_ms, None
-            self.core.stood_still(began_ms, self.clock_ms)
+            self.core.network.stood_still(began_ms, self.clock_ms)
         self.thaw(life)
 
     def die(self, error: BaseException) -> None:
@@ -413,26 +414,26 @@ class SimulatedNode:
     def on_frame(self, sender: NodeId, lane: Lane, frame: bytes) -> None:
         """Pass a frame to the node core. As on a real node, a turn follows only if the core requests one."""
         if self.up and not self._freezes:
-            handled = self._run_guarded(partial(self.core.on_frame, sender, lane, frame, self.clock_ms))
+            handled = self._run_guarded(partial(self.core.network.on_frame, sender, lane, frame, self.clock_ms))
             if handled and self.core.calls_for_turn:
                 self.wake()
         else:
-            self._arrive(lambda: self.core.on_frame(sender, lane, frame, self.clock_ms))
+            self._arrive(lambda: self.core.network.on_frame(sender, lane, frame, self.clock_ms))
 
     def on_connected(self, node: NodeId) -> None:
         self.world.note("connected", self.name, node)
-        self._arrive(lambda: self.core.on_connected(node, self.clock_ms))
+        self._arrive(lambda: self.core.network.on_connected(node, self.clock_ms))
 
     def on_disconnected(self, node: NodeId, refused: bool) -> None:
         self.world.note("refused" if refused else "lost", self.name, node)
-        self._arrive(lambda: self.core.on_disconnected(node, refused, self.clock_ms))
+        self._arrive(lambda: self.core.network.on_disconnected(node, refused, self.clock_ms))
 
     def on_analysed(self, code_hash: bytes, bundle: bytes) -> None:
         """Deliver the result of a code analysis. The analysis thread keeps running while the event loop is blocked."""
 
         def take() -> None:
             self.code.analysed(code_hash, bundle)
-            self.core.on_analysed(code_hash, self.clock_ms)
+            self.core.code.on_analysed(code_hash, self.clock_ms)
 
         self._arrive(take)
 
@@ -467,7 +468,7 @@ class SimulatedNode:
 
     def submit_to(self, stream: int, shard: ShardId, operation: Operation) -> None:
         """Submit an operation to the leader of a shard."""
-        self._arrive(lambda: self.core.streams.submit_to(stream, shard, operation, self.clock_ms))
+        self._arrive(lambda: self.core.clients.streams.submit_to(stream, shard, operation, self.clock_ms))
 
     def close_stream(self, stream: int) -> None:
         self._arrive(lambda: self._driver.close_stream(stream))
@@ -538,16 +539,16 @@ class SimulatedNode:
 
     def _run_turn(self) -> None:
         core = self.core
-        core.routes.storage_full = self.storage_full or self.no_room
+        core.clients.routes.storage_full = self.storage_full or self.no_room
         if self.world.scenario.large is None:  # large runs fill no disks, and this visits every node
-            core.routes.full_nodes = core.placement.controller.full_nodes()
-        core.set_room(self.no_room, self.clock_ms)
-        core.take_entries(0 if self.spares_reserve else ENTRIES_BYTES, self.clock_ms)
-        core.short_of_room = bool(self.storage_full or self.no_room)
+            core.clients.routes.full_nodes = core.replica_set.placement.controller.full_nodes()
+        core.disk.set_room(self.no_room, self.clock_ms)
+        core.disk.take_entries(0 if self.spares_reserve else ENTRIES_BYTES, self.clock_ms)
+        core.disk.short_of_room = bool(self.storage_full or self.no_room)
         if core.replicas and (site := self.world.sites.fire(self)):
             self.world.marks[f"site_{site}"] += 1
         self._driver.turn()
-        core.check_parts()
+        core.tasks.check()
         if self._working_ms:
             self.begin_long_step()
             self.world.after(self._working_ms, "call", self.end_long_step, self.lives)

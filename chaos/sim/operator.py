@@ -116,7 +116,7 @@ class Operator:
             step = (
                 _push(move, core, now_ms, self._world.scenario.limits.replication_factor)
                 if self._blunt
-                else core.changes.move_step(move.shard, move.leaving, move.joining, now_ms)
+                else core.replica_set.changes.move_step(move.shard, move.leaving, move.joining, now_ms)
             )
         except (RetryableError, RejectedError) as refusal:
             move.why = f"{refusal.reason}: {refusal.message}"
@@ -148,7 +148,7 @@ class Operator:
             self._world.after(STEP_MS, "call", self._hand_over, errand, until_ms)
 
     def _ask_for_handover(self, shard: ShardId, to: int, core: NodeCore, now_ms: float) -> None:
-        status = core.changes.status(shard)
+        status = core.replica_set.changes.status(shard)
         if status is None:
             return
         others = [member.node for member in status.members if member.replica in status.voters and member.node != core.node]
@@ -156,7 +156,7 @@ class Operator:
             return
         successor = others[to % len(others)]
         try:
-            core.changes.transfer(shard, successor, now_ms)
+            core.replica_set.changes.transfer(shard, successor, now_ms)
         except (RetryableError, RejectedError) as refusal:
             self._world.note("hands", f"shard {shard}", f"{refusal.reason}: {refusal.message}")
         else:
@@ -181,7 +181,7 @@ def _push(move: _Move, core: NodeCore, now_ms: float, whole: int) -> Step:
     whole: the number of voters in a fully replicated shard. While a lost voter is being replaced, the learner on `joining` may
     be its replacement, which this move must not use, so the regular `move_step` decides.
     """
-    status = core.changes.status(move.shard)
+    status = core.replica_set.changes.status(move.shard)
     old, new = (status.on(move.leaving), status.on(move.joining)) if status is not None else (None, None)
     if (
         status is None
@@ -190,8 +190,8 @@ def _push(move: _Move, core: NodeCore, now_ms: float, whole: int) -> Step:
         or len(status.voters) < whole
         or next_step(status, move.leaving, move.joining).action is not Action.TRANSFER
     ):
-        return core.changes.move_step(move.shard, move.leaving, move.joining, now_ms)
+        return core.replica_set.changes.move_step(move.shard, move.leaving, move.joining, now_ms)
     voters = {*status.voters, new.replica} - {old.replica}
     learners = {*status.learners, old.replica} - {new.replica}
-    core.changes.change(move.shard, status.index, tuple(sorted(voters)), tuple(sorted(learners)), (), now_ms)
+    core.replica_set.changes.change(move.shard, status.index, tuple(sorted(voters)), tuple(sorted(learners)), (), now_ms)
     return Step(Action.CHANGE, "the leader loses its vote")

@@ -51,7 +51,7 @@ class Payments(Observer):
 
     def booted(self, node: SimulatedNode) -> None:
         """Give a new process small leases on the balance, so that it renews them often."""
-        node.core.usage.lease_steps = LEASE_STEPS
+        node.core.context.usage.lease_steps = LEASE_STEPS
 
     def begin(self) -> None:
         self._begun = PAYMENTS

@@ -123,7 +123,7 @@ class PlacementEvents(Observer):
         for node in self.world.running():
             replica = node.core.replicas.get(SYSTEM_SHARD)
             if replica is not None and replica.serves:
-                return node.core.placement.controller
+                return node.core.replica_set.placement.controller
         return None
 
     def _plan(self) -> Plan | None:

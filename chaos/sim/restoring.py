@@ -190,7 +190,7 @@ def _survivor(world: World) -> LoneNode | None:
     node = LoneNode(world, last.name, disk, last.generation + 1, others)
     world.archive.recovered = True
     core = node.core
-    lost = core.recovery.survey(frozenset(others)).known
+    lost = core.replica_set.recovery.survey(frozenset(others)).known
     plan = _recover(world, node, lost)
     world.marks["archive_survivors"] += any(each.archived for each in plan.shards)
 

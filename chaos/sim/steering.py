@@ -87,7 +87,7 @@ def _moves(world: World, policies: dict[NodeId, Steering], pages: list[SessionCl
     for node in world.running():
         core, here = node.core, node.name
         own = {page: Page(page.name.encode(), here, page.watching) for page in pages if _gateway(page) == here}
-        directory = DocumentDirectory(core.router, core.routes, core.metadata, core.programs, addresses)
+        directory = DocumentDirectory(core.router, core.clients.routes, core.metadata, core.programs, addresses)
         others = [(address, served[name]) for name, address in addresses.items() if name != here]
         policy = policies.setdefault(here, Steering())
         moves += policy.moves(dict.fromkeys(own, world.now_ms), own, directory, others, world.now_ms, source)

@@ -67,7 +67,7 @@ async def call_admin(core: NodeCore, ask: Ask, archive: ObjectReader | None, met
         core=core,
         ask=ask,
         ask_batch=ask_batch,
-        cluster_id=core.cluster_id.hex(),
+        cluster_id=core.context.cluster_id.hex(),
         versions=dict,
         code=SimpleNamespace(run_long=run_long),
         system_document=SystemDocumentClient(core, ask),

@@ -47,7 +47,7 @@ class WatchChurn(Observer):
         """For each gateway process: the retry time of the last watch that was considered."""
 
     def turned(self, node: SimulatedNode) -> None:
-        waiting = node.core.streams._failover._queue
+        waiting = node.core.clients.streams._failover._queue
         if not waiting or self.world.now_ms > self.world.began_ms + SAFETY_MS:
             return
         life = (node.name, node.generation)

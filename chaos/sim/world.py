@@ -408,7 +408,7 @@ class World:
         """Advance all wall clocks together, keeping the nodes' estimates of each other's clocks valid."""
         self.passed_ms += by_ms
         for node in self.nodes.values():
-            for offsets_ms in (node.core.clocks._offsets_ms, node.core.clocks._rough_ms) if node.up else ():
+            for offsets_ms in (node.core.context.clocks._offsets_ms, node.core.context.clocks._rough_ms) if node.up else ():
                 offsets_ms.update({peer: offset_ms + by_ms for peer, offset_ms in offsets_ms.items()})
 
     @property

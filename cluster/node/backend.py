@@ -30,21 +30,21 @@ class NodeStream:
         self._loop.on_client(self._loop.core.submit, self._number, operations, monotonic_ms())
 
     def grant(self, watch: int, credit_bytes: int) -> None:
-        self._loop.on_client(self._loop.core.streams.grant, self._number, watch, credit_bytes)
+        self._loop.on_client(self._loop.core.clients.streams.grant, self._number, watch, credit_bytes)
 
     def submit_to(self, part: int, operation: Operation) -> None:
         """Implements `cluster.router.backend.Stream`. `part` is a shard ID."""
-        self._loop.core.streams.submit_to(self._number, ShardId(part), operation, monotonic_ms())
+        self._loop.core.clients.streams.submit_to(self._number, ShardId(part), operation, monotonic_ms())
         self._loop.wake()
 
     def submit_to_node(self, node: NodeId, operation: Operation) -> None:
         """Submit an admin call to a specific node, regardless of which shards it leads."""
-        self._loop.core.streams.submit_to_node(self._number, node, operation, monotonic_ms())
+        self._loop.core.clients.streams.submit_to_node(self._number, node, operation, monotonic_ms())
         self._loop.wake()
 
     def connection(self, principal: str, watch: int) -> str:
         """See `cluster.router.backend.Stream`."""
-        return self._loop.core.streams.connection(self._number, principal, watch)
+        return self._loop.core.clients.streams.connection(self._number, principal, watch)
 
     def close(self) -> None:
         self._loop.close_stream(self._number)

@@ -60,10 +60,10 @@ async def keep_clients_spread(
     """
     steering = Steering()
     while True:
-        forwarded = core.routes.forwarded
+        forwarded = core.clients.routes.forwarded
         await asyncio.sleep(LOOK_EVERY_S)
         known = others()
-        if known and (core.routes.forwarded > forwarded or is_crowded(len(gateway.clients), known)):
+        if known and (core.clients.routes.forwarded > forwarded or is_crowded(len(gateway.clients), known)):
             addresses = {each.node: each.client_address for each in nodes()}
-            directory = DocumentDirectory(core.router, core.routes, core.metadata, core.programs, addresses)
+            directory = DocumentDirectory(core.router, core.clients.routes, core.metadata, core.programs, addresses)
             gateway.spread(known, steering, directory)

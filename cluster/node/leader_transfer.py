@@ -47,13 +47,13 @@ def best_successor(core: NodeCore, status: ConfigurationStatus, avoided: frozens
 
     Nodes with clock skew are the last choice.
     """
-    wrong_clocks = core.clocks.worse(core.replicas[status.shard])
+    wrong_clocks = core.context.clocks.worse(core.replicas[status.shard])
     candidates = [
         member
         for member in status.members
         if member.replica in status.voters
         and member.node != core.node
-        and core.routes.reaches(member.node)
+        and core.clients.routes.reaches(member.node)
         and member.node not in avoided
     ]
     best = max(candidates, key=lambda each: (each.replica not in wrong_clocks, each.match, -each.replica), default=None)
@@ -69,7 +69,7 @@ def start_transfers(
     """
     in_progress = 0
     for shard in shards_led(core):
-        status = core.changes.status(shard)
+        status = core.replica_set.changes.status(shard)
         if in_progress >= AT_ONCE_MAX or status is None:
             break
         if status.transferring_to is not None:
@@ -78,7 +78,7 @@ def start_transfers(
         to = best_successor(core, status, avoided | last_resort) or best_successor(core, status, avoided)
         if to is not None:
             with contextlib.suppress(ClusterError):  # the shard's leader or configuration is changing
-                core.changes.transfer(shard, to, now_ms)
+                core.replica_set.changes.transfer(shard, to, now_ms)
                 in_progress += 1
     return in_progress
 

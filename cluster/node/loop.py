@@ -172,7 +172,7 @@ class NodeLoop:
         if self._stopped:
             return
         try:
-            self.core.on_frame(node, lane, frame, monotonic_ms())
+            self.core.network.on_frame(node, lane, frame, monotonic_ms())
         except Exception as error:
             self._fail(error)
         if not self._scheduled and self.core.calls_for_turn:
@@ -183,17 +183,17 @@ class NodeLoop:
             "connected to %(peer)s (boot %(boot)d)",
             log_event("peer_connected", peer=node, boot=boot_generation),
         )
-        self._handle(lambda: self.core.on_connected(node, monotonic_ms()))
+        self._handle(lambda: self.core.network.on_connected(node, monotonic_ms()))
 
     def on_disconnected(self, node: NodeId, refused: bool) -> None:
         why = "its process is not running" if refused else "connection lost"
         level = logging.WARNING if node in self.core.connected else logging.INFO  # at startup, peers may not be running yet
         _log.log(level, "disconnected from %(peer)s (%(why)s)", log_event("peer_lost", peer=node, gone=refused, why=why))
-        self._handle(lambda: self.core.on_disconnected(node, refused, monotonic_ms()))
+        self._handle(lambda: self.core.network.on_disconnected(node, refused, monotonic_ms()))
 
     def on_analysed(self, code_hash: bytes) -> None:
         """Notify the node core that its loader can now compile this code."""
-        self._handle(lambda: self.run_long(lambda: self.core.on_analysed(code_hash, monotonic_ms())))
+        self._handle(lambda: self.run_long(lambda: self.core.code.on_analysed(code_hash, monotonic_ms())))
 
     def on_stored(self, answer: Callable[[float], None]) -> None:
         """Pass the result of an archive upload or download to the node core. answer: does so, given the current time."""
@@ -211,18 +211,18 @@ class NodeLoop:
         self.wake()
 
     def open_stream(self, deliver: Callable[[list[Reply | Delta]], None]) -> int:
-        stream = self.core.streams.open()
+        stream = self.core.clients.streams.open()
         self._deliver[stream] = deliver
         return stream
 
     def close_stream(self, stream: int) -> None:
         if self._deliver.pop(stream, None) is not None:
-            self.core.close_stream(stream)
+            self.core.clients.close_stream(stream)
             self.wake()
 
     def answer_control(self, stream: StreamKey, reply: Reply) -> None:
         """Respond to a call that was passed to `on_control`."""
-        self.core.control.answer(stream, reply)
+        self.core.clients.control.answer(stream, reply)
         self.wake()
 
     def _refuse_control(self, stream: StreamKey, operation: Operation) -> None:
@@ -278,7 +278,7 @@ class NodeLoop:
     def _run_turn(self) -> None:
         core = self.core
         now_ms = self._awake_ms = monotonic_ms()
-        core.work.begin_turn()
+        core.context.work.begin_turn()
         self._long_turns.begin(now_ms)
         round_before_ms = core.liveness.full_round_ms
         self.turns += 1
@@ -301,14 +301,14 @@ class NodeLoop:
                 else:
                     self._sync_in_thread()
             self._carry_out(self._compute(core.apply))
-        if core.control:
-            for stream, operation in core.control.take():
+        if core.clients.control:
+            for stream, operation in core.clients.control.take():
                 self.on_control(stream, operation)
         if core.leader_changes:
             self._log_leaders()
-        if core.aborts.news:
+        if core.replica_set.aborts.news:
             self._log_parked()
-        if core.divergences.reports.news:
+        if core.replica_set.divergences.reports.news:
             self._log_divergences()
         if core.metadata.current.version != self._metadata_version:
             self._metadata_version = core.metadata.current.version
@@ -344,11 +344,11 @@ class NodeLoop:
                     told=disk.refusal or "there is enough free disk space to accept commands again",
                 ),
             )
-        core.routes.storage_full = disk.refusal
-        core.routes.full_nodes = core.placement.controller.full_nodes()
-        core.set_room(disk.exhausted, now_ms)
-        core.take_entries(disk.entries_bytes, now_ms)
-        core.short_of_room = disk.may_tidy
+        core.clients.routes.storage_full = disk.refusal
+        core.clients.routes.full_nodes = core.replica_set.placement.controller.full_nodes()
+        core.disk.set_room(disk.exhausted, now_ms)
+        core.disk.take_entries(disk.entries_bytes, now_ms)
+        core.disk.short_of_room = disk.may_tidy
 
     def run_long(self, work: Callable[[], Result]) -> Result:
         """Run slow work, such as compilation, outside a turn. Heartbeats continue as they do during a turn."""
@@ -363,7 +363,7 @@ class NodeLoop:
         """Finish a turn. If it stalled the event loop, notify the failure detectors so that they do not suspect peers."""
         ended_ms = monotonic_ms()
         self._long_turns.end(ended_ms)
-        self.core.work.turned((ended_ms - began_ms) / 1000)
+        self.core.context.work.turned((ended_ms - began_ms) / 1000)
         if ended_ms - began_ms > STALL_MS_MIN:
             self._note_standstill(ended_ms)
             self._catching_up = ITERATIONS_TO_CATCH_UP
@@ -384,7 +384,7 @@ class NodeLoop:
 
     def _note_standstill(self, now_ms: float) -> None:
         if now_ms - self._awake_ms > STALL_MS_MIN:
-            self.core.stood_still(self._awake_ms, now_ms)
+            self.core.network.stood_still(self._awake_ms, now_ms)
             self._awake_ms = now_ms
 
     def _log_leaders(self) -> None:
@@ -409,7 +409,7 @@ class NodeLoop:
             )
 
     def _log_parked(self) -> None:
-        news, self.core.aborts.news = self.core.aborts.news, []
+        news, self.core.replica_set.aborts.news = self.core.replica_set.aborts.news, []
         for shard, parked in news:
             about = {"shard": shard, "entry": parked.command.entry, "document": str(parked.id), "limit": parked.cause.limit}
             _log.warning(
@@ -423,7 +423,7 @@ class NodeLoop:
         Invariant: a line names only a field that the document class declares, because the keys of a private table are also
         data.
         """
-        reports = self.core.divergences.reports
+        reports = self.core.replica_set.divergences.reports
         news, reports.news = reports.news, []
         for report in news:
             _log.log(
@@ -497,7 +497,7 @@ class NodeLoop:
             for node, lane, frame in output.frames:
                 if (node, lane) not in refused and not self._send(node, lane, frame):
                     refused.add((node, lane))
-                    self.core.on_frame_lost(node, lane, monotonic_ms())
+                    self.core.network.on_frame_lost(node, lane, monotonic_ms())
             self._transport.flush()
         if output.write and output.batch:
             self.write(output.batch)
@@ -510,7 +510,7 @@ class NodeLoop:
                 try:
                     deliver(events)
                 except Exception as error:
-                    self.core.streams.fail(stream, error, events)
+                    self.core.clients.streams.fail(stream, error, events)
                     self.wake()
                 self._delivered = True
 

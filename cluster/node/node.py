@@ -459,7 +459,7 @@ class Node:
 
         def leads() -> bool:
             archiver = self.core.archiver
-            return self.core.routes.leader(SYSTEM_SHARD) == self.node and archiver is not None and archiver.owns_archive
+            return self.core.clients.routes.leader(SYSTEM_SHARD) == self.node and archiver is not None and archiver.owns_archive
 
         async def known() -> KnownHistory:
             restorable = await restorable_shards(self.gateways.status_of, {self.node, *self.core.connected})

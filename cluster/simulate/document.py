@@ -191,7 +191,7 @@ class Simulation:
         warn(choice)
         bundle, program = choice.bundle.encode(), choice.program
         if self._program is not None:
-            bundle = as_deployed(bundle, self._node.core.bundle(self._program.code_hash))
+            bundle = as_deployed(bundle, self._node.core.code.bundles.get(self._program.code_hash))
             program = load(decode(bundle))
         before = self._program
         if before is not None and before.code_hash != program.code_hash:

@@ -146,7 +146,7 @@ class CoreDriver:
         for receiver, lane, frame in output.frames:
             if (receiver, lane) not in refused and not self._send(receiver, lane, frame):
                 refused.add((receiver, lane))
-                self.core.on_frame_lost(receiver, lane, self._now_ms())
+                self.core.network.on_frame_lost(receiver, lane, self._now_ms())
             self._passed(SENDING)
         self._passed(SENT)
         if output.write and output.batch:
@@ -161,7 +161,7 @@ class CoreDriver:
 
     def open_stream(self, deliver: Deliver) -> int:
         """Open a client's stream. Its replies and deltas go to `deliver`."""
-        stream = self.core.streams.open()
+        stream = self.core.clients.streams.open()
         self._streams[stream] = deliver
         return stream
 
@@ -170,11 +170,11 @@ class CoreDriver:
         if stream not in self._streams:
             return
         for watch, credit_bytes in grants:
-            self.core.streams.grant(stream, watch, credit_bytes)
+            self.core.clients.streams.grant(stream, watch, credit_bytes)
         if operations:
             self.core.submit(stream, operations, self._now_ms())
 
     def close_stream(self, stream: int) -> None:
         """Close a client's stream, if it is open."""
         if self._streams.pop(stream, None) is not None:
-            self.core.close_stream(stream)
+            self.core.clients.close_stream(stream)

@@ -58,7 +58,7 @@ def main() -> None:
     for name, node in world.nodes.items():
         config = NodeConfig(node_id=name, data_dir="d", traces_permille=10)
         export = SpanExport(config, SpanProcessor())
-        tracings.append(Tracing(config, node.core.traces, random.Random(1), export))
+        tracings.append(Tracing(config, node.core.context.traces, random.Random(1), export))
     traced = TracedCalls(LatencyHistogram(), tracings[0], (client.node.name, client.number))
     ways = {"without": (InFlightCalls(LatencyHistogram()), []), "with": (traced, tracings)}
     once(world, client, *ways["with"])

@@ -153,7 +153,7 @@ async def test_status_shows_lost_code_only_to_observers_and_operators(tmp_path: 
             await operator.admin("AddAuthority", name="staff")
             files = [{"path": "counter.py", "content": example("counter").read_bytes()}]
             code = (await operator.admin("DeploySpace", space="counter", files=files)).space.code_hash
-            monkeypatch.setattr(type(node.core), "find_lost_code", lambda core: [code])
+            monkeypatch.setattr(type(node.core.code), "find_lost", lambda _: [code])
 
             async def shown_to(principal: str, role: str, **scope: str) -> list[tuple[bytes, list[str]]]:
                 await operator.admin("GrantRole", principal=principal, role=role, **scope)

@@ -49,11 +49,11 @@ async def test_pages_are_examined_only_while_the_node_forwards_or_is_overloaded(
     monkeypatch: pytest.MonkeyPatch, forwarded: int, clients: int, rounds: int
 ) -> None:
     monkeypatch.setattr(client_spread, "LOOK_EVERY_S", 0)
-    gateway, core = Mock(clients=range(clients)), Mock(routes=Mock(forwarded=7))
+    gateway, core = Mock(clients=range(clients)), Mock(clients=Mock(routes=Mock(forwarded=7)))
     looks = [[("n2:7400", 0)]] * 3
 
     def others() -> list[tuple[str, int]]:
-        core.routes.forwarded += forwarded
+        core.clients.routes.forwarded += forwarded
         return looks.pop()
 
     with pytest.raises(IndexError, match="pop from empty list"):

@@ -34,21 +34,22 @@ ROOMY = DiskSpace(NodeId("n1"), lambda _: 0, 0)
 
 def quiet_core(**more: object) -> MagicMock:
     """A pump that has nothing to do."""
-    core = MagicMock(busy=False, needs_sync=False, control=[], leader_changes=[], fenced="", deadline_ms=math.inf, **more)
+    core = MagicMock(busy=False, needs_sync=False, leader_changes=[], fenced="", deadline_ms=math.inf, **more)
     core.liveness.round = core.metadata.current.version = 0
-    core.divergences.reports.news = []
+    core.replica_set.divergences.reports.news = []
+    core.clients.control = []
     core.has_unwritten = False
     return core
 
 
 async def test_an_exception_in_a_delivery_fails_only_that_stream() -> None:
     core, fatal, error, delivered = quiet_core(), MagicMock(), KeyError("a bug"), []
-    core.streams.open.side_effect = [1, 2]
+    core.clients.streams.open.side_effect = [1, 2]
     loop = NodeLoop(core, MagicMock(), MagicMock(), "inline", ROOMY, fatal, MagicMock(), MagicMock())
     failing, other = loop.open_stream(MagicMock(side_effect=error)), loop.open_stream(delivered.extend)
     loop._carry_out(Ready(deliveries=[(failing, [Reply(1)]), (other, [Reply(2)])]))
     loop.stop()
-    core.streams.fail.assert_called_once_with(failing, error, [Reply(1)])
+    core.clients.streams.fail.assert_called_once_with(failing, error, [Reply(1)])
     assert delivered == [Reply(2)]
 
 
@@ -65,7 +66,7 @@ async def test_clients_get_their_answers_before_the_next_turn() -> None:
         return Ready()
 
     core = quiet_core(step=step)
-    core.apply.side_effect = lambda _now_ms: Ready(deliveries=[(core.streams.open(), [Reply(1)])])
+    core.apply.side_effect = lambda _now_ms: Ready(deliveries=[(core.clients.streams.open(), [Reply(1)])])
 
     async def client() -> None:
         """Writes as the streams of clients do: all that a connection has is written together, one iteration later."""
@@ -99,7 +100,7 @@ async def test_an_oversized_frame_is_dropped_and_the_node_continues() -> None:
         await over.wait()
     loop.stop()
     failed.assert_not_called()
-    assert [call.args[:2] for call in core.on_frame_lost.call_args_list] == [(NodeId("n2"), Lane.BULK)]
+    assert [call.args[:2] for call in core.network.on_frame_lost.call_args_list] == [(NodeId("n2"), Lane.BULK)]
 
 
 async def test_a_node_that_stops_waits_for_a_store_that_stalls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -143,9 +144,9 @@ async def test_the_core_knows_immediately_that_a_write_has_filled_the_disk() -> 
     async with asyncio.timeout(10):
         await over.wait()
     loop.stop()
-    told = [name for name, *_ in core.method_calls if name in ("step", "set_room", "apply")]
-    assert told[:4] == ["set_room", "step", "set_room", "apply"]
-    assert [bool(call.args[0]) for call in core.set_room.call_args_list[:2]] == [False, True]
+    told = [name for name, *_ in core.method_calls if name in ("step", "disk.set_room", "apply")]
+    assert told[:4] == ["disk.set_room", "step", "disk.set_room", "apply"]
+    assert [bool(call.args[0]) for call in core.disk.set_room.call_args_list[:2]] == [False, True]
 
 
 async def test_what_was_saved_between_two_turns_is_written_before_the_step() -> None:
@@ -197,7 +198,7 @@ async def test_no_frame_of_an_output_overtakes_one_that_its_lane_rejected() -> N
     loop.make_durable()
     loop.stop()
     assert [call.args for call in transport.send.call_args_list[1:]] == others
-    assert [call.args[:2] for call in core.on_frame_lost.call_args_list] == [(n2, Lane.RAFT)]
+    assert [call.args[:2] for call in core.network.on_frame_lost.call_args_list] == [(n2, Lane.RAFT)]
 
 
 async def test_metadata_is_followed_even_if_the_first_turn_ran_while_gossip_started(

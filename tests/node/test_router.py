@@ -96,7 +96,7 @@ async def test_a_router_serves_documents_and_leaves_no_trace(tmp_path: Path) -> 
                 while direct.address != operator.address:
                     sent += 1
                     assert (await direct.send("counter", "a", "add")).value == sent
-        await comes(lambda: not node.core.routers.attached)
+        await comes(lambda: not node.core.network.routers.attached)
         turns = node.loop.turns
         await comes(lambda: node.loop.turns > turns + 2)
         assert (holder_of(node, {router.node}), node.core.metadata.current.nodes) == ("", nodes)
@@ -110,10 +110,10 @@ async def test_a_router_catches_up_as_it_attaches_again(tmp_path: Path, monkeypa
         a_router(join) as (router, _),
     ):
         behind: list[int] = []
-        await comes(lambda: router.node in node.core.routers.connected)
+        await comes(lambda: router.node in node.core.network.routers.connected)
         with monkeypatch.context() as outage:
             outage.setattr(node.network.router_server, "_routers_max", 0)
-            node.core.forget_router(router.node)
+            node.core.network.forget_router(router.node)
             await comes(lambda: not router.core.connected)
             await operator.admin("DeploySpace", space="counter", files=COUNTER)
             missed, known = node.core.metadata.current.version, router.core.metadata
@@ -135,10 +135,10 @@ async def test_a_router_fetches_only_the_code_that_is_served(tmp_path: Path) -> 
 
         replaced, current = await deploy(1), await deploy(2)
         async with a_router(join) as (router, _):
-            await comes(lambda: router.core.bundle(current) is not None)
+            await comes(lambda: router.core.code.bundles.get(current) is not None)
             latest = await deploy(3)
-            await comes(lambda: router.core.bundle(latest) is not None)
-            assert router.core.bundle(replaced) is None
+            await comes(lambda: router.core.code.bundles.get(latest) is not None)
+            assert router.core.code.bundles.get(replaced) is None
 
 
 async def test_a_secure_router_follows_new_keys_until_its_credential_is_revoked(tmp_path: Path) -> None:
@@ -177,7 +177,7 @@ async def test_a_secure_router_follows_new_keys_until_its_credential_is_revoked(
                 await operator.admin("RotateSecrets", stolen=True)
                 with pytest.raises(ConfigurationInvalid, match="revoked"):
                     await asyncio.wait_for(router.wait(), 60)
-                assert not node.core.routers.attached
+                assert not node.core.network.routers.attached
 
 
 async def test_a_router_of_a_lost_cluster_says_what_it_needs(tmp_path: Path) -> None:

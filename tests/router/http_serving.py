@@ -177,7 +177,7 @@ class Browser:
 async def browsing(limits: Limits | None = None, webhooks: WebhookSecrets | None = None) -> AsyncIterator[Browser]:
     """A running edge, and who browses it."""
     backend = MemoryBackend()
-    known = Dependencies(code_keeps=ReservedPaths(backend.node.core.metadata, backend.node.core.bundle).code_keeps)
+    known = Dependencies(code_keeps=ReservedPaths(backend.node.core.metadata, backend.node.core.code.bundles.get).code_keeps)
     gateway = HttpGateway(backend, limits=limits, dependencies=lambda: known, webhooks=webhooks)
     port = await gateway.start()
     try:

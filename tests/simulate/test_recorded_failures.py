@@ -75,7 +75,7 @@ def list_keys(room):
     core = room.node.core
     secure = Mock(space=core.metadata.space)
     secure.current.access.allows.return_value = False
-    check_may_list(secure, core.programs, core.streams._gates, room.document.space, ANN)
+    check_may_list(secure, core.programs, core.clients.streams._gates, room.document.space, ANN)
 
 
 PLACES = {

@@ -126,7 +126,7 @@ def _balance(cluster: VirtualCluster) -> int:
     def settled() -> bool:
         nonlocal busy_ms
         seen.update(_replicas(cluster))
-        plan = cluster.system_leader.core.placement.controller.plan
+        plan = cluster.system_leader.core.replica_set.placement.controller.plan
         if plan is None or not plan.settled:
             busy_ms = cluster.now_ms
         return cluster.now_ms - busy_ms > RULES.balance_after_ms

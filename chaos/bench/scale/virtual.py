@@ -108,7 +108,7 @@ class VirtualNode:
             source=cluster.random,
             now_ms=int(cluster.now_ms),
         )
-        self.core.placement.controller.gossip_liveness = GossipLiveness(self._gossip, lambda: cluster.now_ms)
+        self.core.replica_set.placement.controller.gossip_liveness = GossipLiveness(self._gossip, lambda: cluster.now_ms)
         self._turn_ms = self._tick_ms = math.inf
         self._heard: set[NodeId] = set()
         """The peers that gossip considers reachable on the data path."""
@@ -137,7 +137,7 @@ class VirtualNode:
         return True
 
     def _receive(self, sender: NodeId, lane: Lane, frame: bytes) -> None:
-        self.core.on_frame(sender, lane, frame, self._cluster.now_ms)
+        self.core.network.on_frame(sender, lane, frame, self._cluster.now_ms)
         if self.core.calls_for_turn:
             self.wake()
 
@@ -195,7 +195,7 @@ class VirtualCluster:
         for name in self.first:
             self._start(name, MemoryEngine())
         cores = [node.core for node in self.nodes.values()]
-        self.run_until(lambda: all(core.routes.is_led(SYSTEM_SHARD) for core in cores), "a leader of shard 0")
+        self.run_until(lambda: all(core.clients.routes.is_led(SYSTEM_SHARD) for core in cores), "a leader of shard 0")
         shard_map = base64.b64encode(cores[0].router.map.encode()).decode()
         self.operate(Kind.CREATE, "", {"shard_map": shard_map, "nodes": [_registration(name, b"") for name in self.first]})
         while len(self.nodes) < size:
@@ -225,8 +225,8 @@ class VirtualCluster:
     def _start(self, name: NodeId, engine: MemoryEngine) -> None:
         node = VirtualNode(self, name, engine)
         for other in self.nodes.values():
-            node.core.on_connected(other.name, self.now_ms)
-            other.core.on_connected(name, self.now_ms)
+            node.core.network.on_connected(other.name, self.now_ms)
+            other.core.network.on_connected(name, self.now_ms)
             other.wake()
         self.nodes[name] = node
         node.wake()

@@ -25,7 +25,7 @@ class RangeOwnershipChecker(Checker):
         self._starts: dict[tuple[bytes, ShardId], int] = {}
 
     def applied(self, node: SimulatedNode) -> None:
-        cluster = node.core.cluster_id
+        cluster = node.core.context.cluster_id
         for shard, replica in node.core.replicas.items():
             start = self._starts.setdefault((cluster, shard), replica.shard.start)
             if start != replica.shard.start:

@@ -49,7 +49,7 @@ class SimulatedAdmin:
         self.loop.handled = (ClusterError,)
         self.service = AdminService(
             AdminContext(
-                cluster_id=node.core.cluster_id.hex(),
+                cluster_id=node.core.context.cluster_id.hex(),
                 loop=self,
                 code=cast(CodeAnalysis, None),  # only deployments use it, and they go to the system document directly
                 engine=node.disk,
@@ -72,14 +72,14 @@ class SimulatedAdmin:
     def turned(self) -> None:
         """Dispatch pending control requests. Called after each turn of the node core."""
         self.turns += 1
-        for stream, operation in self.core.control.take() if self.core.control else ():
+        for stream, operation in self.core.clients.control.take() if self.core.clients.control else ():
             self.loop.call_soon(self.on_control, stream, operation)
 
     def wake(self) -> None:
         self._node.wake()
 
     def answer_control(self, stream: StreamKey, reply: Reply) -> None:
-        self.core.control.answer(stream, reply)
+        self.core.clients.control.answer(stream, reply)
         self.wake()
 
     def run_long(self, work: Callable[[], Result]) -> Result:

@@ -96,10 +96,10 @@ async def corrupt_reserve_behind_busy_parent(stage: EpisodeContext) -> None:
     stage.ignore_invitations(N2, child)
     stage.ignore_invitations(N5, child)
     await stage.try_recovery(N4)
-    await until(lambda: child in node.core.recovery.reserved)
+    await until(lambda: child in node.core.replica_set.recovery.reserved)
     await stage.housekeep()  # the reserve is durable
     stage.destroy(N3, N5)
-    (reserve,) = node.core.recovery._survivors.copies(child)
+    (reserve,) = node.core.replica_set.recovery._survivors.copies(child)
     plan = await stage.dry_run(N3, N4, N5, only=ALL)
     order = next(each for each in plan.shards if each.shard == child)
     if N1 not in order.forfeited:

@@ -601,7 +601,7 @@ async def lose_archived_child(stage: EpisodeContext) -> ShardId:
         await stage.ship()
     stage.ignore_entries(N1, FIRST, after=core.replicas[FIRST].raft.last_index)
     for name in (N2, N3):  # the split is not reported yet
-        setattr(stage.world.nodes[name].core.placement.map_sync, "look_at", lambda *_: False)  # noqa: B010
+        setattr(stage.world.nodes[name].core.replica_set.placement.map_sync, "look_at", lambda *_: False)  # noqa: B010
     await stage.begin_split(FIRST, HASH_SPACE // 2)
     await until(lambda: bool(core.router.map.state.splits))
     child = core.router.map.state.splits[0].child
@@ -685,7 +685,9 @@ async def restore_after_heal(stage: EpisodeContext) -> None:
     """A replica diverges and is healed. Then all nodes are destroyed, and the replacement machine diverges in the same way."""
     world = stage.world
     await _diverge(stage, N3, *world.names[len(world.first_names) :])
-    await until(lambda: any(each.remedy is Resolution.HEALED for each in world.nodes[N3].core.divergences.reports.all()))
+    await until(
+        lambda: any(each.remedy is Resolution.HEALED for each in world.nodes[N3].core.replica_set.divergences.reports.all())
+    )
     await stage.ship()
     world.archives.exchanged(emptied=False)
     await stage.complete_archive()
@@ -697,7 +699,7 @@ async def outvoted_survivor(stage: EpisodeContext) -> None:
     """A replica diverges from the majority, and is partitioned before it is healed. Then the majority is destroyed."""
     await _diverge(stage, N3)
     leader = stage.world.nodes[N1].core
-    while not leader.divergences.reports.all():  # noqa: ASYNC110
+    while not leader.replica_set.divergences.reports.all():  # noqa: ASYNC110
         await asyncio.sleep(INSTANT_S)
     await _leave_outvoted(stage)
 
@@ -706,7 +708,7 @@ async def uninformed_survivor(stage: EpisodeContext) -> None:
     """A diverged replica rejects the heal command and receives no divergence report. Then the majority is destroyed."""
     await _diverge(stage, N3, informed=False)
     leader = stage.world.nodes[N1].core
-    await until(lambda: any(each.next_epoch for each in leader.divergences.reports.all()))
+    await until(lambda: any(each.next_epoch for each in leader.replica_set.divergences.reports.all()))
     await stage.write()
     await stage.ship()
     await _leave_outvoted(stage)
@@ -742,7 +744,9 @@ async def _leave_two_survivors(stage: EpisodeContext, *, without_log: NodeId) ->
     """End the data shard's quorum after N3 has rejected a heal that no base includes."""
     await _diverge(stage, N3, informed=False)
     stage.stall_uploads(N1, N2, N3, prefix=BASES)
-    await until(lambda: any(each.outvoted for each in stage.world.nodes[N3].core.recovery.survey(frozenset()).replicas))
+    await until(
+        lambda: any(each.outvoted for each in stage.world.nodes[N3].core.replica_set.recovery.survey(frozenset()).replicas)
+    )
     await stage.housekeep()
     stage.destroy(N1)
     stage.lose_log(FIRST, without_log)

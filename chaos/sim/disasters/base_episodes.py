@@ -49,7 +49,7 @@ async def rewind_during_base(stage: EpisodeContext) -> None:
 
     def save_slowly(base: Base) -> None:
         """Take many turns, as a shard with thousands of unsaved documents does."""
-        writer._due_ms = core._now_ms + 1.0
+        writer._due_ms = core.now_ms + 1.0
 
     def run_away_without_code(needs: float) -> None:
         """Evict the compiled programs, and corrupt their bundles."""
@@ -85,12 +85,12 @@ async def parked_during_base(stage: EpisodeContext) -> None:
     writer, archive = core.archiver._bases, world.stores.archive_of(world.machines.cluster)
 
     def save_slowly(base: Base) -> None:
-        writer._due_ms = core._now_ms + 10.0
+        writer._due_ms = core.now_ms + 10.0
 
     setattr(writer, "_save", save_slowly)  # noqa: B010
     while writer._base is None:
         await stage.write(stage.keys_in(FIRST))
-    setattr(core.aborts, "_decide", lambda *_: None)  # noqa: B010 (as while a former leader is down)
+    setattr(core.replica_set.aborts, "_decide", lambda *_: None)  # noqa: B010 (as while a former leader is down)
     await stage.run_away(FIRST, until_on=N1)
     await stage.write(stage.keys_in(FIRST)[1:])
     world.nodes[N1].ask(lambda core, _: core.replicas[FIRST].save_some(core.replicas[FIRST].applied, core._turn))
@@ -100,7 +100,7 @@ async def parked_during_base(stage: EpisodeContext) -> None:
     await asyncio.sleep(BLOCKED_S)
     if draft_restore(archive).pasts[SECOND].point == before:
         raise Violation("archives", "a parked document keeps another shard from getting a base")
-    delattr(core.aborts, "_decide")
+    delattr(core.replica_set.aborts, "_decide")
     await stage.write()
 
 
@@ -120,7 +120,7 @@ async def purge_during_base(stage: EpisodeContext) -> None:
 
     def save_after_purge(base: Base) -> None:
         if base.name.shard == FIRST and not base.replica.cache.purged.through:
-            writer._due_ms = core._now_ms + 10.0
+            writer._due_ms = core.now_ms + 10.0
         else:
             save(base)
 

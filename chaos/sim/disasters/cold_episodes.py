@@ -118,7 +118,7 @@ async def heal_of_cold_document(stage: EpisodeContext) -> None:
 
     def examine(core: NodeCore, now_ms: float) -> None:
         replica = core.replicas[FIRST]
-        queue(core.divergences, replica, core.divergences._state_of(replica), name)
+        queue(core.replica_set.divergences, replica, core.replica_set.divergences._state_of(replica), name)
 
     with patch.object(DivergenceDetector, "_queue", lambda *_: None):
         await _diverge(stage, N3, informed=False)
@@ -128,7 +128,7 @@ async def heal_of_cold_document(stage: EpisodeContext) -> None:
         stage.stall_uploads(*world.names, prefix=BASES)  # the restore must replay what follows
         await stage.elect(FIRST, N1)
         leader.ask(examine)
-        await until(lambda: any(each.right for each in leader.core.divergences.reports.all()))
+        await until(lambda: any(each.right for each in leader.core.replica_set.divergences.reports.all()))
         await until(lambda: not leader.core.replicas[FIRST].cache.is_shelved(*name))
         await stage.elect(FIRST, N2)
         read = Operation(0, Kind.READ, *name, CLIENT)

@@ -285,7 +285,7 @@ class Composer:
             return [
                 each.node
                 for name in self._reachable
-                for shard in sorted(self._world.nodes[name].core.recovery.reserved)
+                for shard in sorted(self._world.nodes[name].core.replica_set.recovery.reserved)
                 for each in self._replicas
                 if each.id == shard and each.node != name and each.leads
             ]

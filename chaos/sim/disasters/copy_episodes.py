@@ -93,7 +93,7 @@ async def source_without_history(stage: EpisodeContext) -> None:
     await stage.housekeep()
     await stage.housekeep()  # the log is truncated, so N4 needs a snapshot
     stage.ignore_history(N4)
-    changes = world.nodes[N2].core.changes
+    changes = world.nodes[N2].core.replica_set.changes
     changes.has_files = lambda *_: False  # keeps N4 a learner: as a voter, it would form a quorum with N1
     move = world.loop.begin(stage.move(FIRST, N3, N4))
     await until(lambda: (joined := world.nodes[N4].core.replicas.get(FIRST)) is not None and joined.applied > 0)
@@ -117,7 +117,7 @@ async def reserve_with_unreadable_history(stage: EpisodeContext) -> None:
     await stage.housekeep()  # both learners have received these entries
     stage.destroy(N3)
     command = stage.world.loop.begin(stage.try_recovery(N3))
-    await until(lambda: FIRST in node.core.recovery.reserved, every_s=0.001)
+    await until(lambda: FIRST in node.core.replica_set.recovery.reserved, every_s=0.001)
     rows = [key for key in node.disk.keys(Family.HISTORY) if key.startswith(keys.history_shard(FIRST))]
     node.disk.unreadable = Family.HISTORY, rows[len(rows) // 2]
     await until(lambda: FIRST in node.core.replicas, every_s=0.0002)
@@ -145,7 +145,7 @@ async def source_lost_beside_learner(stage: EpisodeContext) -> None:
     leader = world.nodes[N2].core
     last = leader.replicas[FIRST].raft.last_index
     stage.ignore_entries(N4, FIRST, after=last)
-    leader.changes.has_files = lambda *_: False  # keeps N4 a learner
+    leader.replica_set.changes.has_files = lambda *_: False  # keeps N4 a learner
     move = world.loop.begin(stage.move(FIRST, N3, N4))
     await until(lambda: (joined := node.core.replicas.get(FIRST)) is not None and joined.raft.last_index >= last)
     move.cancel()
@@ -179,7 +179,7 @@ async def second_voter_without_history(stage: EpisodeContext) -> None:
         lambda: (known := node.core.router.map.get(FIRST)) is not None and {each.node for each in known.replicas} == {N1, N2}
     )
     await stage.housekeep()  # N1 erases the reserves that it does not need
-    if node.core.replicas[FIRST].stored.expects_history and FIRST not in node.core.recovery.reserved:
+    if node.core.replicas[FIRST].stored.expects_history and FIRST not in node.core.replica_set.recovery.reserved:
         raise Violation("losses", f"{N1} has erased the only second copy of the history of shard {FIRST}")
     stage.destroy(N2)
     stage.restart(N1)
@@ -319,7 +319,7 @@ async def _damage_newer_reserve(stage: EpisodeContext, *, hides_line: bool) -> N
         await stage.add_voter(FIRST, name)
     await stage.elect(FIRST, N2)
     await stage.demote_followers(FIRST)
-    await until(lambda: not any(each.core.recovery.reserved for each in world.machines.existing))
+    await until(lambda: not any(each.core.replica_set.recovery.reserved for each in world.machines.existing))
     stage.partition(N4)
     await stage.write()
     await stage.housekeep()  # N1 and N5 have received these entries
@@ -328,7 +328,7 @@ async def _damage_newer_reserve(stage: EpisodeContext, *, hides_line: bool) -> N
     for name in (N1, N4):
         stage.ignore_invitations(name, FIRST)
     await stage.try_recovery(N2, N3)
-    await until(lambda: all(FIRST in world.nodes[name].core.recovery.reserved for name in (N1, N4)))
+    await until(lambda: all(FIRST in world.nodes[name].core.replica_set.recovery.reserved for name in (N1, N4)))
     await stage.housekeep()  # the reserves are durable
     stage.destroy(N5)
     _corrupt_copy(stage, prefix, hides_line=hides_line)
@@ -392,7 +392,7 @@ async def split_over_corrupt_reserve(stage: EpisodeContext) -> None:
     node.ask(lambda core, _: core.replicas[child].found_unreadable("asked for by the simulation", core._turn))
     stage.ignore_invitations(N1, child)
     await stage.try_recovery(N3, N4)
-    await until(lambda: child in node.core.recovery.reserved)
+    await until(lambda: child in node.core.replica_set.recovery.reserved)
     await stage.housekeep()  # the reserve is durable
     stage.destroy(N2)
     stage.restart(N1)
@@ -420,9 +420,9 @@ async def _split_beside_lost_log(stage: EpisodeContext, child: ShardId, number: 
     node = stage.world.nodes[N1]
     replica = node.core.replicas[child].replica
     await _lose_halted_log(stage, number, child)
-    held = node.core._held
+    held = node.core.replica_set.registry
     await until(lambda: held.records[FIRST].shard.end < HASH_SPACE)
-    kept = [held.records[child], *[each.record for each in node.core.custody.copies()]]
+    kept = [held.records[child], *[each.record for each in node.core.replica_set.custody.copies()]]
     if not any(each.shard.shard == child and replica in (each.lost, each.reserve) for each in kept):
         raise Violation("losses", f"a split on {N1} has overwritten the only copy of shard {child}")
     await stage.housekeep()
@@ -566,6 +566,6 @@ async def _lose_child(
     for shard in ignored:
         stage.ignore_invitations(N1, shard)
     await stage.try_recovery(*lost)
-    await until(lambda: FIRST in stage.world.nodes[N1].core.recovery.reserved)
+    await until(lambda: FIRST in stage.world.nodes[N1].core.replica_set.recovery.reserved)
     stage.destroy(source)
     await stage.try_recovery(*lost, source)

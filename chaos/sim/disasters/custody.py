@@ -43,7 +43,7 @@ class RetiredCopies:
 
         def keep(core: NodeCore, now_ms: float) -> None:
             with suppress(InvalidRequest):
-                core.custody.keep(shard, EXTENSION_MS)
+                core.replica_set.custody.keep(shard, EXTENSION_MS)
                 self._world.deletions.excuses.kept(node.name, _labels(core, shard), EXTENSION_MS)
                 self._world.marks["retired_copies_kept"] += 1
 
@@ -76,7 +76,7 @@ class RetiredCopies:
             self._world.deletions.excuses.given_up(node.name, _labels(core, shard))
             self._world.marks["retired_copies_given_up"] += 1
             with suppress(InvalidRequest):
-                core.custody.give_up(shard)
+                core.replica_set.custody.give_up(shard)
 
         node.ask(give_up)
 
@@ -95,16 +95,16 @@ class RetiredCopies:
 
     @property
     def _copies(self) -> list[tuple[SimulatedNode, ShardId]]:
-        return [(node, each.record.shard.shard) for node in self._nodes for each in node.core.custody.copies()]
+        return [(node, each.record.shard.shard) for node in self._nodes for each in node.core.replica_set.custody.copies()]
 
     @property
     def _awaiting_witnesses(self) -> bool:
-        return any(not each.is_healthy for node in self._nodes for each in node.core.custody.copies())
+        return any(not each.is_healthy for node in self._nodes for each in node.core.replica_set.custody.copies())
 
 
 def _labels(core: NodeCore, shard: ShardId) -> list[Label]:
-    copies = [(place, record) for place, record in core.custody._aside.retired() if record.shard.shard == shard]
-    return [label for copy in copies for label in core.custody._labels(*copy)]
+    copies = [(place, record) for place, record in core.replica_set.custody._aside.retired() if record.shard.shard == shard]
+    return [label for copy in copies for label in core.replica_set.custody._labels(*copy)]
 
 
 def _fills_gap(label: Label, replica: ShardReplica) -> bool:

@@ -102,8 +102,8 @@ async def system_halted_with_quorum(stage: EpisodeContext) -> None:
     stage.lose_log(FIRST, N2)
     core = stage.world.nodes[N1].core
     command = stage.world.loop.begin(stage.try_recovery(N4))
-    await until(lambda: command.done() or bool(core.barred))
-    if core.barred:
+    await until(lambda: command.done() or bool(core.context.barred))
+    if core.context.barred:
         raise Violation("losses", "a recovery that shard 0 cannot record has fenced the lost nodes")
     stage.restart(N1, N2, N3)
 
@@ -112,7 +112,7 @@ async def system_halted_with_quorum(stage: EpisodeContext) -> None:
 def _splits_stalled(stage: EpisodeContext, *names: NodeId) -> Iterator[None]:
     with ExitStack() as stalled:
         for name in names:
-            stalled.enter_context(patch.object(stage.world.nodes[name].core._splits, "_copy"))
+            stalled.enter_context(patch.object(stage.world.nodes[name].core.replica_set.splits, "_copy"))
         yield
 
 

@@ -165,7 +165,7 @@ class EpisodeContext:
 
     def ignore_invitations(self, name: NodeId, shard: ShardId) -> None:
         """Make a node drop invitations to join a shard until it restarts."""
-        inbox = self.world.nodes[name].core._inbox
+        inbox = self.world.nodes[name].core.network.inbox
         row = inbox.rows[InviteItem]
 
         def handle(node: NodeId, item: InviteItem, now_ms: float) -> None:
@@ -176,7 +176,7 @@ class EpisodeContext:
 
     def ignore_entries(self, name: NodeId, shard: ShardId, *, after: LogIndex) -> None:
         """Make a node drop a shard's entries after an index until it restarts."""
-        inbox = self.world.nodes[name].core._inbox
+        inbox = self.world.nodes[name].core.network.inbox
         row = inbox.rows[RaftItem]
 
         def handle(node: NodeId, item: RaftItem, now_ms: float) -> None:
@@ -192,7 +192,7 @@ class EpisodeContext:
 
     def ignore_snapshots(self, name: NodeId) -> None:
         """Make a node drop all offers of snapshots until it restarts."""
-        inbox = self.world.nodes[name].core._inbox
+        inbox = self.world.nodes[name].core.network.inbox
         row = inbox.rows[RaftItem]
 
         def handle(node: NodeId, item: RaftItem, now_ms: float) -> None:
@@ -202,21 +202,21 @@ class EpisodeContext:
         inbox.rows = {**inbox.rows, RaftItem: row._replace(handle=handle)}
 
     def _ignore(self, name: NodeId, kind: type) -> None:
-        inbox = self.world.nodes[name].core._inbox
+        inbox = self.world.nodes[name].core.network.inbox
         inbox.rows = {**inbox.rows, kind: inbox.rows[kind]._replace(handle=lambda *_: None)}
 
     def postpone_rebuilds(self, *names: NodeId) -> None:
         """Until these nodes restart, keep their halted replicas from requesting a snapshot from a replica that did not halt."""
         for name in names:
-            setattr(self.world.nodes[name].core._transfers._receiving, "look_after", lambda *_: None)  # noqa: B010
+            setattr(self.world.nodes[name].core.replica_set.transfers._receiving, "look_after", lambda *_: None)  # noqa: B010
 
     def resume_rebuilds(self, name: NodeId) -> None:
         """Undo `postpone_rebuilds` on a node."""
-        delattr(self.world.nodes[name].core._transfers._receiving, "look_after")
+        delattr(self.world.nodes[name].core.replica_set.transfers._receiving, "look_after")
 
     def postpone_release(self, name: NodeId) -> None:
         """Make a node keep its retired copies until it restarts."""
-        setattr(self.world.nodes[name].core.custody, "_collect", lambda *_, **__: False)  # noqa: B010
+        setattr(self.world.nodes[name].core.replica_set.custody, "_collect", lambda *_, **__: False)  # noqa: B010
 
     def remove_cause(self, number: int) -> None:
         """Stop the command with this number from halting replicas."""
@@ -234,7 +234,7 @@ class EpisodeContext:
 
         def transfer(core: NodeCore, now_ms: float) -> None:
             with suppress(ClusterError):
-                core.changes.transfer(shard, name, now_ms)
+                core.replica_set.changes.transfer(shard, name, now_ms)
 
         while (leader := await self.leader(shard)).name != name:
             leader.ask(transfer)
@@ -276,7 +276,7 @@ class EpisodeContext:
 
         def step(core: NodeCore, now_ms: float) -> None:
             with suppress(ClusterError):
-                core.changes.move_step(shard, None, name, now_ms)
+                core.replica_set.changes.move_step(shard, None, name, now_ms)
 
         while (leader := await self.leader(shard)).core.router.map.shard(shard).replica_on(name) is None:
             leader.ask(step)
@@ -284,7 +284,7 @@ class EpisodeContext:
 
     async def move_unreported(self, shard: ShardId, moves: Mapping[NodeId, NodeId]) -> None:
         """Move replicas between nodes, and return before the leader has reported any of the moves to the system shard."""
-        reporters = [node.core.placement.map_sync for node in self.world.machines.existing]
+        reporters = [node.core.replica_set.placement.map_sync for node in self.world.machines.existing]
         for each in reporters:
             setattr(each, "look_at", lambda *_: False)  # noqa: B010
         for leaving, joining in moves.items():
@@ -304,7 +304,7 @@ class EpisodeContext:
             voters = tuple([each for each, node in places if node in (core.node, spared)])
             others = tuple([each for each, _ in places if each not in voters])
             with suppress(ClusterError):
-                core.changes.change(shard, replica.raft.configured_index, voters, others, (), now_ms)
+                core.replica_set.changes.change(shard, replica.raft.configured_index, voters, others, (), now_ms)
 
         wanted = 1 if spared is None else 2
         while any(len(voters_of(each.raft.committed_configuration)) > wanted for each in self._replicas(shard)):

@@ -320,7 +320,7 @@ async def survivor_without_code(stage: EpisodeContext) -> None:
     stage.destroy(N2, N3)
     await stage.recover()
     survivor = stage.world.nodes[N1]
-    survivor.core.save_records(SYSTEM_SHARD)  # a replay of the deployment would store the code again
+    survivor.core.replica_set.save_records(SYSTEM_SHARD)  # a replay of the deployment would store the code again
     await stage.housekeep()
     for code_hash in sorted(survivor.core.metadata.codes):
         survivor.disk.flip_bit(Family.BUNDLES, stage.world.streams.named("rot/code"), [code_hash])
@@ -340,7 +340,7 @@ async def vanished_code(stage: EpisodeContext) -> None:
     await stage.housekeep()
     survivor, batch = stage.world.nodes[N1], Batch()
     for shard in (SYSTEM_SHARD, FIRST):
-        survivor.core.save_records(shard)  # as after a snapshot, there is nothing to replay
+        survivor.core.replica_set.save_records(shard)  # as after a snapshot, there is nothing to replay
     await stage.housekeep()
     stage.expect_no_loss()
     stage.destroy(N2, N3)

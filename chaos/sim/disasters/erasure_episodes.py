@@ -118,7 +118,7 @@ async def erasure_shipped_again_by_child(stage: EpisodeContext) -> None:
         await stage.move(child, leaving, joining)
     await stage.move(FIRST, N1, N4)
     stage.destroy(*lost)
-    await until(lambda: FIRST in stage.world.nodes[N1].core.recovery.reserved)
+    await until(lambda: FIRST in stage.world.nodes[N1].core.replica_set.recovery.reserved)
     stage.remove_cause(number)
     await stage.recover()
     await stage.write()

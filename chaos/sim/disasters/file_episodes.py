@@ -276,7 +276,7 @@ async def _wait_an_hour(stage: EpisodeContext) -> None:
         for hold in list(files.holds.values()):
             files.release(hold, core._turn.batch, doubted=False)
         files.replica_left, files.has_news = False, True
-        core._files.reconciler._all_ms = core._files.reconciler._spared_ms = now_ms
+        core.replica_set.files.reconciler._all_ms = core.replica_set.files.reconciler._spared_ms = now_ms
 
     node = stage.world.nodes[N1]
     node.ask(look)

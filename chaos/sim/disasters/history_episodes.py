@@ -47,7 +47,7 @@ async def move_with_corrupt_history(stage: EpisodeContext) -> None:
 
 async def recovery_during_handover(stage: EpisodeContext) -> None:
     """Both survivors are still handing history over to a child. The parent continues on one, and the child on the other."""
-    executors = [stage.world.nodes[name].core._splits for name in (N1, N2)]
+    executors = [stage.world.nodes[name].core.replica_set.splits for name in (N1, N2)]
     await stage.elect(FIRST, N3)
     await stage.write()
     await stage.housekeep()  # both followers have applied these entries
@@ -79,7 +79,7 @@ async def handover_beside_source(stage: EpisodeContext) -> None:
     rows = _rows(stage, N2, FIRST)
     for name in (N1, N2):
         stage.ignore_history(name)
-        setattr(stage.world.nodes[name].core._splits, "_erase", lambda *_: None)  # noqa: B010
+        setattr(stage.world.nodes[name].core.replica_set.splits, "_erase", lambda *_: None)  # noqa: B010
     child = await stage.split(FIRST, HASH_SPACE // 2)
     moved = {row for row in rows if keys.history_document_of(row).key in stage.keys_in(child)}
     for shard in (FIRST, child):
@@ -95,7 +95,7 @@ async def handover_beside_source(stage: EpisodeContext) -> None:
     await stage.housekeep()  # both have learned of the removals
     stage.restart(N1, N2)
     await stage.add_voter(child, N2)
-    await until(lambda: not stage.world.nodes[N2].core.recovery._held.reserved)
+    await until(lambda: not stage.world.nodes[N2].core.replica_set.recovery._held.reserved)
     if "command history" not in caution:
         _expect_rows(stage, N2, child, moved)
 
@@ -168,7 +168,7 @@ async def _split_without_handover(stage: EpisodeContext) -> tuple[ShardId, set[b
     await stage.housekeep()  # N1 has applied these entries
     rows = _rows(stage, N1, FIRST)
     stage.ignore_history(N1)
-    setattr(stage.world.nodes[N1].core._splits, "_erase", lambda *_: None)  # noqa: B010
+    setattr(stage.world.nodes[N1].core.replica_set.splits, "_erase", lambda *_: None)  # noqa: B010
     child = await stage.split(FIRST, HASH_SPACE // 2)
     return child, {row for row in rows if keys.history_document_of(row).key in stage.keys_in(child)}
 
@@ -181,7 +181,7 @@ async def _replace_from_archive(stage: EpisodeContext, shard: ShardId) -> str:
     node.ask(lambda core, _: core.replicas[shard].found_unreadable("asked for by the simulation", core._turn))
     caution = await _caution(stage, shard, N2, N3, archive=True)
     await stage.try_recovery(N2, N3)
-    vars(node.core._splits).pop("_erase", None)
+    vars(node.core.replica_set.splits).pop("_erase", None)
     await until(lambda: node.core.replicas[FIRST].stored.leaving is None)
     return caution
 
@@ -204,7 +204,7 @@ async def _recover_and_move(stage: EpisodeContext, shard: ShardId, rows: set[byt
 
     def remove(core: NodeCore, now_ms: float) -> None:
         with suppress(ClusterError):
-            core.changes.move_step(shard, N1, None, now_ms)
+            core.replica_set.changes.move_step(shard, N1, None, now_ms)
 
     source = stage.world.nodes[N1].core.replicas[shard].replica
     while (source, N1) in (leader := await stage.leader(shard)).core.replicas[shard].raft.configuration.places:

@@ -313,4 +313,4 @@ def _has_system_shard(nodes: list[SimulatedNode], *, reserves: bool) -> bool:
     system = [node.core.replicas.get(SYSTEM_SHARD) for node in nodes if node.up]
     if any(each is not None and each.raft.configuration.voters and not each.health.cause for each in system):
         return True
-    return reserves and any(SYSTEM_SHARD in node.core.recovery.reserved for node in nodes if node.up)
+    return reserves and any(SYSTEM_SHARD in node.core.replica_set.recovery.reserved for node in nodes if node.up)

@@ -251,7 +251,7 @@ class DisasterOperator:
     def _check_reserves(self, order: ShardRecovery) -> None:
         """Fail if the plan restarts a shard empty although a node has a reserve of its range that the plan does not mention."""
         for node in self._machines.existing if order.origin is Origin.NOTHING else ():
-            reserves = node.core._held.reserved if node.up and node.name not in order.forfeited else []
+            reserves = node.core.replica_set.registry.reserved if node.up and node.name not in order.forfeited else []
             if any(each.start < order.end and order.start < each.end for each in reserves):
                 raise Violation("losses", f"shard {order.shard} is to start empty, although {node.name} has a reserve of it")
 

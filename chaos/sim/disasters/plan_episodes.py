@@ -104,7 +104,7 @@ async def unknown_node_in_next_recovery(stage: EpisodeContext) -> None:
     await until(lambda: node.up)
     plan = await stage.dry_run(added, only=frozenset())
     await stage.try_recovery(added)
-    if node.core.barred and (name, FIRST) not in plan.superseded:
+    if node.core.context.barred and (name, FIRST) not in plan.superseded:
         raise Violation("losses", f"a recovery replaces the newer replica of shard {FIRST} on {name}, and has not named it")
     stage.end_partitions()
 
@@ -134,7 +134,7 @@ async def node_known_by_gossip(stage: EpisodeContext) -> None:
     membership = survivor.membership
     assert membership is not None, "the node is running"
     with (
-        patch.object(survivor.core, "on_frame"),
+        patch.object(survivor.core.network, "on_frame"),
         patch.object(membership.join_server, "answer", lambda *_: asyncio.Event().wait()),
     ):
         await world.machines.add()
@@ -231,7 +231,7 @@ async def reloaded_only_in_parent(stage: EpisodeContext) -> None:
     stage.destroy(N3, N4, N5)
     stage.restart(N1)
     await stage.try_recovery(N3, N4, N5)
-    await until(lambda: FIRST in world.nodes[N1].core.recovery.reserved)
+    await until(lambda: FIRST in world.nodes[N1].core.replica_set.recovery.reserved)
     stage.destroy(N6)
     await stage.try_recovery(N3, N4, N5, N6)
     await base_of(stage, child)

@@ -104,7 +104,7 @@ async def reserve_of_abandoned_child(stage: EpisodeContext) -> None:
         await stage.leader(CHILD)
         splitting.cancel()
         for name in (N2, N3):
-            nodes[name].core.changes.has_files = lambda *_: False  # keeps N4 a learner
+            nodes[name].core.replica_set.changes.has_files = lambda *_: False  # keeps N4 a learner
         adding = stage.world.loop.begin(stage.add_voter(CHILD, N4))
         await until(lambda: CHILD in nodes[N4].core.replicas and nodes[N4].core.replicas[CHILD].applied > 0)
         adding.cancel()
@@ -119,7 +119,7 @@ async def reserve_of_abandoned_child(stage: EpisodeContext) -> None:
         for shard in (SYSTEM_SHARD, PARENT, CHILD):
             stage.ignore_invitations(name, shard)
     await stage.try_recovery(N3)
-    await until(lambda: CHILD in nodes[N4].core.recovery.reserved)
+    await until(lambda: CHILD in nodes[N4].core.replica_set.recovery.reserved)
     await stage.housekeep()  # the reserve is durable
     stage.destroy(N2)
     stage.restart(N1, N4)

@@ -118,8 +118,8 @@ async def _check_names_second(planning: Awaitable[object]) -> None:
 async def _check_fences_none(stage: EpisodeContext, *lost: NodeId) -> None:
     core = stage.world.nodes[N1].core
     command = stage.world.loop.begin(stage.try_recovery(*lost))
-    await until(lambda: command.done() or bool(core.barred))
-    if core.barred:
+    await until(lambda: command.done() or bool(core.context.barred))
+    if core.context.barred:
         raise Violation("losses", "a recovery that shard 0 cannot record has fenced the lost nodes")
 
 

@@ -43,7 +43,7 @@ async def check_outlasts_notice(stage: EpisodeContext, name: NodeId, *, as_reser
     await until(lambda: node.up)
     for _ in range(4):
         await stage.housekeep()
-    if FIRST not in node.core.recovery.reserved and (as_reserve or FIRST not in node.core.replicas):
+    if FIRST not in node.core.replica_set.recovery.reserved and (as_reserve or FIRST not in node.core.replicas):
         raise Violation("losses", f"{name} has erased a copy of shard {FIRST} that may be the only intact one")
 
 
@@ -113,7 +113,7 @@ async def _lose_child(stage: EpisodeContext, stopped: NodeId | None = None) -> N
     def shrink(core: NodeCore, now_ms: float) -> None:
         replica = core.replicas[child]
         with suppress(ClusterError):
-            core.changes.change(child, replica.raft.configured_index, (replica.replica,), (), (), now_ms)
+            core.replica_set.changes.change(child, replica.raft.configured_index, (replica.replica,), (), (), now_ms)
 
     node = stage.world.nodes[N5]
     while node.core.replicas[child].raft.committed_configuration.learners:
@@ -162,7 +162,7 @@ async def unknown_node_meets_loaded_base(stage: EpisodeContext) -> None:
     await until(lambda: node.up)
     await stage.traffic.read(KEYS[0])  # an unused shard holds no elections
     await stage.housekeep()
-    if node.up and FIRST not in node.core.replicas and FIRST not in node.core.recovery.reserved:
+    if node.up and FIRST not in node.core.replicas and FIRST not in node.core.replica_set.recovery.reserved:
         raise Violation("losses", f"{name} has erased the last copy of acknowledged commands, and no plan has named it")
     stage.resume_uploads(*world.names)
 
@@ -171,7 +171,7 @@ async def _fall_behind_gap(stage: EpisodeContext) -> None:
     """Destroy N2 and N3. The logs of N1 and of the learner N4 end before a gap in the archive. A base follows the gap."""
     await _fill_first(stage, N3)
     await stage.complete_archive()
-    stage.world.nodes[N3].core.changes.has_files = lambda *_: False  # keeps N4 a learner
+    stage.world.nodes[N3].core.replica_set.changes.has_files = lambda *_: False  # keeps N4 a learner
     move = stage.world.loop.begin(stage.move(FIRST, N2, N4))
     await until(lambda: (joined := stage.world.nodes[N4].core.replicas.get(FIRST)) is not None and joined.applied > 0)
     move.cancel()
@@ -204,7 +204,7 @@ async def later_line_readable_again(stage: EpisodeContext) -> None:
     stage.destroy(N3)
     stage.ignore_invitations(N2, FIRST)
     await stage.try_recovery(N3)
-    await until(lambda: FIRST in world.nodes[N2].core.recovery.reserved)
+    await until(lambda: FIRST in world.nodes[N2].core.replica_set.recovery.reserved)
     await stage.elect(SYSTEM_SHARD, N2)
     await stage.write()
     needed = await save_one_record_ahead(stage)
@@ -275,7 +275,7 @@ async def _idle_child(stage: EpisodeContext) -> ShardId:
 
 
 def _check_has_copy(stage: EpisodeContext, name: NodeId, shard: ShardId) -> None:
-    survey = stage.world.nodes[name].core.recovery.survey(frozenset())
+    survey = stage.world.nodes[name].core.replica_set.recovery.survey(frozenset())
     if not any(each.shard == shard and not each.is_corrupt for each in (*survey.replicas, *survey.other_copies)):
         raise Violation("losses", f"{name} has erased the only intact copy of shard {shard}")
 
@@ -284,7 +284,7 @@ async def learner_splits_off_lost_child(stage: EpisodeContext) -> None:
     """N4 is the learner of an unfinished move, and misses a split. It applies the split when the child is lost."""
     node = stage.world.nodes[N4]
     await _fill_first(stage, N2)
-    stage.world.nodes[N2].core.changes.has_files = lambda _, name, __: name != N4  # keeps N4 a learner
+    stage.world.nodes[N2].core.replica_set.changes.has_files = lambda _, name, __: name != N4  # keeps N4 a learner
     written = stage.world.nodes[N2].core.replicas[FIRST].applied
     move = stage.world.loop.begin(stage.move(FIRST, N1, N4))
     await until(lambda: FIRST in node.core.replicas and node.core.replicas[FIRST].applied >= written)

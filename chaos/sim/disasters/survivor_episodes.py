@@ -193,7 +193,9 @@ async def two_unregistered_survivors(stage: EpisodeContext) -> None:
     await world.machines.add()
     await world.machines.add()
     survivors = world.machines.existing[3:]
-    await until(lambda: all(each.up and len(each.core.connected) == 4 and not each.core.unanswering for each in survivors))
+    await until(
+        lambda: all(each.up and len(each.core.connected) == 4 and not each.core.network.unanswering for each in survivors)
+    )
     stage.destroy(N1, N2, N3)
     await stage.recover()
     first, second = survivors

@@ -39,7 +39,7 @@ async def _miss_fencing_node(stage: EpisodeContext) -> NodeId:
     await stage.housekeep()
     world.machines.destroy([spare])
     command = world.loop.begin(stage.try_recovery(spare.name))
-    await until(lambda: all(node.core.barred for node in world.machines.existing))
+    await until(lambda: all(node.core.context.barred for node in world.machines.existing))
     command.cancel()
     await stage.housekeep()  # the fences are durable
     world.nodes[name].kill(1.0)
@@ -70,14 +70,14 @@ async def _check_keeps(stage: EpisodeContext, name: NodeId) -> None:
     stage.world.story.leaving.add(name)
     node.restart()
     await until(lambda: node.up)
-    record = node.core._held.records[FIRST]
+    record = node.core.replica_set.registry.records[FIRST]
     own = record.replica or record.lost
     for _ in range(ROUNDS):
         await stage.housekeep()
         if not node.up:
             break
-        record = node.core._held.records[FIRST]
-        if own not in (record.replica, record.lost) and FIRST not in node.core.recovery.reserved:
+        record = node.core.replica_set.registry.records[FIRST]
+        if own not in (record.replica, record.lost) and FIRST not in node.core.replica_set.recovery.reserved:
             raise Violation("losses", f"{name} has erased the last copy of acknowledged commands, and no plan has named it")
     stage.destroy(name)
 
@@ -102,7 +102,7 @@ async def revived_reserve_awaits_base(stage: EpisodeContext) -> None:
 async def extended_reserve_meets_corrupt_voter(stage: EpisodeContext) -> None:
     """Archived entries extend a reserve beside a corrupt voter. The node crashes before the recovery is recorded."""
     await _keep_reserve_beside_corrupt_voter(stage, ships=False)
-    last = stage.world.nodes[N1].core.recovery.salvages()[FIRST].last_index
+    last = stage.world.nodes[N1].core.replica_set.recovery.salvages()[FIRST].last_index
     await _crash_during_recovery(stage, lambda replica: replica.raft.last_index > last)
 
 
@@ -135,7 +135,7 @@ async def _recover_beside_reserve(stage: EpisodeContext, *lost: NodeId, reserve:
     stage.ignore_history(corrupt)
     stage.destroy(*lost)
     await stage.try_recovery(*lost)
-    await until(lambda: FIRST in stage.world.nodes[reserve].core.recovery.reserved)
+    await until(lambda: FIRST in stage.world.nodes[reserve].core.replica_set.recovery.reserved)
     stage.postpone_release(reserve)
     await stage.add_voter(FIRST, corrupt)
     await stage.write()
@@ -160,7 +160,7 @@ async def revived_learner_meets_corrupt_voter(stage: EpisodeContext) -> None:
     leader = world.nodes[N2].core
     last = leader.replicas[FIRST].raft.last_index
     stage.ignore_entries(N4, FIRST, after=last)
-    leader.changes.has_files = lambda *_: False  # keeps N4 a learner
+    leader.replica_set.changes.has_files = lambda *_: False  # keeps N4 a learner
     move = world.loop.begin(stage.move(FIRST, N3, N4))
     await until(lambda: (joined := node.core.replicas.get(FIRST)) is not None and joined.raft.last_index >= last)
     move.cancel()

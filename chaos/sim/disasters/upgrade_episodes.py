@@ -133,11 +133,11 @@ async def _isolate_beside_old_node(stage: EpisodeContext, *, old: NodeId) -> tup
     leader, cores = await stage.leader(FIRST), [node.core for node in stage.world.machines.existing]
     assert leader.core.metadata.current.protocol < HALTS_PROTOCOL_VERSION, "the cluster still admits release 0.3"
     for core in cores:
-        core.halts.knows_halts = (lambda peer: False) if core.node == old else (lambda peer: peer != old)
+        core.replica_set.halts.knows_halts = (lambda peer: False) if core.node == old else (lambda peer: peer != old)
     number = await stage.halt(FIRST)
     await stage.isolate(FIRST, on=leader.name)
     for core in cores:
-        core.halts.knows_halts = lambda peer: True
+        core.replica_set.halts.knows_halts = lambda peer: True
     return stage.key_in(FIRST), number
 
 

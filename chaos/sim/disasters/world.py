@@ -51,7 +51,7 @@ class HaltingNode(SimulatedNode):
     def boot(self) -> None:
         super().boot()
         if self.up:
-            self.core.containment.reporter = self
+            self.core.context.containment.reporter = self
 
     def halted(self, shard: ShardId, cause: str, error: Exception | None) -> None:
         """See `cluster.node.core.containment.Reporter`. An unplanned exception fails the run."""

@@ -211,7 +211,7 @@ def _alive(context: AdminContext) -> list[NodeStatus]:
 
 def _cluster_ms(context: AdminContext) -> int:
     """Return the cluster time, against which invitations expire."""
-    return context.core.cluster_time.read(context.core.now_ms)
+    return context.core.context.cluster_time.read(context.core.now_ms)
 
 
 def known_access(context: AdminContext) -> Access:
@@ -258,4 +258,4 @@ async def decide(context: AdminContext, request: Row) -> Row:
 
 
 def _by_the_clocks(context: AdminContext, cluster_ms: int) -> int:
-    return cluster_ms - max(0, round(context.core.cluster_time.ahead_ms))
+    return cluster_ms - max(0, round(context.core.context.cluster_time.ahead_ms))

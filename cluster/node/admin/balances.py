@@ -44,7 +44,7 @@ async def get_usage(context: AdminContext, request: Row) -> Row:
     """AdminService.GetUsage."""
     context.core.metadata.space(request["space"])
     limit = list_limit(request)
-    use = context.core.usage.spaces.get(request["space"])
+    use = context.core.context.usage.spaces.get(request["space"])
     found: Row = {"balance": await _balance(context, request["space"])}
     if use is not None:
         found |= {"steps": use.steps, "steps_read": use.read}

@@ -195,7 +195,7 @@ def serving_replica(core: NodeCore, shard: ShardId) -> ShardReplica:
     """Return this node's replica of a shard that it leads. Raises NotLeader."""
     replica = core.replicas.get(shard)
     if replica is None or not replica.serves:
-        leader = core.routes.leader(shard) or ""
+        leader = core.clients.routes.leader(shard) or ""
         raise NotLeader(f"node {core.node} does not lead shard {shard}", leader=leader, shard=shard)
     return replica
 

@@ -109,7 +109,7 @@ def _standing_row(core: NodeCore, name: str, named: Nodes, blockers: list[Blocke
         "changed": changed,
         "blockers": [{"shard_id": each.shard, "lack": f"SHARD_LACK_{each.lack.name}", "why": each.why} for each in blockers],
         "shards_held": sorted(shard.shard for shard in shards if any(place.node in names for place in shard.replicas)),
-        "shards_led": sorted(shard.shard for shard in shards if core.routes.leader(shard.shard) in names),
+        "shards_led": sorted(shard.shard for shard in shards if core.clients.routes.leader(shard.shard) in names),
     }
 
 
@@ -135,7 +135,7 @@ async def remove_empty_nodes(
     checks: dict[NodeId, int] = {}
     while True:
         await asyncio.sleep(CHECK_EVERY_S)
-        leads = core.routes.leader(SYSTEM_SHARD) == core.node
+        leads = core.clients.routes.leader(SYSTEM_SHARD) == core.node
         checks = {node: checks.get(node, 0) + 1 for node in _empty_nodes(core)} if leads else {}
         for node in [node for node, count in checks.items() if count >= EMPTY_CHECKS_MIN]:
             try:
@@ -165,7 +165,7 @@ def _empty_nodes(core: NodeCore) -> list[NodeId]:
     Returns none while their copies of code may still be needed.
     """
     leaving = [each.node for each in core.metadata.current.nodes if each.standing is MembershipState.DECOMMISSIONING]
-    if not leaving or core.code_spreads or not _is_map_confirmed(core):
+    if not leaving or core.network.code_spreads or not _is_map_confirmed(core):
         return []
     holders = {place.node for shard in core.router.map.shards for place in shard.replicas}
     for replica in core.replicas.values():
@@ -176,4 +176,4 @@ def _empty_nodes(core: NodeCore) -> list[NodeId]:
 
 def _is_map_confirmed(core: NodeCore) -> bool:
     """Whether every shard has a leader. Only leaders report moves, so a leaderless shard may have voters on any node."""
-    return all(core.routes.is_led(shard.shard) for shard in core.router.map.shards)
+    return all(core.clients.routes.is_led(shard.shard) for shard in core.router.map.shards)

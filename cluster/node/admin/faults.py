@@ -53,9 +53,9 @@ async def list_halted(context: AdminContext, request: Row) -> Row:
             "document": None,
             "cause": f"{LogLost.reason}: {lost.why}; {_replacement_of(core, shard)}",
             "node_id": core.node,
-            "kind": "only_voter" if core.recovery.is_needed(shard) else "lost",
+            "kind": "only_voter" if core.replica_set.recovery.is_needed(shard) else "lost",
         }
-        for shard, lost in core.lost.items()
+        for shard, lost in core.replica_set.registry.lost.items()
     ]
     return {
         "halted": [*rows, *parked_rows(core), *_lagging(context)],
@@ -71,7 +71,7 @@ def _log_rows(core: NodeCore) -> Iterator[Row]:
             continue
         raft = replica.raft
         last_term = raft.term_of(raft.last_index)
-        if replica.health.cause or raft.leader is None or last_term < raft.term or not core.routes.is_led(replica.id):
+        if replica.health.cause or raft.leader is None or last_term < raft.term or not core.clients.routes.is_led(replica.id):
             nodes = dict(raft.configuration.places)
             yield {
                 "shard_id": replica.id,
@@ -92,7 +92,7 @@ def _kind_of(core: NodeCore, replica: ShardReplica) -> str:
     if health.damaged:
         return "only_copy" if voters_of(replica.raft.configuration) == (replica.replica,) else "damaged"
     if health.suspected_offset is not None:
-        return core.halts.remedy(replica, core.now_ms).value
+        return core.replica_set.halts.remedy(replica, core.now_ms).value
     if health.cause in (SPLIT_WAITS, PURGE_WAITS):
         return "split"
     return "code" if health.halted else "diverged" if health.diverged else "stalled"
@@ -121,7 +121,7 @@ def _lagging(context: AdminContext) -> Iterator[Row]:
 
 def _replacement_of(core: NodeCore, shard: ShardId) -> str:
     """Describe the progress of replacing a lost replica."""
-    if core.recovery.is_needed(shard):
+    if core.replica_set.recovery.is_needed(shard):
         return "it was the only voter, so its shard must be recovered"
     if (replica := core.replicas.get(shard)) is None:
         return "the shard's leader will replace it once a majority of the other voters is available"
@@ -150,7 +150,7 @@ async def poison_command(context: AdminContext, request: Row) -> Row:
     def settled() -> bool:
         """Return False while the replica is querying its peers or retrying the entry."""
         if halted():
-            return core.halts.remedy(replica, core.now_ms) is not Remedy.ASKING
+            return core.replica_set.halts.remedy(replica, core.now_ms) is not Remedy.ASKING
         return replica.next_index != index or not replica.apply_waits
 
     await wait_until(settled)
@@ -164,14 +164,14 @@ async def poison_command(context: AdminContext, request: Row) -> Row:
     if not halted():
         raise _not_halted(core, shard, index, offset)
     document = _document_row(replica)
-    if core.halts.old_peers:
+    if core.replica_set.halts.old_peers:
         await _check_all_halted(context, replica, index)
         await context.system_document.send("isolate", {"shard": shard, "index": index, "offset": offset, "reason": reason})
         return {"document": document}
-    core.halts.check(replica, core.now_ms, unsafe=unsafe)
+    core.replica_set.halts.check(replica, core.now_ms, unsafe=unsafe)
     if not RULES[core.metadata.semantics].isolates:
         await context.system_document.send(REQUIRE_CHANNEL, {"protocol": HALTS_PROTOCOL_VERSION})
-    core.halts.isolate(replica, reason, core.now_ms, unsafe=unsafe)
+    core.replica_set.halts.isolate(replica, reason, core.now_ms, unsafe=unsafe)
     return {"document": document, "pending": True}
 
 
@@ -193,7 +193,7 @@ async def _check_all_halted(context: AdminContext, replica: ShardReplica, index:
         except ClusterError as error:
             raise IsolationUnsafe(
                 f"{node} is not responding and may have acknowledged the command; to isolate the command without that node, "
-                f"first upgrade {', '.join(context.core.halts.old_peers)} to release 0.4",
+                f"first upgrade {', '.join(context.core.replica_set.halts.old_peers)} to release 0.4",
                 nodes=node,
             ) from error
         rows = [row for row in listed["halted"] if (row["shard_id"], row["node_id"]) == (replica.id, node)]
@@ -206,7 +206,7 @@ async def list_divergences(context: AdminContext, request: Row, principal: str) 
     core, who = context.core, Principal.parse(principal)
     access = core.metadata.current.access
     rows = []
-    for each in core.divergences.reports.listed(lambda name: core.replicas.get(core.router.shard_of(*name))):
+    for each in core.replica_set.divergences.reports.listed(lambda name: core.replicas.get(core.router.shard_of(*name))):
         sees_contents = not access.secure or access.allows(who, Role.OWNER, each.space)
         rows.append(_divergence_row(each, each.field if sees_contents else each.field.partition("/")[0], core.node))
     return {"divergences": rows}

@@ -60,7 +60,7 @@ class LeaderCalls:
         """
         body = msgspec.json.encode(request)
         core = self._loop.core
-        if core.routes.locate(shard) in (None, core.node):
+        if core.clients.routes.locate(shard) in (None, core.node):
             response = await self._handlers[method.name](body)
         else:
             response = await self._pass_on(method.name, shard, body)

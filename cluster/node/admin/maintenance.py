@@ -83,7 +83,7 @@ def _blockers(context: AdminContext, nodes: set[NodeId]) -> tuple[Blocker, ...]:
     core = context.core
     alive = {each.node for each in context.nodes() if each.state is State.ALIVE}
     lost = Tolerance(voters_by_shard(core), alive).without(nodes)
-    if not lost and core.placement.automatic:
+    if not lost and core.replica_set.placement.automatic:
         for report in _reports(core):
             _check_caught_up(report, nodes, alive)
     return tuple([Blocker(shard, f"SHARD_LACK_{Impairment.QUORUM.name}", why) for shard, why in lost.items()])
@@ -91,7 +91,7 @@ def _blockers(context: AdminContext, nodes: set[NodeId]) -> tuple[Blocker, ...]:
 
 def _reports(core: NodeCore) -> list[ShardReport]:
     """Return the latest report from each shard's leader. Raises Unavailable if any is missing."""
-    view = core.placement.controller.view
+    view = core.replica_set.placement.controller.view
     reports = [] if view is None else [report for report in view.shards.values() if report is not None]
     if view is None or len(reports) < len(view.shards):
         raise Unavailable("not all shards have reported their replication progress yet", retry_after_ms=RETRY_AFTER_MS)

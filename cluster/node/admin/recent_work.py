@@ -32,7 +32,7 @@ HANGS_AFTER_MS: Final = SILENCE_MS_MAX + 2_000
 
 def recent_work(context: AdminContext, caller: str) -> Row:
     """Return the `recent_work` field of GetStatus."""
-    found = context.core.work.summary()
+    found = context.core.context.work.summary()
     now_ms, wall_ms = context.monotonic_ms(), context.wall_ms()
     calls, p99_ms = context.times.percentile(SLOWEST, now_ms)
     syncs, sync_ms = context.loop.sync_times.percentile(MEDIAN, now_ms)
@@ -49,7 +49,7 @@ def recent_work(context: AdminContext, caller: str) -> Row:
     access = context.core.metadata.current.access
     sees_names = not access.secure or access.allows(Principal.parse(caller), Role.OPERATOR)
     told["failures"] = list(_failures(context, wall_ms, sees_names=sees_names))
-    looping = [(each.document, {"hops": each.hops}) for each in context.core.chains.looping()]
+    looping = [(each.document, {"hops": each.hops}) for each in context.core.context.chains.looping()]
     told["looping"] = _some_per_space(looping, sees_names=sees_names)
     told["backing_off"] = _some_per_space(_backing_off(context.core, sees_names=sees_names), sees_names=sees_names)
     if found.longest is not None:
@@ -85,7 +85,7 @@ def _workers(core: NodeCore, wall_ms: float) -> list[Row]:
 
 def _clients(context: AdminContext) -> list[Row]:
     """Return the principals with the most streams and the most watches."""
-    streams, watches = Counter(context.streams()), context.core.streams.watches_held()
+    streams, watches = Counter(context.streams()), context.core.clients.streams.watches_held()
     most = dict([*streams.most_common(SHOWN_MAX), *watches.most_common(SHOWN_MAX)])
     return [{"principal": principal, "streams": streams[principal], "watches": watches[principal]} for principal in most]
 
@@ -112,7 +112,9 @@ def _failures(context: AdminContext, wall_ms: float, *, sees_names: bool) -> Ite
 
 def _backing_off(core: NodeCore, *, sees_names: bool) -> Iterator[tuple[Name, Row]]:
     """Yield the documents that are backing off, those with the most failures first."""
-    for each in sorted(core.scheduler.backoffs.current(core.scheduler.clock()), key=lambda each: -each.failures):
+    for each in sorted(
+        core.context.scheduler.backoffs.current(core.context.scheduler.clock()), key=lambda each: -each.failures
+    ):
         cause = each.cause if sees_names else ""
         yield each.document, {"cause": cause, "failures": each.failures, "delay_ms": math.ceil(each.delay_ms)}
 

@@ -51,7 +51,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
     alive = {node.node for node in nodes if node.state is State.ALIVE}
     leaderless, under_replicated = [], []
     async for shard in in_pieces(shards):
-        if not core.routes.is_led(shard.shard):
+        if not core.clients.routes.is_led(shard.shard):
             leaderless.append(shard.shard)
         if not alive.issuperset([place.node for place in shard.replicas]):
             under_replicated.append(shard.shard)
@@ -65,7 +65,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
     # These nodes are alive, but do not count toward a quorum.
     useful = Tolerance(voters, alive, lambda shard: no_help) if no_help else tolerance
     replaying = replaying_replicas(context)
-    is_full = bool(core.routes.storage_full or core.files.no_room)
+    is_full = bool(core.clients.routes.storage_full or core.files.no_room)
     ahead_ms, right_in_ms = await documents_ahead(core)
     served = not leaderless and not under_replicated and core.metadata.current.version > 0
     access = core.metadata.current.access
@@ -85,12 +85,13 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "voters_missing": sorted(
             {node for shard, halves in voters if shard in stopped for half in halves for node in half} - alive
         ),
-        "recovery_unfinished": sorted(core.recovery.unfinished(core.routes.is_led)),
-        "shards_reserved": core.recovery.reserved,
+        "recovery_unfinished": sorted(core.replica_set.recovery.unfinished(core.clients.routes.is_led)),
+        "shards_reserved": core.replica_set.recovery.reserved,
         "retired_copies": [
-            retired_copies.describe(each, context.wall_ms(), with_reason=is_observer) for each in core.custody.copies()
+            retired_copies.describe(each, context.wall_ms(), with_reason=is_observer)
+            for each in core.replica_set.custody.copies()
         ],
-        "has_copies": core.has_copies,
+        "has_copies": core.replica_set.lifecycle.has_copies,
         "safety_copies_until_ms": max((each.expires_ms for each in context.safety_copies.existing()), default=0),
         "code_lost": _lost_code(core) if is_observer else [],
         "failures_tolerated": useful.failures,
@@ -127,7 +128,7 @@ async def list_nodes(context: AdminContext, request: Row) -> Row:
     """AdminService.ListNodes."""
     core = context.core
     shards = core.router.map.shards
-    led = Counter([core.routes.leader(shard.shard) async for shard in in_pieces(shards)])
+    led = Counter([core.clients.routes.leader(shard.shard) async for shard in in_pieces(shards)])
     held = Counter([place.node for shard in shards for place in shard.replicas])
     clocks = _clocks_ahead_ms(core)
     rows = [
@@ -150,8 +151,8 @@ async def list_nodes(context: AdminContext, request: Row) -> Row:
     ]
     routers = [
         {"name": name_of(router), "peer_id": router, "gateway_address": known.client_address, "version": known.release}
-        for router, known in sorted(core.routers.attached.items())
-        if router in core.routers.connected
+        for router, known in sorted(core.network.routers.attached.items())
+        if router in core.network.routers.connected
     ]
     return {"nodes": rows, "routers": routers}
 
@@ -173,7 +174,7 @@ async def explain_node(context: AdminContext, request: Row) -> Row:
 
 def lagging_replicas(context: AdminContext) -> list[LaggingFollower]:
     """Return the lagging followers that are not accepting this node's entries although their nodes are alive."""
-    found = context.core.lagging.found(context.core.now_ms)
+    found = context.core.replica_set.lagging.found(context.core.now_ms)
     if not found:
         return []
     alive = {node.node for node in context.nodes() if node.state is State.ALIVE}
@@ -186,8 +187,8 @@ def peer_problems(context: AdminContext) -> list[tuple[NodeId, str]]:
     problems = [
         (node, f"one node rejects the other's connection ({refusal})") for node, refusal in context.peer_refusals().items()
     ]
-    for node, frames in core.unreadable.items():
-        if core.now_ms - frames.last_ms < UNREADABLE_SHOWN_MS and node not in core.barred:
+    for node, frames in core.network.unreadable.items():
+        if core.now_ms - frames.last_ms < UNREADABLE_SHOWN_MS and node not in core.context.barred:
             problems.append((node, f"{frames.total} of its messages could not be decoded; last error: {frames.why}"))
     return sorted(problems)
 
@@ -250,7 +251,7 @@ def resource_usage_row(load: Load | None) -> Row | None:
 
 def _clocks_ahead_ms(core: NodeCore) -> Mapping[NodeId, int]:
     """Return each clock's offset from the median. Relative to its own clock, a skewed node would see all others as skewed."""
-    ahead_ms = core.clocks.peers_ahead_ms()
+    ahead_ms = core.context.clocks.peers_ahead_ms()
     if not ahead_ms:
         return {}
     median_ms = median([0.0, *ahead_ms.values()])
@@ -259,7 +260,7 @@ def _clocks_ahead_ms(core: NodeCore) -> Mapping[NodeId, int]:
 
 def _lost_code(core: NodeCore) -> list[Row]:
     """Return the code that this node cannot obtain, current code first."""
-    rows: dict[bytes, Row] = {code: {"code_hash": code, "spaces": [], "current": False} for code in core.find_lost_code()}
+    rows: dict[bytes, Row] = {code: {"code_hash": code, "spaces": [], "current": False} for code in core.code.find_lost()}
     for space in core.metadata.current.spaces if rows else ():
         for code in rows.keys() & {each.code_hash for each in space.walked}:
             rows[code]["spaces"].append(space.name)

@@ -15,8 +15,9 @@ from cluster.ids import NodeId
 from cluster.node.assembly.storage import Storage
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.assembly import CoreDependencies, open_core
+from cluster.node.core.config import CoreConfig
 from cluster.node.core.deploy.analyses import AnalysedLoader
-from cluster.node.core.node_core import CoreConfig, NodeCore
+from cluster.node.core.node_core import NodeCore
 from cluster.node.core.placement.controller import LivenessSince
 from cluster.node.core.replicas.halts import HALTS_PROTOCOL_VERSION
 from cluster.node.core.replicas.witnesses import COPIES_PROTOCOL_VERSION
@@ -109,10 +110,10 @@ def build_core(
         )
     )
     HaltLog().attach(core)
-    core.halts.knows_halts = lambda peer: peer_version(peer) >= HALTS_PROTOCOL_VERSION
-    core.witnesses.knows_copies = lambda peer: peer_version(peer) >= COPIES_PROTOCOL_VERSION
-    core.placement.controller.gossip_liveness = gossip_liveness
-    core.placement.controller.full_nodes = full_nodes
+    core.replica_set.halts.knows_halts = lambda peer: peer_version(peer) >= HALTS_PROTOCOL_VERSION
+    core.replica_set.witnesses.knows_copies = lambda peer: peer_version(peer) >= COPIES_PROTOCOL_VERSION
+    core.replica_set.placement.controller.gossip_liveness = gossip_liveness
+    core.replica_set.placement.controller.full_nodes = full_nodes
     if core.archiver is not None:
         from cluster.node.archive.uploads import ARCHIVE_PROTOCOL_VERSION
 

@@ -80,8 +80,8 @@ class _SessionSource:
         self._core = core
         self._nodes = nodes
         self._shared_port = shared_port
-        self._pages = PublicPages(core.metadata, core.bundle)
-        self._reserved = ReservedPaths(core.metadata, core.bundle)
+        self._pages = PublicPages(core.metadata, core.code.bundles.get)
+        self._reserved = ReservedPaths(core.metadata, core.code.bundles.get)
         self._source = random.Random()
         self._addresses: list[str] = []
         """The client addresses of all nodes."""
@@ -91,7 +91,7 @@ class _SessionSource:
 
     def cluster_ms(self) -> int:
         """Return the cluster time with which new sessions are stamped."""
-        return self._core.cluster_time.read(monotonic_ms())
+        return self._core.context.cluster_time.read(monotonic_ms())
 
     def dependencies(self) -> Dependencies:
         """Return the cluster information, with a random sample of live gateways so that clients spread out on failover."""
@@ -110,7 +110,7 @@ class _SessionSource:
         metadata, sites = self._core.metadata.current, self._core.metadata.settings.sites
         logins = providers(metadata.access, metadata.logins)
         return Dependencies(
-            self._core.cluster_id.hex(),
+            self._core.context.cluster_id.hex(),
             told,
             self._addresses,
             sites,
@@ -124,7 +124,7 @@ class _SessionSource:
 
     def _leader_gateway(self, space: str, key: str) -> str:
         core = self._core
-        leader = core.routes.leader(core.router.shard_of(space, key))
+        leader = core.clients.routes.leader(core.router.shard_of(space, key))
         return "" if leader is None or leader == core.node else core.metadata.current.client_address(leader)
 
 
@@ -221,7 +221,7 @@ def build_servers(
     """Build the servers of a member or router. nodes: returns the nodes to which its clients may fail over."""
     sessions, secure = _SessionSource(core, nodes, config.shared_client_port), security is not None
     limits = _limits(config, files.clients, secure=secure)
-    guests = GuestAdmission(GuestSpaces(core.metadata, core.programs, core.bundle), config.principal_streams_max)
+    guests = GuestAdmission(GuestSpaces(core.metadata, core.programs, core.code.bundles.get), config.principal_streams_max)
     if security is not None:
         security.identity.guests = guests
     return Gateways(

@@ -127,7 +127,7 @@ def build_network(
     )
     stall_heartbeats = StallHeartbeater(transport, monotonic_ms, config.election_timeout_ms, core.liveness.standstill_ms_max)
     disk = DiskSpace(node, engine.room, config.disk_free_bytes_min, engine.reclaim, engine.scrub)
-    core.purger.scrub = core.copies_aside.scrub = engine.scrub_later
+    core.tasks.purger.scrub = core.replica_set.relocator.scrub = engine.scrub_later
     loop = NodeLoop(
         core,
         engine,
@@ -143,7 +143,7 @@ def build_network(
     )
 
     def probe(peer: NodeId) -> None:
-        core.probe(peer, monotonic_ms())
+        core.network.probe(peer, monotonic_ms())
         loop.wake()
 
     gossip = NodeGossip(
@@ -195,7 +195,7 @@ def build_network(
         disk=disk,
         loop=loop,
         gossip=gossip,
-        own_clock=ClockSkewMonitor(core.clocks),
+        own_clock=ClockSkewMonitor(core.context.clocks),
         own_access=own_access,
         saved_peers=saved_peers,
         members=members,

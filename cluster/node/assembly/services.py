@@ -85,7 +85,7 @@ def build_tracing(config: NodeConfig, loop: NodeLoop, export: SpanExport) -> Tra
     """Sample client calls, and export their spans after each turn."""
     from cluster.node.telemetry.tracing import Tracing
 
-    loop.core.traces.since_ms = wall_ms()
-    tracing = Tracing(config, loop.core.traces, random.Random(), export)
+    loop.core.context.traces.since_ms = wall_ms()
+    tracing = Tracing(config, loop.core.context.traces, random.Random(), export)
     loop.on_turn.append(tracing.flush)
     return tracing

@@ -1,6 +1,7 @@
 """The node core: a sans-I/O state machine that drives all replicas, client streams and peers of one node, turn by turn.
 
-node_core.py        the turn, and the order in which background tasks run
+node_core.py        the turn and its order
+subsystems/         groups the components below into the subsystems of `NodeCore`, and orders the background tasks
 single_node.py      the turn of a single-node cluster
 context.py          state that the components share
 containment.py      decides whether the node survives an unexpected exception

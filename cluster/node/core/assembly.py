@@ -17,11 +17,14 @@ from cluster.documents.runtime import Loader
 from cluster.errors import LogLost, OperatorError, StorageDamaged
 from cluster.ids import SYSTEM_SHARD, NodeId, ReplicaId, ShardId, is_router
 from cluster.node.core import node_metadata
+from cluster.node.core.config import CoreConfig
+from cluster.node.core.context import CoreContext
 from cluster.node.core.deploy.bundles import BundleFetch
-from cluster.node.core.node_core import CoreConfig, NodeCore
+from cluster.node.core.node_core import NodeCore
 from cluster.node.core.node_metadata import ReplicaRecord, ReplicaRecords
 from cluster.node.core.peers.liveness import GroupLiveness, NodeLiveness
 from cluster.node.core.snapshot.transfers import TransferConfig, Transfers
+from cluster.node.core.subsystems.replica_set import ReplicaStorage
 from cluster.raft.config import RaftConfig
 from cluster.raft.configuration import highest_of
 from cluster.router.routing import Router
@@ -135,7 +138,7 @@ class _SystemShardListener:
             self._programs.missing.discard(code_hash)
         instance.new_bundles.clear()
         assert self.core is not None, "nothing is applied before the node core is built"
-        with self.core.containment.node_wide:
+        with self.core.context.containment.node_wide:
             self.core.metadata_sync.take(instance.metadata)
 
 
@@ -216,7 +219,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
         group = GroupLiveness(liveness, number, members)
         return open_replica(one.shard, one.replica, members, one.first, dependencies, group, now_ms, one.term, watch)
 
-    system.core = NodeCore(
+    context = CoreContext(
         node=around.node,
         peers=[node for node in around.first_nodes if node != around.node] if around.peers is None else list(around.peers),
         router=router,
@@ -235,28 +238,27 @@ def open_core(around: CoreDependencies) -> NodeCore:
         liveness=liveness,
         shared_groups=shared_groups,
         replicas=_opened(held, open_held, around.engine, now_ms),
-        held=held,
-        aside=node_metadata.aside(around.engine),
-        open_held=open_held,
-        blank=node_metadata.is_blank(around.engine),
-        bundles=BundleFetch(bundles, metadata, programs, keeps_old=not is_router(around.node)),
-        transfers=_transfers(around.core, metadata, liveness, now_ms),
         barred=barred,
-        agreed=node_metadata.agreed(around.engine),
-        ended_lines=node_metadata.ended_lines(around.engine),
-        line_ceiling=node_metadata.line_ceiling(around.engine),
-        stores=node_metadata.peer_stores(around.engine),
         config=around.core,
-        compaction=around.compaction,
         clock=around.clock,
-        entropy=around.entropy,
         cluster_ahead_ms=node_metadata.cluster_ahead(around.engine),
-        divergence_reports=node_metadata.divergence_reports(around.engine),
+        now_ms=now_ms,
+    )
+    storage = ReplicaStorage(
+        open_replica=open_held,
         refused_heals=lambda: refused_heals.stored(around.engine),
         read_salvage=partial(read_salvage, around.engine),
         copy_shard=partial(copy_shard, around.engine),
         history_of=partial(HistoryStore, around.engine),
-        now_ms=now_ms,
+    )
+    system.core = NodeCore(
+        context,
+        node_metadata.load(around.engine, held),
+        storage,
+        BundleFetch(bundles, metadata, programs, keeps_old=not is_router(around.node)),
+        _transfers(around.core, metadata, liveness, now_ms),
+        around.compaction,
+        around.entropy,
     )
     return system.core
 

@@ -7,7 +7,7 @@ that was wiped and rejoins under its old name. Such a node has lost its earlier 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, MutableMapping
-from dataclasses import astuple
+from dataclasses import astuple, dataclass
 from enum import IntEnum
 from functools import lru_cache
 
@@ -279,6 +279,39 @@ class ReplicaRecords(MutableMapping[ShardId, ReplicaRecord]):
 
     def __len__(self) -> int:
         return len(self._encoded)
+
+
+@dataclass(frozen=True, slots=True)
+class StoredState:
+    """The persistent metadata from which the subsystems of the node core start.
+
+    records: the record of each current or former local replica.
+    blank: whether this node's store replaces one that was lost.
+    peer_stores: the store ID of each peer, which identifies its data directory.
+    """
+
+    records: ReplicaRecords
+    relocated: dict[ShardId, RelocatedCopyRecord]
+    blank: bool
+    agreed: list[Continuation]
+    ended_lines: dict[ShardId, int]
+    line_ceiling: int
+    peer_stores: dict[NodeId, bytes]
+    divergence_reports: list[Divergence]
+
+
+def load(engine: Engine, records: ReplicaRecords) -> StoredState:
+    """Read the node's state. `records` comes from `held`, because opening the replicas may already have changed it."""
+    return StoredState(
+        records=records,
+        relocated=aside(engine),
+        blank=is_blank(engine),
+        agreed=agreed(engine),
+        ended_lines=ended_lines(engine),
+        line_ceiling=line_ceiling(engine),
+        peer_stores=peer_stores(engine),
+        divergence_reports=divergence_reports(engine),
+    )
 
 
 def held(engine: Engine, node: NodeId, first_map: ShardMap) -> ReplicaRecords:

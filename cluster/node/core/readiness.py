@@ -88,7 +88,7 @@ class Readiness:
 
 def observe(core: NodeCore, *, replicas: bool) -> Observation:
     """Return what a node core sees. replicas: whether to examine its replicas, which matter only until they have caught up."""
-    routes = core.routes
+    routes = core.clients.routes
 
     def has_leader(shard: ShardId) -> bool:
         return routes.is_led(shard) and routes.reached(shard) is not None

@@ -35,7 +35,7 @@ async def check_not_running(core: NodeCore, node: NodeId) -> None:
     for _ in range(LOOKS_MAX):
         if node not in core.connected:
             return
-        core.pacer.wanted.add(node)
+        core.context.pacer.wanted.add(node)
         latest_ms = core.liveness.heard_ms(node)
         if latest_ms > heard_ms:
             heard, heard_ms = heard + 1, latest_ms

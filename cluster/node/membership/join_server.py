@@ -269,7 +269,7 @@ class JoinServer:
         for _ in range(INVITATION_LOOKS if secret else 1):
             known = self._core.metadata.current.access.invitations
             found = next((each for each in known if each.secret.hex() == digest), None)
-            if found is not None and found.admits(directory, self._core.cluster_time.read(self._core.now_ms)):
+            if found is not None and found.admits(directory, self._core.context.cluster_time.read(self._core.now_ms)):
                 return digest
             await asyncio.sleep(INVITATION_LOOK_S)  # another node may have just created it
         raise InvitationInvalid("joining this secure cluster requires a valid invitation; create one with `moot node invite`")

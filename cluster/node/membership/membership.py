@@ -229,7 +229,7 @@ class Membership:
                 await self._get_secrets(others, wake)
             elif not self._introduced or not self._core.connected or not self._announced:
                 self._introduced = await self._introduce_to_any(others, wake)
-            elif unanswering := [each for each in others if each.node in self._core.unanswering]:
+            elif unanswering := [each for each in others if each.node in self._core.network.unanswering]:
                 await self._introduce_to_any(unanswering, wake)  # a recovery may have lost this node's registration
             self._warn_unless_announced()
             settled = self._introduced and not self._lacks_secrets

@@ -88,19 +88,19 @@ class RouterServer:
     def attach(self, introduction: Introduction, proof: CertificateIdentity | None = None) -> None:
         """Dial back to an authenticated router, unless it is attached already. Raises ClusterError."""
         core, router = self._core, NodeId(introduction.node)
-        if router in core.routers.attached:
+        if router in core.network.routers.attached:
             return
         self._check_bootstrapped()
         check_peer(router)
         host, port = split_address(address_text(introduction.host, introduction.peer_port))
-        for other, known in list(core.routers.attached.items()):
+        for other, known in list(core.network.routers.attached.items()):
             if (known.host, known.peer_port) == (host, port):
-                core.forget_router(other)  # the new process has taken over its address
+                core.network.forget_router(other)  # the new process has taken over its address
         self.release_departed()
-        if len(core.routers.attached) >= self._routers_max:
+        if len(core.network.routers.attached) >= self._routers_max:
             raise Unavailable(f"{core.node} has reached its limit of {self._routers_max} routers")
         address = introduction.client_address or address_text(host, introduction.client_port)
-        core.routers.attached[router] = AttachedRouter(host, port, address, introduction.release, core.now_ms)
+        core.network.routers.attached[router] = AttachedRouter(host, port, address, introduction.release, core.now_ms)
         if self._security is not None and proof is not None:
             self._credentials[router] = self._security.number, self._security.router_until_s(proof)
         self._transport.attach(router, host, port)
@@ -114,13 +114,13 @@ class RouterServer:
             return
         current = max(self._security.number, self._core.metadata.current.access.secrets.safe_from)
         for router, (number, until_s) in self._credentials.items():
-            if (number < current or until_s * 1000 <= wall_ms) and router in self._core.routers.attached:
-                self._core.forget_router(router)
+            if (number < current or until_s * 1000 <= wall_ms) and router in self._core.network.routers.attached:
+                self._core.network.forget_router(router)
 
     def release_departed(self) -> None:
         """Close the connections of the routers that the node core has forgotten. Call this after each turn."""
-        while self._core.routers.departed:
-            router = self._core.routers.departed.pop()
+        while self._core.network.routers.departed:
+            router = self._core.network.routers.departed.pop()
             self._transport.forget(router)
             self._credentials.pop(router, None)
             _log.info("router %(peer)s is no longer attached", log_event("router_forgotten", peer=router))

@@ -16,10 +16,10 @@ class HaltLog:
 
     def attach(self, core: NodeCore) -> None:
         """Enable exception containment in a node core and log its halts, including those found when it opened its replicas."""
-        core.containment.reporter = self
+        core.context.containment.reporter = self
         for replica in core.replicas.values():
             core.failures.look_at(replica)
-        for shard, record in core.lost.items():
+        for shard, record in core.replica_set.registry.lost.items():
             self.halted(shard, record.why, None)
 
     def halted(self, shard: ShardId, cause: str, error: Exception | None) -> None:

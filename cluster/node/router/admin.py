@@ -22,7 +22,7 @@ class AdminReferral:
 
     async def call(self, method: str, request: dict[str, Any], principal: str) -> NoReturn:
         core = self._core
-        members = sorted(core.peers, key=lambda node: not core.routes.reaches(node))[:NAMED_MAX]
+        members = sorted(core.peers, key=lambda node: not core.clients.routes.reaches(node))[:NAMED_MAX]
         addresses = [core.metadata.current.client_address(node) for node in members]
         raise MemberRequired(
             f"this is a router, which serves only documents; send admin calls to a member: {', '.join(addresses)}",

@@ -12,7 +12,8 @@ from cluster.foundation.config import NodeConfig
 from cluster.ids import NodeId
 from cluster.node.core import node_metadata
 from cluster.node.core.assembly import CoreDependencies, open_core
-from cluster.node.core.node_core import CoreConfig, NodeCore
+from cluster.node.core.config import CoreConfig
+from cluster.node.core.node_core import NodeCore
 from cluster.node.loop import monotonic_ms
 from cluster.node.membership.bootstrap import JoinResponse
 from cluster.node.watchdogs.stuck_reads import log_interrupted

@@ -157,7 +157,7 @@ class RouterNode:
     async def _start_network(self, engine: Engine, introductions: Introductions) -> TcpPeerTransport:
         config, core = self.config, self.core
         transport = TcpPeerTransport(
-            cluster_id=core.cluster_id.hex(),
+            cluster_id=core.context.cluster_id.hex(),
             node=self.node,
             boot_generation=core.liveness.generation,
             host=config.host,

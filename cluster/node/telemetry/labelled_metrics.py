@@ -122,7 +122,7 @@ class LabelledMetrics:
         lags: the replication lag, in entries, of each shard that this node leads.
         """
         core = self._core
-        for space, use in core.usage.spaces.items():
+        for space, use in core.context.usage.spaces.items():
             self._steps.total_is(space, use.steps)
             self._failed.begin(space)
             self._flows.begin(space)
@@ -134,18 +134,20 @@ class LabelledMetrics:
             self._sent.total_is(peer, packets.sent)
             self._resent.begin(peer)
             self._resent.total_is(peer, packets.resent)
-        backing_off = core.scheduler.backoffs.current(core.scheduler.clock())
+        backing_off = core.context.scheduler.backoffs.current(core.context.scheduler.clock())
         self.latest = {
             "moot_space_steps_total": self._steps.values,
             "moot_space_failures_total": self._failed.values,
             "moot_space_flow_failures_total": self._flows.values,
             "moot_space_workers_behind_seconds": _highest(self._workers_behind().items()),
-            "moot_space_looping_documents": self._per_space(each.document for each in core.chains.looping()),
+            "moot_space_looping_documents": self._per_space(each.document for each in core.context.chains.looping()),
             "moot_space_backing_off_documents": self._per_space(each.document for each in backing_off),
             "moot_shard_commands_total": self.commands.values,
             "moot_shard_lag_entries": _highest((str(shard), lag) for shard, lag in lags.items()),
             "moot_peer_silence_seconds": _highest(self._silences()),
-            "moot_peer_clock_ahead_seconds": _highest((peer, ms / 1000) for peer, ms in core.clocks.peers_ahead_ms().items()),
+            "moot_peer_clock_ahead_seconds": _highest(
+                (peer, ms / 1000) for peer, ms in core.context.clocks.peers_ahead_ms().items()
+            ),
             "moot_peer_packets_total": self._sent.values,
             "moot_peer_packets_resent_total": self._resent.values,
             "moot_expiry_timestamp_seconds": self._expiries(),
@@ -161,14 +163,14 @@ class LabelledMetrics:
         }
 
     def _workers_behind(self) -> ByLabel:
-        behind: ByLabel = dict.fromkeys(self._core.usage.spaces, 0.0)
+        behind: ByLabel = dict.fromkeys(self._core.context.usage.spaces, 0.0)
         for (space, _), progress in workers_at_work(self._core, time.time() * 1000).items():
             behind[space] = max(behind.get(space, 0.0), progress.behind_ms / 1000)
         return behind
 
     def _per_space(self, documents: Iterable[Name]) -> ByLabel:
         counts = Counter(space for space, _ in documents)
-        return _highest((dict.fromkeys(self._core.usage.spaces, 0) | counts).items())
+        return _highest((dict.fromkeys(self._core.context.usage.spaces, 0) | counts).items())
 
     def _silences(self) -> Iterator[tuple[str, float]]:
         for peer in self._core.peers:

@@ -146,7 +146,7 @@ class NodeMetrics:
         core, nodes = self._sources.loop.core, self._sources.nodes()
         alive = [view.node for view in nodes if view.state is State.ALIVE]
         voters = [each async for each in in_pieces(voters_by_shard(core))]
-        led = [core.routes.is_led(shard.shard) async for shard in in_pieces(core.router.map.shards)]
+        led = [core.clients.routes.is_led(shard.shard) async for shard in in_pieces(core.router.map.shards)]
         health: dict[str, float] = {
             "moot_nodes_alive": len(alive),
             "moot_nodes_known": len(nodes),
@@ -190,23 +190,23 @@ class NodeMetrics:
         return {
             "moot_fsync_seconds": loop.sync_times.percentile(MEDIAN, monotonic_ms())[1] / 1000,
             "moot_calls_refused_total": self._sources.times.refused,
-            "moot_commands_aborted_total": loop.core.aborts.proposed,
+            "moot_commands_aborted_total": loop.core.replica_set.aborts.proposed,
             "moot_fsyncs_total": loop.syncs,
             "moot_event_loop_lag_seconds": loop.lag_ms / 1000,
             "moot_event_loop_stalls_total": math.nan if gossip is None else gossip.stalls,
             "moot_gossip_health": math.nan if gossip is None else gossip.health,
             "moot_false_suspicions_total": math.nan if gossip is None else gossip.refutations,
-            "moot_client_streams": loop.core.client_streams,
+            "moot_client_streams": loop.core.clients.streams.clients,
             "moot_client_streams_used_ratio": self._sources.streams_used(),
             "moot_peer_frames_sent_total": self._sources.traffic.frames_sent,
             "moot_peer_sent_bytes_total": self._sources.traffic.bytes_sent,
-            "moot_bulk_sent_bytes_total": loop.core.bulk_sent_bytes,
+            "moot_bulk_sent_bytes_total": loop.core.replica_set.transfers.sent_bytes,
             "moot_disk_free_bytes": _bytes(usage.disk_free_mib),
             "moot_disk_free_bytes_min": self._sources.disk_free_bytes_min,
             "moot_memory_bytes": _bytes(usage.memory_mib),
             "moot_storage_memory_bytes": self._sources.storage_bytes(),
             "moot_memory_free_bytes": _bytes(usage.memory_free_mib),
-            "moot_spaces_exhausted": sum(lease.closed for lease in loop.core.usage.leases.values()),
+            "moot_spaces_exhausted": sum(lease.closed for lease in loop.core.context.usage.leases.values()),
             **_archive(loop.core),
         }
 

@@ -1,12 +1,13 @@
 """Monitors free disk space, and restricts the node's writes in stages as the disk fills up.
 
-    free < disk_free_bytes_min    The node rejects commands (`cluster.node.core.clients.routes`), gives up leadership
-    (`cluster.shard.placement.leaders`) and truncates its logs (`cluster.node.core.retention.log_age`). The storage engine
-    reclaims the space of deleted data (`RocksEngine.reclaim`). free < 2 * the reserve        The node also rejects snapshots
-    and proposes no commands (`NodeCore.set_room`). It accepts entries only if a shard needs them, and only for a fraction of
-    the free space at a time (`NodeCore.take_entries`). free < the reserve / 2        The node accepts no entries with commands,
-    and applies commands only if a client needs them. a write does not fit          The storage engine writes to the disk
-    reserve, which is enough for votes (`cluster.shard.storage.reserve_log`).
+- Below `disk_free_bytes_min`, the node rejects commands (`cluster.node.core.clients.routes`), gives up leadership
+  (`cluster.shard.placement.leaders`) and truncates its logs (`cluster.node.core.retention.log_age`). The storage engine
+  reclaims the space of deleted data (`RocksEngine.reclaim`).
+- Below twice the reserve, the node also rejects snapshots and proposes no commands (`DiskPressure.set_room`). It accepts
+  entries only if a shard needs them, and only for a fraction of the free space at a time (`DiskPressure.take_entries`).
+- Below half the reserve, the node accepts no entries with commands, and applies commands only if a client needs them.
+- If a write does not fit, the storage engine writes to the disk reserve, which is enough for votes
+  (`cluster.shard.storage.reserve_log`).
 
 Free space includes the disk reserve. Reads continue at every stage. If the reserve also fills up, the node stops, and restarts
 when space is available (`cluster.cli.node.process`).

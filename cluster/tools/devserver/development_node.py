@@ -116,7 +116,7 @@ class DevelopmentNode:
         self._loader = SavingLoader()
         self._node = SimulatedNode(self._random.getrandbits(64), self._clock_ms(), None, self._loader, self._on_print)
         self._node.guarded = self._guarded
-        self._reserved = ReservedPaths(self._node.core.metadata, self._node.core.bundle)
+        self._reserved = ReservedPaths(self._node.core.metadata, self._node.core.code.bundles.get)
         self._failures_told = 0
         self._viewers: dict[tuple[str, DocumentId], Viewer] = {}
 

@@ -69,7 +69,7 @@ class DevelopmentStream:
 
     def connection(self, principal: str, watch: int) -> str:
         """Return the connection name under which the document knows a watch."""
-        return self._simulated.core.streams.connection(self._number, principal, watch)
+        return self._simulated.core.clients.streams.connection(self._number, principal, watch)
 
     def close(self) -> None:
         """Close the stream and all its watches."""

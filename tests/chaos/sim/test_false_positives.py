@@ -160,7 +160,7 @@ def test_a_fork_waits_for_a_leader_that_has_not_received_its_code() -> None:
         world.run_until(world.now_ms + 500.0)
         leaders = {shard: node for node in world.running() for shard, each in node.core.replicas.items() if each.serves}
         deciding, forking = leaders[SYSTEM_SHARD].name, leaders[shard_of(*flows.FORK)].name
-        leaders[shard_of(*name)].ask(lambda core, now_ms: core.changes.transfer(shard_of(*name), deciding, now_ms))
+        leaders[shard_of(*name)].ask(lambda core, now_ms: core.replica_set.changes.transfer(shard_of(*name), deciding, now_ms))
         world.run_until(world.now_ms + 500.0)
         for link in (deciding, forking), (forking, deciding):
             world.network.cut(link, 60_000.0)
@@ -179,7 +179,7 @@ def test_history_pages_are_not_counted_at_a_new_leader_that_lacks_the_history(mo
         away.restart()
         replica = away.core.replicas[SHARD]
         assert world.run_until(world.now_ms + 5_000.0, lambda: replica.stored.lacking is not None)
-        leader.ask(lambda core, now_ms: core.changes.transfer(SHARD, away.name, now_ms))
+        leader.ask(lambda core, now_ms: core.replica_set.changes.transfer(SHARD, away.name, now_ms))
         assert world.run_until(world.now_ms + 1_000.0, lambda: replica.serves)
         read_history(club)
 

@@ -241,7 +241,7 @@ def test_all_commands_report_what_the_consistent_cut_leaves_out(tmp_path: Path) 
     sender = bank.leader(bank.a)
     if sender is bank.leader(bank.b):
         sender = bank.world.others(sender)[0]
-        bank.leader(bank.a).core.changes.transfer(bank.shard_of(bank.a), sender.name, bank.world.now_ms)
+        bank.leader(bank.a).core.replica_set.changes.transfer(bank.shard_of(bank.a), sender.name, bank.world.now_ms)
         bank.store.run(1_000)
     bank.store.refuses = lambda name: f"/{sender.name}-" in name
     bank.pay(bank.a, bank.b)

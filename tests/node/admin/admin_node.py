@@ -48,10 +48,12 @@ class Node:
                 core=SimpleNamespace(
                     node="n1",
                     metadata=self,
-                    bundle=lambda code: b"code",
+                    code=SimpleNamespace(bundles=SimpleNamespace(get=lambda code: b"code")),
                     now_ms=0.0,
                     connected=set(),
-                    cluster_time=SimpleNamespace(read=lambda now_ms: self.cluster.now_ms, ahead_ms=0.0),
+                    context=SimpleNamespace(
+                        cluster_time=SimpleNamespace(read=lambda now_ms: self.cluster.now_ms, ahead_ms=0.0)
+                    ),
                 ),
                 nodes=lambda: nodes,
                 versions=dict,

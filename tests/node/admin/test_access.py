@@ -268,7 +268,7 @@ async def test_expired_invitations_free_capacity_after_a_clock_was_far_ahead() -
     """They end by the cluster's time, which stays ahead, and were forgotten only by the time of the system document."""
     node, ahead_ms = Node(), 365 * DAY_MS
     context = cast(Any, node.context)
-    context.core.cluster_time = SimpleNamespace(read=lambda _: node.cluster.now_ms + ahead_ms, ahead_ms=ahead_ms)
+    context.core.context.cluster_time = SimpleNamespace(read=lambda _: node.cluster.now_ms + ahead_ms, ahead_ms=ahead_ms)
     for _ in range(INVITATIONS_MAX):
         await access.create_invitation(context, {"duration_ms": DAY_MS})
     with pytest.raises(InvalidRequest, match="at most 100 invitations"):

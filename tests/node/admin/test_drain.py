@@ -64,7 +64,7 @@ async def test_a_running_node_is_removed_only_once_it_reports_no_copies(monkeypa
     monkeypatch.setattr(drain, "CHECK_EVERY_S", 0)
     monkeypatch.setattr(drain, "_empty_nodes", Mock(side_effect=[*checks * [[n4]], asyncio.CancelledError]))
     core, system_document = Mock(node="n1"), AsyncMock()
-    core.routes.leader.return_value = "n1"
+    core.clients.routes.leader.return_value = "n1"
     core.metadata.current.access = Access(nodes=(NodeAccess(n4, distrusted=distrusted),))
     nodes = Mock(return_value=[SimpleNamespace(node=n4, state=state)])
     with pytest.raises(asyncio.CancelledError):

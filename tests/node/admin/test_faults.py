@@ -66,7 +66,9 @@ async def test_observers_see_which_field_differs_but_not_its_value(who: str, acc
     report = Divergence(SHARD, *what, (), (n1,), n1, False, Resolution.HEALED, 1)
     reports = SimpleNamespace(listed=lambda replica_of: [report])
     metadata = SimpleNamespace(current=SimpleNamespace(access=access))
-    core = SimpleNamespace(node=n1, divergences=SimpleNamespace(reports=reports), metadata=metadata)
+    core = SimpleNamespace(
+        node=n1, replica_set=SimpleNamespace(divergences=SimpleNamespace(reports=reports)), metadata=metadata
+    )
     rows: list[Any] = (await list_divergences(cast(AdminContext, SimpleNamespace(core=core)), {}, who))["divergences"]
     assert [row["field"] for row in rows] == [field]
 

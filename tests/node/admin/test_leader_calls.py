@@ -54,7 +54,9 @@ class Loop:
     """The part of `NodeLoop` that `LeaderCalls` uses. leader: who leads SHARD, by what this node knows."""
 
     def __init__(self, node: str, leader: str | None) -> None:
-        self.core = SimpleNamespace(node=NodeId(node), routes=SimpleNamespace(locate=lambda shard: leader))
+        self.core = SimpleNamespace(
+            node=NodeId(node), clients=SimpleNamespace(routes=SimpleNamespace(locate=lambda shard: leader))
+        )
         self.on_control: Callable[[Any, Operation], None]
         self.answers: list[Reply] = []
 

@@ -45,13 +45,11 @@ def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: in
     for key in ("once", "hot", "hot", "hot"):
         scheduler.backoffs.exhausted(("burn", key), "eve@acme", "ring", 0.0, 100.0)
     core = SimpleNamespace(
-        work=work,
-        scheduler=scheduler,
-        chains=SimpleNamespace(looping=lambda: looping),
+        context=SimpleNamespace(work=work, scheduler=scheduler, chains=SimpleNamespace(looping=lambda: looping)),
         metadata=SimpleNamespace(current=SimpleNamespace(access=access), find_space=lambda name: space),
         router=SimpleNamespace(shard_of=lambda space, key: 2),
         replicas=dict.fromkeys((1, 2), SimpleNamespace(request_tracker=request_tracker)),
-        streams=SimpleNamespace(watches_held=lambda: Counter({"wall@acme": 70})),
+        clients=SimpleNamespace(streams=SimpleNamespace(watches_held=lambda: Counter({"wall@acme": 70}))),
         liveness=SimpleNamespace(expected_ms=heard_ms.get),
     )
     context = SimpleNamespace(

@@ -55,7 +55,7 @@ async def test_settings_do_not_wait_for_nodes_to_compile_code() -> None:
         metadata=metadata,
         programs=programs,
         metadata_sync=SimpleNamespace(versions={"n2": 7}),
-        pacer=SimpleNamespace(wanted=set()),
+        context=SimpleNamespace(pacer=SimpleNamespace(wanted=set())),
     )
     system = SimpleNamespace(decide=decide, wait_for_version=wait_for_version)
     context = cast(AdminContext, SimpleNamespace(core=core, system_document=system))

@@ -171,7 +171,7 @@ async def test_a_voter_reports_what_its_copy_is_missing() -> None:
     for amount in range(36):
         client.result(Kind.SEND, "a", "add", {"amount": amount})
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(type(leader.core._transfers._sending), "_send_history", lambda *arguments: None)
+        patch.setattr(type(leader.core.replica_set.transfers._sending), "_send_history", lambda *arguments: None)
         node.boot()
         replica = node.core.replicas[SHARD]
         world.run_until(lambda: replica.stored.partial is not None or replica.stored.lacking is not None)

@@ -164,7 +164,7 @@ class Watcher(Actor):
             self.numbers += [operation["value"] for operation in msgspec.json.decode(delta.body)]
         self.at = now
         assert self.client is not None
-        self.client.node.core.streams.grant(self.client.number, self.watch, len(delta.body) + 32)
+        self.client.node.core.clients.streams.grant(self.client.number, self.watch, len(delta.body) + 32)
 
     def ended(self, delta: Delta) -> None:
         assert delta.failure is not None

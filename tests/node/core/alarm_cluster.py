@@ -129,7 +129,7 @@ class Worker:
 
     def order(self, **order: Any) -> int:
         operation = Operation(next(NUMBERS), Kind.WORK, self.space, "", f"{self.who}@acme", payload=msgspec.json.encode(order))
-        self.client.node.core.streams.submit_to(self.client.number, ShardId(self.shard), operation, self.world.now_ms)
+        self.client.node.core.clients.streams.submit_to(self.client.number, ShardId(self.shard), operation, self.world.now_ms)
         return operation.id
 
     def reply(self, number: int) -> Reply:

@@ -48,7 +48,7 @@ class Viewer(Watcher):
             self.view, self.patches = apply_patch(self.view, body), self.patches + 1
         self.at = (delta.epoch, delta.index)
         assert self.client is not None
-        self.client.node.core.streams.grant(self.client.number, self.watch, len(delta.body) + 32)
+        self.client.node.core.clients.streams.grant(self.client.number, self.watch, len(delta.body) + 32)
 
 
 class Speaker(Writer):

@@ -40,7 +40,7 @@ def followers(world: World) -> list[str]:
 
 
 def status(world: World) -> ConfigurationStatus:
-    found = leader_of(world).core.changes.status(SHARD)
+    found = leader_of(world).core.replica_set.changes.status(SHARD)
     assert found is not None
     return found
 
@@ -55,7 +55,7 @@ def step_of(world: World, leaving: str | None, joining: str | None, shard: Shard
     for node in world.holders(shard):
         if node.core.replicas[shard].leads:
             with contextlib.suppress(RetryableError):
-                return node.core.changes.move_step(shard, old, new, world.now_ms)
+                return node.core.replica_set.changes.move_step(shard, old, new, world.now_ms)
     return None
 
 

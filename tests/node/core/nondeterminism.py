@@ -105,7 +105,7 @@ def followers_of(world: World) -> list[SimulatedNode]:
 
 
 def reports(world: World) -> dict[NodeId, list[Divergence]]:
-    return {node.name: node.core.divergences.reports.all() for node in world.nodes.values() if node.up}
+    return {node.name: node.core.replica_set.divergences.reports.all() for node in world.nodes.values() if node.up}
 
 
 def healed(world: World) -> bool:

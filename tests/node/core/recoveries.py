@@ -44,7 +44,7 @@ def names(*lost: str) -> frozenset[NodeId]:
 
 def surveys(world: World, lost: frozenset[NodeId]) -> list[Survey]:
     """The surveys of all nodes that are up."""
-    return [node.core.recovery.survey(lost) for node in world.nodes.values() if node.up]
+    return [node.core.replica_set.recovery.survey(lost) for node in world.nodes.values() if node.up]
 
 
 def planned(world: World, *lost: str, only: frozenset[ShardId] = frozenset(), seen_by: Sequence[str] = ()) -> RecoveryPlan:
@@ -90,5 +90,5 @@ def recovered_epoch(world: World, key: str) -> int:
 
 def go_on(world: World, each: ShardRecovery) -> None:
     source = world.nodes[each.source]
-    source.core.recovery.recover(each, world.now_ms)
+    source.core.replica_set.recovery.recover(each, world.now_ms)
     world.run_until(lambda: each.shard in source.core.replicas and source.core.replicas[each.shard].serves)

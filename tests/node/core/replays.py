@@ -16,6 +16,6 @@ def replayed(world: World, space: str, key: str) -> tuple[list[str], Verdict]:
     live = core.replicas[shard].cache.get(space, key)
     found = core.replicas[shard].stored.history.read(live.id, live.epoch, 1, live.index)
     rows = [row for first, _, body in found for row in stored_rows(live.epoch, first, decode_row(body))]
-    bundles = {code: core.bundle(bytes.fromhex(code)) for code in {row["code_hash"] for row in rows} if code}
+    bundles = {code: core.code.bundles.get(bytes.fromhex(code)) for code in {row["code_hash"] for row in rows} if code}
     position = Position(live.epoch, live.index)
     return [row["code"] for row in rows], replay(exported(live.id, position, live.chain, rows, bundles, whole=True))

@@ -55,7 +55,7 @@ def test_clocks_that_agree_change_nothing() -> None:
     world.run(400)
     sent(world)
     assert abs(shard_ahead_ms(world) - 300) <= TOLERANCE_MS
-    assert not any(node.core.clocks.off for node in world.nodes.values())
+    assert not any(node.core.context.clocks.off for node in world.nodes.values())
 
 
 def test_timestamps_stay_near_the_median_of_the_voters_clocks() -> None:

@@ -29,7 +29,7 @@ def two_sessions_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def told_ms(node: SimulatedNode) -> int:
     """What a gateway tells clients for the ids of their sessions."""
-    return node.core.cluster_time.read(node.world.now_ms)
+    return node.core.context.cluster_time.read(node.world.now_ms)
 
 
 def write(node: SimulatedNode, made_ms: int) -> Reply:
@@ -92,7 +92,7 @@ def test_clients_cannot_advance_the_time() -> None:
 def test_a_node_without_entries_from_that_period_learns_the_time_from_peers() -> None:
     world, _ = tallies(nodes=4, shards=1)
     first, last = world.nodes[NodeId("n1")], world.nodes[NodeId("n4")]
-    first.core.cluster_time.raise_to(world.wall_ms + AHEAD_MS, world.now_ms)
+    first.core.context.cluster_time.raise_to(world.wall_ms + AHEAD_MS, world.now_ms)
     world.run(400)
     assert told_ms(last) >= world.wall_ms + AHEAD_MS - 100
 

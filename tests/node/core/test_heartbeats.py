@@ -24,18 +24,18 @@ def test_all_heartbeat_rounds_are_sent_together_and_idle_nodes_wake_for_nothing_
     """
     world, _ = sleeping_world()
     for late, node in enumerate(world.nodes.values()):
-        node.core._heartbeats.due_ms = world.now_ms + 40.0 * late
+        node.core.network.heartbeats.due_ms = world.now_ms + 40.0 * late
     world.run(500)
     rounds: dict[NodeId, list[float]] = {name: [] for name in world.names}
-    housekept = {node.core._housekeeping.due_ms for node in world.nodes.values()}
+    housekept = {node.core.tasks.housekeeping.due_ms for node in world.nodes.values()}
     for _ in range(5_000):
         before = {name: node.core.liveness.round for name, node in world.nodes.items()}
         world.run(1)
         for name, node in world.nodes.items():
-            assert node.core.deadline_ms == node.core._heartbeats.due_ms, "nothing is due before the next round"
+            assert node.core.deadline_ms == node.core.network.heartbeats.due_ms, "nothing is due before the next round"
             if node.core.liveness.round != before[name]:
                 rounds[name].append(world.now_ms)
     for together in zip(*rounds.values(), strict=True):
         assert max(together) - min(together) <= 2
     assert 48 <= len(rounds[world.names[0]]) <= 52, "and no more of them than one every 100 ms"
-    assert not housekept & {node.core._housekeeping.due_ms for node in world.nodes.values()}
+    assert not housekept & {node.core.tasks.housekeeping.due_ms for node in world.nodes.values()}

@@ -66,7 +66,7 @@ def answers_to(node: SimulatedNode, monkeypatch: pytest.MonkeyPatch) -> list[Rep
     def answered(number: int, node: NodeId, deltas: list[Delta], replies: list[Reply], now_ms: float) -> None:
         answers.extend(replies)
 
-    monkeypatch.setattr(node.core.streams, "answered", answered)
+    monkeypatch.setattr(node.core.clients.streams, "answered", answered)
     return answers
 
 
@@ -135,7 +135,7 @@ def test_an_operation_for_another_shards_document_is_refused_as_a_stale_route(mo
 def test_a_malformed_raft_message_has_no_other_effect(message: Message) -> None:
     world, leader, follower = started()
     for sender, receiver in ((leader, follower), (follower, leader)):
-        receiver.core.on_frame(sender.name, Lane.RAFT, raft_item(sender, receiver, message), world.now_ms)
+        receiver.core.network.on_frame(sender.name, Lane.RAFT, raft_item(sender, receiver, message), world.now_ms)
     world.run(50)
     world.run_until(world.settled)
     assert world.client("n2").insist(Kind.SEND, "a", "add", {"amount": 1}).failure is None
@@ -462,8 +462,8 @@ def test_a_frame_that_is_nested_too_deeply_is_rejected(lane: Lane, frame: bytes)
     """Members that a newer release may have added are skipped, and that fails in another way than reading."""
     world, leader, follower = started()
     one_member_more = frame[:1] + bytes([frame[1] + 1]) + frame[2:] + b"\x91" * TOO_DEEP + b"\xc0"
-    leader.core.on_frame(follower.name, lane, one_member_more, world.now_ms)
-    assert leader.core.garbage_frames == 1
+    leader.core.network.on_frame(follower.name, lane, one_member_more, world.now_ms)
+    assert leader.core.network.garbage_frames == 1
 
 
 def test_cursors_and_pages_with_text_that_is_not_utf_8_are_refused() -> None:
@@ -477,8 +477,8 @@ def test_garbage_frames_are_counted() -> None:
     world, leader, follower = started()
     for lane in Lane:
         for frame in (b"", b"\xc1", b"\x91\x92\x01\x02", b"\xff" * 30):
-            leader.core.on_frame(follower.name, lane, frame, world.now_ms)
-    assert leader.core.garbage_frames == 12
+            leader.core.network.on_frame(follower.name, lane, frame, world.now_ms)
+    assert leader.core.network.garbage_frames == 12
     grant = GrantItem(SHARD, -1, -1, -(1 << 60))
     leader.receive(follower.name, Lane.RAFT, grant, CloseItem(-1))
     world.run(5)

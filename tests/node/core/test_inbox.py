@@ -16,7 +16,7 @@ SHARD = ShardId(1)
 
 def rows() -> typing.Mapping[type, DispatchEntry]:
     world, _ = tallies()
-    return world.nodes[NodeId("n1")].core._inbox.rows
+    return world.nodes[NodeId("n1")].core.network.inbox.rows
 
 
 def test_every_item_of_both_lanes_has_a_row() -> None:
@@ -37,9 +37,9 @@ def test_a_peer_whose_identity_was_not_checked_cannot_remove_a_replica() -> None
     removed = RemovedItem(SHARD, replica.replica, LogIndex(replica.raft.last_index + 1), replica.raft.term, peer)
     impossible = RemovedItem(SHARD, replica.replica, LogIndex(-1), replica.raft.term, peer)
     frame = frames.pack_raft([impossible, removed])[0]
-    node._heartbeats.identified.remove(peer)
-    node.on_frame(peer, Lane.RAFT, frame, world.now_ms)
-    assert (SHARD in node.replicas, node.garbage_frames) == (True, 0), "it is ignored"
-    node._heartbeats.identified.add(peer)
-    node.on_frame(peer, Lane.RAFT, frame, world.now_ms)
-    assert (SHARD in node.replicas, node.garbage_frames) == (False, 1), "only the item that is invalid is refused"
+    node.network.heartbeats.identified.remove(peer)
+    node.network.on_frame(peer, Lane.RAFT, frame, world.now_ms)
+    assert (SHARD in node.replicas, node.network.garbage_frames) == (True, 0), "it is ignored"
+    node.network.heartbeats.identified.add(peer)
+    node.network.on_frame(peer, Lane.RAFT, frame, world.now_ms)
+    assert (SHARD in node.replicas, node.network.garbage_frames) == (False, 1), "only the item that is invalid is refused"

@@ -159,7 +159,7 @@ def test_a_deposed_leader_does_not_report_new_documents_as_missing() -> None:
     world, old = leased.world, leased.leader
     leased.cut_off()
     for node in world.others(old):
-        node.core.on_disconnected(old.name, True, world.now_ms)
+        node.core.network.on_disconnected(old.name, True, world.now_ms)
     writer = world.client(leased.other.name)
     created = writer.submit(Kind.CREATE, "b")
     while not succeeded(writer, created):
@@ -196,7 +196,7 @@ def test_a_leader_presumed_dead_never_serves_a_stale_read(seed: int) -> None:
     world, leader = leased.world, leased.leader
     leased.cut_off()
     for node in world.others(leader):
-        node.core.on_disconnected(leader.name, True, world.now_ms)
+        node.core.network.on_disconnected(leader.name, True, world.now_ms)
     writer = world.client(leased.other.name)
     write: int | None = None
     reads: list[tuple[int, bool]] = []

@@ -157,7 +157,7 @@ def test_a_replica_with_a_corrupt_record_is_reinstalled_from_its_leader_and_keep
 def test_a_full_disk_rejects_commands_but_still_serves_reads() -> None:
     world, client = tallies("a")
     for node in world.nodes.values():
-        node.core.routes.storage_full = "full"
+        node.core.clients.routes.storage_full = "full"
     refused = failure_of(client.call(Kind.SEND, "a", "add", {"amount": 1}))
     assert (refused.reason, refused.applied) == ("STORAGE_FULL", "no")
     assert refused.retryable
@@ -167,7 +167,7 @@ def test_a_full_disk_rejects_commands_but_still_serves_reads() -> None:
     erased = failure_of(client.call(Kind.ERASE, "a", "", order))
     assert "nodes of release 0.1" in erased.message, "it makes room, so it is refused for other reasons alone"
     for node in world.nodes.values():
-        node.core.routes.storage_full = ""
+        node.core.clients.routes.storage_full = ""
     assert client.insist(Kind.SEND, "a", "add", {"amount": 1}).index == 2
 
 
@@ -212,14 +212,14 @@ def test_full_nodes_accept_a_membership_change() -> None:
     leader, shard = world.leader("a"), ShardId(1)
     leaving, staying = world.others(leader)
     set_room(world, *world.nodes.values(), entries_bytes=0)
-    assert leader.core.changes.move_step(shard, leaving.name, None, world.now_ms).action is Action.CHANGE
+    assert leader.core.replica_set.changes.move_step(shard, leaving.name, None, world.now_ms).action is Action.CHANGE
     world.run(200)
     leaving.crash()
     leader.crash(lose_unsynced=False)
     leader.boot()
     set_room(world, leader, staying, entries_bytes=0)
     assert world.client(staying.name).insist(Kind.READ, "a").failure is None
-    assert len(leader.core.changes.status(shard).voters) == 2
+    assert len(leader.core.replica_set.changes.status(shard).voters) == 2
 
 
 def test_commands_are_refused_if_only_the_outgoing_voters_have_too_little_space() -> None:
@@ -232,12 +232,12 @@ def test_commands_are_refused_if_only_the_outgoing_voters_have_too_little_space(
     raft = leader.core.replicas[shard].raft
 
     def joint() -> bool:
-        leader.core.changes.move_step(shard, gone.name, joining.name, world.now_ms)
+        leader.core.replica_set.changes.move_step(shard, gone.name, joining.name, world.now_ms)
         return bool(raft.configuration.outgoing)
 
     world.run_until(joint)
     set_room(world, full)
-    assert not leader.core.routes.commits(leader.core.replicas[shard])
+    assert not leader.core.clients.routes.commits(leader.core.replicas[shard])
 
 
 def test_a_follower_whose_reserve_is_half_used_up_applies_later() -> None:
@@ -258,9 +258,9 @@ def test_a_follower_whose_reserve_is_half_used_up_applies_later() -> None:
 def set_room(world: World, *full: SimulatedNode, entries_bytes: int = 10_000) -> None:
     """Let these nodes have no room on their disks, and all others have some."""
     for node in world.nodes.values():
-        node.core.routes.full_nodes = [each.name for each in full]
-        node.core.set_room("full" if node in full else "", world.now_ms)
-        node.core.take_entries(entries_bytes, world.now_ms)
+        node.core.clients.routes.full_nodes = [each.name for each in full]
+        node.core.disk.set_room("full" if node in full else "", world.now_ms)
+        node.core.disk.take_entries(entries_bytes, world.now_ms)
 
 
 def test_a_gap_in_a_session_is_refused_with_the_expected_sequence() -> None:

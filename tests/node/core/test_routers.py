@@ -24,10 +24,10 @@ def attach(world: World, name: str) -> SimulatedNode:
     router, members = SimulatedNode(world, router_id(name, world.random.randbytes)), [world.nodes[each] for each in world.first]
     node_metadata.begin_joined(router.engine, world.random.randbytes(16), members[0].core.metadata.encode())
     for member in members:
-        member.core.routers.attached[router.name] = AttachedRouter(name, 7401, f"{name}:7400", "", world.now_ms)
+        member.core.network.routers.attached[router.name] = AttachedRouter(name, 7401, f"{name}:7400", "", world.now_ms)
     world.nodes[router.name] = router
     router.boot()
-    world.run_until(lambda: router.core.routes.is_led(ShardId(1)))
+    world.run_until(lambda: router.core.clients.routes.is_led(ShardId(1)))
     return router
 
 
@@ -67,11 +67,11 @@ def test_a_member_accepts_only_what_a_gateway_sends() -> None:
         *[client.call(kind, "a") for kind in (Kind.CONTROL, Kind.ERASE, Kind.REPAIR, Kind.FORK, Kind.THAW, Kind.DELIVER)],
     ]
     assert {failure_of(reply).reason for reply in replies} == {"PERMISSION_DENIED"}
-    assert member.core.garbage_frames == 0
+    assert member.core.network.garbage_frames == 0
     member.receive(router.name, Lane.BULK, MetadataReply(member.core.metadata.encode()))
     member.receive(router.name, Lane.RAFT, CompiledItem(b"code"), AnswerItem(1, [], []))
-    member.core.on_frame(router.name, Lane.LIVENESS, frames.pack_liveness([Fenced(b"")]), world.now_ms)
-    assert (member.core.garbage_frames, member.core.fenced, member.core.unreadable) == (4, "", {})
+    member.core.network.on_frame(router.name, Lane.LIVENESS, frames.pack_liveness([Fenced(b"")]), world.now_ms)
+    assert (member.core.network.garbage_frames, member.core.fenced, member.core.network.unreadable) == (4, "", {})
 
 
 def test_a_partitioned_router_names_no_member_and_is_forgotten() -> None:
@@ -81,8 +81,8 @@ def test_a_partitioned_router_names_no_member_and_is_forgotten() -> None:
     client.call(Kind.WATCH, "a")
     assert holder_of(leader, {router.name})
     world.cut_off(router.name)
-    world.run_until(lambda: bool(leader.routers.departed))
-    leader.routers.departed.clear()
+    world.run_until(lambda: bool(leader.network.routers.departed))
+    leader.network.routers.departed.clear()
     assert (holder_of(leader, {router.name}), len(leader.replicas[ShardId(1)].fanout)) == ("", 0)
     failure = failure_of(client.call(Kind.READ, "a"))
     assert (failure.reason, failure.details["gateways"]) == ("LEADER_OUT_OF_REACH", "")

@@ -11,7 +11,7 @@ import pytest
 
 from cluster.foundation.session.operations import Kind
 from cluster.ids import SYSTEM_KEY, LogIndex, NodeId, ShardId
-from cluster.node.core.node_core import CoreConfig
+from cluster.node.core.config import CoreConfig
 from cluster.node.core.outbox import Ready
 from cluster.node.core.schedule import STANDING_MAX, Schedule
 from cluster.raft.effects import Role

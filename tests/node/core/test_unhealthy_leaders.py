@@ -8,7 +8,7 @@ import pytest
 from cluster.errors import InvalidBundle
 from cluster.foundation.session.operations import Kind
 from cluster.ids import NodeId
-from cluster.node.core.node_core import CoreConfig
+from cluster.node.core.config import CoreConfig
 from cluster.raft.election import BEHIND_ENTRIES
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.health import HealthEvent
@@ -92,7 +92,7 @@ def test_a_replica_that_was_repaired_takes_over_although_nothing_is_written() ->
         assert client.insist(Kind.SEND, "a", "add", {"amount": amount}).failure is None
     assert replica.health.damaged
     world.run_until(lambda: not replica.health.damaged)
-    leader.core.changes.transfer(SHARD, sick.name, world.now_ms)
+    leader.core.replica_set.changes.transfer(SHARD, sick.name, world.now_ms)
     world.run(ELECTION_TIMEOUT_MS)
     assert leads(world) == [sick.name]
 
@@ -104,7 +104,7 @@ def test_an_unhealthy_leader_tries_the_next_voter_if_the_first_is_unhealthy_too(
     others = [node for node in world.nodes.values() if node is not leader]
     sick, well = others if others[0].core.replicas[SHARD].replica < others[1].core.replicas[SHARD].replica else others[::-1]
     for node in (sick, leader):
-        node.core._transfers._receiving.look_after = lambda replica, turn: None  # type: ignore[method-assign]
+        node.core.replica_set.transfers._receiving.look_after = lambda replica, turn: None  # type: ignore[method-assign]
         node.core.replicas[SHARD].health = node.core.replicas[SHARD].health.after(HealthEvent.STATE_UNREADABLE, "rot")
         node.core.replica_changed(node.core.replicas[SHARD], world.now_ms)
     began_ms = world.now_ms
@@ -180,7 +180,7 @@ def test_a_node_that_cannot_run_a_document_does_not_compare_it() -> None:
     follower = next(node for node in world.nodes.values() if node is not leader)
     replica = disable(follower)
     asked = CompareRequest(SHARD, leader.core.replicas[SHARD].replica, replica.replica, 1, replica.applied, [MARK])
-    follower.core.divergences.on_item(replica, asked, world.now_ms, follower.core._turn)
+    follower.core.replica_set.divergences.on_item(replica, asked, world.now_ms, follower.core._turn)
     world.run(50)
     assert follower.core.replicas[SHARD].health.cause == ""
 

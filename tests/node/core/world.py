@@ -22,7 +22,7 @@ from cluster.foundation.session.operations import Delta, Failure, Kind, Operatio
 from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE, NodeId, ShardId
 from cluster.node.core import node_metadata
 from cluster.node.core.assembly import CoreDependencies, open_core
-from cluster.node.core.node_core import CoreConfig
+from cluster.node.core.config import CoreConfig
 from cluster.node.core.peers import frames
 from cluster.node.core.peers.lanes import Lane
 from cluster.raft.config import RaftConfig
@@ -214,8 +214,8 @@ class SimulatedNode:
         self.up = True
         for other in world.nodes.values():
             if other.up and other is not self:
-                self.core.on_connected(other.name, world.now_ms)
-                other.core.on_connected(self.name, world.now_ms)
+                self.core.network.on_connected(other.name, world.now_ms)
+                other.core.network.on_connected(self.name, world.now_ms)
 
     def crash(self, *, lose_unsynced: bool = True, keep_batches: int = 0, refused: bool = True) -> None:
         """End the process. The first `keep_batches` unsynced batches survive."""
@@ -227,23 +227,23 @@ class SimulatedNode:
         self.engine = self.engine.crash(keep_batches if lose_unsynced else self.unsynced_batches)
         for other in self.world.nodes.values():
             if other.up:
-                other.core.on_disconnected(self.name, refused, self.world.now_ms)
+                other.core.network.on_disconnected(self.name, refused, self.world.now_ms)
 
     def receive(self, sender: NodeId, lane: Lane, *items: Any) -> None:
         """Take these items at once, as if a peer had sent them."""
         for frame in (frames.pack_bulk if lane is Lane.BULK else frames.pack_raft)(list(items)):
-            self.core.on_frame(sender, lane, frame, self.world.now_ms)
+            self.core.network.on_frame(sender, lane, frame, self.world.now_ms)
 
     def ignore(self, kind: type, which: Callable[[Any], bool] = lambda item: True) -> None:
         """Drop these items from peers until the next restart."""
-        rows = self.core._inbox.rows
+        rows = self.core.network.inbox.rows
         row = rows[kind]
         rows[kind] = row._replace(handle=lambda peer, item, now: which(item) or row.handle(peer, item, now))
 
     def skip_slow_start(self, *channels: str) -> None:
         """Let any number of these messages to tallies be in flight, as after many cheap ones."""
         for channel in channels:
-            cost = self.core.scheduler.cost_of(("tally", Kind.SEND.value, channel))
+            cost = self.core.context.scheduler.cost_of(("tally", Kind.SEND.value, channel))
             cost.window, cost.waiting[ShardId(-1)] = 1_000, None  # a waiting shard keeps the window open during pauses
 
     @property
@@ -272,11 +272,11 @@ class SimulatedNode:
             return
         while self.inbox and self.inbox[0][0] <= now_ms:
             _, _, sender, lane, frame = heapq.heappop(self.inbox)
-            core.on_frame(sender, lane, frame, now_ms)
+            core.network.on_frame(sender, lane, frame, now_ms)
         if self.driver.syncing is not None and self.syncs and self.synced_at_ms <= now_ms:
             self.driver.finish_sync()
         self.driver.turn()
-        core.check_parts()
+        core.tasks.check()
         core.leader_changes.clear()  # a real node's log takes them
 
     def start_sync(self) -> None:
@@ -381,8 +381,8 @@ class World:
         for sender, receiver in sorted(self.broken):
             if self.nodes[sender].up and self.nodes[receiver].up and (sender, receiver) not in self.cut:
                 self.broken.discard((sender, receiver))
-                self.nodes[sender].core.on_disconnected(receiver, False, self.now_ms)
-                self.nodes[sender].core.on_connected(receiver, self.now_ms)
+                self.nodes[sender].core.network.on_disconnected(receiver, False, self.now_ms)
+                self.nodes[sender].core.network.on_connected(receiver, self.now_ms)
 
     def cut_off(self, name: str, *others: str) -> None:
         """Nothing gets through between a node and these others, or all others. Their connections stand."""

@@ -81,7 +81,7 @@ async def test_a_store_whose_compaction_meets_damage_is_replaced_at_the_next_sta
     batch.delete_range(Family.HISTORY, b"\xff", b"\xff\xff")  # as when the replica is replaced
     node.storage.engine.write(batch)
     node.storage.engine._compact(Family.HISTORY, [(b"\xff", b"\xff\xff")])
-    node.core.save_records(None)
+    node.core.replica_set.save_records(None)
     node.loop.wake()
     with pytest.raises(StorageDamaged):
         await asyncio.wait_for(node.wait(), 20)

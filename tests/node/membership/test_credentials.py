@@ -106,7 +106,7 @@ async def test_an_invited_node_gets_the_secrets_and_is_known_by_its_key(
 async def test_an_invitation_lasts_no_longer_because_a_clock_was_ahead(tmp_path: Path) -> None:
     """Its end was set by the time of the cluster, which stays ahead, and compared with the clocks: it lasted for a year."""
     async with a_cluster(tmp_path, init="secure", placement="off") as (n1, address):
-        cluster_time, minute_ms, began_ms = n1.core.cluster_time, 60_000, wall_ms()
+        cluster_time, minute_ms, began_ms = n1.core.context.cluster_time, 60_000, wall_ms()
         cluster_time.raise_to(began_ms + 365 * 86_400_000, n1.core.now_ms)
         context: Any = SimpleNamespace(
             core=n1.core, security=n1._security.admin, system_document=n1.network.system_document, nodes=list, versions=dict

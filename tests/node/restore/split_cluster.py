@@ -90,6 +90,6 @@ def child_on_lost_nodes(cluster: Cluster) -> None:
     for leaving, joining in (("n1", "n4"), ("n2", "n5")):
         move_child(cluster.world, leaving, joining)
     cluster.store.run(4_000)
-    assert not any(node.core.recovery.reserved for node in cluster.world.nodes.values())
+    assert not any(node.core.replica_set.recovery.reserved for node in cluster.world.nodes.values())
     lose_nodes(cluster.world, "n3", "n4", "n5")
     cluster.lose_after(CHILD, 0)

@@ -96,7 +96,7 @@ def test_every_document_is_restored_and_its_session_continues() -> None:
     new = client.insist(Kind.SEND, "h", "add", {"amount": 1}, session=session_id(1), sequence=12)
     assert new.failure is None
     assert new.epoch == last.epoch + restored_epochs(store), "no position means two things"
-    after.nodes[NODE].core.save_records(None)
+    after.nodes[NODE].core.replica_set.save_records(None)
     after.run(100)
     assert [begins_with_record(after, DocumentId("tally", key)) for key in "abcdefg"] == [True] * 7
     assert not begins_with_record(after, DocumentId("tally", "l")), "it was created after the bases"

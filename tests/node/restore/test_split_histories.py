@@ -199,7 +199,7 @@ def test_a_child_keeps_the_entries_of_its_parent_only_up_to_the_split(split_in: 
         cluster.isolate("n1")
     else:
         if world.leader_of(PARENT) is survivor:
-            survivor.core.changes.transfer(PARENT, "n2", world.now_ms)
+            survivor.core.replica_set.changes.transfer(PARENT, "n2", world.now_ms)
             world.run(500)
         apply_some = apply_loop._apply_some
         stopped = survivor.core.replicas[PARENT]

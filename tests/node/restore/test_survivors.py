@@ -65,10 +65,10 @@ def test_a_survivor_that_missed_much_gets_it_from_the_archive(had: str) -> None:
     core, archive = world.nodes[survivor].core, Archive(store, "")
     newest = archive.entries(read_catalog(archive).lines[shard, 0].chain(None)[-1])[-1]
     with pytest.raises(QuorumStands):
-        core.archived_replicas.append(shard, LogIndex(0), newest, world.now_ms)
-    core.recovery.bar(names(*lost))
+        core.replica_set.archived_replicas.append(shard, LogIndex(0), newest, world.now_ms)
+    core.replica_set.recovery.bar(names(*lost))
     with pytest.raises(StaleConfiguration, match="do not directly follow"):
-        core.archived_replicas.append(shard, LogIndex(0), newest, world.now_ms)
+        core.replica_set.archived_replicas.append(shard, LogIndex(0), newest, world.now_ms)
     assert catch_up(store, survivor, lost)[shard] >= 31
     assert catch_up(store, survivor, lost) == {}
     assert {key: record(world, key) for key in ("a", "later")} == before

@@ -346,8 +346,8 @@ def test_an_order_with_an_impossible_timeline_changes_nothing() -> None:
     world, store, _ = started()
     lose_two(world, store)
     core = world.nodes[NODE].core
-    core.recovery.bar(frozenset({"n2", "n3"}))
+    core.replica_set.recovery.bar(frozenset({"n2", "n3"}))
     order = planned(world, "n2", "n3").shards[0]
     with pytest.raises(InvalidRequest, match="not -1"):
-        core.recovery.recover(replace(order, line=-1), world.now_ms)
+        core.replica_set.recovery.recover(replace(order, line=-1), world.now_ms)
     assert planned(world, "n2", "n3").shards[0] == order

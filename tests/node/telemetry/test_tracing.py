@@ -93,7 +93,7 @@ class Shops:
     def trace(self, name: str) -> None:
         """Begin to export the traces of a node."""
         config = NodeConfig(node_id=name, data_dir="d", **{"traces_permille": 0, **self.settings})
-        traces = self.world.nodes[NodeId(name)].core.traces
+        traces = self.world.nodes[NodeId(name)].core.context.traces
         traces.since_ms = self.world.wall_ms
         self.tracings[name] = Tracing(
             config, traces, random.Random(name), SpanExport(config, SimpleSpanProcessor(self.exporter))
@@ -260,7 +260,7 @@ def test_without_a_trace_nothing_is_recorded():
     shops.world.run(1_500)
     assert shops.spans() == []
     for node in shops.world.nodes.values():
-        traces = node.core.traces
+        traces = node.core.context.traces
         assert not any((traces.busy, traces.forwarded, traces.logged, traces.shown, traces.encoded))
 
 
@@ -268,7 +268,7 @@ def test_a_node_that_exports_nothing_passes_traces_on():
     shops = Shops()
     leader = shops.world.leader_of(1)
     del shops.tracings[leader.name]
-    leader.core.traces.spans = None
+    leader.core.context.traces.spans = None
     shops.at(next(iter(shops.tracings)))
     shops.send("a", "buy", what="tea")
     assert {span.attributes["moot.node"] for span in shops.spans() if span.name == "moot.apply"} == set(shops.tracings)

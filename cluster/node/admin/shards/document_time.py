@@ -13,7 +13,7 @@ async def set_document_speed(context: AdminContext, request: Row) -> Row:
     speed = request["speed_percent"] / 100
     if not SLOWEST <= speed <= SLEWED:
         raise InvalidRequest(f"speed_percent must be between {SLOWEST:.0%} and {SLEWED:.0%}, not {speed:.0%}")
-    context.core.slow_documents(speed)
+    context.core.rounds.slow_documents(speed)
     return {}
 
 
@@ -22,7 +22,7 @@ async def documents_ahead(core: NodeCore) -> tuple[int, int]:
     ahead_ms = right_in_ms = 0.0
     async for replica in in_pieces(list(core.replicas.values())):
         if replica.leads:
-            by_ms = replica.time_at(core.now_ms, 0.0) - (core.now_ms + core.clocks.agreed_ms)
+            by_ms = replica.time_at(core.now_ms, 0.0) - (core.now_ms + core.context.clocks.agreed_ms)
             ahead_ms = max(ahead_ms, by_ms)
             right_in_ms = max(right_in_ms, by_ms / (1 - replica.request_tracker.clock.speed))
     return round(ahead_ms), round(right_in_ms)

@@ -27,7 +27,7 @@ async def where(context: AdminContext, request: Row) -> Row:
     return {
         "hash": key_hash(document.space, document.key),
         "shard": _shard_row(context.core, shard),
-        "leader_gateway_address": context.gateway_address(context.core.routes.leader(shard.shard) or ""),
+        "leader_gateway_address": context.gateway_address(context.core.clients.routes.leader(shard.shard) or ""),
     }
 
 
@@ -35,7 +35,7 @@ async def get_shard_configuration(context: AdminContext, request: Row) -> Row:
     """AdminService.GetShardConfiguration, from this node's replica. Raises UnknownShard or NoReplica."""
     core = context.core
     shard = find_shard(core.router.map, request["shard_id"]).shard
-    status = core.changes.status(shard)
+    status = core.replica_set.changes.status(shard)
     if status is None:
         raise no_replica(core, shard)
     replica = core.replicas[shard]
@@ -70,7 +70,7 @@ def shards_changing(core: NodeCore) -> list[ShardId]:
 
 def _shard_row(core: NodeCore, shard: Shard) -> Row:
     replica = core.replicas.get(shard.shard)
-    leader = core.routes.leader(shard.shard) or ""
+    leader = core.clients.routes.leader(shard.shard) or ""
     return {
         "shard_id": shard.shard,
         "hash_begin": shard.start,
@@ -91,7 +91,7 @@ def _planned_split(core: NodeCore, shard: ShardId) -> Row | None:
 
 def _replica_rows(core: NodeCore, shard: Shard, leader: str) -> list[Row]:
     """List a shard's replicas from its Raft configuration if this node has a replica, and otherwise from the shard map."""
-    status = core.changes.status(shard.shard)
+    status = core.replica_set.changes.status(shard.shard)
     if status is None or not status.members:
         return [
             {

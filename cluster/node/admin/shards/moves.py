@@ -57,7 +57,7 @@ async def move_replica_as_leader(context: AdminContext, request: MoveReplicaRequ
         _check_active(context, joining)
         if not request.force:
             _check_alive(context, joining)
-    step = core.changes.move_step(shard, leaving, joining, context.monotonic_ms(), _not_to_lead(context))
+    step = core.replica_set.changes.move_step(shard, leaving, joining, context.monotonic_ms(), _not_to_lead(context))
     context.loop.wake()
     return _progress(context, status, step, leaving, joining)
 
@@ -67,7 +67,7 @@ def _progress(
 ) -> MoveReplicaResponse:
     """Describe the progress of a move. before: the status from which `step` was computed."""
     stage = _stage(context.core, before, step, leaving, joining)
-    now = context.core.changes.status(before.shard) or before
+    now = context.core.replica_set.changes.status(before.shard) or before
     joined = now.on(joining)
     waiting_for = step.why if step.action is Action.WAIT else ""
     state = _state_of(context, joining)
@@ -110,13 +110,13 @@ async def transfer_leader(context: AdminContext, request: Row) -> Row:
     """AdminService.TransferLeader."""
     core = context.core
     shard = find_shard(core.router.map, request["shard_id"]).shard
-    before = core.routes.leader(shard) or ""
+    before = core.clients.routes.leader(shard) or ""
     try:
         response = await context.leaders.call(TRANSFER_LEADER, shard, msgspec.convert(request, TransferLeaderRequest))
     except (Unavailable, OutcomeUnknown):
         # A node abandons calls to the old leader when it learns of a new one, so the transfer may have succeeded.
         await _wait_for_transfer(context, shard)
-        leader = core.routes.leader(shard) or ""
+        leader = core.clients.routes.leader(shard) or ""
         if not before or not leader or leader == before:
             raise
         response = _transfer_result(core, shard, before, request["to_node"] or leader)
@@ -136,14 +136,14 @@ async def transfer_leader_as_leader(context: AdminContext, request: TransferLead
         raise InvalidMove(f"cannot transfer leadership: {successor} {what} shard {shard}")
     if successor != core.node:
         _check_alive(context, successor)
-        core.changes.transfer(shard, successor, context.monotonic_ms())
+        core.replica_set.changes.transfer(shard, successor, context.monotonic_ms())
         context.loop.wake()
         await _wait_for_transfer(context, shard)
     return _transfer_result(core, shard, core.node, successor)
 
 
 def _transfer_result(core: NodeCore, shard: ShardId, before: str, successor: str) -> TransferLeaderResponse:
-    leader = core.routes.leader(shard) or ""
+    leader = core.clients.routes.leader(shard) or ""
     replica = core.replicas.get(shard)
     term = replica.raft.term if replica is not None else 0
     return TransferLeaderResponse(from_node=before, to_node=successor, leader=leader, term=term, done=leader == successor)
@@ -169,7 +169,7 @@ async def _wait_for_transfer(context: AdminContext, shard: ShardId) -> None:
     deadline_ms = context.monotonic_ms() + TRANSFER_WAIT_MS
     while context.monotonic_ms() < deadline_ms:
         await asyncio.sleep(TRANSFER_POLL_MS / 1000)
-        status = context.core.changes.status(shard)
+        status = context.core.replica_set.changes.status(shard)
         if status is None or (status.leader is not None and status.transferring_to is None):
             return
 
@@ -180,9 +180,9 @@ async def _wait_for_transfer(context: AdminContext, shard: ShardId) -> None:
 def _status_as_leader(context: AdminContext, shard: ShardId) -> ConfigurationStatus:
     """Return the configuration status of a shard that this node leads. Raises NotLeader."""
     core = context.core
-    status = core.changes.status(shard)
+    status = core.replica_set.changes.status(shard)
     if status is None or not status.leads:
-        leader = core.routes.leader(shard) or ""
+        leader = core.clients.routes.leader(shard) or ""
         address = context.gateway_address(leader)
         what = f"node {core.node} does not lead shard {shard}"
         raise NotLeader(what, leader=leader, leader_gateway_address=address, shard=shard)

@@ -38,14 +38,14 @@ async def explain_placement_as_leader(context: AdminContext, request: ExplainPla
     """Serve ExplainPlacement on the leader of shard 0. Raises NotLeader."""
     core = context.core
     replica = serving_replica(core, SYSTEM_SHARD)
-    controller = core.placement.controller
+    controller = core.replica_set.placement.controller
     settings = core.metadata.current.placement
     plan = controller.plan
-    no_plan = NO_PLAN_YET if core.placement.automatic else PLACEMENT_OFF
+    no_plan = NO_PLAN_YET if core.replica_set.placement.automatic else PLACEMENT_OFF
     response = ExplainPlacementResponse(
         node_id=core.node,
         term=replica.raft.term,
-        automatic=core.placement.automatic,
+        automatic=core.replica_set.placement.automatic,
         settled=plan is not None and plan.settled,
         standstill=plan.standstill if plan is not None else no_plan,
         frozen=settings.frozen,

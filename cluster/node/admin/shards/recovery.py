@@ -28,8 +28,8 @@ async def survey_replicas(context: AdminContext, request: Row) -> Row:
     """AdminService.SurveyReplicas: report this node's replicas, and which of the supposedly lost nodes it can still reach."""
     lost = _lost_nodes(request)
     await _verify_system_shard(context)
-    await wait_until(lambda: context.core.recovery.is_settled)
-    survey = context.core.recovery.survey(lost)
+    await wait_until(lambda: context.core.replica_set.recovery.is_settled)
+    survey = context.core.replica_set.recovery.survey(lost)
     ceilings = survey.ceilings
     assert ceilings is not None, "a local survey must include ceilings"
     listed = {node.node for node in context.nodes()}  # `moot status` also names nodes that only gossip knows
@@ -68,7 +68,7 @@ async def _verify_system_shard(context: AdminContext) -> None:
     longer replace it.
     """
     replica = context.core.replicas.get(SYSTEM_SHARD)
-    if replica is not None and len(replica.cache) == 0 and not context.core.routes.is_led(SYSTEM_SHARD):
+    if replica is not None and len(replica.cache) == 0 and not context.core.clients.routes.is_led(SYSTEM_SHARD):
         await verify_replica(context, {"shard_id": SYSTEM_SHARD, "after": b""})
 
 
@@ -78,7 +78,7 @@ def _evidence_row(context: AdminContext, question: Row) -> Row:
     directories = {each.node: each.directory for each in core.metadata.current.nodes if each.directory}
     ends = {ShardId(row["shard_id"]): LogIndex(row["index"]) for row in question["ends"]}
     directories[core.node] = core.liveness.store_id
-    evidence = gather_evidence(core.replicas, core.recovery.salvages(), directories, archive, ends)
+    evidence = gather_evidence(core.replicas, core.replica_set.recovery.salvages(), directories, archive, ends)
     return {
         "shipped": evidence.shipped,
         "refuted": evidence.refuted,
@@ -102,7 +102,7 @@ def _has_bundle(context: AdminContext, code_hash: bytes) -> bool:
 
 async def verify_replica(context: AdminContext, request: Row) -> Row:
     """AdminService.VerifyReplica: verify the next chunk of a replica. The next survey reports any corruption found."""
-    recovery = context.core.recovery
+    recovery = context.core.replica_set.recovery
     await wait_until(lambda: recovery.is_settled)
     try:
         after = recovery.verify(ShardId(request["shard_id"]), request["after"], context.monotonic_ms())
@@ -122,12 +122,12 @@ async def bar_nodes(context: AdminContext, request: Row) -> Row:
     lost = _lost_nodes(request)
     if (line := request.get("line", 0)) >= LINE_MAX:  # no later recovery could exceed it
         raise InvalidRequest(f"the timeline number must be below {LINE_MAX}, but is {line}")
-    if alive := _believed_alive(context, lost - core.barred):
+    if alive := _believed_alive(context, lost - core.context.barred):
         raise NodeAlive(f"{min(alive)} is not lost: {core.node} is still in contact with it", node=min(alive))
-    await wait_until(lambda: core.recovery.is_settled)
+    await wait_until(lambda: core.replica_set.recovery.is_settled)
     if not request.get("has_plan"):
-        _check_plain(core.recovery.survey(lost))
-    core.recovery.bar(lost, [_continuation_of(row) for row in request.get("continuations", ())], line)
+        _check_plain(core.replica_set.recovery.survey(lost))
+    core.replica_set.recovery.bar(lost, [_continuation_of(row) for row in request.get("continuations", ())], line)
     await make_durable(context)  # needed even on a retry, because the earlier call may not have synced yet
     return {}
 
@@ -167,9 +167,9 @@ async def record_recovery(context: AdminContext, request: Row, principal: str) -
 
 async def install_code(context: AdminContext, request: Row) -> Row:
     """AdminService.InstallCode: install a bundle, or one chunk of it. Raises InvalidRequest."""
-    if not (context.core.barred or context.core.find_lost_code()):
+    if not (context.core.context.barred or context.core.code.find_lost()):
         raise InvalidRequest("cannot install code outside a recovery: this node has neither fenced a node nor lost any code")
-    context.core.install_code(request["part"], request["earlier_parts"])
+    context.core.code.install(request["part"], request["earlier_parts"])
     await make_durable(context)
     return {}
 
@@ -188,12 +188,14 @@ async def install_archived(context: AdminContext, request: Row) -> Row:
         await _revive(context, order.shard, order.vacated)  # the old state is kept until the base is complete
         await _make_way_for_base(context, order)
         try:
-            core.archived_replicas.begin(order, continuation, context.monotonic_ms())
+            core.replica_set.archived_replicas.begin(order, continuation, context.monotonic_ms())
         finally:
             await make_durable(context)  # it may have erased an old replica
     after = b""
     if ancestor := ShardId(request.get("reserve_of", 0)):
-        after = core.archived_replicas.copy_reserve(order, continuation, ancestor, request["after"], context.monotonic_ms())
+        after = core.replica_set.archived_replicas.copy_reserve(
+            order, continuation, ancestor, request["after"], context.monotonic_ms()
+        )
     else:
         _write_base(context, order, continuation, request)
     await make_durable(context)
@@ -204,12 +206,12 @@ async def install_archived(context: AdminContext, request: Row) -> Row:
 def _write_base(context: AdminContext, order: ShardRecovery, continuation: Continuation, request: Row) -> None:
     core, base = context.core, request["base"]
     records = [(row["name"], row["body"]) for row in request["records"]]
-    core.archived_replicas.write(order, records, context.monotonic_ms())
+    core.replica_set.archived_replicas.write(order, records, context.monotonic_ms())
     if base is not None:
         lineage = Lineage(tuple(base["forks"]), tuple(base["lines"]))
         lineage.check()
         point = BasePoint(base["index"], base["term"], base["through"], base["time_ms"], lineage, base["staged"])
-        core.archived_replicas.install(order, continuation, point, context.monotonic_ms())
+        core.replica_set.archived_replicas.install(order, continuation, point, context.monotonic_ms())
 
 
 async def append_archived(context: AdminContext, request: Row) -> Row:
@@ -220,16 +222,16 @@ async def append_archived(context: AdminContext, request: Row) -> Row:
     shard, recovered = ShardId(request["shard_id"]), LogIndex(request["recovered"])
     vacated, line = tuple(request.get("vacated", ())), request.get("line", 0)  # older gateways do not forward these fields
     if request.get("staged"):
-        context.core.archived_replicas.stage(shard, run, line)
+        context.core.replica_set.archived_replicas.stage(shard, run, line)
     else:
         await _revive(context, shard, vacated)
-        context.core.archived_replicas.append(shard, recovered, run, context.monotonic_ms(), vacated, line)
+        context.core.replica_set.archived_replicas.append(shard, recovered, run, context.monotonic_ms(), vacated, line)
         await make_durable(context)
     return {}
 
 
 async def _restart_failed(context: AdminContext, shard: ShardId) -> None:
-    recovery = context.core.recovery
+    recovery = context.core.replica_set.recovery
     if recovery.restart_failed(shard):
         await make_durable(context)
         await wait_until(lambda: recovery.is_settled)
@@ -237,7 +239,7 @@ async def _restart_failed(context: AdminContext, shard: ShardId) -> None:
 
 async def _revive(context: AdminContext, shard: ShardId, vacated: tuple[NodeId, ...]) -> None:
     """Reopen a replica that has lost its log or is retired. Raises QuorumStands."""
-    recovery = context.core.recovery
+    recovery = context.core.replica_set.recovery
     while recovery.prepare_source(shard, vacated, context.monotonic_ms()):
         await _wait_for_move(context, shard)
     if recovery.revive(shard, vacated, context.monotonic_ms()):
@@ -247,13 +249,13 @@ async def _revive(context: AdminContext, shard: ShardId, vacated: tuple[NodeId, 
 
 async def _make_way_for_base(context: AdminContext, order: ShardRecovery) -> None:
     """Keep whatever is under a shard's keys as a retired copy. Raises QuorumStands."""
-    context.core.recovery.preserve(order, context.monotonic_ms(), is_replaced=True)
-    context.core.archived_replicas.make_way(order)
+    context.core.replica_set.recovery.preserve(order, context.monotonic_ms(), is_replaced=True)
+    context.core.replica_set.archived_replicas.make_way(order)
     await _wait_for_move(context, order.shard)
 
 
 async def _wait_for_move(context: AdminContext, shard: ShardId) -> None:
-    recovery = context.core.recovery
+    recovery = context.core.replica_set.recovery
     await make_durable(context)
     await wait_until(lambda: not recovery.is_moving(shard) and recovery.is_settled)
     await make_durable(context)  # the next step reads the result from the storage engine
@@ -278,18 +280,18 @@ async def recover_shard(context: AdminContext, request: Row) -> Row:
     """
     core, recovery = context.core, _own_recovery(context, request)
     await _revive(context, recovery.shard, recovery.vacated)
-    await wait_until(lambda: not core.recovery.is_erasing(recovery.shard))
+    await wait_until(lambda: not core.replica_set.recovery.is_erasing(recovery.shard))
     if recovery.dropping:
-        core.recovery.preserve(recovery, context.monotonic_ms(), is_replaced=False)
+        core.replica_set.recovery.preserve(recovery, context.monotonic_ms(), is_replaced=False)
         await _wait_for_move(context, recovery.shard)
-    core.recovery.recover(recovery, context.monotonic_ms())
+    core.replica_set.recovery.recover(recovery, context.monotonic_ms())
     context.loop.wake()
 
     def leads() -> bool:
         replica = core.replicas.get(recovery.shard)
-        if recovery.shard in core.lost and replica is None and core.recovery.is_settled:
-            raise StaleConfiguration(f"{core.lost[recovery.shard].why}: plan again")
-        if replica is None or core.recovery.opens_shards:
+        if recovery.shard in core.replica_set.registry.lost and replica is None and core.replica_set.recovery.is_settled:
+            raise StaleConfiguration(f"{core.replica_set.registry.lost[recovery.shard].why}: plan again")
+        if replica is None or core.replica_set.recovery.opens_shards:
             return False
         if replica.health.halted:
             return True  # the operator isolates the command next

@@ -33,7 +33,9 @@ async def keep_retired_copies(context: AdminContext, request: Row) -> Row:
     shard = _own_shard(context, request)
     if not 0 < request["keep_ms"] <= KEEP_DAYS_MAX * 86_400_000:
         raise InvalidRequest(f"a retired copy can be kept for between 1 ms and {KEEP_DAYS_MAX} days")
-    context.core.custody.keep(shard, max([request["keep_ms"], *(each.left_ms for each in _copies_of(context, shard))]))
+    context.core.replica_set.custody.keep(
+        shard, max([request["keep_ms"], *(each.left_ms for each in _copies_of(context, shard))])
+    )
     kept = [describe(each, context.wall_ms()) for each in _copies_of(context, shard)]
     await make_durable(context)
     return {"copies": kept}
@@ -43,7 +45,7 @@ async def give_up_retired_copies(context: AdminContext, request: Row, principal:
     """AdminService.GiveUpRetiredCopies. Raises InvalidRequest."""
     shard = _own_shard(context, request)
     destroyed = [describe(each, context.wall_ms()) for each in _copies_of(context, shard)]
-    context.core.custody.give_up(shard)
+    context.core.replica_set.custody.give_up(shard)
     _log.warning(
         "%(principal)s gave up this node's retired copies of shard %(shard)d",
         log_event("retired_copies_given_up", principal=principal, shard=shard),
@@ -60,4 +62,4 @@ def _own_shard(context: AdminContext, request: Row) -> ShardId:
 
 
 def _copies_of(context: AdminContext, shard: ShardId) -> list[RetiredCopy]:
-    return [each for each in context.core.custody.copies() if each.record.shard.shard == shard]
+    return [each for each in context.core.replica_set.custody.copies() if each.record.shard.shard == shard]

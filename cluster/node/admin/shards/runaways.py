@@ -29,12 +29,12 @@ async def frozen_documents(core: NodeCore) -> list[Row]:
 
 def parked_rows(core: NodeCore) -> Iterator[Row]:
     """Yield a `Halted` row for each command that this node cannot abort, because other nodes may have acknowledged it."""
-    for shard, inquiries in core.aborts.inquiries.items():
+    for shard, inquiries in core.replica_set.aborts.inquiries.items():
         replica = core.replicas.get(shard)
         if replica is None or not replica.leads:
             continue
         for document, inquiry in inquiries.items():
-            if core.now_ms - inquiry.since_ms >= REPLY_MS and (awaited := core.aborts.awaited(replica, document)):
+            if core.now_ms - inquiry.since_ms >= REPLY_MS and (awaited := core.replica_set.aborts.awaited(replica, document)):
                 yield {
                     "shard_id": shard,
                     "raft_index": inquiry.query.index,
@@ -50,14 +50,14 @@ def isolate_parked(core: NodeCore, replica: ShardReplica, parked: ParkedState, r
     """Start isolating a parked document's command. Raises IsolationUnsafe or Unavailable, in which case nothing is changed."""
     if not replica.leads:
         raise Unavailable(f"{core.node} does not lead shard {replica.id}", retry_after_ms=500)
-    if awaited := core.aborts.awaited(replica, parked.id):  # otherwise the leader resolves it automatically
+    if awaited := core.replica_set.aborts.awaited(replica, parked.id):  # otherwise the leader resolves it automatically
         if not unsafe:
             raise IsolationUnsafe(
                 f"{', '.join(awaited)} may have acknowledged the command; isolation would lose the command and all later "
                 f"commands of {parked.id} that ran there, and the document would continue in a higher epoch",
                 nodes=",".join(awaited),
             )
-        core.aborts.force(replica, parked.id, reason, core.now_ms)
+        core.replica_set.aborts.force(replica, parked.id, reason, core.now_ms)
     return {"document": _document_row(parked.id), "pending": True}
 
 

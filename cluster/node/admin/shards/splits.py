@@ -81,7 +81,7 @@ def _known_split(core: NodeCore, shard: ShardId, at: int) -> Split | None:
 
 
 def _split_row(core: NodeCore, split: Split, *, changed: bool) -> Row:
-    leader = core.routes.leader
+    leader = core.clients.routes.leader
     child = core.router.map.get(split.child) if split.child else None
     return {
         "shard_id": split.shard,

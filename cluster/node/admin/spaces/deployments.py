@@ -83,7 +83,7 @@ async def deploy_space(context: AdminContext, request: Row) -> Row:
     _check_language(context, name, python=not files.manifest)  # before any of the code runs
     plan = _plan_of(request["plan"])
     before = metadata.find_space(name)
-    deployed = context.core.bundle(before.code_hash) if before is not None else None
+    deployed = context.core.code.bundles.get(before.code_hash) if before is not None else None
     load = context.code.loader.load
     given = request["bundle"] or await _in_edition(context, files, deployed)
     bundle = await context.code.run_long(lambda: as_deployed(given, deployed, load))
@@ -299,13 +299,13 @@ async def wait_until_known(context: AdminContext, version: int, code: bytes = b"
     asked: set[str] = set()
     for _ in range(KNOWN_WAIT_MS // KNOWN_POLL_MS):
         behind = [node for node in core.connected if core.metadata_sync.versions.get(node, 0) < version]
-        core.pacer.wanted.update(behind)  # heartbeats carry the versions
+        core.context.pacer.wanted.update(behind)  # heartbeats carry the versions
         if not behind and (not code or all(compilations.has(node, code) for node in (core.node, *core.connected))):
             return
-        if code and core.pacer.enabled:  # only neighbors report without being asked
+        if code and core.context.pacer.enabled:  # only neighbors report without being asked
             for node in sorted(core.connected.difference(behind, asked)):
                 asked.add(node)
-                core.ask_compiled(node, code)
+                core.code.compilations.ask(node, code)
                 context.loop.wake()
         await asyncio.sleep(KNOWN_POLL_MS / 1000)
 
@@ -355,7 +355,7 @@ async def _exposures(context: AdminContext, space: Space) -> list[Row]:
     """Return the potential data exposures of all code that a space's documents may still run, if this node has it."""
     found: list[str] = []
     for deployment in reversed([each for each in space.walked if not each.withdrawn]):
-        bundle = context.core.bundle(deployment.code_hash)
+        bundle = context.core.code.bundles.get(deployment.code_hash)
         if bundle is not None and format_of(bundle) < RESOLVING_SEMANTICS:
             (program,) = await _programs(context, deployment.code_hash)
             found += program.declaration.exposures if isinstance(program, DocumentProgram) else []
@@ -387,7 +387,7 @@ async def get_space(context: AdminContext, request: Row) -> Row:
 
 async def get_bundle(context: AdminContext, request: Row) -> Row:
     """AdminService.GetBundle."""
-    bundle = context.core.bundle(request["code_hash"])
+    bundle = context.core.code.bundles.get(request["code_hash"])
     if bundle is None:
         raise InvalidRequest(f"this node has no code {request['code_hash'].hex()}")
     return {"bundle": bundle}
@@ -400,7 +400,7 @@ def _documents_led(core: NodeCore, space: str) -> Iterable[LiveDocument]:
 
 
 def _space_row(core: NodeCore, space: Space) -> Row:
-    bundle = core.bundle(space.code_hash)
+    bundle = core.code.bundles.get(space.code_hash)
     return {
         "name": space.name,
         "code_hash": space.code_hash,

@@ -243,7 +243,7 @@ async def _bring_back(context: AdminContext, replica: ShardReplica, document: Do
 
 async def checkpoint(context: AdminContext, request: Row) -> Row:
     """AdminService.Checkpoint: write the checkpoints of changed documents to disk, for one shard or all."""
-    records = context.loop.run_long(lambda: context.core.save_records(request["shard_id"]))
+    records = context.loop.run_long(lambda: context.core.replica_set.save_records(request["shard_id"]))
     await make_durable(context)
     return {"records": records}
 

@@ -33,7 +33,7 @@ async def test_a_transfer_without_a_name_goes_to_no_node_that_should_not_lead(mo
     leader, (drained, other) = leader_of(world), followers(world)
 
     async def transferred(context: AdminContext, shard: ShardId) -> None:
-        world.run_until(lambda: context.core.routes.leader(shard) not in (None, leader.name))
+        world.run_until(lambda: context.core.clients.routes.leader(shard) not in (None, leader.name))
 
     monkeypatch.setattr(moves, "_wait_for_transfer", transferred)
     context = context_of(world)

@@ -19,7 +19,7 @@ REQUEST = {"node_id": "n1", "shard_id": 2}
 def context(monkeypatch):
     monkeypatch.setattr(retired_copies, "make_durable", AsyncMock())
     found = Mock(wall_ms=lambda: 0, core=Mock(node="n1"))
-    found.core.custody.copies.return_value = [RetiredCopy(RECORD, 5_000, True)]
+    found.core.replica_set.custody.copies.return_value = [RetiredCopy(RECORD, 5_000, True)]
     return found
 
 
@@ -40,7 +40,7 @@ def test_the_reason_can_be_withheld():
 @pytest.mark.parametrize(("asked_ms", "kept_ms"), [(1, 5_000), (9_000, 9_000)])
 async def test_keeping_never_advances_an_expiry(context, asked_ms, kept_ms):
     await keep_retired_copies(context, {**REQUEST, "keep_ms": asked_ms})
-    context.core.custody.keep.assert_called_once_with(2, kept_ms)
+    context.core.replica_set.custody.keep.assert_called_once_with(2, kept_ms)
 
 
 @pytest.mark.parametrize("keep_ms", [0, 2**64 - 1])
@@ -52,4 +52,4 @@ async def test_the_time_to_keep_a_copy_is_bounded(context, keep_ms):
 async def test_a_request_for_another_node_gives_up_nothing(context):
     with pytest.raises(InvalidRequest, match="this is node n1"):
         await give_up_retired_copies(context, {**REQUEST, "node_id": "n2"}, "ann@acme")
-    context.core.custody.give_up.assert_not_called()
+    context.core.replica_set.custody.give_up.assert_not_called()

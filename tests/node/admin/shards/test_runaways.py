@@ -29,14 +29,14 @@ def parked_without_its_leader(*, splits=False):
     world, old = cluster.world, cluster.leader
     cluster.needs = {old.name: 1}
     for node in cluster.followers:
-        node.core.aborts._ask = lambda *_: None
+        node.core.replica_set.aborts._ask = lambda *_: None
     session = cluster.park()
     if splits:
         world.tell_system("split", {"shard": SHARD, "at": key_hash(*A)})
         world.run_until(lambda: all([row["kind"] for row in rows_of(node)] == ["split"] for node in cluster.followers))
     old.crash(lose_unsynced=False)
     for node in cluster.followers:
-        del node.core.aborts._ask
+        del node.core.replica_set.aborts._ask
     world.run_until(lambda: any(replica_of(node).leads for node in cluster.followers))
     (leader,) = [node for node in cluster.followers if replica_of(node).leads]
     assert "parked" not in [row["kind"] for row in rows_of(leader)], "a decision that is under way needs no operator"
@@ -52,7 +52,7 @@ def test_a_frozen_document_is_listed_once_through_restarts_and_splits_until_it_i
         assert not frozen(world)
         cluster.run_away()
     assert frozen(world) == [NAMED], "before its record is written"
-    assert cluster.leader.core.aborts.proposed == ABORTS_TO_FREEZE
+    assert cluster.leader.core.replica_set.aborts.proposed == ABORTS_TO_FREEZE
     world.run(10_000)
     world.restart_all(lose_unsynced=False)
     cluster.add("b", 1)

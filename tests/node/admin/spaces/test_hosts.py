@@ -54,4 +54,4 @@ async def test_a_stopping_node_prefers_a_successor_on_another_host(places: tuple
     label(leader.core, leader.name, *siblings)
     loop = SimpleNamespace(core=leader.core, wake=lambda: world.run(200))
     await transfer_all(cast(Any, loop), frozenset(), lambda: world.now_ms)
-    assert leader.core.routes.leader(SHARD) in (set(others) - siblings or siblings)
+    assert leader.core.clients.routes.leader(SHARD) in (set(others) - siblings or siblings)

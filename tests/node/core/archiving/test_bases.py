@@ -299,7 +299,7 @@ def test_a_replica_that_got_a_snapshot_knows_the_archive() -> None:
     store.run(500)
     late.boot()
     store.run(3_000)
-    assert late.core._transfers.installed
+    assert late.core.replica_set.transfers.installed
     assert late.core.replicas[shard].archive.archived == leader.core.replicas[shard].archive.archived
     count = len(store.bases(shard))
     replica = leader.core.replicas[shard]

@@ -364,11 +364,11 @@ def test_a_request_waiting_for_a_reload_is_answered_by_a_leader_with_a_full_disk
     number = client.submit(Kind.READ, "a")
     if asked_before:
         world.run(100)
-    core.set_room("full", world.now_ms)
+    core.disk.set_room("full", world.now_ms)
     store.run(500)
     assert number in client.replies
     assert failure_of(client.replies[number][0]).retryable
-    core.set_room("", world.now_ms)
+    core.disk.set_room("", world.now_ms)
     assert ask(store, client, Kind.READ, "a").failure is None
 
 
@@ -382,10 +382,10 @@ def test_a_cold_document_can_be_read_at_a_leader_whose_disk_is_too_full_to_offlo
         if core.replicas[shard_of(world)].archive.archived.marks and (store.names(PACKS) or not packed_before):
             break
     assert not is_shelved(world, "a")
-    core.set_room("full", world.now_ms)
+    core.disk.set_room("full", world.now_ms)
     store.run(2 * COLD_MS)
     assert ask(store, client, Kind.READ, "a").failure is None
-    core.set_room("", world.now_ms)
+    core.disk.set_room("", world.now_ms)
     assert ask(store, client, Kind.SEND, "a", "add", {"amount": 1}).failure is None
     store.run(3 * COLD_MS)
     assert is_shelved(world, "a")

@@ -212,7 +212,7 @@ def test_a_file_uploaded_while_peers_are_queried_for_it_is_not_missed() -> None:
     hash, data = hung(client)
     store.run(1_000)
     node = world.leader("wall", "album")
-    files, receipts, batch = node.core.files, node.core._files.fetcher, node.core._turn.batch
+    files, receipts, batch = node.core.files, node.core.replica_set.files.fetcher, node.core._turn.batch
     files.found_damaged(hash, batch)
     receipts.tick(world.now_ms)
     lacks = PartReply(hash, 0, 0, b"")
@@ -349,7 +349,7 @@ def test_a_file_referenced_by_two_shards_is_archived_for_the_one_still_led_here(
 
     def hand_to(node: SimulatedNode) -> None:
         if world.leader(key, "album") is not node:
-            world.leader(key, "album").core.changes.transfer(world.shard_of(key, "album"), node.name, world.now_ms)
+            world.leader(key, "album").core.replica_set.changes.transfer(world.shard_of(key, "album"), node.name, world.now_ms)
         world.run(500)
         assert world.leader(key, "album") is node
 
@@ -360,7 +360,7 @@ def test_a_file_referenced_by_two_shards_is_archived_for_the_one_still_led_here(
     client.insist(Kind.SEND, key, "take_down", {"name": "film2"}, **ALBUM)
     world.run(100)
     for node in world.nodes.values():
-        node.core.save_records(None)
+        node.core.replica_set.save_records(None)
     hand_to(world.others(leader)[0])
     store.run(1_000)
     assert names(store, hash)

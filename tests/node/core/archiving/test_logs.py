@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from copy import copy
 from dataclasses import replace
 from itertools import pairwise
 from types import SimpleNamespace
@@ -226,7 +227,7 @@ def test_an_idle_shard_whose_whole_log_was_truncated_gets_a_base_when_the_store_
     add(client, store, 40)
     leader = leader_of(world, shard)
     replica = leader.core.replicas[shard]
-    leader.core.save_records(shard)
+    leader.core.replica_set.save_records(shard)
     store.run(100)
     for _ in range(2):  # as once a day, and every few seconds on a disk that is short of room
         replica.cut_old_log(world.now_ms, leader.core._turn)
@@ -236,7 +237,7 @@ def test_an_idle_shard_whose_whole_log_was_truncated_gets_a_base_when_the_store_
     store.run(5_000)
     assert leader.core.archiver.lag_ms(world.now_ms) == 0
     assert replica.archive.archived.base == replica.applied
-    assert read_catalog(Archive(store, leader.core.cluster_id.hex())).pasts()[0][shard].last == replica.applied
+    assert read_catalog(Archive(store, leader.core.context.cluster_id.hex())).pasts()[0][shard].last == replica.applied
 
 
 def rot_newest(node: SimulatedNode, shard: ShardId) -> None:
@@ -361,7 +362,8 @@ def test_a_slow_node_still_archives() -> None:
     world, store, client = started()
     for node in world.nodes.values():
         archiver = node.core.archiver
-        archiver._context = replace(archiver._context, slice=lambda: lambda: True)
+        archiver._context = copy(archiver._context)
+        archiver._context.config = replace(archiver._context.config, apply_slice_ms=0.0)
     add(client, store, 10)
     store.run(500)
     assert leader_of(world, shard_of(world)).core.archiver.lag_ms(world.now_ms) == 0
@@ -377,7 +379,7 @@ def test_a_replica_that_joined_has_what_the_archive_lacks() -> None:
     add(client, store, 30)
     moving.move(world, moving.followers(world)[0], "n4")
     leader = moving.leader_of(world)
-    leader.core.changes.transfer(moving.SHARD, NodeId("n4"), world.now_ms)
+    leader.core.replica_set.changes.transfer(moving.SHARD, NodeId("n4"), world.now_ms)
     world.run_until(lambda: moving.leader_of(world).name == "n4")
     leader.crash()
     store.away = False

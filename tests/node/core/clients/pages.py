@@ -43,7 +43,7 @@ class Page:
                 self.view = apply_patch(self.view, body)
             self.at = delta.epoch
             if self.granted:
-                self.client.node.core.streams.grant(self.client.number, self.id, delta.credit_bytes)
+                self.client.node.core.clients.streams.grant(self.client.number, self.id, delta.credit_bytes)
         self._seen = len(self.client.deltas)
         return self.view
 

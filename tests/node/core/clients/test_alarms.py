@@ -174,7 +174,7 @@ def test_a_heap_refilled_from_the_index_loses_no_alarm(monkeypatch: pytest.Monke
     leader.engine.write(batch)
     upgrades = Upgrades(leader.core.metadata, leader.core.programs, lambda code_hash: True, float)
     leader_task = alarms.Alarms(
-        cache, leader.core.metadata, leader.core.programs, leader.core.usage, Fanout(), upgrades, lambda space: 0
+        cache, leader.core.metadata, leader.core.programs, leader.core.context.usage, Fanout(), upgrades, lambda space: 0
     )
     late_ms = world.wall_ms + 120_000
     rung = [command.key for _ in range(3) for command in leader_task.take(world.now_ms, late_ms)]

@@ -167,7 +167,7 @@ def test_a_watch_continues_if_reopened_with_arguments_that_are_later_rejected(la
     """The leader refuses that request too, and the gateway took this for the end of the watch."""
     world = started()
     (gateway, _) = world.others(world.leader("one", SPACE))
-    client, streams = world.client(gateway.name), gateway.core.streams
+    client, streams = world.client(gateway.name), gateway.core.clients.streams
     watch = client.submit(Kind.WATCH, "one", "", {"newest": {"latest": 1}}, **VIEWER)
     world.run_until(lambda: bool(of(client, watch)))
 

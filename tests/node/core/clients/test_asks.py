@@ -218,7 +218,7 @@ def test_the_first_worker_gets_an_ask_although_a_snapshot_begins_in_the_same_tur
     worker = Worker(world, world.client(leader.name))
     damaged.core.replicas[shard].found_unreadable("it is rotten", damaged.core._turn)
     damaged.core.replica_changed(damaged.core.replicas[shard], world.now_ms)
-    on_item, replica = leader.core._transfers.on_item, leader.core.replicas[shard]
+    on_item, replica = leader.core.replica_set.transfers.on_item, leader.core.replicas[shard]
     waits: list[int] = []
 
     def with_a_worker(*arguments) -> None:
@@ -227,7 +227,7 @@ def test_the_first_worker_gets_an_ask_although_a_snapshot_begins_in_the_same_tur
             waits.append(worker.order(wait=True))
         on_item(*arguments)
 
-    leader.core._transfers.on_item = with_a_worker
+    leader.core.replica_set.transfers.on_item = with_a_worker
     world.run_until(lambda: bool(waits))
     world.run(5_000)
     assert worker.take(5) == [("a", "why", 1)]
@@ -238,7 +238,7 @@ def test_the_first_worker_gets_an_ask_despite_a_checkpoint_in_the_same_turn() ->
     asked(world, client, "a")
     leader = leader_of(world, "a")
     worker = Worker(world, world.client(leader.name))
-    leader.core.save_records(None)
+    leader.core.replica_set.save_records(None)
     worker.order(wait=True)
     world.run(5_000)
     assert worker.take(5) == [("a", "why", 1)]
@@ -269,9 +269,9 @@ def test_an_ask_can_be_released_while_the_disk_is_full(postpones: bool) -> None:
     ask = asked(world, client, "a")
     worker = Worker(world, client)
     worker.take(1, lease_ms=60_000)
-    client.node.core.set_room("full", world.now_ms)
+    client.node.core.disk.set_room("full", world.now_ms)
     worker.reply(worker.order(postpone=[("a", ask, 10)]) if postpones else worker.order(release=[("a", ask)]))
     world.run(50)
     assert failure_of(worker.reply(worker.order(take=1))).reason == "STORAGE_FULL"
-    client.node.core.set_room("", world.now_ms)
+    client.node.core.disk.set_room("", world.now_ms)
     assert worker.take(1) == [("a", "why", 2)]

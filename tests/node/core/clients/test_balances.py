@@ -113,7 +113,7 @@ class Shops:
         version = self.world.leader_of(ShardId(0)).core.metadata.current.version
         self.world.run_until(lambda: all(node.core.metadata.current.version >= version for node in self.running))
         for node in self.running:
-            node.core.usage.lease_steps = LEASE
+            node.core.context.usage.lease_steps = LEASE
 
     def fund(self, steps: int, **more: object) -> None:
         self.world.tell_system("fund", {"space": SPACE, "steps": steps, **more})
@@ -143,7 +143,9 @@ class Shops:
     @property
     def used(self) -> int:
         """What all nodes have counted."""
-        return sum(node.core.usage.spaces[SPACE].steps for node in self.running if SPACE in node.core.usage.spaces)
+        return sum(
+            node.core.context.usage.spaces[SPACE].steps for node in self.running if SPACE in node.core.context.usage.spaces
+        )
 
 
 def test_a_space_writes_until_its_balance_is_exhausted_and_resumes_when_funded() -> None:
@@ -189,15 +191,15 @@ def test_a_handler_that_fails_is_charged_once(channel: str, reason: str, least: 
     shops = Shops(shards=1)
     shops.fund(10 * STEPS)
     sold, before = shops.sold(), shops.used
-    owed = {node.name: node.core.usage.leases[SPACE].used for node in shops.running}
+    owed = {node.name: node.core.context.usage.leases[SPACE].used for node in shops.running}
     for count in (1, 2, 3):
         assert failure_of(shops.send(channel, principal="eve@acme")).reason == reason
         cost = (shops.used - before) / count
         assert MESSAGE_STEPS + least <= cost <= MESSAGE_STEPS + most
     assert shops.sold() == sold, "it has changed nothing"
-    (leader,) = [node for node in shops.running if SPACE in node.core.usage.spaces]
-    assert leader.core.usage.spaces[SPACE].principals.by_name["eve@acme"] == 3 * cost
-    assert leader.core.usage.leases[SPACE].used - owed[leader.name] == 3 * cost
+    (leader,) = [node for node in shops.running if SPACE in node.core.context.usage.spaces]
+    assert leader.core.context.usage.spaces[SPACE].principals.by_name["eve@acme"] == 3 * cost
+    assert leader.core.context.usage.leases[SPACE].used - owed[leader.name] == 3 * cost
 
 
 def test_runaway_handlers_exhaust_the_balance() -> None:
@@ -224,7 +226,7 @@ def test_a_command_rejected_before_it_is_logged_costs_nothing() -> None:
 def test_a_view_is_charged_to_its_space_while_it_has_a_balance() -> None:
     shops = Shops(nodes=1, shards=1)
     shops.fund(10_000)
-    usage = shops.running[0].core.usage
+    usage = shops.running[0].core.context.usage
     before, owed = shops.used, usage.leases[SPACE].used
 
     def read(seconds: int) -> None:
@@ -306,7 +308,7 @@ def test_many_alarms_that_wait_for_a_payment_delay_no_other_space(monkeypatch: p
         assert shops.send("order", key).failure is None
     shops.client.result(Kind.SEND, "a", "order", {}, space="other")
     shops.sell_out()
-    shops.client.node.core.save_records(None)
+    shops.client.node.core.replica_set.save_records(None)
     shops.world.run(1_500)
     assert shops.client.result(Kind.READ, "a", "", None, space="other")["sold"] == 100
     shops.fund(100 * shops.cost)
@@ -337,7 +339,7 @@ def test_without_its_account_a_space_continues_for_one_lease() -> None:
     leader = shops.world.leader_of(place(SPACE, key))
     client = shops.world.client(leader.name)
     assert client.insist(Kind.SEND, key, "sell", {}, space=SPACE).failure is None
-    lease = leader.core.usage.leases[SPACE]
+    lease = leader.core.context.usage.leases[SPACE]
     shops.world.run(100)
     lease.asked = True  # an answer that never comes
     failures = [client.call(Kind.SEND, key, "sell", {}, space=SPACE).failure for _ in range(3 * LEASE // shops.cost)]
@@ -369,9 +371,9 @@ def test_an_unresponsive_account_is_retried_separately() -> None:
         return account.index
 
     before = asked()
-    refused = node.core.usage.leases["refused"] = Lease()
+    refused = node.core.context.usage.leases["refused"] = Lease()
     refused.paid = 1 << 63  # an account cannot keep that
-    node.core.usage.wanting["refused"] = None
+    node.core.context.usage.wanting["refused"] = None
     shops.world.run(5_000)
     assert asked() <= before + 1
 
@@ -390,7 +392,7 @@ def test_a_quota_set_during_an_account_request_applies_immediately() -> None:
     shops.fund(5 * shops.cost)
     shops.sell_out()
     (node,) = shops.running
-    usage = node.core.usage
+    usage = node.core.context.usage
     (balance,) = node.core.metadata.current.balances
     shops.world.sync_ms = lambda: 20.0
     usage.wanting[SPACE] = None

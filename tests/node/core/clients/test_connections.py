@@ -59,7 +59,7 @@ def test_closing_a_stream_ends_its_connections_including_those_in_flight() -> No
     bob = elsewhere(world)
     open_already = watch(bob, "bob")
     bob.submit(Kind.WATCH, "one", "", None, space="lobby", principal="bob@acme")
-    bob.node.core.close_stream(bob.number)
+    bob.node.core.clients.close_stream(bob.number)
     world.run(200)
     heard = view(client)["heard"]
     assert told_in_turn(heard)[name_of(bob, open_already, "bob")] == 1
@@ -72,7 +72,7 @@ def test_a_watch_that_is_not_open_yet_ends_with_its_stream() -> None:
     leader = leader_of(world)
     late = world.client(leader.name)
     late.submit(Kind.WATCH, "one", "", None, space="lobby", principal="bob@acme")
-    late.node.core.close_stream(late.number)
+    late.node.core.clients.close_stream(late.number)
     world.run(200)
     assert view(client)["here"] == []
     assert len(leader.core.replicas[leader.core.router.shard_of("lobby", "one")].fanout) == 0
@@ -169,8 +169,8 @@ def test_a_dead_gateway_is_distinguished_from_a_briefly_partitioned_one() -> Non
     dying, blinking = watch(dies, "eve"), watch(blinks, "bob")
     heard = view(client)["heard"]
     for one, other in ((leader, others[1]), (others[1], leader)):
-        one.core.on_disconnected(other.name, False, world.now_ms)
-        one.core.on_connected(other.name, world.now_ms)
+        one.core.network.on_disconnected(other.name, False, world.now_ms)
+        one.core.network.on_connected(other.name, world.now_ms)
     others[0].crash()
     world.run(GRACE_MS - 500)
     assert view(client)["heard"] == heard
@@ -247,7 +247,7 @@ def test_a_snapshot_includes_connections_and_their_pending_checks() -> None:
     assert behind.core.replicas[shard].cache.connected(b"", 9) == [b"lobby\0one"]
     name = name_of(client, number, "bob")
     world.run_until(lambda: behind.core.replicas[shard].cache.get("lobby", "one").record() in world.records("one", "lobby"))
-    leader.core.changes.transfer(shard, behind.name, world.now_ms)
+    leader.core.replica_set.changes.transfer(shard, behind.name, world.now_ms)
     world.run_until(lambda: behind.core.replicas[shard].serves)
     leader.crash()
     client = world.client(behind.name)
@@ -343,7 +343,7 @@ def test_a_watch_that_arrives_when_its_gateway_is_silent_is_not_opened(late_ms: 
     world.run(100)
     liveness = leader.core.liveness
     world.run(20, without=gateway)
-    silent_ms = liveness.heard_ms(gateway.name) + leader.core._config.election_timeout_ms
+    silent_ms = liveness.heard_ms(gateway.name) + leader.core.context.config.election_timeout_ms
     world.run(silent_ms - world.now_ms - 2 * STEP_MS + late_ms, without=gateway)
     assert (gateway.name in liveness.silent) == bool(late_ms)
     world.now_ms += 2 * STEP_MS
@@ -365,11 +365,11 @@ def test_a_watch_ends_also_at_an_earlier_leader_that_never_answered() -> None:
     bob = world.client(gateway.name)
     number = bob.submit(Kind.WATCH, "one", space="lobby", principal="bob@acme")
     world.run(5)
-    first.core.changes.transfer(shard, second.name, world.now_ms)
+    first.core.replica_set.changes.transfer(shard, second.name, world.now_ms)
     assert bob.reply_to(number).failure is None
     unwatch(bob, number)
     world.run(50)
-    second.core.changes.transfer(shard, first.name, world.now_ms)
+    second.core.replica_set.changes.transfer(shard, first.name, world.now_ms)
     world.run(1_500)
     assert leader_of(world) is first
     assert view(world.client(first.name))["here"] == []
@@ -415,7 +415,7 @@ def test_a_gate_that_closes_ends_the_connection_of_a_viewer_who_has_no_credit(gr
     send(client, "ban", agent="bob")
     world.run(8_000)
     if grants:
-        bob.node.core.streams.grant(bob.number, number, 1 << 20)
+        bob.node.core.clients.streams.grant(bob.number, number, 1 << 20)
     world.run(1_000)
     assert failure_of(bob.deltas[-1]).reason == "PERMISSION_DENIED"
     live = leader_of(world).core.replicas[world.shard_of("one", "lobby")].cache.get("lobby", "one")
@@ -433,7 +433,7 @@ def test_a_new_connect_handler_sees_a_viewer_across_a_leadership_transfer() -> N
     client.submit(Kind.SEND, SYSTEM_KEY, "deploy", request, space=SYSTEM_SPACE, principal=str(OPERATOR))
     world.run_until(lambda: leader.core.replicas[shard].request_tracker.has_connection_news)
     world.cut_off(heir.name)
-    leader.core.changes.transfer(shard, heir.name, world.now_ms)
+    leader.core.replica_set.changes.transfer(shard, heir.name, world.now_ms)
     world.run(2_000)
     assert leader_of(world) is leader
     assert view(client)["here"] == [name]

@@ -19,15 +19,15 @@ def test_a_call_reaches_the_leader_of_its_shard_and_gets_a_response() -> None:
     asked = next(node for node in world.nodes.values() if node is not leader)
     client = world.client(asked.name)
     shard = leader.core.router.shard_of("tally", "a")
-    asked.core.streams.submit_to(client.number, shard, call(), world.now_ms)
-    world.run_until(lambda: bool(leader.core.control))
-    assert not any(node.core.control for node in world.nodes.values() if node is not leader)
-    ((stream, operation),) = leader.core.control.take()
+    asked.core.clients.streams.submit_to(client.number, shard, call(), world.now_ms)
+    world.run_until(lambda: bool(leader.core.clients.control))
+    assert not any(node.core.clients.control for node in world.nodes.values() if node is not leader)
+    ((stream, operation),) = leader.core.clients.control.take()
     assert (operation.channel, operation.payload) == ("MoveReplica", b'{"a":1}')
-    leader.core.control.answer(stream, Reply(operation.id, payload=b'{"b":2}'))
+    leader.core.clients.control.answer(stream, Reply(operation.id, payload=b'{"b":2}'))
     world.run_until(lambda: 1 in client.replies)
     assert [reply.payload for reply in client.replies[1]] == [b'{"b":2}']
-    assert not leader.core.control
+    assert not leader.core.clients.control
 
 
 def test_a_call_reaches_the_named_node_whichever_shards_it_leads() -> None:
@@ -35,14 +35,14 @@ def test_a_call_reaches_the_named_node_whichever_shards_it_leads() -> None:
     follower = next(node for node in world.nodes.values() if node is not world.leader_of(SYSTEM_SHARD))
     asked = next(node for node in world.nodes.values() if node is not follower)
     client = world.client(asked.name)
-    asked.core.streams.submit_to_node(client.number, follower.name, call(1), world.now_ms)
-    world.run_until(lambda: bool(follower.core.control))
-    ((stream, operation),) = follower.core.control.take()
-    follower.core.control.answer(stream, Reply(operation.id, payload=b"{}"))
+    asked.core.clients.streams.submit_to_node(client.number, follower.name, call(1), world.now_ms)
+    world.run_until(lambda: bool(follower.core.clients.control))
+    ((stream, operation),) = follower.core.clients.control.take()
+    follower.core.clients.control.answer(stream, Reply(operation.id, payload=b"{}"))
     world.run_until(lambda: 1 in client.replies)
     follower.crash()
     world.run(100)
-    asked.core.streams.submit_to_node(client.number, follower.name, call(2), world.now_ms)
+    asked.core.clients.streams.submit_to_node(client.number, follower.name, call(2), world.now_ms)
     world.run_until(lambda: 2 in client.replies, 100)
     (refused,) = client.replies[2]
     assert refused.failure is not None
@@ -55,12 +55,12 @@ def test_a_call_to_a_named_node_ignores_leadership() -> None:
     leader = world.leader_of(SYSTEM_SHARD)
     asked, named = (node for node in world.nodes.values() if node is not leader)
     client = world.client(asked.name)
-    asked.core.streams.submit_to_node(client.number, named.name, call(), world.now_ms)
-    world.run_until(lambda: bool(named.core.control))
-    asked.core.streams.leader_changed(SYSTEM_SHARD, leader.name, world.now_ms)
+    asked.core.clients.streams.submit_to_node(client.number, named.name, call(), world.now_ms)
+    world.run_until(lambda: bool(named.core.clients.control))
+    asked.core.clients.streams.leader_changed(SYSTEM_SHARD, leader.name, world.now_ms)
     world.run(50)
-    ((stream, operation),) = named.core.control.take()
-    named.core.control.answer(stream, Reply(operation.id, payload=b"{}"))
+    ((stream, operation),) = named.core.clients.control.take()
+    named.core.clients.control.answer(stream, Reply(operation.id, payload=b"{}"))
     world.run_until(lambda: 1 in client.replies)
     assert [(reply.payload, reply.failure) for reply in client.replies[1]] == [(b"{}", None)]
 

@@ -147,7 +147,7 @@ def test_a_shard_serves_other_documents_while_a_slow_viewer_catches_up(monkeypat
         other.reply_to(sent)
     if cause == "credit":
         world.run_until(lambda: not client.node.core._schedule.to_apply)
-        client.node.core.streams.grant(client.number, number, 1 << 20)
+        client.node.core.clients.streams.grant(client.number, number, 1 << 20)
     other.result(Kind.SEND, neighbour, "fill", {"least": 0}, **DESK)
     assert len(view_of(client, number)["rows"]) == 60
     if sender is client:

@@ -21,7 +21,7 @@ def test_every_node_knows_the_leader_and_whether_a_move_would_be_noticed(space: 
     world, _ = authored(space, bundle.from_path(EXAMPLES / f"{space}.py").encode())
     gateways = {name: f"{name}:7400" for name in world.nodes}
     for core in [node.core for node in world.nodes.values()]:
-        directory = DocumentDirectory(core.router, core.routes, core.metadata, core.programs, gateways)
+        directory = DocumentDirectory(core.router, core.clients.routes, core.metadata, core.programs, gateways)
         assert directory.leader((space, "a")) == gateways[world.leader("a", space).name]
         assert directory.leader((space, "")) == ""
         assert directory.pins_viewers((space, "a")) == pins
@@ -31,6 +31,6 @@ def test_every_node_knows_the_leader_and_whether_a_move_would_be_noticed(space: 
 def test_only_operations_for_another_node_count_as_forwarded() -> None:
     world, _ = tallies("a")
     for name, node in world.nodes.items():
-        before = node.core.routes.forwarded
+        before = node.core.clients.routes.forwarded
         world.client(name).result(Kind.SEND, "a", "add", {"amount": 1})
-        assert node.core.routes.forwarded - before == (node is not world.leader("a"))
+        assert node.core.clients.routes.forwarded - before == (node is not world.leader("a"))

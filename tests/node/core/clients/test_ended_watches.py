@@ -27,7 +27,7 @@ def watching(*, at_leader: bool = True) -> tuple[World, Client, int]:
 
 def open_again(world: World, client: Client, watch: int) -> None:
     """What the node does when a watch has lost its leader. Its client does not notice."""
-    streams = client.node.core.streams
+    streams = client.node.core.clients.streams
     streams._resubscribe(client.number, streams._streams[client.number].watches[watch], world.now_ms)
 
 
@@ -45,27 +45,27 @@ def test_an_unwatch_has_one_reply_although_the_watch_is_refused_in_the_same_turn
     leader.core.replicas[SHARD].request_tracker.answer_all(leader.core._turn)  # as when it stops leading
     world.run(200)
     assert [reply.failure for reply in client.replies[watch]] == [None]
-    assert not client.node.core.streams._streams[client.number].ended
+    assert not client.node.core.clients.streams._streams[client.number].ended
 
 
 def test_the_id_of_a_watch_can_be_used_as_soon_as_its_end_is_answered() -> None:
     world, client, watch = watching()
     client.submit_all(with_id(client, Kind.UNWATCH, watch))
-    assert client.node.core.streams.deliveries(world.now_ms)  # before the replica has stepped
+    assert client.node.core.clients.streams.deliveries(world.now_ms)  # before the replica has stepped
     client.submit_all(with_id(client, Kind.READ, watch))
     assert client.reply_to(watch).payload
 
 
 def test_no_reply_follows_the_end_of_a_watch_when_a_node_queried_earlier_is_lost() -> None:
     world, client, watch = watching(at_leader=False)
-    streams, leader = client.node.core.streams, world.leader("a")
+    streams, leader = client.node.core.clients.streams, world.leader("a")
     (other,) = world.others(leader, client.node)
 
     def ends(error: NotLeader | PermissionDenied) -> list[Delta]:
         return [Delta(watch, 0, 0, 0, 0, failure=failure_of(error))]
 
     with pytest.MonkeyPatch.context() as misled:
-        misled.setattr(client.node.core.routes, "locate", lambda shard: other.name)
+        misled.setattr(client.node.core.clients.routes, "locate", lambda shard: other.name)
         open_again(world, client, watch)
     other.paused_until_ms = world.now_ms + 1_000
     streams.answered(client.number, other.name, ends(NotLeader("of an earlier subscription")), [], world.now_ms)

@@ -95,7 +95,7 @@ def test_a_group_member_without_credit_keeps_its_document(disturb: Callable[[Wor
     last = client.insist(Kind.SEND, "room", "cheer", space=SPACE).index
     world.run(100)
     assert client.deltas[-1].index < last
-    client.node.core.streams.grant(client.number, watch, 10_000)
+    client.node.core.clients.streams.grant(client.number, watch, 10_000)
     world.run_until(lambda: client.deltas[-1].index == last)
 
 

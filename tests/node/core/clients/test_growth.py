@@ -35,7 +35,7 @@ def test_operations_in_flight_are_scanned_once_however_many_shards_change_leader
     """When a node dies, a turn can see thousands of new leaders, with thousands of operations on their way."""
     world, client = tallies(shards=1)
     old, new = [name for name in world.names if name != client.node.name]
-    streams = client.node.core.streams
+    streams = client.node.core.clients.streams
     owed = streams._inflight._by_node[old] = Counted()
     for number in range(count):
         owed[(client.number, 1_000_000 + number)] = (ShardId(number), world.now_ms)
@@ -114,7 +114,7 @@ def test_a_restarted_replica_requests_its_history_once() -> None:
 
 
 def test_a_replica_that_is_replaced_is_remembered_only_while_its_node_reports_the_loss() -> None:
-    changes = World(shards=1).nodes[NodeId("n1")].core.changes
+    changes = World(shards=1).nodes[NodeId("n1")].core.replica_set.changes
     changes.replaces(ShardId(1), NodeId("n2"), 0.0)
     assert "n2" in changes.held(ShardId(1), REPLACING_MS)
     assert not changes.held(ShardId(2), REPLACING_MS)

@@ -396,6 +396,6 @@ def test_a_replica_that_is_stopped_leaves_no_stream_behind() -> None:
     ask(client, Kind.SEND, "a", "look", keys=["b"])
     comes_to_see(world, client, "a", 0)
     core = world.leader("a", SPACE).core
-    before = core.streams.count
-    core._held.stop(ShardId(1))
-    assert core.streams.count == before - 1
+    before = core.clients.streams.count
+    core.replica_set.registry.stop(ShardId(1))
+    assert core.clients.streams.count == before - 1

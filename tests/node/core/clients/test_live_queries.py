@@ -70,7 +70,7 @@ def test_credit_granted_in_the_turn_that_opens_a_page_counts() -> None:
     world, client = started()
     page = Page(client, credit=1, limit=3)
     page.granted = False
-    client.node.core.streams.grant(client.number, page.id, 1 << 20)
+    client.node.core.clients.streams.grant(client.number, page.id, 1 << 20)
     world.run_until(lambda: bool(page.keys))
     put(client, "k0", 100)
     world.run(1_000)
@@ -81,7 +81,7 @@ def test_timers_of_closed_pages_do_not_keep_a_node_busy(monkeypatch: pytest.Monk
     """More of them rang than a turn looks at. Without any question, no later turn looked at the rest."""
     monkeypatch.setattr(live_queries, "LOOKED_AT_ONCE", 1)
     world, client = started()
-    pages, queries = [first_page(client, limit) for limit in (2, 3)], client.node.core.live_queries
+    pages, queries = [first_page(client, limit) for limit in (2, 3)], client.node.core.clients.live_queries
     world.run(1_000)
     for live in queries._lives.values():
         queries._wake(live, world.now_ms + 100)
@@ -169,7 +169,7 @@ def test_watches_cancelled_while_a_shard_has_no_leader_are_released() -> None:
         world.run(20)
         other.end()
     world.run(200)
-    (live,) = client.node.core.live_queries._lives.values()
+    (live,) = client.node.core.clients.live_queries._lives.values()
     assert live.coming == live.next == []
     world.boot_all()
     put(client, "k0", 100)
@@ -194,10 +194,10 @@ def test_a_watch_ends_on_all_nodes_with_its_last_viewer() -> None:
         page.end()
         world.run(500)
         assert questions_left(world) == left
-    pages[2].client.node.core.close_stream(pages[2].client.number)
+    pages[2].client.node.core.clients.close_stream(pages[2].client.number)
     world.run(500)
     assert questions_left(world) == 0
-    assert not any(len(node.core.live_queries) for node in world.nodes.values())
+    assert not any(len(node.core.clients.live_queries) for node in world.nodes.values())
 
 
 @pytest.mark.parametrize("seed", range(4))
@@ -267,7 +267,7 @@ def test_new_code_may_reject_current_viewers() -> None:
     deploy(world, FOR_EVE)
     world.run_until(lambda: client.deltas[-1].failure is not None)
     assert client.deltas[-1].failure.reason == "PERMISSION_DENIED"
-    assert not len(client.node.core.live_queries)
+    assert not len(client.node.core.clients.live_queries)
 
 
 def test_a_viewer_waiting_during_a_deployment_must_pass_the_new_gate(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -351,7 +351,7 @@ def test_a_viewer_without_credit_gets_a_full_page_later() -> None:
         put(client, key, 100)
         world.run(300)
     assert page.keys == KEYS[:3]
-    client.node.core.streams.grant(client.number, page.id, 1 << 20)
+    client.node.core.clients.streams.grant(client.number, page.id, 1 << 20)
     agree(world, page)
     assert page.resets == 2
 
@@ -435,7 +435,7 @@ def test_an_invalid_query_is_rejected_with_the_reason() -> None:
     ):
         failure = failure_of(client.call(Kind.WATCH, "", query, page, credit=1 << 20, **SCORE))
         assert reason in failure.message
-    assert not len(client.node.core.live_queries)
+    assert not len(client.node.core.clients.live_queries)
     assert client.node.name == NodeId("n1")
 
 
@@ -443,7 +443,7 @@ def test_equivalent_queries_are_evaluated_once() -> None:
     world, client = started()
     pages = [Page(client, limit=3), Page(client, where={}, start=None, limit=3, reverse=False, after="")]
     world.run_until(lambda: all(page.keys for page in pages))
-    assert len(client.node.core.live_queries) == 1
+    assert len(client.node.core.clients.live_queries) == 1
     put(client, "k0", 100)
     agree(world, *pages)
 

@@ -16,13 +16,13 @@ def test_a_gateway_learns_that_its_watches_are_closed_before_it_gets_another_ans
     client = world.client(world.others(leader)[0].name)
     number = client.submit(Kind.WATCH, "a")
     assert client.reply_to(number).failure is None
-    watch = client.node.core.streams._streams[client.number].watches[number]
+    watch = client.node.core.clients.streams._streams[client.number].watches[number]
 
-    leader.core.on_disconnected(client.node.name, False, world.now_ms)
+    leader.core.network.on_disconnected(client.node.name, False, world.now_ms)
     world.run(quiet_ms)
     reply = client.call(Kind.SEND, "a", "add", {"amount": 1})
     assert reply.failure is not None or watch.opening or watch.index >= reply.index
 
-    leader.core.on_connected(client.node.name, world.now_ms)
+    leader.core.network.on_connected(client.node.name, world.now_ms)
     reply = client.insist(Kind.SEND, "a", "add", {"amount": 1})
     world.run_until(lambda: watch.index == reply.index)

@@ -10,7 +10,7 @@ from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import ShardId
 from cluster.node.core.clients import streams, watch_failover
 from cluster.node.core.clients.watches import Watch
-from cluster.node.core.node_core import CoreConfig
+from cluster.node.core.config import CoreConfig
 from cluster.node.core.outbox import Ready
 from cluster.node.core.schedule import Schedule
 from cluster.raft.config import RaftConfig

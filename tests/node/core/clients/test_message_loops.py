@@ -70,7 +70,7 @@ class Relays(Purses):
         super().__init__(*keys, "log", bundle=from_source(SOURCE).encode())
 
     def looping(self) -> set[str]:
-        return {each.document[1] for node in self.world.nodes.values() for each in node.core.chains.looping()}
+        return {each.document[1] for node in self.world.nodes.values() for each in node.core.context.chains.looping()}
 
     def runs(self, key: str) -> int:
         return self.ask(Kind.READ, key)["runs"]
@@ -105,7 +105,7 @@ def test_a_loop_is_reported_by_a_new_leader() -> None:
     relays = Relays("ab")
     relays.ask(Kind.SEND, "a", "circle", ring=["a", "b"])
     relays.crash(relays.leader("a"))
-    relays.world.run_until(lambda: "a" in {each.document[1] for each in relays.leader("a").core.chains.looping()})
+    relays.world.run_until(lambda: "a" in {each.document[1] for each in relays.leader("a").core.context.chains.looping()})
 
 
 def test_exchanges_that_clients_and_alarms_cause_are_not_reported() -> None:
@@ -133,4 +133,4 @@ def test_a_backlog_that_clients_keep_filling_is_not_reported(discounts: bool, mo
 def test_nothing_is_counted_while_documents_send_no_messages() -> None:
     relays = Relays("a")
     relays.ask(Kind.SEND, "a", "route", path=[])
-    assert not any(node.core.chains.active for node in relays.world.nodes.values())
+    assert not any(node.core.context.chains.active for node in relays.world.nodes.values())

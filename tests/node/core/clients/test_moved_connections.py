@@ -28,12 +28,12 @@ def open_at(world: World, node: str, cursor: str = '{"at":1}', session: bytes = 
 
 
 def close(client: Client) -> None:
-    client.node.core.close_stream(client.number)
+    client.node.core.clients.close_stream(client.number)
 
 
 def connection(client: Client) -> str:
     assert client.reply_to(1).failure is None
-    return client.node.core.streams.connection(client.number, "ann@acme", 1)
+    return client.node.core.clients.streams.connection(client.number, "ann@acme", 1)
 
 
 def cursors(world: World) -> bytes:

@@ -79,7 +79,7 @@ def asked_twice(credit: int, arguments: object = None) -> tuple[Client, int]:
 def test_credit_is_not_lost_when_the_reply_to_an_earlier_request_comes_first() -> None:
     """The credit went to the leader before the second request had opened the watch, and the watch stood still for ever."""
     bob, number = asked_twice(credit=1)
-    bob.node.core.streams.grant(bob.number, number, 1 << 20)
+    bob.node.core.clients.streams.grant(bob.number, number, 1 << 20)
     bob.world.run(500)
     send(bob, "close")
     bob.world.run(500)

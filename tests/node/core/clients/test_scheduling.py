@@ -84,7 +84,7 @@ class Game:
 
     @property
     def backing_off(self):
-        return [(each.document, each.cause) for each in self.leader.core.scheduler.backoffs.current(self.world.now_ms)]
+        return [(each.document, each.cause) for each in self.leader.core.context.scheduler.backoffs.current(self.world.now_ms)]
 
 
 @pytest.fixture
@@ -126,7 +126,7 @@ def test_messages_after_an_exhausted_budget_in_their_entry_are_rejected_for_a_re
     monkeypatch.setattr(cluster_metadata, "SEMANTICS", log_version)
     game = Game(monkeypatch, nodes=3)
     game.send("a", "note", text="first")
-    cost = game.leader.core.scheduler.cost_of(("game", Kind.SEND.value, "note"))
+    cost = game.leader.core.context.scheduler.cost_of(("game", Kind.SEND.value, "note"))
     cost.window = 100
     sent = [game.client.operation(Kind.SEND, key, "note", {"text": "", "steps": ENDLESS}, space="game") for key in "a" * 8]
     game.client.submit_all(*sent)
@@ -139,10 +139,12 @@ def test_messages_after_an_exhausted_budget_in_their_entry_are_rejected_for_a_re
 
 def test_a_watch_that_is_shed_is_not_reopened_in_a_tight_loop(game, monkeypatch):
     game.send("a", "slow_down", steps=SLOW)
-    attempts, submit = [], game.leader.core.routes.submit_here
+    attempts, submit = [], game.leader.core.clients.routes.submit_here
     monkeypatch.setattr(request_tracker, "RETRY_MS_MAX", -1)
     monkeypatch.setattr(read_scheduler, "DIRECT_MS", 0)
-    monkeypatch.setattr(type(game.leader.core.routes), "submit_here", lambda _, *given: attempts.append(1) or submit(*given))
+    monkeypatch.setattr(
+        type(game.leader.core.clients.routes), "submit_here", lambda _, *given: attempts.append(1) or submit(*given)
+    )
     game.client.submit(Kind.WATCH, "a", index=-1, space="game")
     game.world.run(2_500)
     assert len(attempts) == 3

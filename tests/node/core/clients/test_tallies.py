@@ -118,7 +118,7 @@ def test_a_shard_without_a_leader_is_retried_while_others_answer(monkeypatch: py
     leader = world.leader_of(router.shard_of(SPACE, other))
     client = next(client for client in songs.clients if client.node is leader)
     songs.answers(client, [songs.add(client), songs.add(client, key=other)])
-    routes, away = client.node.core.routes, {songs.shard}
+    routes, away = client.node.core.clients.routes, {songs.shard}
     locate = routes.locate
     monkeypatch.setattr(routes, "locate", lambda shard: None if shard in away else locate(shard))
 

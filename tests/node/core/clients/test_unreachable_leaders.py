@@ -7,7 +7,7 @@ import pytest
 from cluster.errors import LeaderOutOfReach
 from cluster.foundation.session.operations import Consistency, Kind
 from cluster.ids import SYSTEM_SHARD, NodeId
-from cluster.node.core.node_core import CoreConfig
+from cluster.node.core.config import CoreConfig
 from cluster.node.core.peers import frames
 from cluster.node.core.peers.lanes import Lane
 from cluster.shard.messages.ready import ReachRequest
@@ -86,12 +86,12 @@ def test_a_gateway_serves_again_when_the_leader_is_reached() -> None:
     _, gateway, _ = lead_apart(world)
     caller = world.client(gateway.name)
     assert refused(caller).reason == LeaderOutOfReach.reason
-    assert gateway.core.routes.unreachable_leaders.sends_away
+    assert gateway.core.clients.routes.unreachable_leaders.sends_away
     world.reconnect()
     world.run(ELECTION_MS)
-    assert not gateway.core.routes.unreachable_leaders.sends_away
+    assert not gateway.core.clients.routes.unreachable_leaders.sends_away
     assert caller.insist(Kind.SEND, "a", "add", {"amount": 1}).failure is None
-    assert gateway.core.routes.unreachable_leaders.deadline_ms == float("inf"), "nobody asks for what nobody misses"
+    assert gateway.core.clients.routes.unreachable_leaders.deadline_ms == float("inf"), "nobody asks for what nobody misses"
 
 
 def test_an_isolated_gateway_redirects_its_clients() -> None:
@@ -119,16 +119,16 @@ def test_a_brief_partition_redirects_no_client(way: str) -> None:
     world, _ = tallies("a", shards=1)
     leader, gateway, _ = lead_apart(world)
     if way == "broken":
-        gateway.core.on_disconnected(leader.name, False, world.now_ms)
-        leader.core.on_disconnected(gateway.name, False, world.now_ms)
+        gateway.core.network.on_disconnected(leader.name, False, world.now_ms)
+        leader.core.network.on_disconnected(gateway.name, False, world.now_ms)
     caller = world.client(gateway.name)
     sent = [caller.submit(Kind.SEND, "a", "add", {"amount": 1}) for _ in range(3)]
     world.run(ELECTION_MS / 2)
     sent.append(caller.submit(Kind.SEND, "a", "add", {"amount": 1}))
     world.cut.clear()
     if way == "broken":
-        gateway.core.on_connected(leader.name, world.now_ms)
-        leader.core.on_connected(gateway.name, world.now_ms)
+        gateway.core.network.on_connected(leader.name, world.now_ms)
+        leader.core.network.on_connected(gateway.name, world.now_ms)
     world.mend()
     world.run(ELECTION_MS)
     told = [reply.failure.reason for number in sent for reply in caller.replies.get(number, []) if reply.failure]
@@ -164,7 +164,7 @@ def test_a_gateway_partitioned_from_the_system_shard_still_serves_documents() ->
     leader = world.leader_of(SYSTEM_SHARD)
     gateway = next(node for node in world.nodes.values() if node is not leader)
     world.cut_off(leader.name, gateway.name)
-    elsewhere = gateway.core.routes.unreachable_leaders
+    elsewhere = gateway.core.clients.routes.unreachable_leaders
     world.run(ELECTION_MS)
     elsewhere.want(SYSTEM_SHARD)
     world.run_until(lambda: elsewhere.failure(SYSTEM_SHARD) is not None)
@@ -212,7 +212,7 @@ def learner_apart() -> tuple[World, SimulatedNode, SimulatedNode]:
     world.run(500)
     assert moving.replica_at(world, learner.name).leader_node == old.name
     world.cut_off(learner.name, new.name)
-    old.core.changes.transfer(moving.SHARD, new.name, world.now_ms)
+    old.core.replica_set.changes.transfer(moving.SHARD, new.name, world.now_ms)
     world.run_until(lambda: moving.replica_at(world, new.name).serves)
     return world, learner, new
 
@@ -226,9 +226,9 @@ def test_a_learner_does_not_hold_on_to_a_leader_that_has_stepped_down() -> None:
 
 def test_a_learner_that_has_missed_its_removal_finds_the_new_leader() -> None:
     world, learner, new = learner_apart()
-    learner.core._lifecycle.inquire = lambda connected: None  # type: ignore[method-assign]
+    learner.core.replica_set.lifecycle.inquire = lambda connected: None  # type: ignore[method-assign]
     moving.move(world, learner.name, None)
     world.reconnect()
     world.run(300)
     assert moving.SHARD in learner.core.replicas
-    assert learner.core.routes.locate(moving.SHARD) == learner.core.routes.leader(moving.SHARD) == new.name
+    assert learner.core.clients.routes.locate(moving.SHARD) == learner.core.clients.routes.leader(moving.SHARD) == new.name

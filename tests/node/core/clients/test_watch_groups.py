@@ -57,14 +57,14 @@ def test_a_change_reaches_all_viewers_of_a_node_in_one_message(monkeypatch: pyte
 def test_a_viewer_without_credit_leaves_the_watch_group_and_later_resumes() -> None:
     world, viewers, writer = gathered()
     slow = viewers[0]
-    (watch,) = slow.node.core.streams._streams[slow.number].watches.values()
+    (watch,) = slow.node.core.clients.streams._streams[slow.number].watches.values()
     watch.credit_bytes = 1
     change(world, viewers, writer)
     seen = len(slow.deltas)
     for _ in range(3):
         change(world, viewers[1:], writer)
     assert len(slow.deltas) == seen
-    slow.node.core.streams.grant(slow.number, watch.operation.id, 10_000)
+    slow.node.core.clients.streams.grant(slow.number, watch.operation.id, 10_000)
     world.run_until(lambda: slow.deltas[-1].index == viewers[1].deltas[-1].index)
     assert len(slow.deltas) == seen + 1, "it gets everything in one patch"
     assert not slow.deltas[-1].reset
@@ -107,7 +107,7 @@ def test_a_turn_forwards_a_limited_number_of_changes(monkeypatch: pytest.MonkeyP
             world.run(50)
     before = [len(viewer.deltas) for viewer in viewers]
     monkeypatch.setattr(streams, "DELTAS_PASSED_AT_ONCE", 4)
-    here = viewers[0].node.core.streams
+    here = viewers[0].node.core.clients.streams
     here._serve_crowds(world.now_ms)
     passed = [len(here._streams[viewer.number].out_deltas) for viewer in viewers]
     assert sorted(passed) == [*[0] * (VIEWERS - 2), 3, 3]
@@ -117,7 +117,7 @@ def test_a_turn_forwards_a_limited_number_of_changes(monkeypatch: pytest.MonkeyP
 
 def test_a_leader_regains_its_credit_even_if_all_viewers_have_left() -> None:
     world, viewers, writer = gathered(WatchGroupLimits(2, 1, 1))
-    crowds = viewers[0].node.core.streams._crowds
+    crowds = viewers[0].node.core.clients.streams._crowds
     for _ in range(3):
         change(world, viewers, writer)
     for viewer in viewers:
@@ -144,5 +144,5 @@ def test_a_viewer_that_runs_out_of_credit_during_a_reopen_later_resumes() -> Non
     for _ in range(3):
         change(world, [other], writer)
     world.run_until(lambda: len(slow.replies[watch]) == 2, 2_000)
-    gateway.core.streams.grant(slow.number, watch, 10_000)
+    gateway.core.clients.streams.grant(slow.number, watch, 10_000)
     change(world, [slow], writer)

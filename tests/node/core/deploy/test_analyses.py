@@ -38,7 +38,7 @@ class _Cluster:
         wanted = self.loaders[node].take_wanted()
         for code_hash, bundle in wanted.items():
             self.loaders[node].analysed(code_hash, bundle)
-            node.core.on_analysed(code_hash, self.world.now_ms)
+            node.core.code.on_analysed(code_hash, self.world.now_ms)
         return list(wanted)
 
     def add(self) -> int:

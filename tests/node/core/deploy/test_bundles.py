@@ -92,7 +92,7 @@ def test_code_outlives_the_only_node_that_has_applied_its_deployment() -> None:
     world.delay_ms = lambda sender, receiver, lane: 5.0 * (receiver == acking.name)
     code = b"tally 2"
     assert client.decide("deploy", space="tally", bundle=base64.b64encode(code).decode()).failure is None
-    assert acking.core.bundle(bundle_hash(code)) is None
+    assert acking.core.code.bundles.get(bundle_hash(code)) is None
     last = acking.core.replicas[SYSTEM_SHARD].raft.last_index
     acking.crash(lose_unsynced=False)
     late.boot()
@@ -101,7 +101,7 @@ def test_code_outlives_the_only_node_that_has_applied_its_deployment() -> None:
     leader.crash()
     world.run(7_000)  # old logs are cut
     acking.boot()
-    world.run_until(lambda: late.core.bundle(bundle_hash(code)) == code)
+    world.run_until(lambda: late.core.code.bundles.get(bundle_hash(code)) == code)
     world.run_until(lambda: late.core.replicas[SYSTEM_SHARD].raft.snapshot.index > last)
 
 
@@ -118,7 +118,7 @@ def test_corrupt_code_is_refetched_from_a_peer_and_harms_no_replica() -> None:
     world.client(world.leader("a").name).result(Kind.SEND, "a", "add", {"amount": 1})
     world.run(5_000)
     assert node.engine.get(Family.BUNDLES, code_hash) == BUNDLE
-    assert not node.core._transfers.installed
+    assert not node.core.replica_set.transfers.installed
     assert len(set(world.records("a"))) == 1
 
 
@@ -132,6 +132,6 @@ def test_a_single_node_with_corrupt_code_resumes_after_a_redeployment() -> None:
     world.run_until(world.settled)
     client = world.client()
     assert client.call(Kind.READ, "a").failure is not None
-    assert node.core.bundle(code_hash) is None
+    assert node.core.code.bundles.get(code_hash) is None
     client.deploy("tally", BUNDLE)
     client.result(Kind.SEND, "a", "add", {"amount": 1})

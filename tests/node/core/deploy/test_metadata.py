@@ -59,7 +59,7 @@ def test_a_peer_reachable_in_one_direction_does_not_block_metadata_updates(conne
     if not connected:
         node.crash()
         node.boot()
-        node.core.on_disconnected(first.name, False, world.now_ms)
+        node.core.network.on_disconnected(first.name, False, world.now_ms)
     heard = node.core.metadata_sync.heard
     late: list[tuple[NodeId, int]] = []
 

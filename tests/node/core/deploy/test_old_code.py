@@ -39,14 +39,14 @@ def test_a_new_replica_gets_the_code_of_its_documents_that_no_timeline_names(
     new = world.join("n4", client)
     with monkeypatch.context() as patch:
         if restarts:
-            patch.setattr(new.core._bundles, "collect", lambda *_: None)  # it does not get so far
+            patch.setattr(new.core.code.bundles, "collect", lambda *_: None)  # it does not get so far
         move(world, "n3", "n4")
     if restarts:
-        assert new.core.bundle(bundle_hash(BUNDLE)) is None
+        assert new.core.code.bundles.get(bundle_hash(BUNDLE)) is None
         new.crash()
         new.boot()
     world.run(3_000)
-    assert new.core.bundle(bundle_hash(BUNDLE)) == BUNDLE
+    assert new.core.code.bundles.get(bundle_hash(BUNDLE)) == BUNDLE
 
 
 def test_a_new_replica_gets_the_code_that_only_its_history_names(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -62,7 +62,7 @@ def test_a_new_replica_gets_the_code_that_only_its_history_names(monkeypatch: py
     new = world.join("n4", client)
     move(world, "n3", "n4")
     world.run(3_000)
-    assert [new.core.bundle(bundle_hash(bundle)) for bundle in versions] == versions
+    assert [new.core.code.bundles.get(bundle_hash(bundle)) for bundle in versions] == versions
 
 
 def _leaving() -> tuple[World, Client]:
@@ -82,9 +82,9 @@ def test_a_node_is_removed_only_when_the_others_have_the_code() -> None:
     world, client = _leaving()
     new = world.join("n5", client)
     world.run(1_000)
-    assert not all(map(new.core.bundle, new.core.metadata.codes))
+    assert not all(map(new.core.code.bundles.get, new.core.metadata.codes))
     world.run_until(lambda: _empty_nodes(client.node.core) == ["n4"])
-    assert all(map(new.core.bundle, new.core.metadata.codes))
+    assert all(map(new.core.code.bundles.get, new.core.metadata.codes))
 
 
 def test_code_that_no_node_has_blocks_no_removal() -> None:

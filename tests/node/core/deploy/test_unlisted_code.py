@@ -133,6 +133,6 @@ def test_a_leader_whose_metadata_is_behind_does_not_downgrade(monkeypatch: pytes
 def test_an_unrecorded_recovery_proves_nothing() -> None:
     world, client = slept_through(room(1, PUBLIC, 1), room(1, PUBLIC, 2))
     client = world.go_on_without(world.nodes[NodeId("n3")])
-    world.leader("a", "room").core.barred.add(NodeId("n3"))
+    world.leader("a", "room").core.context.barred.add(NodeId("n3"))
     keep_reading(client, "a")
     assert live(world).code_hash == bundle_hash(room(1, PUBLIC))

@@ -344,7 +344,7 @@ def test_old_code_serves_no_read_just_because_its_shard_waits_for_other_code(mon
     world.run(100)
     assert read not in client.replies
     monkeypatch.undo()
-    leader.core._compilations.retry_apply()
+    leader.core.code.compilations.retry_apply()
     world.run_until(lambda: read in client.replies, within_ms=2_000)
     assert (client.replies[read][0].index, code_of(world, "a")) == (2, bundle_hash(SECOND))
 
@@ -355,13 +355,13 @@ def test_documents_wait_until_a_quorum_of_voters_has_compiled_the_code() -> None
     leader = world.leader("a")
     deaf = [node for node in world.nodes.values() if node is not leader]
     for node in deaf:
-        node.core._compilations._compile = lambda code_hash: False  # type: ignore[method-assign]
+        node.core.code.compilations._compile = lambda code_hash: False  # type: ignore[method-assign]
     deploy(world, client, SECOND)
     assert client.call(Kind.SEND, "a", "add", {"amount": 1}).index == 2
     assert code_of(world, "a") != bundle_hash(SECOND)
     world.run(3000)
     assert client.call(Kind.SEND, "a", "add", {"amount": 1}).index == 3, "it serves meanwhile"
-    del deaf[0].core._compilations._compile
+    del deaf[0].core.code.compilations._compile
     world.run(3000)  # the leader asks again
     client.call(Kind.SEND, "a", "add", {"amount": 1})
     assert code_of(world, "a") == bundle_hash(SECOND)
@@ -373,7 +373,7 @@ def test_documents_are_upgraded_when_a_move_gives_the_new_code_a_quorum(watched:
     world, client = started("a", nodes=4, shards=1)
     deaf = followers(world)
     for name in deaf:
-        world.nodes[NodeId(name)].core._compilations._compile = lambda code_hash: False  # type: ignore[method-assign]
+        world.nodes[NodeId(name)].core.code.compilations._compile = lambda code_hash: False  # type: ignore[method-assign]
     deploy(world, client, SECOND)
     client.call(Kind.SEND, "a", "add", {"amount": 1})
     if watched:
@@ -391,12 +391,12 @@ def test_new_documents_get_older_code_until_a_quorum_finishes_a_slow_compilation
     world, client = started("a")
     deaf = [node for node in world.nodes.values() if node is not world.leader("a")]
     for node in deaf:
-        node.core._compilations._compile = lambda code_hash: False  # type: ignore[method-assign]
+        node.core.code.compilations._compile = lambda code_hash: False  # type: ignore[method-assign]
     deploy(world, client, NATIVE)
     assert client.insist(Kind.CREATE, "b", "", {"amount": 1}).failure is None
     assert code_of(world, "b") == bundle_hash(BUNDLE)
     for node in deaf:
-        del node.core._compilations._compile
+        del node.core.code.compilations._compile
     world.run(3000)
     assert client.insist(Kind.CREATE, "c", "", {"amount": 1}).failure is None
     assert code_of(world, "c") == bundle_hash(NATIVE)
@@ -426,17 +426,17 @@ def test_a_node_that_gets_new_code_late_learns_again_which_peers_can_run_it() ->
     world, client = started("a")
     deploy(world, client, SECOND)
     node, late = world.nodes[world.names[0]], world.names[1]
-    node.core._compilations.disconnected(late)
+    node.core.code.compilations.disconnected(late)
     for _ in range(2):
-        node.core._compilations.on_compiled(late, CompiledItem(bundle_hash(SECOND)), world.now_ms)
+        node.core.code.compilations.on_compiled(late, CompiledItem(bundle_hash(SECOND)), world.now_ms)
     assert node.core._turn.raft_now[late] == [CompiledItem(bundle_hash(SECOND))], "once, or they would tell each other for ever"
 
 
 def test_undeployed_code_is_neither_compiled_for_a_peer_nor_remembered() -> None:
     world, _ = started()
     node = world.nodes[next(iter(world.nodes))]
-    node.core._compilations.on_compiled(world.names[1], CompiledItem(b"x" * 32), world.now_ms)
-    node.core._compilations.on_request(world.names[1], CompileRequest(b"x" * 32), world.now_ms)
+    node.core.code.compilations.on_compiled(world.names[1], CompiledItem(b"x" * 32), world.now_ms)
+    node.core.code.compilations.on_request(world.names[1], CompileRequest(b"x" * 32), world.now_ms)
     assert not node.core.programs.compilations.has(world.names[1], b"x" * 32)
     assert not node.core.programs.missing
     assert CompiledItem(b"x" * 32) not in node.core._turn.raft_now.get(world.names[1], [])
@@ -476,7 +476,7 @@ def test_a_node_that_lacks_the_code_fetches_it_and_replays_across_the_upgrade() 
     lacking.boot()
     client.insist(Kind.SEND, "a", "add", {"amount": 1})
     world.run_until(lambda: len(set(world.records("a"))) == 1)
-    assert lacking.core.bundle(bundle_hash(SECOND)) == SECOND
+    assert lacking.core.code.bundles.get(bundle_hash(SECOND)) == SECOND
 
 
 SPELT = """

@@ -37,4 +37,4 @@ def erase(client: Client, *, history: bool) -> Reply:
 
 
 def report_on(node: SimulatedNode) -> Divergence:
-    return node.core.divergences.reports.all()[0]
+    return node.core.replica_set.divergences.reports.all()[0]

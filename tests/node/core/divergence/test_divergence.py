@@ -58,7 +58,7 @@ def test_diverged_follower_is_found_named_and_healed_without_losing_a_command() 
     answer = claim(client, 3, MARKER)
     assert (answer.failure, answer.payload, answer.index) == (None, b'"the-host"', 5)
     world.run_until(lambda: healed(world))
-    report = leader_of(world).core.divergences.reports.all()[0]
+    report = leader_of(world).core.replica_set.divergences.reports.all()[0]
     assert (report.space, report.key, report.epoch, report.index, report.channel) == ("board", "a", 1, 5, "claim")
     assert report.field == "board/3/owner"
     assert report.differs == ("answer", "state")
@@ -91,7 +91,7 @@ def test_a_document_evicted_during_a_comparison_keeps_its_commands() -> None:
     world.run_until(lambda: len(replica.cache) == 0)
     apply, leader.core._apply_waiting = leader.core._apply_waiting, lambda now_ms: None  # it is busy with other shards
     world.client(leader.name).submit(Kind.SEND, "a", "claim", {"cell": 1, "owner": MARKER}, space="board")
-    world.run_until(lambda: len(leader.core.divergences._states[replica.id].ahead) == 2)
+    world.run_until(lambda: len(leader.core.replica_set.divergences._states[replica.id].ahead) == 2)
     leader.core._apply_waiting = apply
     world.run_until(lambda: bool(replica.cache.unsaved))
     world.run_until(lambda: not replica.cache.unsaved)
@@ -160,7 +160,7 @@ def test_a_replica_is_healthy_once_a_split_removes_its_diverged_document() -> No
     replica = replica_of(wrong)
     world.run_until(lambda: bool(replica.health.diverged))
     replica.cache.narrow((0, key_hash("board", "a")))
-    wrong.core.divergences.reports.divided(replica, NO_HEIR)
+    wrong.core.replica_set.divergences.reports.divided(replica, NO_HEIR)
     assert replica.health.may_lead
 
 
@@ -206,7 +206,7 @@ def test_a_document_that_froze_after_it_was_copied_for_a_split_stays_frozen() ->
     world.run_until(lambda: bool(parent.cache.held))
     two = [node for node in world.nodes.values() if node.up]
     for node in two:
-        node.core.save_records(parent.id)
+        node.core.replica_set.save_records(parent.id)
     world.run(50)
     world.tell_system_at(leader.name, "split", {"shard": parent.id, "at": key_hash("board", "a")})
     world.run_until(lambda: all(replica_of(node).split_staging for node in two))
@@ -226,8 +226,8 @@ def test_two_differing_replicas_wait_for_the_third_before_a_verdict() -> None:
     client = world.client(leader_of(world).name)
     assert claim(client, 1, MARKER).failure is None
     leader = leader_of(world)
-    world.run_until(lambda: bool(leader.core.divergences.reports.all()))
-    assert leader.core.divergences.reports.all()[0].remedy is Resolution.WAITING
+    world.run_until(lambda: bool(leader.core.replica_set.divergences.reports.all()))
+    assert leader.core.replica_set.divergences.reports.all()[0].remedy is Resolution.WAITING
     failure = failure_of(client.call(Kind.SEND, "a", "count", {}, space="board"))
     assert failure.reason == "UNAVAILABLE", "nobody knows what the document is"
     third.boot()
@@ -242,7 +242,7 @@ def test_an_offline_follower_is_healed_when_it_rejoins() -> None:
     client = world.client(leader_of(world).name)
     assert claim(client, 1, MARKER).failure is None
     leader = leader_of(world)
-    world.run_until(lambda: bool(leader.core.divergences.reports.all()))
+    world.run_until(lambda: bool(leader.core.replica_set.divergences.reports.all()))
     victim.crash(lose_unsynced=False)
     leaking.clear()
     world.run(1_500)
@@ -308,8 +308,8 @@ def test_many_shards_and_documents_that_do_not_differ_are_never_suspected() -> N
                 victim.boot()
         world.run(3_000)
         for node in world.nodes.values():
-            assert node.core.divergences.reports.all() == []
-            assert node.core.divergences.unexplained == 0
+            assert node.core.replica_set.divergences.reports.all() == []
+            assert node.core.replica_set.divergences.unexplained == 0
 
 
 def test_log_line_names_no_key_of_a_private_table() -> None:
@@ -318,7 +318,7 @@ def test_log_line_names_no_key_of_a_private_table() -> None:
     assert claim(client, 4711, MARKER).failure is None
     leader = leader_of(world)
     world.run_until(lambda: healed(world))
-    lines = [report.told() for report in leader.core.divergences.reports.news]
+    lines = [report.told() for report in leader.core.replica_set.divergences.reports.news]
     assert len(lines) == 3, "found, in a new epoch, and healed"
     assert "it continues in epoch 2" in lines[1]
     for line in lines:
@@ -379,15 +379,15 @@ def test_invalid_peer_input_is_counted_and_changes_nothing() -> None:
         VerdictItem(*head, theirs.raft.term, msgspec.structs.replace(report, key=foreign), False, b"", []),
         VerdictItem(*head, theirs.raft.term, report, True, b"", [(1, 0, b"")]),
     ]
-    counted = follower.core.garbage_frames
+    counted = follower.core.network.garbage_frames
     for item in garbage:
         follower.receive(leader.name, Lane.BULK, item)
-    assert follower.core.garbage_frames == counted + len(garbage)
+    assert follower.core.network.garbage_frames == counted + len(garbage)
     stranger = VerdictItem(mine.id, replica_of(other).replica, mine.replica, theirs.raft.term, report, False, b"", [])
     follower.receive(other.name, Lane.BULK, stranger)
     world.run(100)
     assert world.records("a", "board") == before
-    assert follower.core.divergences.reports.all() == []
+    assert follower.core.replica_set.divergences.reports.all() == []
 
 
 @pytest.mark.parametrize("replaced", [True, False])
@@ -401,22 +401,22 @@ def test_a_report_is_settled_when_the_replica_that_diverged_is_moved_away(replac
     client = world.client(leader_of_shard(world, shard).name)
     assert claim(client, 1, MARKER).failure is None
     leader = leader_of_shard(world, shard)
-    world.run_until(lambda: bool(leader.core.divergences.reports.open))
+    world.run_until(lambda: bool(leader.core.replica_set.divergences.reports.open))
     free = next(node for node in world.nodes.values() if shard not in node.core.replicas)
     world.cut |= {(victim.name, name) for name in world.names}
-    world.run_until(lambda: bool(victim.core.divergences.reports.open))
+    world.run_until(lambda: bool(victim.core.replica_set.divergences.reports.open))
     world.cut |= {(name, victim.name) for name in world.names}
     moved(world, shard, victim, free if replaced else None)
-    world.run_until(lambda: not leader_of_shard(world, shard).core.divergences.reports.open, within_ms=40_000)
+    world.run_until(lambda: not leader_of_shard(world, shard).core.replica_set.divergences.reports.open, within_ms=40_000)
     for node in world.holders(shard):
         if node is not victim:
-            assert [report.remedy for report in node.core.divergences.reports.all()] in ([Resolution.HEALED], [])
-            assert not node.core.divergences.reports.open
-    assert victim.core.divergences.reports.open, "it was told, and nobody heard that it is right now"
+            assert [report.remedy for report in node.core.replica_set.divergences.reports.all()] in ([Resolution.HEALED], [])
+            assert not node.core.replica_set.divergences.reports.open
+    assert victim.core.replica_set.divergences.reports.open, "it was told, and nobody heard that it is right now"
     world.reconnect()
     world.run_until(lambda: shard not in victim.core.replicas)
     world.run(2_500)
-    assert not victim.core.divergences.reports.open
+    assert not victim.core.replica_set.divergences.reports.open
 
 
 def test_a_corrupt_record_marks_no_replica_of_another_shard_as_diverged(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -434,7 +434,7 @@ def test_a_corrupt_record_marks_no_replica_of_another_shard_as_diverged(monkeypa
     def ask(replica: ShardReplica, applied: int) -> None:
         sender = next(each for each, name in replica.raft.configuration.places if name != node.name)
         question = CompareRequest(replica.id, sender, replica.replica, 1, LogIndex(applied), [])
-        node.core.divergences.on_item(replica, question, world.now_ms, node.core._turn)
+        node.core.replica_set.divergences.on_item(replica, question, world.now_ms, node.core._turn)
 
     monkeypatch.setattr(divergence, "compare", unreadable)
     ask(damaged, damaged.applied + 1)
@@ -456,7 +456,7 @@ def moved(world: World, shard: ShardId, leaving: SimulatedNode, joining: Simulat
     for _ in range(2_000):
         with contextlib.suppress(RetryableError):
             core = leader_of_shard(world, shard).core
-            if core.changes.move_step(shard, leaving.name, target, world.now_ms).action is Action.DONE:
+            if core.replica_set.changes.move_step(shard, leaving.name, target, world.now_ms).action is Action.DONE:
                 return
         world.run(20)
     raise AssertionError("the move does not end")

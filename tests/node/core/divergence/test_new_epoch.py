@@ -93,14 +93,14 @@ def test_the_successor_of_an_outvoted_leader_answers_in_the_new_epoch_before_it_
     world, wrong = led_by_one_that_differs()
     others = followers_of(world)
     for node in others:
-        node.core.divergences._follower.on_verdict = lambda *given: None
+        node.core.replica_set.divergences._follower.on_verdict = lambda *given: None
     assert claim(world.client(wrong.name), 1, MARKER).failure is None
     world.run_until(lambda: bool(replica_of(wrong).health.diverged))
     world.delay_ms = lambda sender, receiver, lane: 5_000.0 if lane is Lane.BULK else 0.0
     world.run_until(lambda: any(replica_of(node).serves for node in others))
     successor = leader_of(world)
     assert claim(world.client(successor.name), 2, "ann").epoch == 2
-    assert successor.core.divergences.reports.all() == []
+    assert successor.core.replica_set.divergences.reports.all() == []
 
 
 def test_an_outvoted_replica_stays_in_the_old_epoch_until_it_is_repaired(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -246,7 +246,7 @@ def test_with_older_nodes_the_document_freezes_until_an_operator_thaws_it() -> N
     (report,) = reports(world)[wrong.name]
     assert report.wrong == (wrong.name,), "the operator is told which replicas are the majority"
     assert failure_of(claim(client, 2, "ann")).reason == "DOCUMENT_FROZEN"
-    listed = wrong.core.divergences.reports.listed
+    listed = wrong.core.replica_set.divergences.reports.listed
     assert list(listed(lambda name: replica_of(wrong))) == [report]
     assert thaw(client, order(world.nodes[report.right[0]], 2)).failure is None
     assert claim(client, 2, "ann").epoch == 2

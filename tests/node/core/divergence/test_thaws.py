@@ -113,7 +113,7 @@ def test_a_voter_that_missed_the_freeze_keeps_its_state_and_is_frozen_too() -> N
     assert state(sleeper)["board"][9]["owner"] == "ann"
     world.run_until(lambda: bool(replica_of(sleeper).cache.get("board", "a").frozen))
     world.run(3_000)
-    assert not any(node.core.divergences.reports.open for node in world.nodes.values())
+    assert not any(node.core.replica_set.divergences.reports.open for node in world.nodes.values())
     assert not any(replica_of(node).health.diverged for node in world.nodes.values())
     assert state(sleeper)["board"][9]["owner"] == "ann", "it is kept for who chooses"
     assert thaw(client, order(sleeper, 2)).failure is None
@@ -127,7 +127,7 @@ def test_a_thaw_does_not_wait_for_a_voter_that_could_not_undo_the_freeze() -> No
     world, client = frozen_world()
     leader, (follower, away) = leader_of(world), followers_of(world)
     away.crash()
-    detector = leader.core.divergences
+    detector = leader.core.replica_set.divergences
     detector.reports.keep(msgspec.structs.replace(detector.reports.all()[0], remedy=Resolution.WAITING, sides=()))
     world.run(3_000)
     assert not detector.reports.open

@@ -54,7 +54,9 @@ def differing_without_the_third(seed: int = 1) -> tuple[World, SimulatedNode, Si
         assert beside(client, cell).failure is None
         world.run(30)
     assert claim(client, 1, MARKER).failure is None
-    world.run_until(lambda: any(report.remedy is Resolution.WAITING for report in leader.core.divergences.reports.all()))
+    world.run_until(
+        lambda: any(report.remedy is Resolution.WAITING for report in leader.core.replica_set.divergences.reports.all())
+    )
     world.run(500)
     return world, leader, victim, third
 
@@ -120,9 +122,9 @@ def test_a_suspected_difference_survives_the_leader_that_found_it() -> None:
     third = next(node for node in followers_of(world) if node is not victim)
     world.delay_ms = lambda sender, receiver, lane: 5_000.0 if lane is Lane.BULK and sender == third.name else 0.0
     assert claim(world.client(leader.name), 1, MARKER).failure is None
-    world.run_until(lambda: bool(victim.core.divergences.reports.all()), within_ms=500)
+    world.run_until(lambda: bool(victim.core.replica_set.divergences.reports.all()), within_ms=500)
     assert report_on(victim).remedy is Resolution.WAITING, "it is told while the third is still being heard"
-    assert leader.core.divergences.reports.news == [], "and logged when it is known what follows"
+    assert leader.core.replica_set.divergences.reports.news == [], "and logged when it is known what follows"
     leader.crash(lose_unsynced=False)
     world.run_until(lambda: replica_of(victim).serves or replica_of(third).serves)
     lead(world, victim)
@@ -141,7 +143,9 @@ def test_the_next_leader_reports_that_its_predecessors_responses_were_wrong() ->
     right, third = followers_of(world)
     third.crash(lose_unsynced=False)
     assert claim(world.client(wrong.name), 1, MARKER).failure is None
-    world.run_until(lambda: any(report.remedy is Resolution.WAITING for report in right.core.divergences.reports.all()))
+    world.run_until(
+        lambda: any(report.remedy is Resolution.WAITING for report in right.core.replica_set.divergences.reports.all())
+    )
     lead(world, right)
     assert not report_on(right).misled, "nobody knows yet who is wrong"
     third.boot()
@@ -157,7 +161,9 @@ def test_a_rejoining_voter_is_queried_immediately() -> None:
     third = next(node for node in followers_of(world) if node is not victim)
     third.crash(lose_unsynced=False)
     assert claim(world.client(leader.name), 1, MARKER).failure is None
-    world.run_until(lambda: any(report.remedy is Resolution.WAITING for report in leader.core.divergences.reports.all()))
+    world.run_until(
+        lambda: any(report.remedy is Resolution.WAITING for report in leader.core.replica_set.divergences.reports.all())
+    )
     world.run(1_300)
     third.boot()
     world.run_until(lambda: replica_of(third).applied == replica_of(leader).applied)
@@ -170,7 +176,7 @@ def test_a_copied_state_does_not_outvote_a_replica_that_ran_the_command() -> Non
     third.boot()
     victim.crash(lose_unsynced=False)
     assert beside(world.client(leader.name), 99).failure is None
-    world.run_until(lambda: bool(third.core.divergences.reports.all()))
+    world.run_until(lambda: bool(third.core.replica_set.divergences.reports.all()))
     leader.crash(lose_unsynced=False)
     victim.boot()
     world.run_until(lambda: replica_of(third).serves or replica_of(victim).serves)
@@ -227,7 +233,7 @@ def test_a_document_is_examined_again_if_the_differing_replica_did_not_answer() 
     world.run_until(lambda: bool(replica_of(leader).cache.held))
     world.delay_ms = lambda sender, receiver, lane: 1_500.0 if lane is Lane.BULK and receiver == leader.name else 0.0
     world.run(1_200)
-    assert leader.core.divergences.reports.all() == []
+    assert leader.core.replica_set.divergences.reports.all() == []
     world.delay_ms = lambda sender, receiver, lane: 0.0
     world.run_until(lambda: healed(world))
     assert report_on(leader).wrong == (victim.name,)
@@ -246,7 +252,7 @@ def test_the_log_is_kept_for_a_lagging_voter_whose_answer_decides() -> None:
     third.crash(lose_unsynced=False)
     assert claim(client, 1, MARKER).failure is None
     leader = leader_of(world)
-    world.run_until(lambda: bool(leader.core.divergences.reports.open))
+    world.run_until(lambda: bool(leader.core.replica_set.divergences.reports.open))
     for cell in range(20):
         assert beside(client, cell).failure is None, "its neighbours go on"
     third.boot()
@@ -265,7 +271,9 @@ def test_a_majority_decides_while_the_diverged_replica_is_offline() -> None:
     third = next(node for node in followers_of(world) if node is not victim)
     third.crash(lose_unsynced=False)
     assert claim(world.client(leader.name), 1, MARKER).failure is None
-    world.run_until(lambda: any(report.remedy is Resolution.WAITING for report in leader.core.divergences.reports.all()))
+    world.run_until(
+        lambda: any(report.remedy is Resolution.WAITING for report in leader.core.replica_set.divergences.reports.all())
+    )
     victim.crash(lose_unsynced=False)
     third.boot()
     world.run_until(lambda: report_on(leader).remedy is Resolution.HEALING, within_ms=20_000)
@@ -303,11 +311,13 @@ def test_a_repaired_leader_is_healthy_while_another_divergence_is_undecided() ->
     assert claim(world.client(wrong.name), 1, MARKER).failure is None
     world.run_until(lambda: bool(replica_of(wrong).health.diverged))
     world.run_until(lambda: replica_of(wrong).health.may_lead, within_ms=10_000)
-    open_now = {each.key: each for each in wrong.core.divergences.reports.open.values()}
+    open_now = {each.key: each for each in wrong.core.replica_set.divergences.reports.open.values()}
     assert open_now["b"].right == ()
     assert not replica_of(wrong).health.diverged
     away.boot()
-    world.run_until(lambda: all(not node.core.divergences.reports.open for node in world.nodes.values()), within_ms=40_000)
+    world.run_until(
+        lambda: all(not node.core.replica_set.divergences.reports.open for node in world.nodes.values()), within_ms=40_000
+    )
     assert len(set(world.records("a", "board"))) == len(set(world.records("b", "board"))) == 1
 
 
@@ -357,9 +367,11 @@ def test_a_decision_stands_when_a_member_of_the_majority_is_offline() -> None:
     third = next(node for node in followers_of(world) if node is not victim)
     world.delay_ms = lambda sender, receiver, lane: 300.0 if lane is Lane.BULK and sender == third.name else 0.0
     assert claim(world.client(leader.name), 1, MARKER).failure is None
-    world.run_until(lambda: bool(victim.core.divergences.reports.all()))
+    world.run_until(lambda: bool(victim.core.replica_set.divergences.reports.all()))
     world.delay_ms = lambda sender, receiver, lane: 5_000.0 if lane is Lane.BULK and receiver == victim.name else 0.0
-    world.run_until(lambda: bool(third.core.divergences.reports.all()) and bool(report_on(third).right), within_ms=2_000)
+    world.run_until(
+        lambda: bool(third.core.replica_set.divergences.reports.all()) and bool(report_on(third).right), within_ms=2_000
+    )
     leader.crash(lose_unsynced=False)
     world.delay_ms = lambda sender, receiver, lane: 0.0
     assert report_on(victim).wrong != (), "it was not healed"
@@ -379,13 +391,13 @@ def test_a_leader_that_missed_the_decision_learns_it_from_a_follower(monkeypatch
     leader = leader_of(world)
     third = next(node for node in followers_of(world) if node is not victim)
     assert claim(world.client(leader.name), 1, MARKER).failure is None
-    world.run_until(lambda: bool(third.core.divergences.reports.all()) and bool(report_on(third).right))
+    world.run_until(lambda: bool(third.core.replica_set.divergences.reports.all()) and bool(report_on(third).right))
     assert claim(world.client(leader.name), 2, "ann").failure is None
     world.run(100)
     monkeypatch.undo()
-    monkeypatch.setattr(leader.core.divergences._follower, "ask", lambda *given: None)  # as if it needed a snapshot
+    monkeypatch.setattr(leader.core.replica_set.divergences._follower, "ask", lambda *given: None)  # as if it needed a snapshot
     stale = tuple(Side(bytes(len(side.chain)), side.nodes) for side in report_on(third).sides)
-    third.core.divergences.reports.keep(replace(report_on(third), remedy=Resolution.WAITING, right=(), sides=stale))
+    third.core.replica_set.divergences.reports.keep(replace(report_on(third), remedy=Resolution.WAITING, right=(), sides=stale))
     lead(world, third)
     world.run_until(lambda: state(victim)["board"][1]["owner"] == MARKER, within_ms=5_000)
     assert set(report_on(third).right) >= {leader.name, third.name}
@@ -413,7 +425,7 @@ def test_a_new_leader_accepts_no_command_for_a_disputed_document() -> None:
         assert beside(client, cell).failure is None
     world.delay_ms = lambda sender, receiver, lane: 5_000.0 if lane is Lane.BULK and sender == third.name else 0.0
     assert claim(client, 1, MARKER).failure is None
-    world.run_until(lambda: bool(victim.core.divergences.reports.all()))
+    world.run_until(lambda: bool(victim.core.replica_set.divergences.reports.all()))
     assert_held_until_healed(world, victim, client)
 
 
@@ -424,11 +436,11 @@ def test_followers_notify_a_new_leader_of_a_dispute_immediately() -> None:
     third = next(node for node in followers_of(world) if node is not victim)
     world.delay_ms = lambda *link: 5_000.0 if link == (leader.name, third.name, Lane.BULK) else 0.0
     assert claim(world.client(leader.name), 1, MARKER).failure is None
-    world.run_until(lambda: bool(victim.core.divergences.reports.all()))
+    world.run_until(lambda: bool(victim.core.replica_set.divergences.reports.all()))
     world.run(200)
-    assert not third.core.divergences.reports.all()
+    assert not third.core.replica_set.divergences.reports.all()
     transfer(world, leader, third)
-    world.run_until(lambda: bool(third.core.divergences.reports.all()), within_ms=detector.RETRY_MS / 4)
+    world.run_until(lambda: bool(third.core.replica_set.divergences.reports.all()), within_ms=detector.RETRY_MS / 4)
     assert report_on(third).leader == leader.name, "it has not found the difference anew"
 
 
@@ -436,7 +448,7 @@ def outvoted_and_not_healed(monkeypatch: pytest.MonkeyPatch, world: World, victi
     """The majority decides against the victim, which gets the report but not the record."""
     monkeypatch.setattr(FollowerComparer, "_take_over", lambda *given: None)
     assert claim(world.client(leader_of(world).name), 1, MARKER).failure is None
-    world.run_until(lambda: bool(victim.core.divergences.reports.all()) and bool(report_on(victim).right))
+    world.run_until(lambda: bool(victim.core.replica_set.divergences.reports.all()) and bool(report_on(victim).right))
     world.run(50)
     monkeypatch.undo()
 
@@ -477,8 +489,10 @@ def test_an_outvoted_leader_that_is_now_correct_holds_the_document_only_once() -
     assert claim(world.client(leader_of(world).name), 1, MARKER).failure is None
     world.run(500)
     leaking.clear()
-    victim.core.divergences.reports.keep(report_on(leader_of(world)))  # only its own copy said that it took over the record
-    world.run_until(lambda: not victim.core.divergences.reports.unsaved)
+    victim.core.replica_set.divergences.reports.keep(
+        report_on(leader_of(world))
+    )  # only its own copy said that it took over the record
+    world.run_until(lambda: not victim.core.replica_set.divergences.reports.unsaved)
     world.run(10)
     victim.crash(lose_unsynced=False)
     victim.boot()

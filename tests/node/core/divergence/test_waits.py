@@ -52,7 +52,7 @@ def test_a_decision_stands_when_a_member_of_the_majority_has_become_a_copy() -> 
     leader = leader_of(world)
     third = next(node for node in followers_of(world) if node is not victim)
     assert claim(world.client(leader.name), 1, MARKER).failure is None
-    world.run_until(lambda: bool(leader.core.divergences.reports.all()) and bool(report_on(leader).right))
+    world.run_until(lambda: bool(leader.core.replica_set.divergences.reports.all()) and bool(report_on(leader).right))
     victim.crash()
     world.run(2_000)
     replica_of(third).cache.copied_through = replica_of(third).applied

@@ -82,7 +82,7 @@ def test_a_voter_with_a_full_disk_blocks_no_uploads(monkeypatch: pytest.MonkeyPa
     """It never answers. The leader asked it about each upload for an hour, until there was no room for another question."""
     monkeypatch.setattr(file_model, "SOUGHT_MAX", 2)
     world, client, _ = with_upload()
-    world.others(world.leader("wall", "album"))[0].core.set_room("full", world.now_ms)
+    world.others(world.leader("wall", "album"))[0].core.disk.set_room("full", world.now_ms)
     for number in range(2, 6):
         uploaded(client, "wall", film(number))
         world.run(1_000)
@@ -235,7 +235,7 @@ def test_a_file_is_not_deemed_corrupt_in_the_turn_its_last_chunk_arrives() -> No
     world.run_until(lambda: all(has(node, hash) for node in world.nodes.values()))
     node, other = world.others(leader)
     node.core.files.found_damaged(hash, node.core._turn.batch)
-    receipts = node.core._files.fetcher._open
+    receipts = node.core.replica_set.files.fetcher._open
     world.run_until(lambda: hash in receipts and receipts[hash].number == 1)
     node.receive(receipts[hash].source, Lane.BULK, PartReply(hash, 1, sent["size"], film(1)[PART_BYTES:]))
     node.receive(other.name, Lane.RAFT, PartRequest(hash, 1))
@@ -250,16 +250,16 @@ def test_a_file_with_no_copy_is_lost_even_where_a_leader_once_waited_for_it() ->
     world, client = opened()
     leader = world.leader("wall", "album")
     slow = world.others(leader)[0]
-    rows = slow.core._inbox.rows
-    slow.core._inbox.rows = {**rows, PartReply: rows[PartReply]._replace(handle=lambda *_: None)}
+    rows = slow.core.network.inbox.rows
+    slow.core.network.inbox.rows = {**rows, PartReply: rows[PartReply]._replace(handle=lambda *_: None)}
     sent = uploaded(client, "wall", film(1))
     hang(client, "wall", "a", sent)
     for node in world.others(slow):
         stored = node.core.files.store.find(sent["hash"])
         node.engine.corrupt(Family.BUNDLES, keys.file_part(stored.receipt, 0), b"rotten")
-    slow.core._inbox.rows = rows
+    slow.core.network.inbox.rows = rows
     world.run(40_000)
-    leader.core.changes.transfer(world.shard_of("wall", "album"), slow.name, world.now_ms)
+    leader.core.replica_set.changes.transfer(world.shard_of("wall", "album"), slow.name, world.now_ms)
     world.run(1_000)
     assert world.leader("wall", "album") is slow
     assert failure_of(client.call(Kind.READ, "wall", f"{sent['hash']}/1", b"", **ALBUM)).reason == FileGone.reason
@@ -298,7 +298,7 @@ def test_referenced_files_do_not_count_as_unreferenced_after_a_restart(monkeypat
     hang(client, "wall", "a", sent)
     world.run(1_000)
     for node in world.nodes.values():
-        node.core.save_records(None)
+        node.core.replica_set.save_records(None)
     world.run(1_000)
     world.restart_all(lose_unsynced=False)
     uploaded(world.client(), "wall", film(2))
@@ -377,7 +377,7 @@ def test_a_replica_moves_only_with_the_files_that_its_documents_reference() -> N
     waited = []
 
     def moved() -> bool:
-        step = world.leader_of(shard).core.changes.move_step(shard, leaving.name, joining.name, world.now_ms)
+        step = world.leader_of(shard).core.replica_set.changes.move_step(shard, leaving.name, joining.name, world.now_ms)
         waited.append(step.why)
         if "vote" in step.why:
             assert has(joining, sent["hash"])
@@ -398,7 +398,7 @@ def test_a_corrupt_file_reference_does_not_block_a_move() -> None:
     name, _ = next(leader.engine.scan(Family.WAITS, prefix := keys.waits_files(shard, 0), keys.after_prefix(prefix)))
     leader.engine.corrupt(Family.WAITS, name, b"rotten")
     world.run_until(
-        lambda: leader.core.changes.move_step(shard, leaving.name, joining.name, world.now_ms).action is Action.DONE
+        lambda: leader.core.replica_set.changes.move_step(shard, leaving.name, joining.name, world.now_ms).action is Action.DONE
     )
     assert has(joining, sent["hash"])
 
@@ -434,7 +434,7 @@ def test_references_are_rescanned_from_the_start_after_a_snapshot(monkeypatch: p
     for _ in range(40):  # so that no later entry has the album loaded
         client.insist(Kind.SEND, other, "take_down", {"name": "nothing"}, **ALBUM)
     away.boot()
-    reconciler, files = away.core._files.reconciler, away.core.files
+    reconciler, files = away.core.replica_set.files.reconciler, away.core.files
     files.unread = {shard: None}
     reconciler._read_names()
     assert shard in files.unread, "the slice of time ends here"
@@ -452,7 +452,7 @@ def test_a_node_with_many_replicas_scans_them_sequentially() -> None:
     assert hang(client, "wall", "first", sent).failure is None
     assert client.insist(Kind.SEND, "wall", "take_down", {"name": "first"}, **ALBUM).failure is None
     for node in world.nodes.values():
-        node.core._files.reconciler._slice = lambda: lambda: True
+        node.core.replica_set.files.reconciler._slice = lambda: lambda: True
     later(world, HOLD_MS + MINUTE_MS)
     assert not any(has(node, sent["hash"]) for node in world.nodes.values())
 
@@ -460,7 +460,7 @@ def test_a_node_with_many_replicas_scans_them_sequentially() -> None:
 def test_a_scan_takes_one_turn_although_the_check_of_all_replicas_takes_a_whole_slice() -> None:
     world, _, sent = with_upload()
     node = world.nodes[NodeId("n1")]
-    files, reconciler = node.core.files, node.core._files.reconciler
+    files, reconciler = node.core.files, node.core.replica_set.files.reconciler
     world.run_until(lambda: has(node, sent["hash"]))
     checks = []
 
@@ -479,7 +479,7 @@ def test_a_scan_takes_one_turn_although_the_check_of_all_replicas_takes_a_whole_
 def test_a_file_that_is_referenced_during_a_scan_is_retained() -> None:
     world, _, sent = with_upload()
     node = world.nodes[NodeId("n1")]
-    files, reconciler = node.core.files, node.core._files.reconciler
+    files, reconciler = node.core.files, node.core.replica_set.files.reconciler
     world.run_until(lambda: has(node, sent["hash"]))
     files.held.clear()
     looks = reconciler._look_at([sent["hash"]])
@@ -510,8 +510,8 @@ def test_a_leader_asks_for_an_upload_again_as_soon_as_its_voters_are_back() -> N
     assert failure_of(hang(client, "wall", "a", lost)).reason == UploadLost.reason
     world.run(1_000)
     for node in world.others(leader):
-        leader.core.on_disconnected(node.name, False, world.now_ms)
-        leader.core.on_connected(node.name, world.now_ms)
+        leader.core.network.on_disconnected(node.name, False, world.now_ms)
+        leader.core.network.on_connected(node.name, world.now_ms)
     began_ms = world.now_ms
     assert failure_of(hang(client, "wall", "a", lost)).reason == UploadLost.reason
     assert world.now_ms - began_ms < 1_000
@@ -557,7 +557,9 @@ def test_a_file_that_only_a_lost_node_may_have_does_not_keep_its_replica_there()
     lost.crash()
     for node in (leader, other):
         node.core.files.note_damaged(sent["hash"])
-    world.run_until(lambda: leader.core.changes.move_step(shard, lost.name, joining.name, world.now_ms).action is Action.DONE)
+    world.run_until(
+        lambda: leader.core.replica_set.changes.move_step(shard, lost.name, joining.name, world.now_ms).action is Action.DONE
+    )
     lost.boot()
     world.run_until(lambda: has(joining, sent["hash"]))
 
@@ -578,10 +580,10 @@ def test_a_node_stops_fetching_a_file_that_left_with_its_replica(monkeypatch: py
     monkeypatch.setattr(file_reconciler, "LEFT_MS", 1_000.0)
     world, sent, leader, leaving, joining = before_a_move(monkeypatch)
     shard = world.shard_of("wall", "album")
-    leaving.core._files.fetcher._paused[sent["hash"]] = world.now_ms + 8_000  # nobody has answered
+    leaving.core.replica_set.files.fetcher._paused[sent["hash"]] = world.now_ms + 8_000  # nobody has answered
     leaving.core.files.note_damaged(sent["hash"])
     world.run_until(
-        lambda: leader.core.changes.move_step(shard, leaving.name, joining.name, world.now_ms).action is Action.DONE
+        lambda: leader.core.replica_set.changes.move_step(shard, leaving.name, joining.name, world.now_ms).action is Action.DONE
     )
     world.run(10_000)
     assert shard not in leaving.core.replicas
@@ -596,7 +598,7 @@ def with_saved_name(monkeypatch: pytest.MonkeyPatch) -> tuple[World, Client, str
     hang(client, "wall", "a", sent)
     world.run(3_000)
     for node in world.nodes.values():
-        node.core.save_records(None)
+        node.core.replica_set.save_records(None)
     world.run(100)
     return world, client, sent["hash"]
 
@@ -616,7 +618,7 @@ def left_behind(monkeypatch: pytest.MonkeyPatch) -> tuple[World, SimulatedNode, 
     shard = world.shard_of("wall", "album")
     leave_often(world, leaving, 3)
     while shard in leaving.core.replicas:
-        leader.core.changes.move_step(shard, leaving.name, joining.name, world.now_ms)
+        leader.core.replica_set.changes.move_step(shard, leaving.name, joining.name, world.now_ms)
         world.run(10)
     return world, leaving, sent
 
@@ -653,7 +655,7 @@ def test_a_file_is_retained_if_its_hold_expires_as_its_replica_leaves(monkeypatc
     if ends == "before":
         world.run_until(lambda: not files.holds)
     while shard in leaving.core.replicas:
-        leader.core.changes.move_step(shard, leaving.name, joining.name, world.now_ms)
+        leader.core.replica_set.changes.move_step(shard, leaving.name, joining.name, world.now_ms)
         world.run(10)
     assert bool(files.holds) == (ends == "after")
     world.run(7_500)
@@ -688,7 +690,7 @@ def test_a_file_referenced_by_a_record_adopted_just_before_a_scan_is_retained(mo
     cache, wall = node.core.replicas[world.shard_of("wall", "album")].cache, DocumentId("album", "wall")
     world.client().insist(Kind.CREATE, "bare", **ALBUM)
     world.run(200)
-    right, reconciler = cache.get("album", "wall").record(), node.core._files.reconciler
+    right, reconciler = cache.get("album", "wall").record(), node.core.replica_set.files.reconciler
     cache.adopt(wall, cache.get("album", "bare").record(), node.core._turn.batch)  # this replica goes wrong
     world.run_until(lambda: hash in reconciler._doubted)
     reconciler._look_ms = world.now_ms
@@ -708,7 +710,7 @@ def test_a_file_unreferenced_soon_after_a_split_is_deleted(monkeypatch: pytest.M
         client.insist(Kind.SEND, "wall", "take_down", {"name": "a"}, **ALBUM)
         world.run(100)
         for node in world.nodes.values():
-            node.core.save_records(None)
+            node.core.replica_set.save_records(None)
         world.run(1_500)
     world.run(3_000)
     assert not any(has(node, hash) for node in world.nodes.values())
@@ -786,7 +788,7 @@ def test_a_hold_expires_in_an_idle_shard_whose_leader_did_not_grant_it(monkeypat
     world.run(600)
     away.boot()
     world.run(1_000)
-    leader.core.changes.transfer(shard, away.name, world.now_ms)
+    leader.core.replica_set.changes.transfer(shard, away.name, world.now_ms)
     world.run(1_000)
     assert world.leader_of(shard) is away
     assert not away.core.files.holds
@@ -799,11 +801,11 @@ def test_a_durable_upload_survives_a_premature_lookup_by_the_next_leader() -> No
     leader = world.leader("wall", "album")
     late, other = world.others(leader)
     world.run(500)
-    leader.core.changes.transfer(world.shard_of("wall", "album"), late.name, world.now_ms)
+    leader.core.replica_set.changes.transfer(world.shard_of("wall", "album"), late.name, world.now_ms)
     world.run_until(lambda: late.core.replicas[world.shard_of("wall", "album")].request_tracker.led_term is not None)
     leader.crash()
     late.core.files.found_damaged(sent["hash"], late.core._turn.batch)
-    late.core._files.fetcher._paused[sent["hash"]] = world.now_ms + 5_000
+    late.core.replica_set.files.fetcher._paused[sent["hash"]] = world.now_ms + 5_000
     late.core.files.lacked_by[sent["hash"]] = {late.name, other.name}  # the other one has got it since
     assert hang(world.client(late.name), "wall", "a", sent).failure is None
 

@@ -126,7 +126,7 @@ def test_metadata_and_new_leaders_do_not_wait_for_a_pause(world: Counting) -> No
     world.tell_system("access", {"do": "invite", "secret": "ab" * 32, "expires_ms": world.wall_ms + 60_000})
     world.run_until(lambda: core.metadata.current.access.invitations, 2 * ROUND_MS)
     world.go_on_without(world.leader("a"))
-    world.run_until(lambda: core.routes.leader(moving.SHARD) == world.leader("a").name, ROUND_MS)
+    world.run_until(lambda: core.clients.routes.leader(moving.SHARD) == world.leader("a").name, ROUND_MS)
 
 
 def test_a_write_to_a_hung_leader_fails_over_without_a_redirect(world: Counting) -> None:
@@ -148,7 +148,7 @@ def test_a_partitioned_gateway_redirects_its_clients(world: Counting, others: tu
 
 def test_a_probe_is_answered_immediately(world: Counting) -> None:
     core, began_ms = world.nodes[SPARE].core, world.now_ms
-    core.probe(OTHER, began_ms)
+    core.network.probe(OTHER, began_ms)
     world.run_until(lambda: core.liveness.alive_ms(OTHER) >= began_ms, 5)
 
 
@@ -156,7 +156,7 @@ def test_a_new_connection_costs_one_heartbeat(world: Counting) -> None:
     core = world.nodes[NodeId("n1")].core
     world.beats.clear()
     for _ in range(20):
-        core.on_connected(SPARE, world.now_ms)
+        core.network.on_connected(SPARE, world.now_ms)
         world.run(2)
     assert 20 <= world.beats[core.node, SPARE] <= 21
     assert all(world.beats[core.node, peer] <= 1 for peer in core.peers if peer != SPARE)
@@ -175,7 +175,7 @@ def test_only_neighbors_exchange_compilations(world: Counting) -> None:
     compilations.want(code)
     world.run_until(lambda: not compilations.wanted)
     assert world.items[CompileRequest, core.node] == 1
-    core.ask_compiled(OTHER, code)
+    core.code.compilations.ask(OTHER, code)
     moving.move(world, "n3", SPARE)
     world.run(ROUND_MS)
     assert {peer for peer in core.peers if compilations.has(peer, code)} == {"n2", "n3", OTHER, SPARE}
@@ -187,6 +187,6 @@ def test_few_peers_are_asked_about_a_leaderless_shard(world: Counting, monkeypat
         world.nodes[NodeId(name)].crash()
     world.run(ELECTION_MS)
     world.items.clear()
-    world.nodes[SPARE].core.routes.unreachable_leaders.want(moving.SHARD)
+    world.nodes[SPARE].core.clients.routes.unreachable_leaders.want(moving.SHARD)
     world.run(1.25 * ELECTION_MS)
     assert world.items[ReachRequest, SPARE] == 3

@@ -41,7 +41,7 @@ class Mover(Actor):
         if not leaders:
             return
         core = random.choice(leaders).core
-        status = core.changes.status(self.shard)
+        status = core.replica_set.changes.status(self.shard)
         assert status is not None
         if self.move is None:
             self.begin(status)
@@ -49,7 +49,7 @@ class Mover(Actor):
             self.move = None
         if self.move is not None:
             try:
-                if core.changes.move_step(self.shard, *self.move, self.world.now_ms).action is Action.DONE:
+                if core.replica_set.changes.move_step(self.shard, *self.move, self.world.now_ms).action is Action.DONE:
                     self.completed += 1
                     self.move = None
             except RetryableError:
@@ -84,7 +84,7 @@ def controller(world: World) -> ControllerRunner | None:
     """The controller on the node that leads the system shard in the highest term."""
     leading = [node for node in world.holders(SYSTEM_SHARD) if node.core.replicas[SYSTEM_SHARD].serves]
     best = max(leading, key=lambda node: node.core.replicas[SYSTEM_SHARD].raft.term, default=None)
-    return best.core.placement.controller if best is not None else None
+    return best.core.replica_set.placement.controller if best is not None else None
 
 
 def plan(world: World) -> Plan | None:

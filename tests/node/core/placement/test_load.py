@@ -49,7 +49,7 @@ def cuts(world: World) -> list[int]:
 
 def measuring(world: World) -> LoadMeter:
     """The meter on the node that leads the shard."""
-    return world.leader_of(ONE).core.placement.load
+    return world.leader_of(ONE).core.replica_set.placement.load
 
 
 def test_a_shard_with_too_many_documents_is_split_in_the_middle() -> None:
@@ -134,8 +134,8 @@ def test_the_weight_from_before_a_split_is_ignored() -> None:
     world.run_until(lambda: settled(world))
     heavy = Weight(end=77, documents=10 * SMALL.split_documents, at=50)
     leader = world.leader_of(ONE)
-    leader.core.placement.reporter._weigh = lambda shard: heavy if shard == ONE else None
-    leader.core.placement.reporter.look_at(ONE)
+    leader.core.replica_set.placement.reporter._weigh = lambda shard: heavy if shard == ONE else None
+    leader.core.replica_set.placement.reporter.look_at(ONE)
     world.run(5_000)
     assert not cuts(world)
 
@@ -143,13 +143,13 @@ def test_the_weight_from_before_a_split_is_ignored() -> None:
 @pytest.mark.parametrize("weight", [Weight(-1), Weight(1, documents=-1), Weight(1, at=1 << 32), Weight(1, load_at=-1)])
 def test_an_impossible_weight_is_rejected(weight: Weight) -> None:
     world = grown(0)
-    state = world.leader_of(ONE).core.placement.reporter._check(ONE, world.now_ms)
+    state = world.leader_of(ONE).core.replica_set.placement.reporter._check(ONE, world.now_ms)
     assert isinstance(state, ShardState)
     node = world.nodes[NodeId("n1")]
-    garbage = node.core.garbage_frames
+    garbage = node.core.network.garbage_frames
     item = ReportItem(0, 1, [msgspec.structs.replace(state, weight=weight)], [], [])
     node.receive(NodeId("n2"), Lane.RAFT, item)
-    assert node.core.garbage_frames == garbage + 1
+    assert node.core.network.garbage_frames == garbage + 1
 
 
 def test_a_shard_is_not_split_repeatedly_for_one_large_document() -> None:

@@ -169,7 +169,7 @@ def test_sessions_and_configuration_travel_inside_snapshots() -> None:
 
 
 def transfer_to(world: World, name: str) -> None:
-    leader_of(world).core.changes.transfer(SHARD, NodeId(name), world.now_ms)
+    leader_of(world).core.replica_set.changes.transfer(SHARD, NodeId(name), world.now_ms)
     world.run_until(lambda: replica_at(world, name).serves)
 
 
@@ -195,7 +195,7 @@ def test_commands_are_refused_as_retryable_while_leadership_is_handed_over() -> 
     successor = followers(world)[0]
     world.cut = {(leader.name, NodeId(successor))}
     client = world.client(leader.name)
-    leader.core.changes.transfer(SHARD, NodeId(successor), world.now_ms)
+    leader.core.replica_set.changes.transfer(SHARD, NodeId(successor), world.now_ms)
     failure = failure_of(client.call(Kind.SEND, KEY, "add", {"amount": 1}))
     assert (failure.reason, failure.retryable, failure.applied) == ("TRANSFERRING", True, "no")
     assert client.insist(Kind.SEND, KEY, "add", {"amount": 1}).failure is None, "given up after an election timeout"
@@ -240,10 +240,10 @@ def test_a_change_is_rejected_if_the_configuration_has_changed_since() -> None:
     leader = leader_of(world).core
     learners = (ReplicaId(seen.highest + 1),)
     places = ((learners[0], NodeId("n4")),)
-    leader.changes.change(SHARD, seen.index, seen.voters, learners, places, world.now_ms)
+    leader.replica_set.changes.change(SHARD, seen.index, seen.voters, learners, places, world.now_ms)
     world.run(50)
     with pytest.raises(StaleConfiguration) as refused:
-        leader.changes.change(SHARD, seen.index, seen.voters, (), (), world.now_ms)
+        leader.replica_set.changes.change(SHARD, seen.index, seen.voters, (), (), world.now_ms)
     assert refused.value.details["index"] == str(status(world).index)
     assert status(world).learners == learners
 
@@ -255,20 +255,20 @@ def test_an_impossible_change_is_refused_and_changes_nothing() -> None:
     follower = world.nodes[NodeId(followers(world)[0])].core
     n4 = world.nodes[NodeId("n4")].core
     with pytest.raises(NotLeader) as elsewhere:
-        follower.changes.move_step(SHARD, NodeId("n1"), NodeId("n4"), world.now_ms)
+        follower.replica_set.changes.move_step(SHARD, NodeId("n1"), NodeId("n4"), world.now_ms)
     assert elsewhere.value.details["leader"] == core.node
     with pytest.raises(StaleRoute):
-        n4.changes.move_step(SHARD, NodeId("n1"), NodeId("n4"), world.now_ms)
+        n4.replica_set.changes.move_step(SHARD, NodeId("n1"), NodeId("n4"), world.now_ms)
     with pytest.raises(InvalidRequest):
-        core.changes.move_step(SHARD, NodeId("n1"), NodeId("n9"), world.now_ms)
+        core.replica_set.changes.move_step(SHARD, NodeId("n1"), NodeId("n9"), world.now_ms)
     with pytest.raises(InvalidRequest):
-        core.changes.transfer(SHARD, NodeId("n4"), world.now_ms)
+        core.replica_set.changes.transfer(SHARD, NodeId("n4"), world.now_ms)
     with pytest.raises(InvalidRequest):
-        core.changes.change(SHARD, before.index, before.voters, (ReplicaId(1),), (), world.now_ms)
+        core.replica_set.changes.change(SHARD, before.index, before.voters, (ReplicaId(1),), (), world.now_ms)
     with pytest.raises(InvalidRequest):
-        core.changes.change(SHARD, before.index, before.voters, (ReplicaId(90),), (), world.now_ms)
+        core.replica_set.changes.change(SHARD, before.index, before.voters, (ReplicaId(90),), (), world.now_ms)
     assert status(world) == before
-    assert n4.changes.status(SHARD) is None
+    assert n4.replica_set.changes.status(SHARD) is None
 
 
 def test_a_learner_that_lacks_the_log_is_not_made_a_voter() -> None:
@@ -281,7 +281,7 @@ def test_a_learner_that_lacks_the_log_is_not_made_a_voter() -> None:
     core = leader_of(world).core
     voters = tuple(sorted((*seen.voters[1:], ReplicaId(seen.highest + 1))))
     with pytest.raises(LearnerBehind):
-        core.changes.change(SHARD, status(world).index, voters, seen.voters[:1], (), world.now_ms)
+        core.replica_set.changes.change(SHARD, status(world).index, voters, seen.voters[:1], (), world.now_ms)
     step = step_of(world, followers(world)[0], "n4")
     assert step is not None
     assert step.action is Action.WAIT
@@ -340,5 +340,5 @@ def test_leadership_is_not_transferred_to_an_unreachable_node() -> None:
     world.nodes[name].crash()
     world.run_until(lambda: name not in leader.core.connected)
     with pytest.raises(Unavailable, match=f"{name} is unreachable"):
-        leader.core.changes.transfer(SHARD, name, world.now_ms)
+        leader.core.replica_set.changes.transfer(SHARD, name, world.now_ms)
     assert leader.core.replicas[SHARD].raft.transferring_to is None

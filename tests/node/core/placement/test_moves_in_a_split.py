@@ -20,7 +20,7 @@ def split_at_the_leader_alone() -> tuple[World, SimulatedNode, SimulatedNode, Si
     away.crash()
     for _ in range(40):
         world.client(leader.name).result(Kind.SEND, LEAVES, "add", {"amount": 1})
-    slow.core._splits._copy = lambda shard, now_ms: None  # type: ignore[method-assign]
+    slow.core.replica_set.splits._copy = lambda shard, now_ms: None  # type: ignore[method-assign]
     world.tell_system_at(leader.name, "split", {"shard": PARENT, "at": AT})
     world.run_until(lambda: CHILD in leader.core.replicas and leader.core.replicas[PARENT].stored.leaving is None)
     return world, leader, slow, away
@@ -29,7 +29,7 @@ def split_at_the_leader_alone() -> tuple[World, SimulatedNode, SimulatedNode, Si
 def moves(world: World, leader: SimulatedNode, leaving: SimulatedNode) -> bool:
     """Whether a move to the spare node is done within a second."""
     for _ in range(20):
-        if leader.core.changes.move_step(PARENT, leaving.name, SPARE, world.now_ms).action is Action.DONE:
+        if leader.core.replica_set.changes.move_step(PARENT, leaving.name, SPARE, world.now_ms).action is Action.DONE:
             return True
         world.run(50)
     return False
@@ -41,7 +41,7 @@ def test_a_voter_that_has_not_applied_a_split_stays_until_the_new_shard_is_safe(
     slow.ignore(InviteItem, lambda item: leader.up)  # the state of the new shard is slow to come
     moves(world, leader, slow)
     leader.crash()
-    del slow.core._splits._copy
+    del slow.core.replica_set.splits._copy
     away.boot()
     assert world.client(slow.name).result(Kind.READ, LEAVES) == {"numbers": [0] + [1] * 40}
 
@@ -49,6 +49,6 @@ def test_a_voter_that_has_not_applied_a_split_stays_until_the_new_shard_is_safe(
 def test_the_move_continues_when_the_split_is_reported() -> None:
     world, leader, slow, _ = split_at_the_leader_alone()
     assert not moves(world, leader, slow)
-    del slow.core._splits._copy
+    del slow.core.replica_set.splits._copy
     world.run_until(lambda: not leader.core.metadata.current.shard_map.splits)  # type: ignore[union-attr]
     assert moves(world, leader, slow)

@@ -71,9 +71,9 @@ def test_a_move_waits_for_history_that_a_busy_node_gives_later() -> None:
     world = with_long_history(2, 1)
     old = leader_of(world)
     (new,) = world.others(old)
-    old.core.changes.move_step(SHARD, old.name, new.name, world.now_ms)
+    old.core.replica_set.changes.move_step(SHARD, old.name, new.name, world.now_ms)
     world.run_until(lambda: SHARD in new.core.replicas and new.core.replicas[SHARD].stored.lacking is not None)
-    old.core._transfers.bucket.charge(25 * world.core.snapshot_bytes_per_second, world.now_ms)
+    old.core.replica_set.transfers.bucket.charge(25 * world.core.snapshot_bytes_per_second, world.now_ms)
     world.run(20_000)
     move(world, old.name, new.name)
     assert new.core.replicas[SHARD].stored.lacking is None
@@ -84,7 +84,7 @@ def test_a_dead_replica_is_replaced_while_the_leader_fetches_history() -> None:
     first, second = [name for name in world.names if name not in holders(world)]
     move(world, followers(world)[0], first)
     dead = next(name for name in followers(world) if name != first)
-    leader_of(world).core.changes.transfer(SHARD, first, world.now_ms)
+    leader_of(world).core.replica_set.changes.transfer(SHARD, first, world.now_ms)
     world.run_until(lambda: replica_at(world, first).serves)
     world.nodes[NodeId(dead)].crash()
     world.run(2 * world.core.election_timeout_ms)
@@ -100,7 +100,7 @@ def test_the_only_replica_with_the_history_stays_although_another_one_is_offline
     leader, away, last = [name for name in world.names if name not in holders(world)]
     for leaving, joining in zip(followers(world), (leader, away), strict=True):
         move(world, leaving, joining)
-    leader_of(world).core.changes.transfer(SHARD, leader, world.now_ms)
+    leader_of(world).core.replica_set.changes.transfer(SHARD, leader, world.now_ms)
     world.run_until(lambda: replica_at(world, leader).serves)
     world.nodes[away].crash()
     world.run(2 * world.core.election_timeout_ms)
@@ -130,7 +130,7 @@ def test_a_shard_that_is_moved_right_after_a_split_takes_no_history_with_it(move
     while moved in old.core.replicas:
         for node in world.holders(moved):
             if node.core.replicas[moved].leads:
-                node.core.changes.move_step(moved, old.name, new.name, world.now_ms)
+                node.core.replica_set.changes.move_step(moved, old.name, new.name, world.now_ms)
         world.run(10)
     stored = world.holders(CHILD)[0].core.replicas[CHILD].stored
     world.run_until(lambda: stored.lacking is None)
@@ -142,6 +142,6 @@ def test_a_new_shard_expects_its_history_as_long_as_the_old_one_hands_it_over(mo
     monkeypatch.setattr(splits, "PAUSE_MS", 200.0)
     world, old, new = just_split()
     world.run(100)
-    old.core.changes.move_step(CHILD, None, new.name, world.now_ms)
+    old.core.replica_set.changes.move_step(CHILD, None, new.name, world.now_ms)
     world.run(20_000)
     assert [node.core.replicas[CHILD].stored.expects_history for node in (old, new)] == [True, True]

@@ -134,7 +134,7 @@ def test_a_plan_is_made_in_slices_and_its_node_serves_between_them() -> None:
     victim.crash()
     answered = 0
     while plan(world) is before:
-        planning = system_leader(world).core.placement.busy
+        planning = system_leader(world).core.replica_set.placement.busy
         assert client.insist(Kind.SEND, "a", "add", {"amount": 1}).failure is None
         answered += planning and plan(world) is before
     assert answered, "a command was answered while a plan was being made"
@@ -143,7 +143,7 @@ def test_a_plan_is_made_in_slices_and_its_node_serves_between_them() -> None:
 def test_a_plan_that_was_begun_in_an_earlier_term_is_dropped() -> None:
     world = balanced()
     node = system_leader(world)
-    runner = node.core.placement.controller
+    runner = node.core.replica_set.placement.controller
     runner._news = True
     planning = runner.decide(world.now_ms)
     next(planning)
@@ -250,7 +250,7 @@ def test_the_controller_does_not_touch_a_shard_that_is_moved_manually() -> None:
     leaving = next(name for name in holders if name != leader.name)
     joining = next(name for name in world.names if name not in holders)
     for _ in range(200):
-        leader.core.changes.move_step(shard, leaving, joining, world.now_ms)
+        leader.core.replica_set.changes.move_step(shard, leaving, joining, world.now_ms)
         world.run(5)
     assert joining in voters(world)[1]
     assert leaving not in voters(world)[1]
@@ -260,7 +260,7 @@ def test_the_controller_waits_only_during_a_manual_change_of_a_shard() -> None:
     world = balanced()
     shard = ShardId(1)
     leader, here = world.leader_of(shard), voters(world)[1]
-    changes = leader.core.changes
+    changes = leader.core.replica_set.changes
     away = next(name for name in world.names if name not in here)
     with pytest.raises(InvalidRequest):
         changes.transfer(shard, away, world.now_ms)
@@ -288,7 +288,7 @@ def test_the_controller_learns_when_a_transient_state_ends() -> None:
 
     def told() -> bool:
         """An operator repeats the command for a move that was done long ago."""
-        assert leader.core.changes.move_step(shard, away, leader.name, world.now_ms).action is Action.DONE
+        assert leader.core.replica_set.changes.move_step(shard, away, leader.name, world.now_ms).action is Action.DONE
         now = plan(world)
         return now is not None and any("manually" in each.why for each in now.shards.values())
 
@@ -300,12 +300,12 @@ def test_the_controller_learns_when_a_transient_state_ends() -> None:
 def test_orders_of_a_deposed_controller_are_ignored() -> None:
     world = balanced()
     node = system_leader(world)
-    obeying = node.core.placement.orders
+    obeying = node.core.replica_set.placement.orders
     term = obeying.term
     order = OrderedMove(ShardId(1), NodeId("n1"), NodeId("n4"))
-    node.core.placement.on_item(NodeId("n2"), OrderItem(type(term)(term - 1), 1, [order]), world.now_ms)
+    node.core.replica_set.placement.on_item(NodeId("n2"), OrderItem(type(term)(term - 1), 1, [order]), world.now_ms)
     assert not obeying.moves
-    node.core.placement.on_item(NodeId("n2"), OrderItem(term, 1, [order]), world.now_ms)
+    node.core.replica_set.placement.on_item(NodeId("n2"), OrderItem(term, 1, [order]), world.now_ms)
     assert obeying.moves
 
 
@@ -315,13 +315,13 @@ def test_a_replica_is_removed_only_from_the_configuration_that_the_order_assumed
     shard = ShardId(1)
     leader, before = world.leader_of(shard), voters(world)[1]
     leaving = next(name for name in before if name != leader.name)
-    status = leader.core.changes.status(shard)
+    status = leader.core.replica_set.changes.status(shard)
     assert status is not None
 
     def ordered(index: int) -> set[NodeId]:
         order = OrderedMove(shard, leaving, NodeId(""), LogIndex(index))
-        leader.core.placement.on_item(
-            system_leader(world).name, OrderItem(leader.core.placement.orders.term, 1, [order]), world.now_ms
+        leader.core.replica_set.placement.on_item(
+            system_leader(world).name, OrderItem(leader.core.replica_set.placement.orders.term, 1, [order]), world.now_ms
         )
         world.run(300)
         return set(voters(world)[1])
@@ -352,7 +352,7 @@ def test_idle_shards_are_not_reported_again() -> None:
     world.run(10_000)
     seen: list[ReportItem] = []
     for node in world.nodes.values():
-        reporting, send = node.core.placement.reporter, node.core.placement.reporter._send
+        reporting, send = node.core.replica_set.placement.reporter, node.core.replica_set.placement.reporter._send
 
         def note(to: NodeId, item: ReportItem, now_ms: float, send=send) -> None:  # type: ignore[no-untyped-def]
             seen.append(item)
@@ -376,7 +376,7 @@ def test_idle_shards_are_not_reported_again() -> None:
 def test_impossible_reports_and_orders_are_rejected(item: ReportItem | OrderItem) -> None:
     world = balanced()
     node, before = world.nodes[NodeId("n1")], plan(world)
-    garbage = node.core.garbage_frames
+    garbage = node.core.network.garbage_frames
     node.receive(NodeId("n2"), Lane.RAFT, item)
-    assert node.core.garbage_frames == garbage + 1
+    assert node.core.network.garbage_frames == garbage + 1
     assert plan(world) == before

@@ -78,9 +78,9 @@ def test_an_active_leader_probes_a_restarted_follower() -> None:
     world.client(leader.name).submit(Kind.READ, KEY)
     world.run(5)
     assert not replica.raft.asleep
-    store = leader.core._heartbeats._stores[follower.name]
+    store = leader.core.network.heartbeats._stores[follower.name]
     beat = Heartbeat(follower.generation + 1, store, 1 << 40, digest_of(()), ())
-    leader.core.on_frame(follower.name, Lane.LIVENESS, pack_liveness([beat]), world.now_ms)
+    leader.core.network.on_frame(follower.name, Lane.LIVENESS, pack_liveness([beat]), world.now_ms)
     leader.turn()
     number = replica.members.replica_on(follower.name)
     assert number is not None

@@ -29,7 +29,9 @@ def rows_of(node):
 
 def await_kind(node, kind):
     replica = replica_of(node)
-    node.world.run_until(lambda: replica.health.halted and node.core.halts.remedy(replica, node.core.now_ms) == kind)
+    node.world.run_until(
+        lambda: replica.health.halted and node.core.replica_set.halts.remedy(replica, node.core.now_ms) == kind
+    )
 
 
 def halt(world, nodes, key="a"):
@@ -54,7 +56,7 @@ def cut_off_after(world, act, key="a"):
     asked, _ = weak = world.others(strong)
     world.tell_system("require", {"protocol": 4})
     for node in weak:
-        node.core._transfers._receiving.look_after = lambda replica, turn: None
+        node.core.replica_set.transfers._receiving.look_after = lambda replica, turn: None
     index = halt(world, weak, key)
     act(strong)
     world.cut_off(strong.name)

@@ -20,7 +20,7 @@ def move_child(world: World, leaving: str, joining: str) -> None:
         world.run(10)
         for node in world.holders(CHILD):
             with suppress(RetryableError):
-                leads, changes = node.core.replicas[CHILD].leads, node.core.changes
+                leads, changes = node.core.replicas[CHILD].leads, node.core.replica_set.changes
                 if leads and changes.move_step(CHILD, NodeId(leaving), NodeId(joining), world.now_ms).action is Action.DONE:
                     return
     raise AssertionError("the move does not end")

@@ -22,14 +22,14 @@ def with_one_history() -> tuple[World, SimulatedNode]:
     """Both followers are new, and wait for the history of the leader. That sends none until it is restarted."""
     world, _ = started(compaction=SHORT_LOGS)
     only = world.leader_of(PARENT)
-    sender = only.core._transfers._sending
+    sender = only.core.replica_set.transfers._sending
     send = sender._send_history
     sender._send_history = lambda replica, *more: None if replica.id else send(replica, *more)
     write(world.client(only.name), KEYS)
     for node in world.others(only):
         lose_store(node)
         node.boot()
-        world.run_until(lambda node=node: PARENT in node.core.replicas and not node.core.lost)
+        world.run_until(lambda node=node: PARENT in node.core.replicas and not node.core.replica_set.registry.lost)
     world.run(1_000)
     assert [node.core.replicas[PARENT].stored.lacking is None for node in (only, *world.others(only))] == [True, False, False]
     return world, only

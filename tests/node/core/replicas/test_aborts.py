@@ -82,11 +82,11 @@ def test_a_command_that_a_replica_has_finished_is_not_aborted(leader, followers)
         node.name: each for node, each in zip(cluster.followers, followers, strict=True)
     }
     if leader > 1:  # the followers run the command before the leader asks them
-        cluster.leader.core.aborts._ask, ask = (lambda *_: None), cluster.leader.core.aborts._ask
-        cluster.leader.core.aborts._abort, abort = (lambda *_: None), cluster.leader.core.aborts._abort
+        cluster.leader.core.replica_set.aborts._ask, ask = (lambda *_: None), cluster.leader.core.replica_set.aborts._ask
+        cluster.leader.core.replica_set.aborts._abort, abort = (lambda *_: None), cluster.leader.core.replica_set.aborts._abort
         session = cluster.park()
         cluster.world.run(500)
-        cluster.leader.core.aborts._ask, cluster.leader.core.aborts._abort = ask, abort
+        cluster.leader.core.replica_set.aborts._ask, cluster.leader.core.replica_set.aborts._abort = ask, abort
         reply = cluster.client().insist(Kind.SEND, "a", "halt", **session)
     else:
         reply = cluster.run_away()
@@ -98,11 +98,11 @@ def test_an_abort_without_a_follower_raises_the_epoch_and_overrules_it():
     cluster = Cluster()
     away = cluster.followers[0]
     cluster.needs = {away.name: 0.1}
-    cluster.leader.core.aborts._ask, ask = (lambda *_: None), cluster.leader.core.aborts._ask
+    cluster.leader.core.replica_set.aborts._ask, ask = (lambda *_: None), cluster.leader.core.replica_set.aborts._ask
     session = cluster.park()
     cluster.world.run_until(lambda: cluster.runs[away.name])
     cluster.world.cut_off(away.name)
-    cluster.leader.core.aborts._ask = ask
+    cluster.leader.core.replica_set.aborts._ask = ask
     reply = cluster.client().insist(Kind.SEND, "a", "halt", **session)
     assert_aborted(reply)
     assert reply.epoch > 1
@@ -122,7 +122,7 @@ def test_only_the_document_waits_for_a_former_leader_that_may_have_acknowledged_
         assert cluster.add("b", amount).failure is None
     world.run(5_000)
     leader = world.leader("a")
-    assert leader.core.aborts.awaited(replica_of(leader), A) == [old.name]
+    assert leader.core.replica_set.aborts.awaited(replica_of(leader), A) == [old.name]
     for consistency in (Consistency.LINEARIZABLE, Consistency.ANY):
         assert failure_of(cluster.client().call(Kind.READ, "a", consistency=consistency)).reason == "UNAVAILABLE"
     old.boot()
@@ -138,7 +138,7 @@ def test_an_operator_can_isolate_the_command_without_the_former_leader():
     cluster.add("b", 1)
     cluster.world.run(5_000)
     leader = cluster.world.leader("a")
-    leader.core.aborts.force(replica_of(leader), A, "its machine is gone", cluster.world.now_ms)
+    leader.core.replica_set.aborts.force(replica_of(leader), A, "its machine is gone", cluster.world.now_ms)
     reply = cluster.client().insist(Kind.SEND, "a", "halt", **session)
     assert (failure_of(reply).reason, reply.epoch > 1) == ("POISONED", True)
 
@@ -160,12 +160,12 @@ def test_a_split_waits_for_a_parked_document():
     cluster = Cluster(registry=True)
     slow = cluster.followers[0]
     cluster.needs = {node.name: 0.1 for node in cluster.world.others(slow)} | {slow.name: 3}
-    slow.core.aborts._ask, ask = (lambda *_: None), slow.core.aborts._ask
+    slow.core.replica_set.aborts._ask, ask = (lambda *_: None), slow.core.replica_set.aborts._ask
     cluster.run_away()
     cluster.add("a", 7)
     cluster.world.tell_system("split", {"shard": SHARD, "at": key_hash(*A)})
     cluster.world.run_until(lambda: "parked" in replica_of(slow).health.stalled)
-    slow.core.aborts._ask = ask
+    slow.core.replica_set.aborts._ask = ask
     cluster.world.run_until(lambda: len(cluster.world.holders(ShardId(2))) == 3)
     cluster.world.run(1_000)
     assert len(set(cluster.world.records("a"))) == 1

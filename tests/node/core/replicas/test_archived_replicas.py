@@ -34,16 +34,16 @@ def receiving() -> tuple[World, SimulatedNode, ShardRecovery]:
     world, _ = tallies("a", shards=1, registry=True)
     lose(world, "n2", "n3")
     node, order = world.nodes[NodeId("n1")], planned(world, "n2", "n3").shards[-1]
-    node.core.recovery.bar(names("n2", "n3"))
-    node.core.archived_replicas.begin(order, AHEAD, world.now_ms)
+    node.core.replica_set.recovery.bar(names("n2", "n3"))
+    node.core.replica_set.archived_replicas.begin(order, AHEAD, world.now_ms)
     return world, node, order
 
 
 def test_staged_entries_and_their_fork_are_installed_with_the_base() -> None:
     world, node, order = receiving()
-    node.core.archived_replicas.stage(SHARD, BEFORE_FORK, 0)
-    node.core.archived_replicas.stage(SHARD, FROM_FORK, 77)
-    node.core.archived_replicas.install(order, AHEAD, BASE, world.now_ms)
+    node.core.replica_set.archived_replicas.stage(SHARD, BEFORE_FORK, 0)
+    node.core.replica_set.archived_replicas.stage(SHARD, FROM_FORK, 77)
+    node.core.replica_set.archived_replicas.install(order, AHEAD, BASE, world.now_ms)
     world.run_until(lambda: SHARD in node.core.replicas)
     raft = node.core.replicas[SHARD].raft
     assert (raft.snapshot.index, raft.last_index, raft.term_of(raft.last_index)) == (20, 24, FROM_FORK.term)
@@ -55,9 +55,9 @@ def test_the_survivor_stays_if_staged_entries_are_missing(runs: list[Run]) -> No
     world, node, order = receiving()
     survivor = node.core.replicas[SHARD]
     for run in runs:
-        node.core.archived_replicas.stage(SHARD, run, 0)
+        node.core.replica_set.archived_replicas.stage(SHARD, run, 0)
     with pytest.raises(StaleConfiguration, match="staged entries"):
-        node.core.archived_replicas.install(order, AHEAD, BASE, world.now_ms)
+        node.core.replica_set.archived_replicas.install(order, AHEAD, BASE, world.now_ms)
     assert node.core.replicas[SHARD] is survivor
 
 
@@ -66,7 +66,7 @@ def test_a_replica_that_fails_while_it_receives_a_base_does_not_install_it() -> 
     survivor = node.core.replicas[SHARD]
     survivor.health = survivor.health.after(HealthEvent.EXCEPTION_RAISED, "an error")
     with pytest.raises(StaleConfiguration, match="has stopped"):
-        node.core.archived_replicas.install(order, AHEAD, replace(BASE, staged=0), world.now_ms)
+        node.core.replica_set.archived_replicas.install(order, AHEAD, replace(BASE, staged=0), world.now_ms)
 
 
 def histories(node: SimulatedNode, shard: ShardId) -> set[str]:
@@ -84,17 +84,17 @@ def test_a_base_deletes_history_in_slices_during_a_handover(restarts: bool, monk
         world.run_until(lambda: child in node.core.replicas)
         lose(world, "n2", "n3")
         order = next(each for each in planned(world, "n2", "n3").shards if each.shard == SHARD)
-        node.core.recovery.bar(names("n2", "n3"))
+        node.core.replica_set.recovery.bar(names("n2", "n3"))
         ahead, base = replace(AHEAD, end=order.end), replace(BASE, staged=0)
-        node.core.archived_replicas.begin(order, ahead, world.now_ms)
-        node.core.archived_replicas.install(order, ahead, base, world.now_ms)
+        node.core.replica_set.archived_replicas.begin(order, ahead, world.now_ms)
+        node.core.replica_set.archived_replicas.install(order, ahead, base, world.now_ms)
         world.run_until(lambda: SHARD in node.core.replicas)
         assert len(histories(node, SHARD)) >= len(documents) - 2
         if restarts:
             node.crash(lose_unsynced=False)
             node.boot()
         with pytest.raises(StaleConfiguration, match="still deleting"):
-            node.core.recovery.recover(replace(order, last_term=base.term, last_index=base.index), world.now_ms)
+            node.core.replica_set.recovery.recover(replace(order, last_term=base.term, last_index=base.index), world.now_ms)
     moved = {key for key in documents if node.core.replicas[child].cache.owns("tally", key)}
     with patch.object(snapshot.StoredShard, "clear_away"):
         recover(world, "n2", "n3")

@@ -31,7 +31,7 @@ def add(world, count, key=KEY):
 
 
 def copies(node):
-    return [each for each in node.core.custody.copies() if each.record.shard.shard == SHARD]
+    return [each for each in node.core.replica_set.custody.copies() if each.record.shard.shard == SHARD]
 
 
 def has_keys(node, place=SHARD):
@@ -45,7 +45,7 @@ def restart(node):
 
 def duplicate(world, node):
     replica = node.core.replicas[SHARD]
-    node.core.custody._aside.copy_aside(replica, labels_of(replica), "a test")
+    node.core.replica_set.custody._aside.copy_aside(replica, labels_of(replica), "a test")
     world.run_until(lambda: SHARD in node.core.replicas)
 
 
@@ -81,13 +81,13 @@ def test_a_replica_that_leaves_service_no_longer_covers_its_duplicate(leaves_by)
     world.run(500)
     duplicate(world, node)
     core = node.core
-    world.run_until(lambda: core.custody.is_covered(copies(node)[0].record.labels, is_blocking=False))
+    world.run_until(lambda: core.replica_set.custody.is_covered(copies(node)[0].record.labels, is_blocking=False))
     if leaves_by == "retiring":
-        core.custody.retire(SHARD, 0, REMOVED)
+        core.replica_set.custody.retire(SHARD, 0, REMOVED)
     else:
-        assert core._splits._narrowing.may_drop(core.replicas[SHARD], 1)
+        assert core.replica_set.splits._narrowing.may_drop(core.replicas[SHARD], 1)
     before = len(copies(node))
-    core.custody.begin_round(world.now_ms)
+    core.replica_set.custody.begin_round(world.now_ms)
     assert len(copies(node)) == before
 
 
@@ -122,7 +122,7 @@ def with_uncovered_copy():
     move(world, node.name, "n4")
     world.run_until(lambda: copies(node))
     record = copies(node)[0].record
-    node.core._held.save(replace(record, labels=tuple(replace(each, line=7) for each in record.labels)))
+    node.core.replica_set.registry.save(replace(record, labels=tuple(replace(each, line=7) for each in record.labels)))
     world.run(10)
     restart(node)
     world.run_until(lambda: copies(node)[0].is_healthy)
@@ -136,7 +136,7 @@ def test_an_uncovered_copy_expires_only_while_its_range_is_healthy(monkeypatch):
     restart(node)
     assert 2_000 <= 7 * 24 * 3_600_000 - copies(node)[0].left_ms <= 7_000, "the healthy time is stored"
     world.nodes["n4"].crash()
-    node.core.custody.keep(SHARD, 3_000)
+    node.core.replica_set.custody.keep(SHARD, 3_000)
     world.run(6_000)
     assert copies(node)[0][1:] == (3_000, False)
     world.nodes["n4"].boot()
@@ -148,21 +148,21 @@ def test_an_uncovered_copy_expires_only_while_its_range_is_healthy(monkeypatch):
 def test_a_pause_of_the_process_does_not_count_as_healthy_time():
     world, node = with_uncovered_copy()
     world.run(500)
-    node.core.custody.begin_round(world.now_ms + KEPT_MS)
+    node.core.replica_set.custody.begin_round(world.now_ms + KEPT_MS)
     assert copies(node)[0].is_healthy
 
 
 def test_an_operator_can_keep_a_copy_longer_or_forfeit_it():
     world, node = with_uncovered_copy()
-    node.core.custody.keep(SHARD, 2 * KEPT_MS)
+    node.core.replica_set.custody.keep(SHARD, 2 * KEPT_MS)
     world.run(1_500)
     restart(node)
     assert copies(node)[0].left_ms == 2 * KEPT_MS
-    node.core.custody.give_up(SHARD)
+    node.core.replica_set.custody.give_up(SHARD)
     world.run(1_500)
     assert not has_keys(node)
     with pytest.raises(InvalidRequest, match="no retired copy of shard 1"):
-        node.core.custody.give_up(SHARD)
+        node.core.replica_set.custody.give_up(SHARD)
 
 
 # -- the fault model -----------------------------------------------------------------------------------------------------

@@ -85,19 +85,19 @@ def test_the_shard_and_the_node_survive_an_exception(monkeypatch, caplog, place)
         watch = client.submit(Kind.WATCH, "a", index=-1)
         client.reply_to(watch)
         fail_once(monkeypatch, Fanout, "grant", lambda fanout: True)
-        node.core.streams.grant(client.number, watch, 1)
+        node.core.clients.streams.grant(client.number, watch, 1)
     elif place == "message":
         fail_once(monkeypatch, ShardReplica, "receive", lambda each: each is replica)
         client.result(Kind.SEND, "a", "add", {"amount": 0})
     elif place == "lost peer":
         client.result(Kind.SEND, "a", "add", {"amount": 0})
         fail_once(monkeypatch, ShardReplica, "peer_unreachable", lambda each: each is replica)
-        node.core.on_frame_lost(world.others(node)[0].name, Lane.RAFT, world.now_ms)
+        node.core.network.on_frame_lost(world.others(node)[0].name, Lane.RAFT, world.now_ms)
     elif place == "closed stream":
         viewer = world.client(node.name)
         viewer.call(Kind.WATCH, "a", index=-1)
         fail_once(monkeypatch, RequestTracker, "close_stream", lambda request_tracker: True)
-        node.core.close_stream(viewer.number)
+        node.core.clients.close_stream(viewer.number)
     else:
         fail_once(monkeypatch, DocumentCache, "housekeep", lambda cache: cache is replica.cache)
     world.run_until(lambda: replica.health.failed)
@@ -131,7 +131,7 @@ def test_a_failure_drops_incomplete_and_later_writes_but_keeps_acknowledged_ones
     fail_once(monkeypatch, Fanout, "flush", save_and_fail)
     assert client.result(Kind.SEND, "a", "add", {"amount": 5}) == 5
     assert "is halted on this node" in client.call(Kind.SEND, "a", "add", {"amount": 1}).failure.message
-    node.core.save_records(None)
+    node.core.replica_set.save_records(None)
     world.run(10_000)
     families = {family for family, key, _, _ in written if keys.shard_of(family, key) == shard}
     assert families == {Family.LOG, Family.HISTORY}
@@ -149,7 +149,7 @@ def test_a_failed_replica_drops_no_writes_of_another_that_it_has_called(nested):
     failing, called = (core.replicas[world.shard_of(key)] for key in ("a", other))
     with core.failures.work_for(failing):
         if nested == "work":
-            core.save_records(called.id)
+            core.replica_set.save_records(called.id)
         else:
             called.health, called.resting = called.health.after(HealthEvent.STATE_WRONG, "it was overruled"), False
             core.replica_changed(called, world.now_ms)
@@ -185,15 +185,15 @@ def test_a_promise_whose_write_is_dropped_is_not_sent(monkeypatch):
     world, client, _ = cluster()
     node, shard = client.node, world.shard_of("a")
     replica, peer, heard = node.core.replicas[shard], world.others(node)[0], []
-    rows = peer.core._inbox.rows
-    peer.core._inbox.rows = {**rows, HaltReply: rows[HaltReply]._replace(handle=lambda _, item, __: heard.append(item))}
+    rows = peer.core.network.inbox.rows
+    peer.core.network.inbox.rows = {**rows, HaltReply: rows[HaltReply]._replace(handle=lambda _, item, __: heard.append(item))}
     query = HaltQuery(shard, replica.replica, replica.applied + 1, replica.raft.term, 0, "tally", "a", wants_promise=True)
     node.receive(peer.name, Lane.RAFT, query)
     world.run_until(lambda: heard)
 
     fail_once(monkeypatch, Halts, "on_query", lambda _: True)
-    rows = node.core._inbox.rows
-    node.core._inbox.rows = {**rows, HaltQuery: rows[HaltQuery]._replace(handle=node.core.halts.on_query)}
+    rows = node.core.network.inbox.rows
+    node.core.network.inbox.rows = {**rows, HaltQuery: rows[HaltQuery]._replace(handle=node.core.replica_set.halts.on_query)}
     node.receive(peer.name, Lane.RAFT, replace(query, offset=1))
     world.run(1_000)
     assert replica.health.failed
@@ -203,7 +203,7 @@ def test_a_promise_whose_write_is_dropped_is_not_sent(monkeypatch):
 def test_an_exception_in_the_work_for_a_peer_resets_its_lane(monkeypatch, caplog):
     world, leader, _ = cluster()
     client = world.client(world.others(leader.node)[0].name)
-    fail_once(monkeypatch, Routes, "submit_here", lambda routes: routes is leader.node.core.routes)
+    fail_once(monkeypatch, Routes, "submit_here", lambda routes: routes is leader.node.core.clients.routes)
     assert client.call(Kind.SEND, "a", "add", {"amount": 5}).failure.applied == "unknown"
 
     assert client.result(Kind.SEND, "a", "add", {"amount": 1}) == 6

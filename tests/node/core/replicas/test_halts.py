@@ -97,7 +97,7 @@ def test_halted_replicas_are_rebuilt_from_one_that_has_applied_the_command(who):
 def test_a_command_that_a_replica_has_applied_is_not_isolated(unsafe):
     world, _ = tallies("a", "b", shards=1)
     weak = world.others(world.leader("a"))[0]
-    weak.core._transfers._receiving.look_after = lambda replica, turn: None
+    weak.core.replica_set.transfers._receiving.look_after = lambda replica, turn: None
     index = halt(world, [weak])
     await_kind(weak, "rebuilding")
     with pytest.raises(CommandApplied):
@@ -182,22 +182,24 @@ def test_a_learner_is_rebuilt_before_it_replaces_the_only_voter(fault, monkeypat
     world, client = tallies("a", "b", shards=1, nodes=2, replication_factor=1)
     (old,) = world.holders(SHARD)
     (new,) = world.others(old)
-    old.core.changes.move_step(SHARD, old.name, new.name, world.now_ms)
+    old.core.replica_set.changes.move_step(SHARD, old.name, new.name, world.now_ms)
     client.result(Kind.SEND, "b", "add", {"amount": 1})
     world.run_until(lambda: SHARD in new.core.replicas and replica_of(new).applied == replica_of(old).applied)
-    monkeypatch.setattr(new.core._transfers._receiving, "look_after", lambda replica, turn: None)
+    monkeypatch.setattr(new.core.replica_set.transfers._receiving, "look_after", lambda replica, turn: None)
     if fault == "corrupt":
         replica_of(new).health = replica_of(new).health.after(HealthEvent.STATE_UNREADABLE, "test")
     else:
         index = halt(world, [old])
         world.run_until(lambda: replica_of(new).applied >= index)
         await_kind(old, "command")
-        world.run_until(lambda: old.core.changes.can_take_over(replica_of(old), new.name, old.core.now_ms))
+        world.run_until(lambda: old.core.replica_set.changes.can_take_over(replica_of(old), new.name, old.core.now_ms))
         order(old, index, unsafe=True)
         world.run_until(lambda: replica_of(new).health.damaged)
     for _ in range(10):
         world.run(200)
-        assert "can replace the only voter" in old.core.changes.move_step(SHARD, old.name, new.name, world.now_ms).why
+        assert (
+            "can replace the only voter" in old.core.replica_set.changes.move_step(SHARD, old.name, new.name, world.now_ms).why
+        )
     monkeypatch.undo()
     move(world, old.name, new.name)
     assert replica_of(new).serves
@@ -219,7 +221,7 @@ def test_bad_orders_change_nothing():
 def test_with_nodes_of_an_older_release_the_system_document_decides(monkeypatch):
     world, index = all_halted()
     asked, _, old = world.others()
-    asked.core.halts.knows_halts = lambda node: node != old.name
+    asked.core.replica_set.halts.knows_halts = lambda node: node != old.name
     listed = {node.name: rows_of(node) for node in world.others()}
 
     async def call_node(ask, node, method, request, principal):
@@ -247,7 +249,7 @@ def test_without_a_replica_isolation_needs_agreement_and_raises_the_epoch(restar
     strong = world.leader("a")
     asked, _ = weak = world.others(strong)
     for node in weak:
-        node.core._transfers._receiving.look_after = lambda replica, turn: None
+        node.core.replica_set.transfers._receiving.look_after = lambda replica, turn: None
     index = halt(world, weak)
     lost = world.client(strong.name).insist(Kind.SEND, "a", "add", {"amount": 7})
     assert lost.failure is None

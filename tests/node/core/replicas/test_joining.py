@@ -44,7 +44,7 @@ def move_shard(world: World, shard: ShardId, leaving: str | None, joining: str |
 
     def done() -> bool:
         leading = [node for node in world.holders(shard) if node.core.replicas[shard].serves]
-        steps = [node.core.changes.move_step(shard, old, new, world.now_ms) for node in leading[:1]]
+        steps = [node.core.replica_set.changes.move_step(shard, old, new, world.now_ms) for node in leading[:1]]
         world.run(10)
         return [step.action for step in steps] == [Action.DONE]
 
@@ -57,14 +57,16 @@ def test_a_new_node_prefetches_all_code() -> None:
     world = n4.world
     (code_hash,) = client.node.core.metadata.codes
     world.run(1_000)
-    assert n4.core.bundle(code_hash) == client.node.core.bundle(code_hash)
+    assert n4.core.code.bundles.get(code_hash) == client.node.core.code.bundles.get(code_hash)
     batch = Batch()
     batch.put(Family.BUNDLES, code_hash, b"rotten")
     n4.engine.write(batch)
     n4.crash(lose_unsynced=False)
     n4.boot()
     world.run(1_000)
-    assert n4.core.bundle(code_hash) == client.node.core.bundle(code_hash), "and what is damaged comes again"
+    assert n4.core.code.bundles.get(code_hash) == client.node.core.code.bundles.get(code_hash), (
+        "and what is damaged comes again"
+    )
 
 
 def test_a_node_that_joined_holds_nothing_and_serves_everything_in_one_hop() -> None:
@@ -80,7 +82,7 @@ def test_later_metadata_reaches_a_node_without_a_replica_of_the_system_shard() -
     decide(client, "deploy", space="later", bundle=base64.b64encode(b"tally 7").decode())
     world.run_until(lambda: n4.core.metadata.find_space("later") is not None)
     code = n4.core.metadata.space("later").code_hash
-    world.run_until(lambda: n4.core.bundle(code) is not None)
+    world.run_until(lambda: n4.core.code.bundles.get(code) is not None)
     assert SYSTEM_SHARD not in n4.core.replicas
     assert world.client("n4").insist(Kind.CREATE, "x", space="later").failure is None
 
@@ -150,7 +152,7 @@ def test_every_node_follows_the_registry() -> None:
     world.run_until(lambda: sorted(first.core.peers) == ["n1", "n3"])
     world.run_until(lambda: n4.core.metadata.current.nodes[-1].standing is MembershipState.REMOVED)
     with pytest.raises(InvalidRequest):
-        leader_of(world).core.changes.move_step(SHARD, followers(world)[0], N4, world.now_ms)  # type: ignore[arg-type]
+        leader_of(world).core.replica_set.changes.move_step(SHARD, followers(world)[0], N4, world.now_ms)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(
@@ -170,8 +172,8 @@ def test_invalid_metadata_from_a_peer_is_rejected(encoded: bytes) -> None:
     with pytest.raises(InvalidRequest):
         read_metadata(encoded)
     world.nodes[NodeId("n1")].core._turn.send_bulk(N4, MetadataReply(encoded))
-    garbage = n4.core.garbage_frames
-    world.run_until(lambda: n4.core.garbage_frames > garbage)
+    garbage = n4.core.network.garbage_frames
+    world.run_until(lambda: n4.core.network.garbage_frames > garbage)
     assert n4.core.metadata.current == before
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.ids import ShardId
-from cluster.node.core.node_core import CoreConfig
+from cluster.node.core.config import CoreConfig
 from cluster.node.core.replicas.lagging import LAGGING_AFTER_MS, LaggingFollower
 from cluster.raft.core import Raft
 from tests.node.core.replicas.idle_shards import SECONDS, started, write
@@ -18,7 +18,7 @@ SHARD = ShardId(1)
 
 
 def lagging(leader: SimulatedNode) -> list[LaggingFollower]:
-    return [each for each in leader.core.lagging.found(leader.world.now_ms) if each.shard == SHARD]
+    return [each for each in leader.core.replica_set.lagging.found(leader.world.now_ms) if each.shard == SHARD]
 
 
 def test_a_follower_that_answers_but_does_not_accept_entries_is_detected() -> None:
@@ -52,11 +52,11 @@ def test_frames_that_do_not_decode_are_counted_for_each_peer() -> None:
     world.garbled = True
     write(world, leader)
     world.run(2 * SECONDS)
-    unreadable = follower.core.unreadable[leader.name]
+    unreadable = follower.core.network.unreadable[leader.name]
     assert unreadable.total > 0
     assert "Raft frame" in unreadable.why
-    assert set(follower.core.unreadable) == {leader.name}
-    assert other.core.unreadable == {}
+    assert set(follower.core.network.unreadable) == {leader.name}
+    assert other.core.network.unreadable == {}
 
 
 def test_a_burst_does_not_count_as_lag() -> None:

@@ -248,7 +248,7 @@ def test_an_older_archive_does_not_replace_a_survivor_that_cannot_serve():
     world, store = with_an_unwell_survivor(archived=False)
     with pytest.raises(NothingSurvives, match="n1 has more of shard"):
         recover(world, *LOST, store=store)
-    assert not world.nodes["n1"].core.barred
+    assert not world.nodes["n1"].core.context.barred
 
 
 def test_a_complete_archive_replaces_a_survivor_that_has_voted_and_cannot_serve():
@@ -279,7 +279,7 @@ def test_a_damaged_object_that_hides_newer_entries_stops_the_recovery():
     with pytest.raises(ArchiveDamaged) as raised:
         recover(world, *LOST, store=store)
     assert raised.value.details["object"] == damaged
-    assert not world.nodes["n1"].core.barred
+    assert not world.nodes["n1"].core.context.barred
 
 
 def test_unreadable_objects_at_the_end_stop_the_recovery_until_the_operator_skips_them():

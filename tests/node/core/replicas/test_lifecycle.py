@@ -161,7 +161,7 @@ def test_late_and_duplicate_invitations_create_nothing() -> None:
 def test_impossible_invitations_are_rejected() -> None:
     world = started()
     core = world.nodes[N4].core
-    before = core.garbage_frames
+    before = core.network.garbage_frames
     for shard, end, replica in (
         (SHARD_ID_MAX + 1, 9, 9),
         (0, 9, 9),
@@ -173,7 +173,7 @@ def test_impossible_invitations_are_rejected() -> None:
     ):
         tell(world, "n4", InviteItem(Shard(ShardId(shard), 0, end, 1, ()), ReplicaId(replica), Term(1)))
     tell(world, "n4", RemovedItem(SHARD, ReplicaId(1), LogIndex(1), Term(1 << 63), NodeId("n1")))
-    assert core.garbage_frames == before + 8
+    assert core.network.garbage_frames == before + 8
     assert set(core.replicas) == {0}
 
 
@@ -221,10 +221,10 @@ def test_a_notice_that_contradicts_committed_state_removes_nothing() -> None:
     world = started()
     follower = followers(world)[0]
     present = replica_at(world, follower)
-    before = world.nodes[NodeId(follower)].core.garbage_frames
+    before = world.nodes[NodeId(follower)].core.network.garbage_frames
     tell(world, follower, RemovedItem(SHARD, present.replica, LogIndex(0), Term(9), NodeId("n1")))
     assert replica_at(world, follower) is present
-    assert world.nodes[NodeId(follower)].core.garbage_frames == before + 1
+    assert world.nodes[NodeId(follower)].core.network.garbage_frames == before + 1
 
 
 def test_a_new_replica_acknowledges_no_leader_older_than_its_inviter() -> None:
@@ -253,7 +253,7 @@ def test_a_replica_that_alone_reached_a_later_term_passes_it_to_its_successor() 
         return True if lane is Lane.RAFT and sender == away else send(sender, receiver, lane, frame)
 
     world.send = mute  # type: ignore[method-assign]
-    leader.core.changes.transfer(SHARD, away, world.now_ms)
+    leader.core.replica_set.changes.transfer(SHARD, away, world.now_ms)
     world.run_until(lambda: replica_at(world, away).raft.term > term)
     world.cut_off(away)
     world.send = send  # type: ignore[method-assign]
@@ -317,14 +317,15 @@ def test_a_node_does_not_acknowledge_a_leader_whose_successor_removed_its_replic
     slept_at_ms = world.now_ms
     stale.paused_until_ms = world.now_ms + 10_000
     for node in world.others(stale):
-        node.core.on_disconnected(stale.name, True, world.now_ms)
+        node.core.network.on_disconnected(stale.name, True, world.now_ms)
     world.run_until(lambda: any(replica_at(world, name).serves for name in (first, second)))
     for leaving, joining in ((first, "n4"), (second, "n5")):
         for _ in range(100):
             cores = [node.core for node in world.holders(SHARD) if node is not stale and node.core.replicas[SHARD].serves]
             if (
                 cores
-                and cores[0].changes.move_step(SHARD, NodeId(leaving), NodeId(joining), world.now_ms).action is Action.DONE
+                and cores[0].replica_set.changes.move_step(SHARD, NodeId(leaving), NodeId(joining), world.now_ms).action
+                is Action.DONE
             ):
                 break
             world.run(5)
@@ -337,7 +338,7 @@ def test_a_node_does_not_acknowledge_a_leader_whose_successor_removed_its_replic
         if restarts:
             world.nodes[NodeId(name)].crash(lose_unsynced=False, refused=False)
             world.nodes[NodeId(name)].boot()
-        world.nodes[NodeId(name)].core.on_connected(stale.name, world.now_ms)
+        world.nodes[NodeId(name)].core.network.on_connected(stale.name, world.now_ms)
     stale.inbox.clear()
     stale.paused_until_ms = 0.0
     client = world.client(stale.name)
@@ -354,10 +355,10 @@ def test_a_replica_follows_a_leader_that_its_uncommitted_entry_puts_on_another_n
     world = started(5, compaction=SHORT_LOGS)
     first, (leaving, _) = leader_of(world), followers(world)
     world.cut_off(first.name)
-    first.core.changes.move_step(SHARD, NodeId(leaving), N4, world.now_ms)
+    first.core.replica_set.changes.move_step(SHARD, NodeId(leaving), N4, world.now_ms)
     world.run(3_000)
     move(world, leaving, "n5")
-    leader_of(world).core.changes.transfer(SHARD, NodeId("n5"), world.now_ms)
+    leader_of(world).core.replica_set.changes.transfer(SHARD, NodeId("n5"), world.now_ms)
     world.run_until(lambda: replica_at(world, "n5").serves)
     client = world.client("n5")
     for amount in range(entries):

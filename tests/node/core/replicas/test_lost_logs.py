@@ -89,7 +89,7 @@ class Listener:
 def replaced(world: World, node: SimulatedNode, old: ReplicaId, shard: ShardId = SHARD) -> Callable[[], bool]:
     def holds() -> bool:
         replica = node.core.replicas.get(shard)
-        return replica is not None and replica.replica > old and not node.core.lost
+        return replica is not None and replica.replica > old and not node.core.replica_set.registry.lost
 
     return holds
 
@@ -113,8 +113,8 @@ def test_a_follower_whose_log_became_shorter_is_notified_and_replaced_under_a_ne
     victim.crash(lose_unsynced=False, refused=False)
     cut_tail(victim)
     victim.boot()
-    world.run_until(lambda: SHARD in victim.core.lost)
-    why = victim.core.lost[SHARD].why
+    world.run_until(lambda: SHARD in victim.core.replica_set.registry.lost)
+    why = victim.core.replica_set.registry.lost[SHARD].why
     assert "acknowledged entry" in why
     assert str(old) in why
     said = Listener(world, victim.name, old)
@@ -137,7 +137,7 @@ def test_a_log_that_is_unreadable_at_startup_counts_as_lost_and_the_node_starts(
     damage(victim)
     said = Listener(world, victim.name, old)
     victim.boot()
-    assert victim.core.lost[SHARD].lost == old
+    assert victim.core.replica_set.registry.lost[SHARD].lost == old
     assert SHARD not in victim.core.replicas
     world.run_until(replaced(world, victim, old))
     assert said.said == []
@@ -175,8 +175,8 @@ def test_a_corrupt_voter_stops_voting_if_the_other_needs_a_snapshot(third: str) 
         rot_vote(intact)
         intact.boot()
     behind.boot()
-    world.run_until(lambda: SHARD in corrupt.core.lost)
-    assert "a corrupt document" in corrupt.core.lost[SHARD].why
+    world.run_until(lambda: SHARD in corrupt.core.replica_set.registry.lost)
+    assert "a corrupt document" in corrupt.core.replica_set.registry.lost[SHARD].why
     if third == "down":
         intact.boot()
         world.run_until(replaced(world, corrupt, replica.replica))
@@ -193,7 +193,7 @@ def test_a_lost_replica_stays_lost_through_restarts_of_all_nodes_until_it_is_rep
     for _ in range(3):
         victim.boot()
         world.run(1_500)
-        assert victim.core.lost[SHARD].lost == old
+        assert victim.core.replica_set.registry.lost[SHARD].lost == old
         victim.crash()
     assert said.said == [], "with one other there is no majority, and the lost one does not make it up"
     victim.boot()
@@ -232,14 +232,14 @@ def test_a_move_to_where_a_lost_replica_is_being_replaced_waits_and_then_is_refu
     rot_vote(victim)
     victim.boot()
     world.run_until(lambda: old not in leader.core.replicas[SHARD].raft.configuration.voters)
-    waits = leader.core.changes.move_step(SHARD, other.name, victim.name, world.now_ms)
+    waits = leader.core.replica_set.changes.move_step(SHARD, other.name, victim.name, world.now_ms)
     assert waits.action is Action.WAIT
     while not replaced(world, victim, old)():
-        assert leader.core.changes.move_step(SHARD, other.name, victim.name, world.now_ms) == waits
+        assert leader.core.replica_set.changes.move_step(SHARD, other.name, victim.name, world.now_ms) == waits
         world.run(20)
     world.run(1_100)
     with pytest.raises(InvalidRequest, match="already a voter"):
-        leader.core.changes.move_step(SHARD, other.name, victim.name, world.now_ms)
+        leader.core.replica_set.changes.move_step(SHARD, other.name, victim.name, world.now_ms)
     assert len(leader.core.replicas[SHARD].raft.configuration.voters) == 3
     check_whole(world, leader.name)
 
@@ -300,7 +300,7 @@ def test_a_wiped_node_rejects_invitations_for_replicas_it_may_have_held() -> Non
     victim.boot()
     world.run(3_000)
     assert victim.core.replicas == {}
-    assert {shard: held.lost for shard, held in victim.core.lost.items()}.items() <= old.items()
+    assert {shard: held.lost for shard, held in victim.core.replica_set.registry.lost.items()}.items() <= old.items()
     others[0].boot()
     for shard, replica in old.items():
         world.run_until(replaced(world, victim, replica, shard))
@@ -339,7 +339,7 @@ def test_a_follower_whose_log_was_rolled_back_is_replaced() -> None:
     victim.crash(lose_unsynced=False, refused=False)
     victim.engine = earlier
     victim.boot()
-    world.run_until(lambda: SHARD in victim.core.lost, within_ms=10_000)
+    world.run_until(lambda: SHARD in victim.core.replica_set.registry.lost, within_ms=10_000)
     world.run_until(replaced(world, victim, old))
 
 
@@ -350,7 +350,7 @@ def test_the_only_voter_is_not_replaced() -> None:
     rot_vote(only)
     only.boot()
     world.run(2_000)
-    assert only.core.lost[SHARD].lost > 0
+    assert only.core.replica_set.registry.lost[SHARD].lost > 0
     assert SHARD not in only.core.replicas
 
 
@@ -376,11 +376,11 @@ def test_after_a_lost_replica_is_removed_its_node_acknowledges_only_leaders_that
     blank.boot()
     world.run_until(replaced(world, blank, ReplicaId(4), SYSTEM_SHARD))
     moving.step_of(world, moving.followers(world)[0], "n4")
-    world.run_until(lambda: SHARD in blank.core.lost)
+    world.run_until(lambda: SHARD in blank.core.replica_set.registry.lost)
     first = moving.leader_of(world)
     earlier = first.core.replicas[SHARD].raft.term
     first.crash()
-    world.run_until(lambda: SHARD not in blank.core.lost)
+    world.run_until(lambda: SHARD not in blank.core.replica_set.registry.lost)
     later = moving.leader_of(world).core.replicas[SHARD].raft.term
     assert later > earlier
     assert SHARD not in blank.core.replicas

@@ -56,7 +56,7 @@ def test_a_node_that_answers_only_during_the_recovery_fences_the_lost_nodes_too(
     plan = run_command(work.plan(), world.run)
     del work._survivors["n4"]
     run_command(work.carry_out(plan, REASON, lambda step: None), world.run)
-    assert world.nodes["n4"].core.barred == LOST
+    assert world.nodes["n4"].core.context.barred == LOST
 
 
 def test_a_node_that_was_not_surveyed_keeps_its_replicas_and_stops() -> None:
@@ -67,7 +67,7 @@ def test_a_node_that_was_not_surveyed_keeps_its_replicas_and_stops() -> None:
     core = world.nodes["n1"].core
     replica = core.replicas[SHARD]
     invitation = InviteItem(replica.shard, ReplicaId(1_000_001), Term(TERMS_SKIPPED + 1))
-    core._lifecycle.on_invite(NodeId("n2"), invitation, world.now_ms)
+    core.replica_set.lifecycle.on_invite(NodeId("n2"), invitation, world.now_ms)
     assert not core.metadata_sync.take(metadata)
     assert core.replicas[SHARD] is replica
     assert "keep its data directory" in core.fenced

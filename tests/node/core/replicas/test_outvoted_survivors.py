@@ -59,11 +59,11 @@ def uninformed(monkeypatch):
     """The world, and a node that has refused a heal. It gets no report and no repair until it restarts."""
     monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
     world, odd, _ = with_one_that_differs(core=CoreConfig(archive=ArchiveConfig(every_ms=100)), registry=True)
-    inbox = odd.core._inbox
+    inbox = odd.core.network.inbox
     inbox.rows = {**inbox.rows, VerdictItem: inbox.rows[VerdictItem]._replace(handle=lambda *_: None)}
     claim(world.client(leader_of(world).name), 1, MARKER)
     world.run_until(lambda: refused_heals.stored(odd.engine))
-    assert odd.core.divergences.reports.all() == []
+    assert odd.core.replica_set.divergences.reports.all() == []
     return world, odd
 
 

@@ -127,7 +127,7 @@ def test_waiting_groups_are_notified_once_despite_repeated_events(monkeypatch: p
     world = World(shards=4)
     core = world.start().node.core
     monkeypatch.setattr(Raft, "asleep", False)
-    failures = core._peer_failures
+    failures = core.replica_set.peer_failures
     told: list[int] = []
     monkeypatch.setattr(ShardReplica, "peer_unreachable", lambda replica, *_: told.append(replica.id))
     for _ in range(10):

@@ -81,7 +81,7 @@ def test_a_refused_change_wakes_a_group_only_for_a_moment() -> None:
     leader = next(node for node in world.nodes.values() if led_by(world, node))
     shard = led_by(world, leader)[0]
     with pytest.raises(InvalidRequest):
-        leader.core.changes.transfer(shard, leader.name, world.now_ms)
+        leader.core.replica_set.changes.transfer(shard, leader.name, world.now_ms)
     assert not leader.core.replicas[shard].raft.asleep
     world.run_until(lambda: all_asleep(world), 10_000)
 
@@ -96,7 +96,7 @@ def test_quiescent_groups_wake_a_few_at_a_time_and_active_ones_first(monkeypatch
     assert len(lost) > 8
     leader.crash()
     other = next(node for node in world.nodes.values() if node.up)
-    waiting = other.core._unquiescer
+    waiting = other.core.clients.unquiescer
     asking = world.client(other.name)
     asking.submit(Kind.READ, "a")
     sizes: list[int] = []
@@ -120,7 +120,7 @@ def test_a_group_waiting_for_an_election_slot_goes_next_when_it_is_used(monkeypa
     world.run(20)
     core = next(node.core for node in world.nodes.values() if node.up)
     assert not core.busy
-    core._unquiescer.hasten(core.router.shard_of("tally", "a"))
+    core.clients.unquiescer.hasten(core.router.shard_of("tally", "a"))
     assert core.busy
 
 

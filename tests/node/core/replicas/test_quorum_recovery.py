@@ -148,7 +148,7 @@ def test_a_majority_that_continued_elsewhere_cannot_affect_the_survivor() -> Non
     away = {NodeId("n2"), NodeId("n3")}
     world.cut |= {pair for name in away for pair in ((NodeId("n1"), name), (name, NodeId("n1")))}
     for name in away:
-        world.nodes[NodeId("n1")].core.on_disconnected(name, False, world.now_ms)
+        world.nodes[NodeId("n1")].core.network.on_disconnected(name, False, world.now_ms)
     world.run(2_000)
     other = world.client("n2")
     for _ in range(5):
@@ -157,7 +157,7 @@ def test_a_majority_that_continued_elsewhere_cannot_affect_the_survivor() -> Non
         world.tell_system_at("n2", "placement", {"replication_factor": world.random.randint(1, 7)})
     plan = planned(world, "n2", "n3", seen_by=["n1"])
     first = world.nodes[NodeId("n1")]
-    first.core.recovery.bar(frozenset(away))
+    first.core.replica_set.recovery.bar(frozenset(away))
     for each in plan.shards:
         go_on(world, each)
     world.tell_system_at("n1", "recover", plan.record("alice@acme", "they do not answer"))
@@ -165,8 +165,8 @@ def test_a_majority_that_continued_elsewhere_cannot_affect_the_survivor() -> Non
     replicas = {shard: replica.replica for shard, replica in first.core.replicas.items()}
     world.cut.clear()
     for name in away:
-        first.core.on_connected(name, world.now_ms)
-        world.nodes[name].core.on_connected(NodeId("n1"), world.now_ms)
+        first.core.network.on_connected(name, world.now_ms)
+        world.nodes[name].core.network.on_connected(NodeId("n1"), world.now_ms)
     world.run(3_000)
     assert all(world.nodes[name].core.fenced for name in away)
     assert (first.core.router.map, first.core.metadata.current) == (shard_map, decided)
@@ -194,7 +194,7 @@ def test_a_second_run_waits_for_a_shard_that_the_first_has_just_recovered(reopen
     first = world.nodes[NodeId("n1")]
     recover(world, "n2", "n3", steps=3)
     for order in planned(world, "n2", "n3").shards:
-        first.core.recovery.recover(order, world.now_ms)
+        first.core.replica_set.recovery.recover(order, world.now_ms)
     if reopened:
         world.run_until(lambda: len(first.core.replicas) == 3)
     assert run_command(command(world, "n2", "n3").plan(), world.run).done
@@ -211,8 +211,8 @@ def test_all_shards_of_one_run_continue_in_the_timeline_of_its_plan() -> None:
 def test_a_resumed_recovery_exceeds_the_highest_timeline_that_a_survivor_has_accepted() -> None:
     world = bereft()
     core = world.nodes[NodeId("n1")].core
-    core.recovery.bar(names("n2"), line=70)
-    core.recovery.bar(names("n2", "n3"), line=50)
+    core.replica_set.recovery.bar(names("n2"), line=70)
+    core.replica_set.recovery.bar(names("n2", "n3"), line=50)
     with pytest.raises(InvalidRequest, match="timeline number"):
         run_command(admin_recovery.bar_nodes(SimpleNamespace(core=core), {"lost": ["n2"], "line": LINE_MAX}), world.run)
     recover(world, "n2", "n3")
@@ -223,14 +223,14 @@ def test_a_survivor_that_restarts_in_the_middle_continues_alone() -> None:
     world = bereft()
     plan = planned(world, "n2", "n3")
     first = world.nodes[NodeId("n1")]
-    first.core.recovery.bar(names("n2", "n3"))
+    first.core.replica_set.recovery.bar(names("n2", "n3"))
     for each in plan.shards:
-        first.core.recovery.recover(each, world.now_ms)
+        first.core.replica_set.recovery.recover(each, world.now_ms)
     first.driver.carry_out(first.core.step(world.now_ms, world.wall_ms))
     first.crash(lose_unsynced=False)
     first.boot()
     world.run_until(lambda: all(replica.serves for replica in first.core.replicas.values()))
-    assert first.core.barred == names("n2", "n3")
+    assert first.core.context.barred == names("n2", "n3")
     assert world.client("n1").insist(Kind.READ, "a").epoch == EPOCHS_SKIPPED + 1
 
 
@@ -254,10 +254,12 @@ def bereft_in_a_split(survivor: str) -> tuple[World, list[str]]:
     """All nodes but one are lost when that has the entry of a split, and has not applied it. Also returns who leaves."""
     world, client = tallies(*"abcdef", nodes=4, shards=1, registry=True)
     if survivor == "n4":
-        world.leader_of(SHARD).core.changes.move_step(SHARD, NodeId("n2"), NodeId("n4"), world.now_ms)  # it only learns
+        world.leader_of(SHARD).core.replica_set.changes.move_step(
+            SHARD, NodeId("n2"), NodeId("n4"), world.now_ms
+        )  # it only learns
     node = world.nodes[NodeId(survivor)]
     if node is world.leader_of(SHARD):
-        node.core.changes.transfer(SHARD, NodeId("n2"), world.now_ms)
+        node.core.replica_set.changes.transfer(SHARD, NodeId("n2"), world.now_ms)
     world.run(500)
     replica, at = node.core.replicas[SHARD], sorted(key_hash("tally", key) for key in "abcdef")[3]
     before = replica.raft.last_index
@@ -287,9 +289,9 @@ def test_a_reopening_survivor_rejects_invitations_for_ranges_it_will_split_off()
     world, _ = bereft_in_a_split("n1")
     node, child = world.nodes[NodeId("n1")], Shard(ShardId(2), HASH_SPACE - 1, HASH_SPACE, 1, ())
     plan = planned(world, "n2", "n3", "n4")
-    node.core.recovery.bar(names("n2", "n3"))
-    node.core.recovery.recover(plan.shards[1], world.now_ms)
-    node.core._lifecycle.on_invite(NodeId("n4"), InviteItem(child, ReplicaId(7), Term(5)), world.now_ms)
+    node.core.replica_set.recovery.bar(names("n2", "n3"))
+    node.core.replica_set.recovery.recover(plan.shards[1], world.now_ms)
+    node.core.replica_set.lifecycle.on_invite(NodeId("n4"), InviteItem(child, ReplicaId(7), Term(5)), world.now_ms)
     assert child.shard not in node.core.replicas
 
 
@@ -298,9 +300,9 @@ def test_a_split_that_the_system_shards_survivor_missed_is_added_to_the_map() ->
     world, _ = tallies(*"abcdef", shards=1, registry=True)
     node, child = world.others(world.leader_of(SYSTEM_SHARD), world.leader_of(SHARD))[0], ShardId(2)
     lost = [other.name for other in world.others(node)]
-    rows = node.core._inbox.rows
+    rows = node.core.network.inbox.rows
     late = rows[RaftItem]._replace(handle=lambda peer, item, now_ms: item.shard and rows[RaftItem].handle(peer, item, now_ms))
-    node.core._inbox.rows = {**rows, RaftItem: late}
+    node.core.network.inbox.rows = {**rows, RaftItem: late}
     world.tell_system_at(lost[0], "split", {"shard": SHARD, "at": HASH_SPACE // 2})
     world.run_until(lambda: child in node.core.replicas)
     lose(world, *lost)
@@ -381,7 +383,7 @@ def test_a_recovered_shard_gets_its_replicas_back_and_they_agree(compaction: Com
 
 def unchanged(world: World) -> tuple[object, ...]:
     return tuple(
-        (node.core.barred.copy(), {shard: replica.replica for shard, replica in node.core.replicas.items()})
+        (node.core.context.barred.copy(), {shard: replica.replica for shard, replica in node.core.replicas.items()})
         for node in world.nodes.values()
         if node.up
     )
@@ -396,7 +398,7 @@ def test_a_responding_node_cannot_be_declared_lost() -> None:
     with pytest.raises(NodeAlive, match="n3 is not lost: n1 can still reach it"):
         planned(world, "n2", "n3", seen_by=["n1"])
     with pytest.raises(NodeAlive, match="n3 is not lost"):
-        world.nodes[NodeId("n1")].core.recovery.bar(names("n2", "n3"))
+        world.nodes[NodeId("n1")].core.replica_set.recovery.bar(names("n2", "n3"))
     assert unchanged(world) == before
 
 
@@ -416,16 +418,18 @@ def test_a_node_rejects_a_recovery_that_contradicts_its_own_state() -> None:
     first = world.nodes[NodeId("n1")]
     before = unchanged(world)
     with pytest.raises(QuorumStands):
-        first.core.recovery.recover(plan.shards[1], world.now_ms)  # nobody is barred yet
-    first.core.recovery.bar(names("n2", "n3"))
+        first.core.replica_set.recovery.recover(plan.shards[1], world.now_ms)  # nobody is barred yet
+    first.core.replica_set.recovery.bar(names("n2", "n3"))
     late = next(each for each in plan.shards if each.shard == SHARD)
-    first.core.recovery.recover(late, world.now_ms)
+    first.core.replica_set.recovery.recover(late, world.now_ms)
     world.run_until(lambda: SHARD in first.core.replicas and first.core.replicas[SHARD].serves)
-    first.core.recovery.recover(late, world.now_ms)  # a repeat changes nothing
+    first.core.replica_set.recovery.recover(late, world.now_ms)  # a repeat changes nothing
     assert first.core.replicas[SHARD].serves
     other = next(each for each in plan.shards if each.shard == 2)
     with pytest.raises(StaleConfiguration):
-        first.core.recovery.recover(dataclasses.replace(other, last_index=LogIndex(other.last_index + 1)), world.now_ms)
+        first.core.replica_set.recovery.recover(
+            dataclasses.replace(other, last_index=LogIndex(other.last_index + 1)), world.now_ms
+        )
     assert unchanged(world)[0][1][ShardId(2)] == before[0][1][ShardId(2)]  # type: ignore[index]
 
 
@@ -493,7 +497,7 @@ def test_a_voter_that_has_lost_its_log_does_not_count_toward_a_majority(damaged:
     lose(world, "n3")
     second = world.nodes[NodeId("n2")]
     if damaged == "log":
-        second.core._lost_logs.found[SHARD] = "an entry is missing"
+        second.core.replica_set.lost_logs.found[SHARD] = "an entry is missing"
     else:
         lose_store(second)
         second.boot()

@@ -126,7 +126,7 @@ def test_a_child_without_a_copy_comes_from_the_archive_of_its_parent(split_archi
     for leaving, joining in (("n1", "n4"), ("n2", "n5")):
         move_child(world, leaving, joining)
     store.run(4_000)
-    assert not any(node.core.recovery.reserved for node in world.nodes.values())
+    assert not any(node.core.replica_set.recovery.reserved for node in world.nodes.values())
     lose(world, "n3", "n4", "n5")
     archives.forget_bases(store, CHILD)
     if not split_archived:

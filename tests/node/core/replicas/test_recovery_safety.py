@@ -28,7 +28,7 @@ def test_nothing_is_fenced_while_one_survivor_cannot_save_and_retries_repeat_the
         with pytest.raises(SafetyCopyFailed, match=r"^n4 "):
             recover(world, *LOST)
         world.run(1_000)
-    assert not world.nodes["n1"].core.barred
+    assert not world.nodes["n1"].core.context.barred
     assert tokens[0] == tokens[1]
 
 
@@ -73,4 +73,4 @@ def test_a_fence_whose_response_is_lost_counts_as_an_interruption(monkeypatch) -
     with pytest.raises(RecoveryInterrupted) as stopped:
         recover(world, *LOST)
     assert "may have begun" in stopped.value.state
-    assert world.nodes["n1"].core.barred
+    assert world.nodes["n1"].core.context.barred

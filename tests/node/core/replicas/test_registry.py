@@ -12,19 +12,19 @@ SHARD = ShardId(1)
 def test_a_stopped_replica_is_unsettled_until_it_runs_again() -> None:
     world, _ = tallies("a", shards=1)
     core = world.nodes[NodeId("n3")].core
-    assert not core._held.has_unsettled()
-    core._held.stop(SHARD)
-    assert core._held.has_unsettled()
-    core._held.open_again(SHARD)
+    assert not core.replica_set.registry.has_unsettled()
+    core.replica_set.registry.stop(SHARD)
+    assert core.replica_set.registry.has_unsettled()
+    core.replica_set.registry.open_again(SHARD)
     world.client("n1").insist(Kind.SEND, "a", "add", {"amount": 1})
     world.run_until(lambda: SHARD in core.replicas)
-    assert not core._held.has_unsettled()
+    assert not core.replica_set.registry.has_unsettled()
 
 
 def test_a_retired_copy_is_unsettled_until_it_is_destroyed() -> None:
     world, _ = tallies("a", shards=1)
     core = world.nodes[NodeId("n3")].core
-    core.custody.retire(SHARD, Term(0), "a test")
-    assert core._held.has_unsettled()
-    core.custody.give_up(SHARD)
-    assert not core._held.has_unsettled()
+    core.replica_set.custody.retire(SHARD, Term(0), "a test")
+    assert core.replica_set.registry.has_unsettled()
+    core.replica_set.custody.give_up(SHARD)
+    assert not core.replica_set.registry.has_unsettled()

@@ -40,11 +40,11 @@ def numbers(world: World, node: str) -> list[int]:
 
 
 def has_retired_copy(world: World) -> bool:
-    return SHARD in world.nodes[NodeId("n1")].core.recovery.reserved
+    return SHARD in world.nodes[NodeId("n1")].core.replica_set.recovery.reserved
 
 
 def phase(world: World) -> Phase | None:
-    aside = world.nodes[NodeId("n1")].core._held.aside.get(keys.aside(SHARD))
+    aside = world.nodes[NodeId("n1")].core.replica_set.registry.aside.get(keys.aside(SHARD))
     return None if aside is None else aside.phase
 
 
@@ -71,7 +71,7 @@ def test_a_second_recovery_uses_a_retired_copy_in_a_new_timeline_and_reports_the
     node.crash(lose_unsynced=False)
     node.boot()
     world.run(3_000)
-    assert node.core._held.has_unsettled(), "its large files stay"
+    assert node.core.replica_set.registry.has_unsettled(), "its large files stay"
     lose(world, "n2")
     plan = recover(world, "n2", *LOST, dated=True)
     assert all("from before an earlier recovery" in each.caution for each in plan.shards)
@@ -88,7 +88,7 @@ def test_a_retired_copy_is_destroyed_when_the_recovered_shard_is_fully_replicate
         assert has_retired_copy(world)
         move(world, None, joining)
     world.run_until(lambda: not has_retired_copy(world))
-    assert SHARD in world.nodes[NodeId("n1")].core._held.erased_at
+    assert SHARD in world.nodes[NodeId("n1")].core.replica_set.registry.erased_at
 
 
 def test_a_new_replica_takes_the_place_of_a_retired_copy() -> None:
@@ -117,11 +117,11 @@ def restart(world: World) -> None:
 def test_a_retired_copy_that_is_half_set_aside_is_still_usable(monkeypatch: pytest.MonkeyPatch) -> None:
     world = invited(monkeypatch)
     core = world.nodes[NodeId("n1")].core
-    core.set_room("the disk is full", world.now_ms)
+    core.disk.set_room("the disk is full", world.now_ms)
     lose(world, "n2")
     assert phase(world) is Phase.LEAVING, "a full disk pauses the copy"
-    assert core.recovery.revive(SHARD, (), world.now_ms)
-    core.set_room("", world.now_ms)
+    assert core.replica_set.recovery.revive(SHARD, (), world.now_ms)
+    core.disk.set_room("", world.now_ms)
     world.run_until(lambda: SHARD in core.replicas)
     recover(world, "n2", *LOST, dated=True)
     assert numbers(world, "n1") == [0, 1]
@@ -135,8 +135,8 @@ def test_a_retired_copy_survives_restarts_while_it_is_moved_aside_and_back(monke
     world.run_until(lambda: SHARD in node.core.replicas)
     lose(world, "n2")
     while phase(world) is not Phase.RETURNING:
-        assert node.core.recovery.prepare_source(SHARD, (), world.now_ms)
-        world.run_until(lambda: phase(world) is Phase.RETURNING or not node.core.recovery.is_moving(SHARD))
+        assert node.core.replica_set.recovery.prepare_source(SHARD, (), world.now_ms)
+        world.run_until(lambda: phase(world) is Phase.RETURNING or not node.core.replica_set.recovery.is_moving(SHARD))
     for _ in range(3):
         node.turn()
     assert any(shard_copy.copy_shard(node.engine, SHARD, SHARD)), "a part is back"
@@ -162,7 +162,7 @@ def test_a_newer_replica_that_is_corrupt_does_not_hide_a_retired_copy(monkeypatc
 
 def duplicate(world: World) -> None:
     replica = replica_at(world, "n1")
-    world.nodes[NodeId("n1")].core.custody._aside.copy_aside(replica, labels_of(replica), "a test")
+    world.nodes[NodeId("n1")].core.replica_set.custody._aside.copy_aside(replica, labels_of(replica), "a test")
 
 
 @pytest.mark.parametrize("restarts", [False, True])
@@ -196,7 +196,7 @@ def test_the_copy_of_a_diverged_replica_is_marked_as_damaged_and_the_original_is
     core.replicas[SHARD].found_diverged("it was outvoted", DocumentId("tally", KEY), core._turn)
     duplicate(world)
     world.run_until(lambda: SHARD in core.replicas and phase(world) is Phase.ASIDE)
-    (copy,) = core.recovery.survey(frozenset()).other_copies
+    (copy,) = core.replica_set.recovery.survey(frozenset()).other_copies
     assert (copy.is_corrupt, copy.unwell) == (True, "it was outvoted")
     assert not core.replicas[SHARD].health.damaged
 
@@ -237,7 +237,7 @@ def test_a_retired_copy_beside_a_newer_replica_is_evidence_about_an_archive(monk
     monkeypatch.setattr(Custody, "is_covered", lambda *_, **__: False)
     world = recovered()
     move(world, None, "n1")
-    assert world.nodes[NodeId("n1")].core.recovery.salvages()[SHARD].configuration.lineage.line == 0
+    assert world.nodes[NodeId("n1")].core.replica_set.recovery.salvages()[SHARD].configuration.lineage.line == 0
 
 
 def test_a_log_is_not_truncated_at_an_entry_that_was_intact_when_the_plan_was_made() -> None:
@@ -251,8 +251,8 @@ def test_a_log_is_not_truncated_at_an_entry_that_was_intact_when_the_plan_was_ma
     plan = run_command(work.plan(), world.run)
     batch.put(Family.LOG, keys.log_entry(SHARD, last - 1), b"corrupt")
     node.engine.write(batch)
-    node.core._held.stop(SHARD)  # without a checkpoint, as in a restart
-    node.core._lost_logs.failed_to_open(SHARD, "an entry is corrupt")
+    node.core.replica_set.registry.stop(SHARD)  # without a checkpoint, as in a restart
+    node.core.replica_set.lost_logs.failed_to_open(SHARD, "an entry is corrupt")
     with pytest.raises(RecoveryInterrupted):
         run_command(work.carry_out(plan, "a test", lambda step: None), world.run)
     assert node.engine.get(Family.LOG, keys.log_entry(SHARD, last)) is not None
@@ -267,7 +267,7 @@ def test_a_handover_is_found_without_scanning_the_replicas(restarts: bool, monke
     world.run_until(lambda: child in node.core.replicas)
     if restarts:
         restart(world)
-    held, replicas = node.core._held, node.core.replicas
+    held, replicas = node.core.replica_set.registry, node.core.replicas
     lookups = Mock(spec=["get", "__getitem__"], get=replicas.get, __getitem__=Mock(side_effect=replicas.get))
     monkeypatch.setattr(held, "_replicas", lookups)
     assert set(filter(held.is_in_handover, replicas)) == {SHARD, child}

@@ -51,7 +51,7 @@ def test_a_new_shard_outlives_two_of_five_voters(damaged: bool) -> None:
         client.result(Kind.SEND, LEAVES, "add", {"amount": 1})
     written = client.result(Kind.READ, LEAVES)
     for node in (acking, slow):
-        node.core._splits._copy = lambda shard, now_ms: None  # type: ignore[method-assign]
+        node.core.replica_set.splits._copy = lambda shard, now_ms: None  # type: ignore[method-assign]
     world.tell_system_at(leader.name, "split", {"shard": PARENT, "at": AT})
     world.run_until(lambda: CHILD in leader.core.replicas)
     skip(world, leader, late)
@@ -65,9 +65,9 @@ def test_a_new_shard_outlives_two_of_five_voters(damaged: bool) -> None:
         node.crash()
     for node in (acking, late):
         node.boot()
-    acking.core._splits._copy = lambda shard, now_ms: None  # type: ignore[method-assign]
+    acking.core.replica_set.splits._copy = lambda shard, now_ms: None  # type: ignore[method-assign]
     world.run_until(lambda: acking.core.replicas[PARENT].raft.commit_index >= successor.core.replicas[PARENT].applied)
-    del acking.core._splits._copy
+    del acking.core.replica_set.splits._copy
     world.run_until(lambda: world.holders(CHILD), 5_000)
     assert world.client(acking.name).result(Kind.READ, LEAVES) == written
 
@@ -108,7 +108,7 @@ def bereft_behind_a_split(*, planned_there: bool = True, reserve: bool = False) 
             late.ignore(kind, lambda item: leader.up and item.shard == SYSTEM_SHARD)
     world.run_until(lambda: has_skipped(late))
     if not reserve:
-        late.core.custody.give_up(PARENT)
+        late.core.replica_set.custody.give_up(PARENT)
     leader.crash()
     world.run(2_000)
     assert bool(late.core.metadata.current.shard_map.splits) == planned_there
@@ -166,7 +166,7 @@ def test_a_new_shard_that_a_survivor_has_or_will_create_is_not_dead() -> None:
     assert planned(world, acking.name).dead == ()
     leader.crash()
     acking.boot()
-    acking.core._splits._copy = lambda shard, now_ms: None  # type: ignore[method-assign]
+    acking.core.replica_set.splits._copy = lambda shard, now_ms: None  # type: ignore[method-assign]
     world.run(2_000)
     with pytest.raises(StaleConfiguration, match=f"repeat this command when {acking.name} has caught up"):
         planned(world, leader.name)

@@ -42,7 +42,7 @@ def is_narrowed(node: SimulatedNode) -> bool:
 
 
 def phase(node: SimulatedNode) -> Phase | None:
-    aside = node.core._held.aside.get(keys.aside(PARENT))
+    aside = node.core.replica_set.registry.aside.get(keys.aside(PARENT))
     return None if aside is None else aside.phase
 
 
@@ -70,10 +70,10 @@ def test_a_copy_that_fills_the_disk_is_dropped_for_the_snapshot(full_at: Phase) 
     is_deaf = True
     late.ignore(CopyReply, lambda _: is_deaf)
     world.run_until(lambda: phase(late) is full_at)
-    late.core.set_room("the disk is full", world.now_ms)
+    late.core.disk.set_room("the disk is full", world.now_ms)
     is_deaf = full_at is Phase.LEAVING
     world.run_until(lambda: phase(late) is None and PARENT in late.core.replicas, 4_000)
-    late.core.set_room("", world.now_ms)
+    late.core.disk.set_room("", world.now_ms)
     world.run(5_000)
     assert phase(late) is None
     assert is_narrowed(late) != is_deaf
@@ -110,7 +110,7 @@ def test_a_learner_of_an_idle_shard_applies_the_split_after_its_copy() -> None:
 def test_a_halted_replica_needs_no_new_copy_for_the_entries_after_the_split() -> None:
     world, learner = with_learner()
     learner.ignore(CopyReply)
-    narrowing = learner.core._splits._narrowing
+    narrowing = learner.core.replica_set.splits._narrowing
     world.tell_system("split", {"shard": PARENT, "at": AT})
     world.run_until(lambda: PARENT in narrowing._waiting)
     narrowing._waiting[PARENT].rounds = PATIENT_ROUNDS
@@ -139,11 +139,11 @@ def test_a_lost_replica_on_a_full_disk_is_erased_once_the_voters_confirm_their_c
     node.ignore(CopyReply, lambda _: is_deaf)
     lose_log(world, node)
     world.run_until(lambda: phase(node) is full_at)
-    node.core.set_room("the disk is full", world.now_ms)
+    node.core.disk.set_room("the disk is full", world.now_ms)
     world.run(3_000)
     assert phase(node) is full_at
     is_deaf = False
     world.run_until(lambda: phase(node) is None, 4_000)
-    node.core.set_room("", world.now_ms)
-    world.run_until(lambda: PARENT not in node.core._held.lost or phase(node) is not None)
+    node.core.disk.set_room("", world.now_ms)
+    world.run_until(lambda: PARENT not in node.core.replica_set.registry.lost or phase(node) is not None)
     assert phase(node) is None

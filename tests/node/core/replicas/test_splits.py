@@ -114,7 +114,7 @@ def blank_follower(world: World) -> SimulatedNode:
     old = dict(node.core.replicas)
     lose_store(node)
     node.boot()
-    world.run_until(lambda: node.core.replicas.keys() == old.keys() and not node.core.lost)
+    world.run_until(lambda: node.core.replicas.keys() == old.keys() and not node.core.replica_set.registry.lost)
     return node
 
 
@@ -126,7 +126,7 @@ def test_a_node_that_once_lost_its_store_carries_out_a_split_later_than_the_othe
     split(world)
     late.boot()
     while CHILD not in late.core.replicas:
-        assert CHILD not in late.core.lost
+        assert CHILD not in late.core.replica_set.registry.lost
         world.run(1)
     world.run_until(lambda: divided(world))
     assert late.core.replicas[CHILD].replica == late.core.replicas[PARENT].replica
@@ -148,8 +148,8 @@ def test_a_split_creates_a_replica_that_was_recorded_as_lost_before() -> None:
     late.engine.write(batch)
     late.engine.sync()
     late.boot()
-    assert CHILD in late.core.lost
-    world.run_until(lambda: divided(world) and not late.core.lost)
+    assert CHILD in late.core.replica_set.registry.lost
+    world.run_until(lambda: divided(world) and not late.core.replica_set.registry.lost)
     for key in KEYS:
         world.run_until(lambda key=key: len(set(world.records(key))) == 1 and len(world.records(key)) == 3)
 
@@ -208,13 +208,16 @@ def test_no_history_is_handed_to_a_replica_that_has_left() -> None:
     """It stayed on that disk for ever, out of reach of erasures."""
     world = handing_over(4)
     node = next(node for node in world.holders(CHILD) if node is not world.leader_of(CHILD))
-    erase, node.core._splits._erase = node.core._splits._erase, lambda shard, now_ms: None  # it is slower than the leader
+    erase, node.core.replica_set.splits._erase = (
+        node.core.replica_set.splits._erase,
+        lambda shard, now_ms: None,
+    )  # it is slower than the leader
     move(world, node.name, "n4", shard=CHILD)
     assert with_history(node, PARENT), "the replica leaves before it has all"
-    node.core.custody.retire(CHILD, Term(0), "a test")  # a notice of its removal would wait for the handover
-    node.core._splits._erase = erase
+    node.core.replica_set.custody.retire(CHILD, Term(0), "a test")  # a notice of its removal would wait for the handover
+    node.core.replica_set.splits._erase = erase
     world.run_until(lambda: PARENT in node.core.replicas and node.core.replicas[PARENT].stored.leaving is None)
-    world.run_until(lambda: not node.core.custody.copies())
+    world.run_until(lambda: not node.core.replica_set.custody.copies())
     world.run(10)
     assert with_history(node, PARENT) == with_history(node, CHILD) == set()
 
@@ -227,19 +230,22 @@ def test_history_is_handed_over_after_a_truncation_point_received_from_a_peer() 
     client.result(Kind.SEND, key, "add", {"amount": 1})
     world.run(200)
     for node in world.others(slow):
-        node.core.save_records(None)
+        node.core.replica_set.save_records(None)
         node.turn()
         parent = node.core.replicas[PARENT]
         HistoryTruncator(parent.cache, parent.stored.history).cut(document, 1 << 50, node.core._turn.batch)
-        node.core._transfers._sending._chunk_bytes = 1
+        node.core.replica_set.transfers._sending._chunk_bytes = 1
     for _ in range(3):
         client.result(Kind.SEND, key, "add", {"amount": 1})
-    erase, slow.core._splits._erase = slow.core._splits._erase, lambda shard, now_ms: None  # it has much to hand over
+    erase, slow.core.replica_set.splits._erase = (
+        slow.core.replica_set.splits._erase,
+        lambda shard, now_ms: None,
+    )  # it has much to hand over
     world.tell_system("split", {"shard": PARENT, "at": AT})
     history = HistoryStore(slow.engine, CHILD)
     world.run_until(lambda: history.first(document) is not None)
     world.delay_ms = lambda sender, receiver, lane: 500.0 if lane is Lane.BULK else 0.0
-    slow.core._splits._erase = erase
+    slow.core.replica_set.splits._erase = erase
     world.run_until(lambda: divided(world))
     rows = list(history.read(document, 1, 2, 99))
     assert [first for first, _, _ in rows] == [2, 3, 4, 5]
@@ -397,9 +403,9 @@ def test_a_node_rejects_an_invitation_for_a_subrange_of_a_shard_it_is_about_to_o
     leader, third = world.leader_of(PARENT), ShardId(3)
     late = world.others(leader)[0]
     world.tell_system("split", {"shard": PARENT, "at": AT})
-    world.run_until(lambda: CHILD in late.core._held.records)
+    world.run_until(lambda: CHILD in late.core.replica_set.registry.records)
     assert CHILD not in late.core.replicas
-    child = late.core._held.records[CHILD]
+    child = late.core.replica_set.registry.records[CHILD]
     part = msgspec.structs.replace(child.shard, shard=third, start=AT + 1, replicas=())
     late.receive(leader.name, Lane.RAFT, InviteItem(part, child.replica, child.term))
     assert third not in late.core.replicas
@@ -432,7 +438,9 @@ def test_a_voter_that_has_only_the_upper_half_of_a_shard_gets_the_lower_when_its
         node.crash(lose_unsynced=False)
         node.boot()
     world.mend()
-    world.run_until(lambda: all(node.core.routes.reached(shard) for node in (late, other) for shard in (CHILD, third)), 60_000)
+    world.run_until(
+        lambda: all(node.core.clients.routes.reached(shard) for node in (late, other) for shard in (CHILD, third)), 60_000
+    )
     client = world.client(late.name)
     for key in KEYS:
         assert json.loads(client.insist(Kind.READ, key).payload) == before[key]
@@ -538,7 +546,7 @@ def test_no_replica_leaves_a_split_shard_before_the_new_one_is_safe(moves: str) 
     world.client(leader.name).result(Kind.SEND, STAYS, "add", {"amount": 1})
     leaving = acking if moves == "the voter with the entry" else late
     for _ in range(20):
-        leader.core.changes.move_step(PARENT, leaving.name, spare.name, world.now_ms)
+        leader.core.replica_set.changes.move_step(PARENT, leaving.name, spare.name, world.now_ms)
         world.run(50)
     leader.crash()
     acking.boot()

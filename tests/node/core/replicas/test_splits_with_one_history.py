@@ -27,7 +27,7 @@ def check_histories(world: World) -> None:
     world.run(2_000)
     world.run_until(lambda: not any(each.stored.leaving for each in replicas(world)), 120_000)
     world.run_until(lambda: not any(each.stored.lacking for each in replicas(world)), 200_000)
-    world.run_until(lambda: not any(node.core.custody.copies() for node in world.nodes.values()))
+    world.run_until(lambda: not any(node.core.replica_set.custody.copies() for node in world.nodes.values()))
     for replica in replicas(world):
         for key in KEYS:
             rows = replica.stored.history.read(DocumentId("tally", key), 1, 1, 1_000)
@@ -59,7 +59,7 @@ def test_history_does_not_stay_behind_if_the_new_shard_does_not_need_it(moved: b
     split(client, PARENT, AT)
     write(client, ORDERED[:1])
     while moved and client.node.core.router.map.shard(CHILD).replica_on(late.name) is not None:
-        world.leader_of(CHILD).core.changes.move_step(CHILD, late.name, None, world.now_ms)
+        world.leader_of(CHILD).core.replica_set.changes.move_step(CHILD, late.name, None, world.now_ms)
         world.run(100)
     store = HistoryStore(late.engine, PARENT)
     assert store.first(DocumentId("tally", ORDERED[-1])) is not None
@@ -71,16 +71,16 @@ def test_history_does_not_stay_behind_if_the_new_shard_does_not_need_it(moved: b
 def test_history_survives_a_second_split_before_the_first_handover_ends(shard: ShardId, at: int) -> None:
     """The old shard passes it by snapshot, once it has handed over; the new one applies it."""
     world, only = with_one_history()
-    only.core._splits._erase = lambda shard, now_ms: None
+    only.core.replica_set.splits._erase = lambda shard, now_ms: None
     split(world.client(only.name), PARENT, AT)
     client = world.go_on_without(only)
     split(client, shard, at)
     write(client, ORDERED[:1])
     only.boot()
-    erase, only.core._splits._erase = only.core._splits._erase, lambda shard, now_ms: None
+    erase, only.core.replica_set.splits._erase = only.core.replica_set.splits._erase, lambda shard, now_ms: None
     world.run(5_000)
     assert (THIRD in only.core.replicas) == (shard == CHILD)
-    only.core._splits._erase = erase
+    only.core.replica_set.splits._erase = erase
     check_histories(world)
 
 
@@ -88,7 +88,7 @@ def move_away(world: World, shard: ShardId, node: SimulatedNode) -> None:
     while shard in node.core.replicas:
         for each in world.holders(shard):
             if each.core.replicas[shard].leads:
-                each.core.changes.move_step(shard, node.name, None, world.now_ms)
+                each.core.replica_set.changes.move_step(shard, node.name, None, world.now_ms)
         world.run(20)
 
 
@@ -112,16 +112,19 @@ def test_a_move_waits_for_the_history_of_a_node_that_is_back() -> None:
 def test_a_move_by_another_leader_waits_for_history_that_is_handed_over() -> None:
     """That leader had got the history of the old half, and removed the replica that had the only one of the new half."""
     world, only = with_one_history()
-    erase, only.core._splits._erase = only.core._splits._erase, lambda shard, now_ms: None  # it has much to hand over
+    erase, only.core.replica_set.splits._erase = (
+        only.core.replica_set.splits._erase,
+        lambda shard, now_ms: None,
+    )  # it has much to hand over
     split(world.client(only.name), PARENT, AT)
-    del only.core._transfers._sending._send_history
+    del only.core.replica_set.transfers._sending._send_history
     other = world.others(only)[0]
-    only.core.changes.transfer(PARENT, other.name, world.now_ms)
+    only.core.replica_set.changes.transfer(PARENT, other.name, world.now_ms)
     world.run_until(lambda: other.core.replicas[PARENT].serves)
     for _ in range(40):
-        other.core.changes.move_step(PARENT, only.name, None, world.now_ms)
+        other.core.replica_set.changes.move_step(PARENT, only.name, None, world.now_ms)
         world.run(200)
-    only.core._splits._erase = erase
+    only.core.replica_set.splits._erase = erase
     move_away(world, PARENT, only)
     assert beginnings(world) == KEYS
 

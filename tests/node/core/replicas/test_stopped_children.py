@@ -25,14 +25,14 @@ def behind_split() -> tuple[World, SimulatedNode]:
     world, _ = tallies(*KEYS, nodes=3, shards=1, registry=True)
     leader = world.leader(LEAVES)
     node = world.others(leader)[0]
-    node.core._splits._copy = lambda shard, now_ms: None
+    node.core.replica_set.splits._copy = lambda shard, now_ms: None
     world.tell_system_at(leader.name, "split", {"shard": PARENT, "at": AT})
     world.run_until(lambda: node.core.router.map.get(CHILD) is not None)
     assert world.client(leader.name).insist(Kind.SEND, LEAVES, "add", {"amount": 1}).failure is None
     for batch in shard_copy.copy_shard(leader.engine, CHILD, keys.aside(CHILD)):
         node.engine.write(batch)
     own, batch = node.core.replicas[PARENT].replica, Batch()
-    record = replace(leader.core._held.records[CHILD], replica=0, highest=own)
+    record = replace(leader.core.replica_set.registry.records[CHILD], replica=0, highest=own)
     node_metadata.remember_held(batch, record)
     node_metadata.remember_aside(
         batch, RelocatedCopyRecord(replace(record, lost=own, reserve=True), Phase.ASIDE, keys.aside(CHILD))
@@ -41,13 +41,13 @@ def behind_split() -> tuple[World, SimulatedNode]:
     node.engine.sync()
     node.crash(lose_unsynced=False)
     node.boot()
-    node.core._splits._copy = lambda shard, now_ms: None
+    node.core.replica_set.splits._copy = lambda shard, now_ms: None
     world.run_until(lambda: node.core.replicas[PARENT].health.stalled)
     return world, node
 
 
 def resume(node: SimulatedNode) -> None:
-    del node.core._splits._copy
+    del node.core.replica_set.splits._copy
 
 
 def stage_all(node: SimulatedNode) -> None:
@@ -65,7 +65,7 @@ def stored(node: SimulatedNode, shard: int) -> list[object]:
 def test_a_split_waits_for_a_retired_copy_that_is_moving_back(is_staged: bool) -> None:
     world, node = behind_split()
     core, reserve = node.core, stored(node, keys.aside(CHILD))
-    aside, parent = core.recovery._aside, core.replicas[PARENT]
+    aside, parent = core.replica_set.recovery._aside, core.replicas[PARENT]
     if is_staged:
         stage_all(node)
     aside._step = lambda shard: setattr(aside, "busy", False)
@@ -86,11 +86,11 @@ def test_a_split_waits_for_a_retired_copy_that_is_moving_back(is_staged: bool) -
 def test_the_cleanup_of_another_shard_keeps_the_documents_that_a_split_has_staged() -> None:
     world, _ = tallies(*KEYS, nodes=1, replication_factor=1, shards=1)
     node = world.leader(LEAVES)
-    node.core._splits._copy = lambda shard, now_ms: None
+    node.core.replica_set.splits._copy = lambda shard, now_ms: None
     node.core.replicas[PARENT].checkpoint(node.core._turn)
     node.turn()
     stage_all(node)
-    node.core._splits._forget_copies(CHILD)
+    node.core.replica_set.splits._forget_copies(CHILD)
     node.turn()
     assert stored(node, CHILD)
 
@@ -101,8 +101,8 @@ def split_by_survivor() -> tuple[World, SimulatedNode, list[str]]:
     lost = [each.name for each in world.others(node)]
     lose(world, *lost)
     order = next(each for each in planned(world, *lost).shards if each.shard == PARENT)
-    node.core.recovery.bar(frozenset(lost))
-    node.core.recovery.recover(order, world.now_ms)
+    node.core.replica_set.recovery.bar(frozenset(lost))
+    node.core.replica_set.recovery.recover(order, world.now_ms)
     resume(node)
     world.run_until(lambda: CHILD in node.core.replicas)
     return world, node, lost
@@ -117,6 +117,6 @@ def test_a_child_that_is_created_again_does_not_vote_under_a_used_id() -> None:
 def test_a_child_that_is_created_again_does_not_release_its_newer_retired_copy() -> None:
     world, node, lost = split_by_survivor()
     world.run(2_500)
-    assert CHILD in node.core.recovery.reserved
+    assert CHILD in node.core.replica_set.recovery.reserved
     recover(world, *lost)
     assert b"[0,1]" in world.client(node.name).insist(Kind.READ, LEAVES).payload

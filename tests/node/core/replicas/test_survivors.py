@@ -83,7 +83,7 @@ def test_a_replica_that_has_lost_its_log_is_a_source(damaged):
     world, node, survivor = bereft()
     survivor.checkpoint(node.core._turn)
     restart(world, node, lambda: rot_vote(node) if damaged == "vote" else rot_entry(node, survivor.applied))
-    assert SHARD in node.core.lost
+    assert SHARD in node.core.replica_set.registry.lost
     order = recover(world, *LOST).shards[1]
     assert (order.origin, order.kept, order.caution) == (Origin.SURVIVOR, (0, survivor.applied), "")
     assert (total(world, "a"), total(world, "b")) == (5, 5)
@@ -134,7 +134,7 @@ def test_a_learner_continues_a_shard_before_it_has_got_a_configuration():
     world, _ = tallies("a", nodes=4, shards=1, registry=True)
     add(world, "a", 5)
     leader, core = world.leader_of(SHARD).core.replicas[SHARD], world.nodes["n4"].core
-    core._lifecycle.create(InviteItem(leader.shard, 4, leader.raft.term), world.now_ms)
+    core.replica_set.lifecycle.create(InviteItem(leader.shard, 4, leader.raft.term), world.now_ms)
     entries = AppendEntries(leader.raft.term, 0, 0, 0, leader.log.runs(1, leader.log.last_index, 1 << 20))
     core.replicas[SHARD].handle(Receive(leader.replica, entries), world.now_ms, core._turn)
     lose(world, *THREE)
@@ -186,9 +186,9 @@ def test_a_lost_replica_is_not_revived_beside_a_majority():
     node = world.nodes["n1"]
     world.cut_off("n1")
     restart(world, node, lambda: rot_vote(node))
-    node.core.recovery.bar(frozenset({"n9"}))
+    node.core.replica_set.recovery.bar(frozenset({"n9"}))
     with pytest.raises(QuorumStands):
-        node.core.recovery.revive(SHARD, (), world.now_ms)
+        node.core.replica_set.recovery.revive(SHARD, (), world.now_ms)
 
 
 @pytest.mark.slow
@@ -215,7 +215,7 @@ def test_an_only_voter_that_has_lost_entries_stops_and_is_recovered_without_a_lo
 
     restart(world, node, damage)
     assert SHARD not in node.core.replicas
-    assert node.core.recovery.is_needed(SHARD)
+    assert node.core.replica_set.recovery.is_needed(SHARD)
     assert recover(world, only=frozenset({SHARD})).shards[0].kept == (0, saved)
     add(world, "b", 1)
     assert (total(world, "a"), total(world, "b")) == (2, 4)
@@ -263,7 +263,7 @@ def test_an_older_command_fences_nodes_only_if_it_can_assess_every_replica(is_da
     (place,) = places_of({"n1": Bare(node)}, lambda: world.now_ms, lambda: 0)
     with pytest.raises(InvalidRequest, match="--address") if is_damaged else nullcontext():
         run_command(ask_one(place, "BarNodes", lost=sorted(LOST)), world.run)
-    assert bool(node.core.barred) != is_damaged
+    assert bool(node.core.context.barred) != is_damaged
 
 
 # -- the check on the node -----------------------------------------------------------------------------------------------
@@ -278,11 +278,11 @@ def test_a_node_refuses_a_plan_that_keeps_less_than_it_has_unless_its_copy_is_fo
     shorter, child = replace(upper, extent=less), replace(upper, log_start=HALF)
     for plan in ([replace(lower, extent=less), upper], [lower, shorter], [lower, replace(child, extent=less)]):
         with pytest.raises(StaleConfiguration, match=f"n1 has entries of shard 1 up to {has.index}"):
-            node.core.recovery.bar(LOST, plan)
-    assert not node.core.barred
-    node.core.recovery.bar(LOST, [lower, child])
-    node.core.recovery.bar(LOST, [replace(lower, extent=less, forfeited=("n1",))])
-    assert node.core.barred == LOST
+            node.core.replica_set.recovery.bar(LOST, plan)
+    assert not node.core.context.barred
+    node.core.replica_set.recovery.bar(LOST, [lower, child])
+    node.core.replica_set.recovery.bar(LOST, [replace(lower, extent=less, forfeited=("n1",))])
+    assert node.core.context.barred == LOST
 
 
 @pytest.mark.slow
@@ -302,7 +302,7 @@ def test_a_plan_that_overlooks_a_replica_does_not_erase_it(checked_by, monkeypat
         assert plan.dead == (SHARD,)
         with pytest.raises((StaleConfiguration, procedure.RecoveryInterrupted), match="the plan would abandon them"):
             run_command(work.carry_out(plan, REASON, lambda step: None), world.run)
-    assert bool(node.core.barred) == (checked_by == "InstallArchived")
+    assert bool(node.core.context.barred) == (checked_by == "InstallArchived")
     recover(world, *LOST)
     assert total(world, "a") == 5
 
@@ -449,7 +449,7 @@ def test_the_plan_avoids_a_survivor_with_latent_corruption(damaged, monkeypatch)
         for each in (world.nodes["n1"], node):
             each.boot()
         world.run(3_000)
-        node.core._lost_logs.found[SHARD] = "an entry is damaged"
+        node.core.replica_set.lost_logs.found[SHARD] = "an entry is damaged"
         world.run(50)
 
     assert planned(world, *lost).shards[-1].source == "n2"

@@ -72,7 +72,7 @@ def test_an_idle_document_keeps_its_last_command() -> None:
     assert system.earliest_index(DocumentId(SYSTEM_SPACE, SYSTEM_KEY), 1) == 1
     add(client, 3)
     for node in world.holders(moving.SHARD):
-        node.core.save_records(None)
+        node.core.replica_set.save_records(None)
     world.run(100)
     for node in world.holders(moving.SHARD):
         assert begins_with(node) == (51, 51), "its state from before it was used again"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cluster.foundation.session.operations import Kind
 from cluster.ids import ShardId
-from cluster.node.core.node_core import CoreConfig
+from cluster.node.core.config import CoreConfig
 from tests.node.core.world import World, tallies
 
 SHARD = ShardId(1)
@@ -41,7 +41,7 @@ def test_logs_are_truncated_immediately_when_disk_space_is_low() -> None:
     world.run(10_000)
     assert min(in_logs(world)) >= 2
     for node in world.nodes.values():
-        node.core.short_of_room = True
+        node.core.disk.short_of_room = True
     world.run(10_000)
     assert in_logs(world) == [0, 0, 0]
 

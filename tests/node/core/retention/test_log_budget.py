@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from cluster.foundation.session.operations import Kind
 from cluster.ids import ShardId
 from cluster.node.core.archiving.config import ArchiveConfig
-from cluster.node.core.node_core import CoreConfig
+from cluster.node.core.config import CoreConfig
 from cluster.node.core.retention.log_budget import RETRY_MS, fair_limit
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.storage.engine import Family

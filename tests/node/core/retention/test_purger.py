@@ -85,7 +85,7 @@ def test_an_erased_key_leaves_the_store_and_the_usage() -> None:
     world, client = started()
     client.create(KEY)
     erase(client)
-    assert list(client.node.core.usage.spaces["tally"].documents.by_name) == ["other"]
+    assert list(client.node.core.context.usage.spaces["tally"].documents.by_name) == ["other"]
     assert Family.RECORDS in traces(world)
     world.run_until(lambda: not traces(world))
     assert failure_of(client.insist(Kind.READ, KEY)).reason == "UNKNOWN_DOCUMENT"

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from cluster.foundation.session.operations import Kind
 from cluster.ids import NodeId, ShardId
-from cluster.node.core.node_core import CoreConfig
+from cluster.node.core.config import CoreConfig
 from cluster.node.core.peers import frames
 from cluster.node.core.peers.lanes import Lane
 from cluster.shard.compaction import CompactionConfig

@@ -11,7 +11,7 @@ import pytest
 
 from cluster.foundation.session.operations import Kind
 from cluster.ids import LogIndex, NodeId, ShardId
-from cluster.node.core.node_core import CoreConfig
+from cluster.node.core.config import CoreConfig
 from cluster.node.core.peers import frames
 from cluster.node.core.peers.lanes import Lane
 from cluster.node.core.snapshot import history as history_pulling
@@ -91,10 +91,10 @@ def check_whole(world: World) -> None:
 
 def interrupt_connection(world: World, late: SimulatedNode) -> None:
     for one, other in ((world.leader(KEYS[0]), late), (late, world.leader(KEYS[0]))):
-        one.core.on_disconnected(other.name, False, world.now_ms)
+        one.core.network.on_disconnected(other.name, False, world.now_ms)
     late.inbox.clear()
     for one, other in ((world.leader(KEYS[0]), late), (late, world.leader(KEYS[0]))):
-        one.core.on_connected(other.name, world.now_ms)
+        one.core.network.on_connected(other.name, world.now_ms)
 
 
 def interrupt_receiver(world: World, late: SimulatedNode) -> None:
@@ -275,7 +275,7 @@ def test_a_receiver_that_requests_nothing_frees_its_slot() -> None:
     """It is connected but does nothing, like a paused process. Its transfer is offered again later."""
     world, late = with_laggard()
     late.boot()
-    sending = world.leader(KEYS[0]).core._transfers._sending
+    sending = world.leader(KEYS[0]).core.replica_set.transfers._sending
     world.run_until(lambda: bool(sending._outgoing))
     late.paused_until_ms = world.now_ms + 60_000
     world.run_until(lambda: not sending._outgoing, within_ms=12_000)
@@ -358,7 +358,7 @@ def test_a_response_to_a_request_from_before_the_newest_snapshot_is_not_all_hist
     replica = late.core.replicas[SHARD]
     lacking = replica.stored.lacking
     stale = msgspec.structs.replace(lost[0], rows=[], ended=True, last=lost[0].last - 1)
-    late.core._transfers.on_item(replica, stale, world.now_ms, late.core._turn)
+    late.core.replica_set.transfers.on_item(replica, stale, world.now_ms, late.core._turn)
     assert lacking is not None
     assert replica.stored.lacking == lacking
     tap.loses_history = lambda chunk: False
@@ -393,7 +393,10 @@ def test_history_resumed_from_a_pre_split_peer_has_no_gap() -> None:
     tap.deaf, child = late.name, ShardId(SHARD + 1)
     first = world.leader(KEYS[0])
     second = next(node for node in world.others(first) if node is not late)
-    copy, second.core._splits._copy = second.core._splits._copy, lambda shard, now_ms: None  # so it cannot apply the split
+    copy, second.core.replica_set.splits._copy = (
+        second.core.replica_set.splits._copy,
+        lambda shard, now_ms: None,
+    )  # so it cannot apply the split
     world.tell_system("split", {"shard": SHARD, "at": sorted(key_hash("tally", key) for key in KEYS)[len(KEYS) // 2]})
     world.run_until(lambda: has_split(first, child))
     tap.loses_history = lambda chunk: chunk.sender != first.core.replicas[SHARD].replica
@@ -402,7 +405,7 @@ def test_history_resumed_from_a_pre_split_peer_has_no_gap() -> None:
     tap.loses_history = lambda chunk: chunk.sender == first.core.replicas[SHARD].replica
     world.run_until(lambda: second.name in tap.history_from)
     world.run(200)
-    tap.deaf, second.core._splits._copy = None, copy
+    tap.deaf, second.core.replica_set.splits._copy = None, copy
     tap.loses_history = lambda chunk: True  # what its own node hands over comes first
     world.run_until(lambda: child in late.core.replicas and late.core.replicas[SHARD].stored.leaving is None)
     tap.loses_history = lambda chunk: False
@@ -417,7 +420,10 @@ def test_a_snapshot_resumed_from_a_pre_split_leader_loses_no_document() -> None:
     tap, child = Tap(world), ShardId(SHARD + 1)
     first = world.leader(KEYS[0])
     second = next(node for node in world.others(first) if node is not late)
-    copy, second.core._splits._copy = second.core._splits._copy, lambda shard, now_ms: None  # so it cannot apply the split
+    copy, second.core.replica_set.splits._copy = (
+        second.core.replica_set.splits._copy,
+        lambda shard, now_ms: None,
+    )  # so it cannot apply the split
     tap.loses = lambda chunk: True
     late.boot()
     world.run_until(lambda: late.core.replicas[SHARD].stored.partial is not None)
@@ -431,7 +437,7 @@ def test_a_snapshot_resumed_from_a_pre_split_leader_loses_no_document() -> None:
     world.run_until(lambda: has_installed(late), within_ms=60_000)
     assert tap.senders[-1] == second.name
     assert max(tap.records.values()) == 1, "it went on, and did not begin again"
-    second.core._splits._copy = copy
+    second.core.replica_set.splits._copy = copy
     world.run_until(lambda: has_split(late, child) and has_split(second, child), within_ms=60_000)
     for key in KEYS:
         shard = second.core.router.shard_of("tally", key)
@@ -445,15 +451,18 @@ def test_a_snapshot_brings_no_documents_that_have_left_the_receiver() -> None:
     tap, child = Tap(world), ShardId(SHARD + 1)
     first, new = world.leader(KEYS[0]), world.nodes[NodeId("n4")]
     second = next(node for node in world.others(first) if node is not new)
-    copy, second.core._splits._copy = second.core._splits._copy, lambda shard, now_ms: None  # so it cannot apply the split
+    copy, second.core.replica_set.splits._copy = (
+        second.core.replica_set.splits._copy,
+        lambda shard, now_ms: None,
+    )  # so it cannot apply the split
     world.tell_system("split", {"shard": SHARD, "at": sorted(key_hash("tally", key) for key in KEYS)[len(KEYS) // 2]})
     world.run_until(lambda: has_split(first, child))
     tap.loses = lambda chunk: chunk.sender != second.core.replicas[SHARD].replica or bool(chunk.end)
-    first.core.changes.move_step(SHARD, None, new.name, world.now_ms)
+    first.core.replica_set.changes.move_step(SHARD, None, new.name, world.now_ms)
     world.run_until(lambda: SHARD in new.core.replicas)
-    first.core.changes.transfer(SHARD, second.name, world.now_ms)
+    first.core.replica_set.changes.transfer(SHARD, second.name, world.now_ms)
     world.run_until(lambda: partial_of(new) == b"tally\0" + KEYS[-1].encode())
-    second.core._splits._copy = copy
+    second.core.replica_set.splits._copy = copy
     world.run_until(lambda: has_split(second, child))
     tap.loses = lambda chunk: False
     replica = new.core.replicas[SHARD]
@@ -468,7 +477,7 @@ def test_a_replica_that_is_behind_a_split_takes_a_snapshot_from_before_it() -> N
     tap, child = Tap(world), ShardId(SHARD + 1)
     first = world.leader(KEYS[0])
     second = next(node for node in world.others(first) if node is not late)
-    second.core._splits._copy = lambda shard, now_ms: None  # so it cannot apply the split
+    second.core.replica_set.splits._copy = lambda shard, now_ms: None  # so it cannot apply the split
     tap.loses = lambda chunk: True
     late.boot()
     replica = late.core.replicas[SHARD]
@@ -611,7 +620,11 @@ def test_all_receivers_get_a_snapshot_although_few_transfers_run_at_a_time(monke
     def everywhere() -> bool:
         nonlocal most
         for node in world.nodes.values():
-            most = max(most, len(node.core._transfers._sending._outgoing), len(node.core._transfers._receiving._incoming))
+            most = max(
+                most,
+                len(node.core.replica_set.transfers._sending._outgoing),
+                len(node.core.replica_set.transfers._receiving._incoming),
+            )
         replicas = [late.core.replicas[ShardId(shard)] for shard in range(1, 5)]
         return all(replica.cache.generation == 1 and not replica.incomplete for replica in replicas)
 
@@ -644,7 +657,7 @@ def test_a_node_that_receives_nothing_does_not_block_snapshots_for_others(is_hea
     shards = sorted({world.shard_of(key) for key in KEYS})
     for shard in shards:
         if world.leader_of(shard) is not leader:
-            world.leader_of(shard).core.changes.transfer(shard, leader.name, world.now_ms)
+            world.leader_of(shard).core.replica_set.changes.transfer(shard, leader.name, world.now_ms)
     world.run_until(lambda: all(leader.core.replicas[shard].serves for shard in shards))
     world.cut_off(hung.name)
     world.cut -= {(hung.name, name) for name in world.names if is_heard}
@@ -654,7 +667,7 @@ def test_a_node_that_receives_nothing_does_not_block_snapshots_for_others(is_hea
         world.run(200)
     late.boot()
     world.run(3 * ELECTION_TIMEOUT_MS)
-    assert late.core._transfers.installed == len(shards)
+    assert late.core.replica_set.transfers.installed == len(shards)
 
 
 # -- damage --------------------------------------------------------------------------------------------------------------
@@ -668,7 +681,7 @@ def test_a_damaged_replica_that_had_to_wait_gets_a_snapshot_as_new_as_its_log(mo
     store.away = True
     add(client, store, 3)
     leader = world.leader("a")
-    replica, sender = leader.core.replicas[shard_of(world)], leader.core._transfers._sending
+    replica, sender = leader.core.replicas[shard_of(world)], leader.core.replica_set.transfers._sending
     other, damaged = (peer for peer, node in replica.raft.configuration.places if node != leader.name)
     sender.open(replica, other, world.now_ms, ReadyBuilder())
     sender.on_request(replica, damaged, world.now_ms, ReadyBuilder())
@@ -710,7 +723,7 @@ def test_a_replica_whose_raft_has_stopped_installs_nothing_until_its_restart() -
     halfway(world, late)
     replica.health = replica.health.after(HealthEvent.LOG_CONTRADICTED, "two leaders")
     world.run(5_000)
-    assert late.core._transfers.installed == 0
+    assert late.core.replica_set.transfers.installed == 0
     assert replica.health.cause == "two leaders"
     late.crash()
     late.boot()

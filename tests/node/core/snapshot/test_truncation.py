@@ -11,7 +11,7 @@ import pytest
 
 from cluster.foundation.session.operations import Kind
 from cluster.ids import ShardId
-from cluster.node.core.node_core import CoreConfig
+from cluster.node.core.config import CoreConfig
 from cluster.raft.events import Compact
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.replica import ShardReplica
@@ -51,7 +51,7 @@ class Watch:
             other = node.core.replicas[SHARD]
             if not node.up or other is replica:
                 continue
-            sending = self.world.nodes[replica.node].core._transfers._sending._outgoing.get((SHARD, other.replica))
+            sending = self.world.nodes[replica.node].core.replica_set.transfers._sending._outgoing.get((SHARD, other.replica))
             partial = other.stored.partial
             if sending is not None and sending.pull is not None and partial is not None:
                 assert index <= partial.point, "a snapshot in flight will be replayed from there"

@@ -55,8 +55,8 @@ def lose_majority(store: Store) -> None:
 def drop_replica(store: Store) -> None:
     """n1 has no replica of tally/a."""
     core, shard = store.world.nodes["n1"].core, shard_of(store.world)
-    core.custody.retire(shard, core.replicas[shard].raft.term, "a test")
-    core.custody.give_up(shard)
+    core.replica_set.custody.retire(shard, core.replicas[shard].raft.term, "a test")
+    core.replica_set.custody.give_up(shard)
 
 
 def planned(store: Store, **options: bool) -> tuple[Recovery, RecoveryPlan]:

@@ -55,7 +55,7 @@ def test_the_sum_of_all_coins_is_constant_at_every_moment(seed: int) -> None:
         if step % 7 == 3:
             key = chance.choice(keys)
             leader = bank.leader(key)
-            leader.core.changes.transfer(bank.shard_of(key), chance.choice(world.others(leader)).name, world.now_ms)
+            leader.core.replica_set.changes.transfer(bank.shard_of(key), chance.choice(world.others(leader)).name, world.now_ms)
         if step == 15:
             bank.split(chance.choice(keys))
         bank.store.run(chance.randint(10, 200))

@@ -30,9 +30,9 @@ def hand_over(store: Store, joined: SimulatedNode) -> None:
     leader = leader_of(world, shard)
     leaving = next(name for name in world.nodes if name not in (leader.name, joined.name))
     for _ in range(20):
-        leader.core.changes.move_step(shard, leaving, joined.name, world.now_ms)
+        leader.core.replica_set.changes.move_step(shard, leaving, joined.name, world.now_ms)
         store.run(100)
-    leader.core.changes.transfer(shard, joined.name, world.now_ms)
+    leader.core.replica_set.changes.transfer(shard, joined.name, world.now_ms)
     store.run(500)
     assert joined.core.replicas[shard].serves
 

@@ -1,0 +1,134 @@
+"""The replicas of one node as a set: their lifecycle, placement, custody and recovery."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from cluster.ids import ShardId
+from cluster.node.core.context import CoreContext
+from cluster.node.core.divergence.detector import DivergenceDetector
+from cluster.node.core.files.task import FilesTask
+from cluster.node.core.node_metadata import ReplicaRecord, StoredState
+from cluster.node.core.outbox import Outbox
+from cluster.node.core.placement.agent import PlacementAgent
+from cluster.node.core.placement.confchange import ConfigurationChanges
+from cluster.node.core.replicas.aborts import Aborts
+from cluster.node.core.replicas.archived_replicas import ArchivedReplicas
+from cluster.node.core.replicas.custody import Custody
+from cluster.node.core.replicas.halts import Halts
+from cluster.node.core.replicas.lagging import LaggingReplicas
+from cluster.node.core.replicas.lifecycle import ReplicaLifecycle
+from cluster.node.core.replicas.lost_logs import LostLogs
+from cluster.node.core.replicas.peer_failures import PeerFailures
+from cluster.node.core.replicas.quorum_recovery import QuorumRecovery
+from cluster.node.core.replicas.registry import ReplicaRegistry
+from cluster.node.core.replicas.retired_store import CopyRelocator, CopyShard
+from cluster.node.core.replicas.split_cleanup import SplitCleanupGuard
+from cluster.node.core.replicas.splits import SplitExecutor
+from cluster.node.core.replicas.survivors import Survivors
+from cluster.node.core.replicas.witnesses import Witnesses
+from cluster.node.core.snapshot.retired_history import RetiredHistory
+from cluster.node.core.snapshot.transfers import Transfers
+from cluster.node.core.subsystems.clients import ClientSide
+from cluster.shard.faults.salvage import ReadSalvage
+from cluster.shard.replica import ShardReplica
+from cluster.shard.storage.history import HistoryStore
+from cluster.shard.storage.refused_heals import RefusedHeal
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicaStorage:
+    """The operations through which a `ReplicaSet` reaches data on disk that no running replica owns.
+
+    open_replica: opens the replica that a record describes, at the given time.
+    """
+
+    open_replica: Callable[[ReplicaRecord, float], ShardReplica]
+    refused_heals: Callable[[], list[RefusedHeal]]
+    read_salvage: ReadSalvage
+    copy_shard: CopyShard
+    history_of: Callable[[ShardId], HistoryStore]
+
+
+class ReplicaSet:
+    """The components that create, move, split, repair and remove the replicas in `CoreContext.replicas`."""
+
+    def __init__(
+        self,
+        context: CoreContext,
+        stored: StoredState,
+        storage: ReplicaStorage,
+        transfers: Transfers,
+        clients: ClientSide,
+        outbox: Outbox,
+    ) -> None:
+        self._context = context
+        config, files = context.config, context.files
+
+        # Membership and placement.
+        self.transfers = transfers
+        self.peer_failures = PeerFailures(context, clients.streams, transfers, config.election_timeout_ms)
+        self.changes = ConfigurationChanges(context)
+        self.placement = PlacementAgent(context, self.changes, clients.streams, clients.routes.leader, config.placement)
+        self.registry = registry = ReplicaRegistry(
+            context, stored.records, stored.relocated, storage.open_replica, transfers, outbox, clients.document_streams
+        )
+        self.files = FilesTask(
+            context, files, context.uploads, registry.has_unsettled, config.snapshot_bytes_per_second, context.now_ms
+        )
+        self.changes.has_files = self.files.catch_up.has_all
+        self.changes.can_take_over = self.files.catch_up.can_take_over
+
+        # Custody of the data that leaves service.
+        self.relocator = relocator = CopyRelocator(context, files, registry, storage.copy_shard, storage.read_salvage)
+        self.retired_history = RetiredHistory(
+            context, transfers.bucket, config.snapshot_chunk_bytes, relocator.place_with, storage.history_of
+        )
+        self.witnesses = Witnesses(context, files, registry, self.retired_history)
+        self.custody = custody = Custody(context, registry, relocator, self.witnesses, storage.read_salvage)
+        self.split_cleanup = SplitCleanupGuard(context, registry, relocator, custody, self.witnesses)
+
+        # Faults and recovery.
+        self.lost_logs = lost_logs = LostLogs(
+            context, registry, custody, self.changes, storage.read_salvage, blank=stored.blank
+        )
+        self.lagging = LaggingReplicas(context, transfers)
+        self.halts = Halts(context)
+        self.aborts = Aborts(context)
+        self.divergences = DivergenceDetector(context.node, context.connected, context.replicas, stored.divergence_reports)
+        survivors = Survivors(context, registry, lost_logs, relocator, self.divergences.reports, storage.refused_heals)
+        self.recovery = QuorumRecovery(
+            context, registry, lost_logs, custody, relocator, survivors, stored.agreed, stored.ended_lines, stored.line_ceiling
+        )
+        self.witnesses.is_ending = self.recovery.is_ending
+
+        # Creation, removal and splits.
+        self.lifecycle = ReplicaLifecycle(context, registry, lost_logs, custody, relocator, self.recovery, outbox)
+        self.archived_replicas = ArchivedReplicas(context, registry, self.lifecycle, self.recovery, survivors)
+        self.splits = SplitExecutor(
+            context,
+            registry,
+            self.split_cleanup,
+            clients.routes.locate,
+            self.placement.map_sync.report_split,
+            self.divergences,
+            self.lifecycle.vacate,
+        )
+
+    def save_records(self, shard: ShardId | None) -> int:
+        """Checkpoint all changed documents of one shard, or of all shards, in the next turn. Returns their number."""
+        context = self._context
+        replicas = [replica for replica in context.replicas.values() if shard in (None, replica.id)]
+        records = sum(len(replica.cache.unsaved) for replica in replicas)
+        for replica in replicas:
+            with context.work_for(replica):
+                replica.save_all(context.turn)
+        return records
+
+    def forget_failed(self, replica: ShardReplica) -> None:
+        """Drop the state of a replica that raised an unexpected exception, including its unsent messages."""
+        replica.shard = self.registry.records[replica.id].shard  # roll back any split that was not written
+        self._context.liveness.delist(replica.id)
+        self.divergences.reset(replica)
+        self.registry.disconnect(replica.id)
