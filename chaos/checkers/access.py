@@ -44,7 +44,7 @@ class Access(Checker):
             access = node.core.metadata.current.access
             forgotten = [user for user in self._revoked if not access.revoked_until_s(user)]
             if forgotten:
-                raise Violation("access", f"{node.name} takes tokens of {', '.join(forgotten)} that were revoked")
+                raise Violation("access", f"{node.name} accepts revoked tokens of {', '.join(forgotten)}")
             authority = access.authority(AUTHORITY)
             if self._given and (authority is None or authority.issuer is None or authority.issuer.keys != GIVEN):
-                raise Violation("access", f"{node.name} has not the keys that an operator has given for {AUTHORITY}")
+                raise Violation("access", f"{node.name} does not have the issuer keys that the operator set for {AUTHORITY}")

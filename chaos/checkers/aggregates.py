@@ -81,8 +81,8 @@ class Aggregates(WorkloadChecker):
         before = {key: shown for key, (_, shown) in count.changed.items()}
         expected = self._recounted(replica, before)
         if expected is not None and _told(expected) != _told(count.totals[AGGREGATE]):
-            what = f"shard {replica.id} at {replica.applied} has added up {_told(count.totals[AGGREGATE])}"
-            raise Violation("aggregates", f"{what}, and its documents give {_told(expected)}")
+            what = f"the aggregate of shard {replica.id} at index {replica.applied} is {_told(count.totals[AGGREGATE])}"
+            raise Violation("aggregates", f"{what}, but its documents add up to {_told(expected)}")
         self.world.marks["totals_compared"] += 1
 
     def _recounted(self, replica: ShardReplica, before: dict[str, bytes | None]) -> Total | None:
@@ -126,23 +126,26 @@ class Aggregates(WorkloadChecker):
         assert call.reply is not None
         counted = msgspec.json.decode(call.reply.payload, type=Counted)
         if counted.left_out:
-            raise Violation("aggregates", f"{call.client} gets a result that omits {counted.left_out} documents")
+            raise Violation("aggregates", f"{call.client} received an aggregate that omits {counted.left_out} documents")
         value = counted.value
         numbers: dict[str, int] = value["numbers"]
         self.world.marks["aggregates_told"] += 1
         if self._divided[call.number] < self.world.marks["shards_divided"]:
             self.world.marks["aggregates_told_over_a_split"] += 1
         if any(times != 1 for times in value["times"].values()):
-            raise Violation("aggregates", f"{call.client} is told of documents that were counted twice: {value}")
+            raise Violation("aggregates", f"{call.client} received an aggregate that counts documents twice: {value}")
         doubtful = {other.name[1] for other in self.world.history.calls if other.kind is Kind.DELETE}
         for key, floor in self._floors[call.number].items():
             if numbers.get(key, 0) < floor and key not in doubtful:
-                raise Violation("aggregates", f"{key} had {floor} when {call.client} asked, which is told {numbers}")
+                raise Violation(
+                    "aggregates",
+                    f"stale aggregate: {key} had {floor} before the query of {call.client}, which returned {numbers}",
+                )
         best = sorted(((number, key) for key, number in numbers.items()), reverse=True)[:2]
         told = [(row["value"]["number"], row["document"]) for row in value["best"]]
         least = min(numbers.values(), default=None)
         if (value["total"], value["least"]) != (sum(numbers.values()), least) or told != best:
-            raise Violation("aggregates", f"{call.client} is told what does not go together: {value}")
+            raise Violation("aggregates", f"{call.client} received an inconsistent aggregate: {value}")
 
     def found(self, call: Call, principal: str, rows: list[dict[str, Any]]) -> None:
         """Check a complete scan of an index. rows: the `Found.rows` of all pages."""
@@ -150,13 +153,18 @@ class Aggregates(WorkloadChecker):
         own = call.channel.endswith(".own")
         places = [(row["value"]["number"], row["document"]) for row in rows]
         if places != sorted(set(places), reverse=msgspec.json.decode(call.payload)["reverse"]):
-            raise Violation("aggregates", f"{call.client} finds documents out of order, or twice: {places}")
+            raise Violation(
+                "aggregates", f"{call.client} received an index page with unordered or duplicate documents: {places}"
+            )
         if own and any(row["value"]["owner"] != principal for row in rows):
-            raise Violation("aggregates", f"{principal} finds what others own: {rows}")
+            raise Violation("aggregates", f"{principal} received index rows that other users own: {rows}")
         for key, number, owner in self._still(call):
             times = [each[1] for each in places].count(key)
             if times != (not own or owner == principal) or (times and (number, key) not in places):
-                raise Violation("aggregates", f"{key} of {owner} has {number} all the time, and {principal} finds {places}")
+                raise Violation(
+                    "aggregates",
+                    f"{key}, owned by {owner}, had the value {number} throughout the query, but {principal} received {places}",
+                )
 
     def _still(self, call: Call) -> Iterator[tuple[str, int, str]]:
         """The key, number and owner of each document whose writes were all acknowledged before the call began."""

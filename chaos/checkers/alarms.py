@@ -75,9 +75,12 @@ class Alarms(WorkloadChecker):
 
     def behind(self) -> list[str]:
         """Answers in flight, and alarms that have not fired."""
-        found = [f"{self._open} answers are on their way"] if self._open else []
+        found = [f"{self._open} answers to asks are in flight"] if self._open else []
         late = self._waiting()
-        return found + [f"{'/'.join(name)} waits for {due_ms}, it is {now_ms}" for name, (due_ms, now_ms) in late.items()]
+        return found + [
+            f"{'/'.join(name)} has an alarm that is due at {due_ms} and still pending at {now_ms}"
+            for name, (due_ms, now_ms) in late.items()
+        ]
 
     def _waiting(self) -> dict[Name, tuple[int, int]]:
         """The documents with a pending deadline, each with (deadline, current time at its leader)."""
@@ -95,7 +98,7 @@ class Alarms(WorkloadChecker):
         for name, view in self.world.final_views().items():
             if name == SILENT:
                 if view["rung"]:
-                    raise Violation("alarms", f"{'/'.join(name)} is a fork and rang: {view['rung']}")
+                    raise Violation("alarms", f"{'/'.join(name)} is a fork, but fired inherited alarms: {view['rung']}")
             elif name[0] == SPACE:
                 self._rung(name, view)
                 self._concluded(name, view)
@@ -107,23 +110,33 @@ class Alarms(WorkloadChecker):
         for number, due_ms in armed.items():
             times = counted.pop(number, 0)
             if number in cancelled and times:
-                raise Violation("alarms", f"{'/'.join(name)}: {number} was cancelled and rang")
+                raise Violation("alarms", f"{'/'.join(name)}: alarm {number} fired although it was cancelled")
             if number not in cancelled and times != 1:
-                raise Violation("alarms", f"{'/'.join(name)}: {number}, due at {due_ms}, rang {times} times")
+                raise Violation(
+                    "alarms", f"{'/'.join(name)}: alarm {number}, due at {due_ms}, fired {times} times instead of once"
+                )
         if counted:
-            raise Violation("alarms", f"{'/'.join(name)}: {list(counted)} rang and were never armed")
+            raise Violation("alarms", f"{'/'.join(name)}: alarms {list(counted)} fired but were never set")
         for number, rang_ms in zip(view["rung"], view["times"], strict=True):
             if int(rang_ms) < int(armed[number]):
-                raise Violation("alarms", f"{'/'.join(name)}: {number} rang at {rang_ms}, before its time {armed[number]}")
+                raise Violation(
+                    "alarms", f"{'/'.join(name)}: alarm {number} fired at {rang_ms}, before its due time {armed[number]}"
+                )
         self.world.marks["alarms_rung"] += len(view["rung"])
 
     def _concluded(self, name: Name, view: Any) -> None:
         answers = dict(zip(view["concluded"], view["answers"], strict=True))
         if sorted(view["concluded"]) != sorted(view["asked"]):
-            raise Violation("asks", f"{'/'.join(name)} asked {list(view['asked'])} and concluded {view['concluded']}")
+            raise Violation(
+                "asks", f"{'/'.join(name)} opened the asks {list(view['asked'])}, but concluded {view['concluded']}"
+            )
         for (document, ask), counted in self._counted.items():
             if document == name and counted != [answers.get(ask)]:
-                raise Violation("asks", f"{'/'.join(name)}: {counted} were told that they count, {answers.get(ask)!r} does")
+                raise Violation(
+                    "asks",
+                    f"{'/'.join(name)}: the answers of {counted} were acknowledged, "
+                    f"but the document recorded {answers.get(ask)!r}",
+                )
         self.world.marks["asks_timed_out"] += view["answers"].count("")
 
 

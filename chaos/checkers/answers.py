@@ -64,22 +64,22 @@ class ResponseChecker(Checker):
     def _refused(self, call: Call, reason: str) -> None:
         meant = reason == "HANDLER_FAILED" and call.name[0] in _FAIL and call.kind is Kind.SEND
         if reason in _OPERATOR and not meant:
-            raise Violation("answers", f"a client was told {reason}: {call}")
+            raise Violation("answers", f"a client received the unexpected error {reason}: {call}")
         if reason == "KEY_REUSED":
-            raise Violation("answers", f"a client repeated itself letter by letter and was told {reason}: {call}")
+            raise Violation("answers", f"an identical retry was rejected with {reason}: {call}")
         if reason == "OUTCOME_UNKNOWN" and not call.unary and not call.gave_up and not self._may_be_forgotten(call):
-            raise Violation("exactly once", f"the document has room for every session, and has forgotten this one: {call}")
+            raise Violation("exactly once", f"the document evicted a session although its session table is not full: {call}")
         assert call.reply is not None
         failure = call.reply.failure
         if failure is not None and failure.retryable and not (call.unary or call.gave_up or _found_no_room(call, failure)):
-            raise Violation("answers", f"a session gives up what it could repeat: {call}")
+            raise Violation("answers", f"a session failed an operation that it could have retried: {call}")
         seen = call.own_floor if call.consistency is Consistency.AT_LEAST else call.floor
         if reason == "UNKNOWN_DOCUMENT" and seen[0] > 0:
-            raise Violation("linearizability", f"a document that was seen at {seen} is said never to have been: {call}")
+            raise Violation("linearizability", f"a document that was observed at {seen} is reported as never created: {call}")
         if reason == "DOCUMENT_DELETED" and not any(
             other.kind is Kind.DELETE and other.name == call.name for other in self.world.history.calls
         ):
-            raise Violation("linearizability", f"nobody deleted this document: {call}")
+            raise Violation("linearizability", f"a document is reported as deleted, but no client deleted it: {call}")
 
     def _may_be_forgotten(self, call: Call) -> bool:
         """Whether the outcome of a session's write may legitimately be unknown.
@@ -106,12 +106,15 @@ class ResponseChecker(Checker):
             self._recreated(call)
         other = self.acked.setdefault((call.name, place), call)
         if other is not call:
-            raise Violation("exactly once", f"two calls were acknowledged at {place}: {other} and {call}")
+            raise Violation("exactly once", f"two calls were acknowledged at the same position {place}: {other} and {call}")
         if call.unary:
             return
         before = self._last_ack.get((call.client, call.name))
         if before is not None and before.number < call.number and before.place >= place:
-            raise Violation("order", f"{call} is acknowledged at {place}, behind what was sent before it: {before}")
+            raise Violation(
+                "order",
+                f"session order is violated: {call} was acknowledged at {place}, which is not after the earlier call {before}",
+            )
         if before is None or before.number < call.number:
             self._last_ack[(call.client, call.name)] = call
 
@@ -120,16 +123,20 @@ class ResponseChecker(Checker):
         epoch = call.place[0]
         ends = sum(other.kind is Kind.DELETE and other.name == call.name for other in self.world.history.calls)
         if epoch > 1 + ends:
-            raise Violation("answers", f"a document is created for the {epoch}th time after {ends} deletions: {call}")
+            raise Violation("answers", f"a document was created in epoch {epoch} after only {ends} deletions: {call}")
 
     def _read(self, call: Call) -> None:
         place = call.place
         if call.consistency is Consistency.LINEARIZABLE and place < call.floor:
             raise Violation(
-                "linearizability", f"a read that began when {call.floor} had been told is answered at {place}: {call}"
+                "linearizability",
+                f"stale read: it began after {call.floor} was acknowledged, but was served at {place}: {call}",
             )
         if not call.unary and place < call.own_floor:
-            raise Violation("monotonic reads", f"a client that had seen {call.own_floor} is answered at {place}: {call}")
+            raise Violation(
+                "monotonic reads",
+                f"non-monotonic read: the client had observed {call.own_floor}, but was served at {place}: {call}",
+            )
         assert call.reply is not None
         self.shown(call.name, place, call.client, msgspec.json.decode(call.reply.payload), asked=call.payload)
 
@@ -138,7 +145,7 @@ class ResponseChecker(Checker):
         newest = self.world.replicas.newest.get(name, NOWHERE)
         if place > newest:
             raise Violation(
-                "ahead of commit", f"{name} {place} was told, but no replica has come further than {newest}: {told}"
+                "ahead of commit", f"a client observed {name} at {place}, but no replica has applied more than {newest}: {told}"
             )
 
     def shown(self, name: Name, place: Revision, viewer: str, view: Any, asked: bytes = b"") -> None:
@@ -154,14 +161,18 @@ class ResponseChecker(Checker):
             self._private(name, place, principal, view)
         first = self.views.setdefault((name, place, principal, asked), view)
         if first != view:
-            raise Violation("equal views", f"{viewer} ({principal}) is shown {view} at {name} {place}, and was shown {first}")
+            raise Violation(
+                "equal views",
+                f"{viewer} ({principal}) received {view} for {name} at {place}, "
+                f"but an earlier view of that position was {first}",
+            )
 
     def _private(self, name: Name, place: Revision, principal: str, view: Any) -> None:
         """Check that only members of a chat see its members and messages."""
         shown = sorted({"members", "messages"} & view.keys())
         if shown and principal not in view.get("members", ()):
             raise Violation(
-                "privacy", f"{principal} is no member of {'/'.join(name)} at {place} and is shown its {shown}: {view}"
+                "privacy", f"{principal} is not a member of {'/'.join(name)} at {place}, but received its {shown}: {view}"
             )
 
     def finished(self) -> None:
@@ -169,10 +180,12 @@ class ResponseChecker(Checker):
         final = self.world.final_places()
         for (name, place), call in self.acked.items():
             if place > final.get(name, (0, 0)):
-                raise Violation("lost", f"acknowledged at {place}, but the document ends at {final.get(name)}: {call}")
+                raise Violation(
+                    "lost", f"lost write: acknowledged at {place}, but the document ends at {final.get(name)}: {call}"
+                )
         for name, place in self.world.history.told.items():
             if place > final.get(name, (0, 0)) and not self.world.divergences.undecided(name):
-                raise Violation("lost", f"{place} of {name} was shown, but the document ends at {final.get(name)}")
+                raise Violation("lost", f"a client observed {name} at {place}, but the document ends at {final.get(name)}")
 
 
 def _leaves_number_open(call: Call) -> bool:

@@ -89,14 +89,16 @@ class Archive(Checker):
         if part.recovered:
             if self.recovered:
                 return  # commits after the recovery are not observed
-            raise Violation("archive", f"{name} takes shard {part.shard} for one that was recovered")
+            raise Violation("archive", f"{name} marks shard {part.shard} as recovered, but it never was")
         for run in runs:
             for index, payload in enumerate(run.payloads, run.first_index):
                 if index not in committed:
-                    raise Violation("archive", f"{name} has entry {index} of shard {part.shard}, which is not committed")
+                    raise Violation("archive", f"{name} contains the uncommitted entry {index} of shard {part.shard}")
                 term, known = committed[index]
                 if (run.term, payload) != (term, b"" if known[:1] == _CONFIGURATION else known):
-                    raise Violation("archive", f"{name} has another entry {index} of shard {part.shard} than was committed")
+                    raise Violation(
+                        "archive", f"entry {index} of shard {part.shard} in {name} differs from the committed entry"
+                    )
                 for code in self._lacking_code(self.world.consensus.commands[(part.shard, index)]):
                     self._check_patience(name, code)
         if runs and part.first in there:
@@ -105,9 +107,7 @@ class Archive(Checker):
         skipped = set(range(max(there, default=begins - 1) + 1, part.first))
         if skipped:
             if not skipped <= self._given_up.get(part.shard, set()):
-                raise Violation(
-                    "archive", f"{name} goes on behind {_span(skipped)} of shard {part.shard}, which nobody gave up"
-                )
+                raise Violation("archive", f"{name} skips {_span(skipped)} of shard {part.shard}, which no replica abandoned")
             self.world.marks["archive_gaps"] += 1
             self.gaps.setdefault(part.shard, set()).update(skipped)
         there.update(range(part.first, part.last + 1))
@@ -123,7 +123,9 @@ class Archive(Checker):
         assert log is not None, name
         waited_ms = self.world.nodes[log.node].clock_ms - self._needed_ms[code][log.node]
         if waited_ms < CODE_PATIENCE_MS:
-            raise Violation("archive", f"{name} comes without the code {code.hex()[:12]}, after only {waited_ms:.0f} ms")
+            raise Violation(
+                "archive", f"{name} was archived without the code {code.hex()[:12]}, after waiting only {waited_ms:.0f} ms"
+            )
 
     # -- log retention -----------------------------------------------------------------------------------------------
 
@@ -147,7 +149,7 @@ class Archive(Checker):
         node, shard, _ = place
         lacking = set(cut) - self._there.get(shard, set()) - self.gaps.get(shard, set())
         if lacking and not released:
-            raise Violation("archive", f"{node} cuts {_span(lacking)} of shard {shard}, which the archive lacks")
+            raise Violation("archive", f"{node} truncated {_span(lacking)} of shard {shard}, which the archive does not have")
         self._given_up.setdefault(shard, set()).update(lacking)
 
     # -- end of the run ----------------------------------------------------------------------------------------------
@@ -155,14 +157,14 @@ class Archive(Checker):
     def behind(self) -> list[str]:
         """The data that is not archived yet: entries, and a base for each shard that has none after a gap."""
         led = [replica for node in self.world.running() for replica in node.core.replicas.values() if replica.serves]
-        return [f"the archive lacks {lacks} of shard {each.id}" for each in led if (lacks := _lacking(each))]
+        return [f"the archive is missing {lacks} of shard {each.id}" for each in led if (lacks := _lacking(each))]
 
     def finished(self) -> None:
         """Check that every committed entry is archived, except in known gaps."""
         for shard, committed in self.world.consensus.committed.items():
             lacking = committed.keys() - self._there.get(shard, set()) - self.gaps.get(shard, set())
             if lacking:
-                raise Violation("archive", f"{_span(lacking)} of shard {shard} never came into the archive")
+                raise Violation("archive", f"{_span(lacking)} of shard {shard} were never archived")
         for node in self.world.running():
             for replica in node.core.replicas.values():
                 if replica.serves and replica.archive is not None:
@@ -186,11 +188,15 @@ class Archive(Checker):
     def _check_hold(self, node: SimulatedNode, shard: ShardId, hold: LogHold) -> None:
         """Check a leader's view of the archive, once the archive has caught up."""
         if hold.released:
-            raise Violation("archive", f"{node.name} cuts the log of shard {shard} for no reason any more")
+            raise Violation(
+                "archive", f"{node.name} still discards the unarchived log of shard {shard}, although the cause is gone"
+            )
         base, through = hold.archived.base, hold.archived.through
         lacking = set(range(base + 1, through + 1)) - self._there[shard]
         if base and lacking:
-            raise Violation("archive", f"{node.name} does not know that the archive lacks {_span(lacking)} of shard {shard}")
+            raise Violation(
+                "archive", f"{node.name} does not report that the archive is missing {_span(lacking)} of shard {shard}"
+            )
 
 
 def _lacking(replica: ShardReplica) -> str:

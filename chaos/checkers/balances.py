@@ -93,7 +93,9 @@ class Balances(WorkloadChecker):
     def _check_refusal(self, name: CommandKey) -> None:
         """Check that a rejected attempt was sent before the executed one was logged, so that no leader could have seen it."""
         if self._logged_ms.get(name, math.inf) < self._refused_ms.get(name, -math.inf):
-            raise Violation("balances", f"{name[0]}/{name[1]} refuses a repeated command that was in the log, and runs")
+            raise Violation(
+                "balances", f"{name[0]}/{name[1]} rejected the retry of a logged command, although the command runs"
+            )
 
     def applied(self, node: SimulatedNode) -> None:
         """Compare the node's usage counters with the expected totals."""
@@ -103,12 +105,8 @@ class Balances(WorkloadChecker):
         use, lease = usage.spaces.get(SPACE), usage.leases.get(SPACE)
         counted = 0 if use is None else use.steps
         if counted != self._costs[process]:
-            raise Violation(
-                "balances", f"{node.name} counts {counted} steps for {SPACE}, which has used {self._costs[process]}"
-            )
+            raise Violation("balances", f"{node.name} counted {counted} steps for {SPACE}, which used {self._costs[process]}")
         if lease is not None and lease.limited:
             free = self._free.setdefault(process, counted - lease.used)
             if counted - free != lease.used:
-                raise Violation(
-                    "balances", f"{node.name} has charged {lease.used} steps, and {SPACE} has used {counted - free}"
-                )
+                raise Violation("balances", f"{node.name} charged {lease.used} steps, but {SPACE} used {counted - free}")

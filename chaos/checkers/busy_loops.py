@@ -34,7 +34,9 @@ class BusyLoops(Checker):
     def turned(self, node: SimulatedNode) -> None:
         turns = self._turns[node.name] = 0 if node.waits else self._turns.get(node.name, 0) + 1
         if turns > TURNS_MAX:
-            raise Violation("liveness", f"{node.name} took {turns} turns without a pause, for {', '.join(_causes(node))}")
+            raise Violation(
+                "liveness", f"busy loop: {node.name} ran {turns} turns without waiting, because of {', '.join(_causes(node))}"
+            )
 
 
 def _causes(node: SimulatedNode) -> list[str]:

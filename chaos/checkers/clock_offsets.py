@@ -40,13 +40,16 @@ class ClockOffsetChecker(WorkloadChecker):
     def stamped(self, shard: ShardId, index: int, time_ms: int) -> None:
         """Check the timestamp of a committed entry."""
         if (ahead_ms := time_ms - self.world.true_wall_ms) > self._ahead_ms_max:
-            raise Violation("time", f"one clock is wrong, and entry {index} of shard {shard} is {ahead_ms // 1000} s ahead")
+            raise Violation(
+                "time",
+                f"only one clock is wrong, but the timestamp of entry {index} of shard {shard} is {ahead_ms // 1000} s ahead",
+            )
 
     def behind(self) -> list[str]:
         """The clock offsets that a node still estimates wrongly. Some heartbeats may have been too slow for a measurement."""
         running = {node.name: node for node in self.world.running()}
         return [
-            f"{node.name} takes the clock of {peer} to be {ahead_ms:.0f} ms ahead of its own"
+            f"{node.name} wrongly estimates that the clock of {peer} is {ahead_ms:.0f} ms ahead of its own"
             for node in running.values()
             for peer, ahead_ms in node.core.context.clocks.peers_ahead_ms().items()
             if peer in running and abs(ahead_ms - (running[peer].wall_ms - node.wall_ms)) > ERROR_MS_MAX

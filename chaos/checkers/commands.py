@@ -43,11 +43,12 @@ class Commands(Checker):
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         where = (shard, index, offset)
         if index not in self.world.consensus.committed.get(ShardId(shard), ()):
-            raise Violation("state machine safety", f"{node.name} runs entry {index} of shard {shard}, which is not committed")
+            raise Violation("state machine safety", f"{node.name} applied the uncommitted entry {index} of shard {shard}")
         first = self._at.setdefault(where, command)
         if first is not command and first != command:
             raise Violation(
-                "state machine safety", f"{node.name} runs another command at shard, entry, offset {where} than others"
+                "state machine safety",
+                f"{node.name} applied a different command than other replicas at (shard, entry, offset) {where}",
             )
         if not command.session or first is not command:
             return
@@ -61,8 +62,9 @@ class Commands(Checker):
         if self.ran_at.setdefault(name, where) != where:
             raise Violation(
                 "exactly once",
-                f"{node.name} runs {command.channel or command.kind} {command.payload.decode()} of "
-                f"{command.space}/{command.key} (sequence {command.sequence}) at {where}; it ran at {self.ran_at[name]} before",
+                f"{node.name} applied {command.channel or command.kind} {command.payload.decode()} of "
+                f"{command.space}/{command.key} (sequence {command.sequence}) twice: at {where}, "
+                f"and earlier at {self.ran_at[name]}",
             )
         if command.sequence:
             self._in_order(command, where)

@@ -46,4 +46,4 @@ class CompiledCode(WorkloadChecker):
             voters = node.core.replicas[ShardId(shard)].raft.configuration_at(LogIndex(index)).voters
             if voters and len(have) < majority(len(voters)):  # a new replica does not know the voters of early entries
                 name = f"{command.space}/{command.key}"
-                raise Violation("compiled_code", f"{name} got its code when only {len(have)} nodes had compiled it")
+                raise Violation("compiled_code", f"{name} was given new code that only {len(have)} nodes had compiled")

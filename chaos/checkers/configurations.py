@@ -89,11 +89,12 @@ class Configurations:
         if not overlap(before, made):
             raise Violation(
                 "configurations",
-                f"entry {index} of shard {shard} makes {made}, which can decide without entry {before_index}'s {before}",
+                f"entry {index} of shard {shard} sets the configuration {made}, "
+                f"which has a quorum disjoint from a quorum of {before} in entry {before_index}",
             )
         born = [member for member in configuration.members_of(made) if member not in configuration.members_of(before)]
         if born and min(born) <= self._highest[shard]:
-            raise Violation("configurations", f"entry {index} of shard {shard} brings back one of the replicas {born}")
+            raise Violation("configurations", f"entry {index} of shard {shard} reuses one of the replica IDs {born}")
         self._highest[shard] = max(self._highest[shard], *configuration.members_of(made))
         self._committed[shard].append((index, made))
 
@@ -113,7 +114,7 @@ class Configurations:
         for at, made in reversed(self._committed[shard]):
             if at <= index:
                 return made
-        raise Violation("configurations", f"a replica of shard {shard} stands at entry {index}, before the shard began")
+        raise Violation("configurations", f"a replica of shard {shard} is at entry {index}, before the shard's first entry")
 
     def possible(self, shard: ShardId, index: LogIndex) -> list[Configuration]:
         """The configurations whose quorum may have committed entry `index`.

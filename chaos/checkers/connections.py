@@ -46,7 +46,9 @@ class Connections(WorkloadChecker):
         for name, view in views.items():
             here = Counter(view["here"].values())
             if here != watching[name]:
-                late.append(f"{'/'.join(name)} knows {dict(here)}, it is watched by {dict(watching[name])}")
+                late.append(
+                    f"{'/'.join(name)} records the connections {dict(here)}, but its watchers are {dict(watching[name])}"
+                )
         return late
 
     def finished(self) -> None:
@@ -62,16 +64,22 @@ class Connections(WorkloadChecker):
                     known = {connection: str(who) for connection, who in (live.instance.connections or {}).items()}
                     shown = self.world.final_views()[name]["here"]
                     if known != shown:
-                        raise Violation("connections", f"{'/'.join(name)} keeps {known}, its code was told {shown}")
+                        raise Violation(
+                            "connections",
+                            f"{'/'.join(name)} stores the connections {known}, but its handlers were notified of {shown}",
+                        )
 
     def _told_in_turn(self, name: Name, view: Any) -> None:
         there: set[str] = set()
         for told in view["heard"]:
             comes, connection = told[0] == "+", told[1:]
             if comes == (connection in there):
-                what = "came and was there" if comes else "went and was not there"
+                what = "connected while already connected" if comes else "disconnected while not connected"
                 raise Violation("connections", f"{'/'.join(name)}: {connection} {what}: {view['heard']}")
             there ^= {connection}
             self.world.marks["connects_told" if comes else "disconnects_told"] += 1
         if there != set(view["here"]):
-            raise Violation("connections", f"{'/'.join(name)}: {view['here']} are here, of those told {there} are left")
+            raise Violation(
+                "connections",
+                f"{'/'.join(name)}: {view['here']} are connected, but the connect and disconnect events leave {there}",
+            )

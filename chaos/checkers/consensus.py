@@ -92,7 +92,7 @@ class Consensus(Checker):
                     self.configurations.written(shard, index, term, value[_HEADER_BYTES:])
             elif known != value:
                 raise Violation(
-                    "log matching", f"{node} writes another entry at shard, index, term {place} than was written before"
+                    "log matching", f"log matching: {node} wrote a second, different entry at (shard, index, term) {place}"
                 )
 
     # -- outgoing messages -------------------------------------------------------------------------------------------
@@ -114,7 +114,8 @@ class Consensus(Checker):
         first = self._votes.setdefault((shard, voter, term), candidate)
         if first != candidate:
             raise Violation(
-                "election safety", f"replica {voter} of shard {shard} votes for {candidate} in term {term}, before for {first}"
+                "election safety",
+                f"replica {voter} of shard {shard} voted twice in term {term}: for {first}, then for {candidate}",
             )
         key = keys.shard_meta(shard, keys.SHARD_HARD_STATE)
         if (Family.META, key) in node.disk.rotten:
@@ -127,7 +128,7 @@ class Consensus(Checker):
         )
         if state.term < term or (state.term == term and state.vote != candidate):
             raise Violation(
-                "durability", f"{node.name} tells its vote of term {term} in shard {shard} before it is durable ({state})"
+                "durability", f"{node.name} sent its vote for term {term} of shard {shard} before it was durable ({state})"
             )
 
     def _acknowledged(self, node: SimulatedNode, receiver: NodeId, shard: ShardId, reply: AppendEntriesReply) -> None:
@@ -142,7 +143,7 @@ class Consensus(Checker):
         if not held and replica.raft.term > reply.term:
             return  # the sync persisted the entry, but also its truncation by a later leader
         if not held:
-            raise Violation("durability", f"{node.name} acknowledges entry {index} of shard {shard} before it is durable")
+            raise Violation("durability", f"{node.name} acknowledged entry {index} of shard {shard} before it was durable")
         told = (reply.term, index)
         self._acked[(shard, replica.replica)] = max(self._acked.get((shard, replica.replica), told), told)
         self._acked_by[(shard, node.name)] = max(self._acked_by.get((shard, node.name), told), told)
@@ -153,7 +154,10 @@ class Consensus(Checker):
             return
         both = max(led.snapshot.index, replica.raft.snapshot.index) < index <= min(led.last_index, replica.raft.last_index)
         if both and led.term_of(index) != replica.raft.term_of(index):
-            raise Violation("log matching", f"{node.name} acknowledges entry {index} of shard {shard} and has another one")
+            raise Violation(
+                "log matching",
+                f"{node.name} acknowledged entry {index} of shard {shard}, but stores a different entry at that index",
+            )
 
     def _durable_snapshot(self, node: SimulatedNode, shard: ShardId) -> int:
         key = keys.shard_meta(shard, keys.SHARD_SNAPSHOT)
@@ -170,9 +174,7 @@ class Consensus(Checker):
             raft = replica.raft
             told = self._votes.get((shard, raft.replica, raft.term))
             if told is not None and told != raft.vote and not node.wiped:
-                raise Violation(
-                    "durability", f"{node.name} voted for {told} in term {raft.term} of shard {shard} and has forgotten it"
-                )
+                raise Violation("durability", f"{node.name} lost its vote for {told} in term {raft.term} of shard {shard}")
             self._remembers(node, shard, replica)
 
     def stepped(self, node: SimulatedNode) -> None:
@@ -192,7 +194,9 @@ class Consensus(Checker):
             counted = leads and before is not None and before[:2] == (True, raft.term) and raft.commit_index > before[2]
             if counted and raft.term_of(raft.commit_index) != raft.term:
                 raise Violation(
-                    "commitment", f"{node.name} commits entry {raft.commit_index} of an earlier term by counting in {raft.term}"
+                    "commitment",
+                    f"{node.name} committed entry {raft.commit_index} of an earlier term "
+                    f"by counting replicas in term {raft.term}",
                 )
             known = before[3] if before is not None else raft.snapshot.index
             self._matches(shard, replica, LogIndex(min(known, raft.commit_index)))
@@ -209,7 +213,8 @@ class Consensus(Checker):
         if raft.term == term and raft.last_index < index and not node.wiped:
             raise Violation(
                 "durability",
-                f"{node.name} acknowledged entry {index} of shard {shard} in term {term}; its log ends at {raft.last_index}",
+                f"{node.name} acknowledged entry {index} of shard {shard} in term {term}, "
+                f"but its log ends at {raft.last_index}",
             )
 
     def _configured(self, node: SimulatedNode, shard: ShardId, replica: ShardReplica) -> None:
@@ -223,7 +228,9 @@ class Consensus(Checker):
             found = meta.configuration
             if found.voters and found != counted:
                 raise Violation(
-                    "configurations", f"{node.name}'s snapshot of shard {shard} at {meta.index} has {found}, not {counted}"
+                    "configurations",
+                    f"{node.name}'s snapshot of shard {shard} at index {meta.index} "
+                    f"has the configuration {found} instead of {counted}",
                 )
 
     def _matches(self, shard: ShardId, replica: ShardReplica, known: LogIndex) -> None:
@@ -235,7 +242,8 @@ class Consensus(Checker):
             if first != before:
                 raise Violation(
                     "log matching",
-                    f"entry {index} of term {term} in shard {shard} follows term {before} here, {first} elsewhere",
+                    f"log matching: entry {index} of term {term} in shard {shard} follows term "
+                    f"{before} in one log and term {first} in another",
                 )
 
     def _commits(self, node: SimulatedNode, shard: ShardId, replica: ShardReplica, index: int) -> None:
@@ -246,7 +254,8 @@ class Consensus(Checker):
             if known[0] != term:
                 raise Violation(
                     "state machine safety",
-                    f"{node.name} commits term {term} at entry {index} of shard {shard}, others {known[0]}",
+                    f"{node.name} committed entry {index} of shard {shard} with term {term}, "
+                    f"but other replicas committed it with term {known[0]}",
                 )
             return
         value = self._entries[(shard, index, term)]
@@ -271,7 +280,8 @@ class Consensus(Checker):
         if not any(_holds(holders, counted) for counted in self.configurations.possible(shard, LogIndex(index))):
             raise Violation(
                 "durability",
-                f"{node.name} commits entry {index} of shard {shard}, which only {holders or 'nobody'} holds durably",
+                f"{node.name} committed entry {index} of shard {shard} without a quorum: "
+                f"it is durable only on {holders or 'no node'}",
             )
 
     def _splits(self, shard: ShardId, index: LogIndex, entry: SplitEntry) -> None:
@@ -279,7 +289,9 @@ class Consensus(Checker):
         counted = voters_alone(self.configurations.at_snapshot(shard, index))
         if entry.configuration != counted:
             raise Violation(
-                "configurations", f"entry {index} divides shard {shard} with {entry.configuration}, {counted} counts there"
+                "configurations",
+                f"entry {index} splits shard {shard} with the configuration {entry.configuration}, "
+                f"but {counted} is in effect there",
             )
         child = entry.split.child
         self.configurations.began(child, index, counted)
@@ -292,7 +304,8 @@ class Consensus(Checker):
         before_ms = self._time_ms.get(shard, 0)
         if entry.now_ms < before_ms:
             raise Violation(
-                "time", f"entry {index} of shard {shard} is of {entry.now_ms}, the entries before it of {before_ms}"
+                "time",
+                f"time went backwards: entry {index} of shard {shard} has the timestamp {entry.now_ms}, after {before_ms}",
             )
         self._time_ms[shard] = entry.now_ms
         self.world.known_clocks.stamped(shard, index, entry.now_ms)
@@ -314,7 +327,10 @@ class Consensus(Checker):
         raft = replica.raft
         first = self._leaders.setdefault((shard, raft.term), raft.replica)
         if first != raft.replica:
-            raise Violation("election safety", f"replicas {first} and {raft.replica} of shard {shard} lead term {raft.term}")
+            raise Violation(
+                "election safety",
+                f"election safety: replicas {first} and {raft.replica} of shard {shard} both lead term {raft.term}",
+            )
         self.world.elected(node, shard, raft.term)
         start = raft.last_index
         while start > raft.snapshot.index and raft.term_of(start) == raft.term:
@@ -323,7 +339,8 @@ class Consensus(Checker):
         given = [voter for voter in voters_of(counted) if self._votes.get((shard, voter, raft.term)) == raft.replica]
         if not is_quorum(given, counted):
             raise Violation(
-                "election safety", f"{node.name} leads shard {shard} in term {raft.term} by the votes of {given} only"
+                "election safety",
+                f"{node.name} leads shard {shard} in term {raft.term} without a quorum: only {given} voted for it",
             )
         for index, (term, _) in self.committed.get(shard, {}).items():
             if index <= raft.snapshot.index or self._committed_in[(shard, index)] >= raft.term:
@@ -331,7 +348,8 @@ class Consensus(Checker):
             if index > raft.last_index or raft.term_of(LogIndex(index)) != term:
                 raise Violation(
                     "leader completeness",
-                    f"{node.name} leads shard {shard} in term {raft.term} without committed entry {index}",
+                    f"leader completeness: {node.name} leads shard {shard} in term {raft.term} "
+                    f"without the committed entry {index}",
                 )
 
 

@@ -23,4 +23,6 @@ class ReplicaCountChecker(Checker):
         for node in running:
             told = Tolerance(voters_by_shard(node.core), alive).copies
             if told > there:
-                raise Violation("copies", f"{node.name} tells of {told} copies of everything, and there are {there}")
+                raise Violation(
+                    "copies", f"{node.name} reports at least {told} replicas of every shard, but there are only {there}"
+                )

@@ -95,7 +95,7 @@ class Deletions(Checker):
             self.world.marks["deletions_judged"] += 1
             if len(holders) < wanted and not self._is_excused(deletion, document, command):
                 what = f"{node.name} deletes {kind} of {document} at entry {command.log_index}"
-                raise Violation("copies", f"{what}, which leaves it on {', '.join(holders) or 'no disk'}")
+                raise Violation("copies", f"{what}, which leaves too few copies, on {', '.join(holders) or 'no disk'}")
 
     def _dropped(self, deletion: _Deletion, document: DocumentId) -> Iterator[tuple[Kind, Command, list[NodeId]]]:
         """Yield what the disk loses of a document, each time with the other nodes that have it."""

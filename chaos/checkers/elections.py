@@ -21,4 +21,4 @@ class Elections(Checker):
         schedule = node.core._schedule
         for shard in schedule.standing:
             if shard not in schedule.ready and node.core.replicas[shard].raft.asleep:
-                raise Violation("elections", f"shard {shard} sleeps on {node.name}, and holds room for an election")
+                raise Violation("elections", f"shard {shard} is quiescent on {node.name}, but still holds an election slot")

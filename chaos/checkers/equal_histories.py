@@ -40,4 +40,6 @@ class EqualHistories(Checker):
                 if missing := own.union(*rows.values()) - own:
                     first = min(missing)
                     row = f"{keys.history_document_of(first.removeprefix(prefix))} at {keys.history_position(first)}"
-                    raise Violation("equal histories", f"{name} misses {len(missing)} rows of shard {shard}, such as {row}")
+                    raise Violation(
+                        "equal histories", f"{name} is missing {len(missing)} history rows of shard {shard}, such as {row}"
+                    )

@@ -44,7 +44,7 @@ class Erasures(Checker):
         if not self.secrets or not self.world.scenario.limits.checkpoints:
             return []
         return [
-            f"the log of {node.name} still has what {key} was told"
+            f"the log of {node.name} still contains erased data of {key}"
             for node in self.world.running()
             for shard, replica in node.core.replicas.items()
             for value in (() if _is_kept(replica) else _values(node, Family.LOG, keys.log_entry(shard, 0)[:4]))
@@ -60,7 +60,7 @@ class Erasures(Checker):
             if (SPACE, key) in records:
                 values.append(msgspec.msgpack.encode(records[SPACE, key]))
             if any(form in value for value in values for form in told):
-                raise Violation("erasures", f"what {key} was told came back out of the archive")
+                raise Violation("erasures", f"erased data of {key} was restored from the archive")
 
     def finished(self) -> None:
         """Check that no running node stores erased data."""
@@ -69,7 +69,7 @@ class Erasures(Checker):
                 replica = node.core.replicas.get(node.core.router.shard_of(SPACE, key))
                 for what, value in _stored(node, replica, DocumentId(SPACE, key)) if replica is not None else ():
                     if secret in value:
-                        raise Violation("erasures", f"{node.name} still has what {key} was told in {what}: {value!r}")
+                        raise Violation("erasures", f"{node.name} still has erased data of {key} in {what}: {value!r}")
 
 
 def _is_kept(replica: ShardReplica) -> bool:

@@ -47,4 +47,4 @@ class FailureDomains(Checker):
                     domain := avoidable_risk(leader.id, voters, domains, metadata.placement.replication_factor)
                 ):
                     where = ", ".join(f"{voter} in {domains[voter]}" for voter in sorted(voters))
-                    raise Violation("failure domains", f"shard {leader.id} has no majority without {kind} {domain}: {where}")
+                    raise Violation("failure domains", f"shard {leader.id} loses its quorum if {kind} {domain} fails: {where}")

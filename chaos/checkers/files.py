@@ -55,7 +55,10 @@ class Files(Checker):
         for hash, _, _ in uploads_in(command.payload):
             lacking = [places[voter] for voter in configuration.voters if not self._has(places[voter], hash)]
             if 2 * len(lacking) >= len(configuration.voters):
-                raise Violation("files", f"entry {index} of shard {shard} names {hash[:8]}, which {', '.join(lacking)} lack")
+                raise Violation(
+                    "files",
+                    f"entry {index} of shard {shard} references file {hash[:8]}, which is missing on {', '.join(lacking)}",
+                )
 
     def _has(self, name: NodeId, hash: str) -> bool:
         """Whether a node has synced a file. A node that is permanently gone counts as having it."""
@@ -79,7 +82,7 @@ class Files(Checker):
                 if key.startswith(prefix + SPACE.encode()) and hash in files_of(_state(node, key)):
                     if not replica.cache.owns(*keys.document_of(key[len(prefix) :])):
                         continue  # a checkpoint left over from a split may be older than the one in the new shard
-                    raise Violation("files", f"{node.name} erases {hash[:8]}, which {key[8:]!r} names")
+                    raise Violation("files", f"{node.name} deleted file {hash[:8]}, which {key[8:]!r} still references")
 
     def behind(self) -> list[str]:
         """Nodes that are missing a referenced file, or still have an unreferenced file or a temporary hold."""
@@ -92,12 +95,12 @@ class Files(Checker):
                     named |= set(() if blobs is None else blobs.files)
                 named |= _named(replica)
             here = {key[len(_WHOLE) :].hex() for key in node.disk.keys(Family.BUNDLES) if key.startswith(_WHOLE)}
-            found += [f"{node.name} lacks file {hash[:8]}" for hash in sorted(named - here)]
+            found += [f"{node.name} is missing file {hash[:8]}" for hash in sorted(named - here)]
             if node.core.archiver is not None and node.core.archiver.files.behind:
-                found.append(f"{node.name} still ships files")
+                found.append(f"{node.name} is still transferring files")
             if not self._awaits_witness(node):
                 found += [f"{node.name} still has file {hash[:8]}" for hash in sorted(here - named - files.held.keys())]
-            found += [f"{node.name} still has parts of no file, under receipt {each.hex()}" for each in _orphans(node, here)]
+            found += [f"{node.name} still has orphaned file parts under receipt {each.hex()}" for each in _orphans(node, here)]
         return found
 
     def _awaits_witness(self, node: SimulatedNode) -> bool:
@@ -109,7 +112,7 @@ class Files(Checker):
         nodes = self.world.running()
         wall_ms = min((node.core.context.clocks.wall_ms(node.clock_ms) for node in nodes), default=0)
         return [
-            f"{node.name} still promises file {hold.hash[:8]}"
+            f"{node.name} still has a hold on file {hold.hash[:8]}"
             for node in nodes
             if not self._awaits_witness(node)
             for hold in node.core.files.holds.values()
@@ -124,7 +127,7 @@ class Files(Checker):
             for replica in node.core.replicas.values():
                 for hash in _named(replica) if replica.serves else ():
                     if not self._is_archived(hash):
-                        raise Violation("files", f"the archive lacks file {hash[:8]} of shard {replica.id}")
+                        raise Violation("files", f"the archive is missing file {hash[:8]} of shard {replica.id}")
 
     def _is_archived(self, hash: str) -> bool:
         """Whether the archive has all bytes of a file."""
@@ -149,7 +152,7 @@ class Files(Checker):
                 if file is None and (all_there or self._is_archived(hash)):
                     raise Violation("files", f"file {hash[:8]} of shard {replica.id} was not restored")
                 if file is not None and _hash([store.part(file, each) for each in range(part_count(file.size))]) != hash:
-                    raise Violation("files", f"file {hash[:8]} of shard {replica.id} was restored with other bytes")
+                    raise Violation("files", f"file {hash[:8]} of shard {replica.id} was restored with different content")
 
 
 def _hash(parts: list[bytes]) -> str:

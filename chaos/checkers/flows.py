@@ -102,7 +102,7 @@ class Flows(WorkloadChecker):
         for replica, name in self._documents():
             waits = waiting(replica, name)
             if waits.due_ms is not None or waits.sends:
-                found.append(f"{'/'.join(name)} has flows that wait")
+                found.append(f"{'/'.join(name)} has suspended flows")
         return found
 
     def _documents(self) -> list[tuple[ShardReplica, Name]]:
@@ -126,7 +126,7 @@ class Flows(WorkloadChecker):
                 state = msgspec.msgpack.decode(instance.dump(), strict=False)
                 left = {field: value for field, value in state.items() if field[0] == "-" and value}
                 if left:
-                    raise Violation("flows", f"{'/'.join(name)}: all flows should have ended, and this is left: {left}")
+                    raise Violation("flows", f"{'/'.join(name)}: all flows should have ended, but this state remains: {left}")
                 self._check_jobs(name, self.world.final_view(name, self.world.clients[0].name))
 
     def _check_jobs(self, name: Name, view: Any) -> None:
@@ -135,7 +135,9 @@ class Flows(WorkloadChecker):
             cancelled = parts[-1:] == [0]
             done = parts[:-1] if cancelled else parts
             if done != whole[: len(done)] or (not cancelled and len(done) < PARTS):
-                raise Violation("flows", f"{'/'.join(name)}: the parts of {number} are {parts}")
+                raise Violation("flows", f"{'/'.join(name)}: flow {number} ran the wrong sequence of parts: {parts}")
             if len(done) == PARTS and job["found"] != FOUND:
-                raise Violation("flows", f"{'/'.join(name)}: the flows below {number} have found {job['found']}")
+                raise Violation(
+                    "flows", f"{'/'.join(name)}: the child flows of {number} returned {job['found']} instead of {FOUND}"
+                )
             self.world.marks["flows_cancelled" if cancelled else "flows_ended"] += 1

@@ -35,7 +35,9 @@ class FreshInstances(Checker):
             for call in guest.calls:
                 ended, fresh = call.ended, call.again()
                 if _shown(ended) != _shown(fresh):
-                    raise Violation("fresh instances", f"{node.name} calls {space}: {ended}, and {fresh} in a fresh instance")
+                    raise Violation(
+                        "fresh instances", f"a call of {space} on {node.name} returned {ended}, but {fresh} in a fresh instance"
+                    )
                 self.world.marks["guest_calls_compared"] += 1
             guest.calls.clear()
 

@@ -66,6 +66,6 @@ class FullDisks(Checker):
                 continue
             if kind not in WRITES:
                 if event.failure is not None and event.failure.reason == StorageFull.reason:
-                    raise Violation("full disks", f"a gateway of {node.name} refuses a {kind.name}: {event.failure.message}")
+                    raise Violation("full disks", f"the gateway of {node.name} rejected a {kind.name}: {event.failure.message}")
             elif kind is not Kind.ERASE and event.failure is None and since == self._changes:
-                raise Violation("full disks", f"a {kind.name} at {node.name} is taken, and no disk has room")
+                raise Violation("full disks", f"{node.name} accepted a {kind.name} although all disks are full")

@@ -47,6 +47,7 @@ class GatewayFailoverChecker(Checker):
             waits_ms = now_ms - max(since_ms, oldest.sent_ms, min(served_ms.values(), default=now_ms))
             if waits_ms > silence_ms + SLACK_MS and oldest.sent_ms > since_ms - silence_ms and oldest.patience == 1:
                 raise Violation(
-                    "hanging", f"{client.name} waits at {node.name}, which has said nothing since {since_ms:.0f} ms"
+                    "hanging",
+                    f"{client.name} has not failed over from {node.name}, which has been unresponsive since {since_ms:.0f} ms",
                 )
         world.after(LOOK_MS, "call", self._look, node, freezing, since_ms, served_ms)

@@ -119,7 +119,9 @@ class HistoryDurabilityChecker(Checker):
         disks = self._disks()
         for code, name in named.items():
             if code and all(disk.peek(Family.BUNDLES, code) is None for disk in disks):
-                raise Violation("kept", f"no node has the code {code.hex()[:12]}, which {'/'.join(name)} has or had")
+                raise Violation(
+                    "kept", f"no node has the code {code.hex()[:12]}, which {'/'.join(name)} or its history references"
+                )
 
     def _history(self, name: Name, mark: bytes, rows: dict[bytes, HistoryRow]) -> list[HistoryRow]:
         """The rows that lead to a mark of the document's chain, the newest first."""

@@ -33,7 +33,7 @@ class Kiosks(WorkloadChecker):
         if repeated := self.world.cashiers.provider.repeated:
             raise Violation("kiosks", f"a function ran again for {min(repeated)}, because its answer was not delivered")
         return [
-            f"{'/'.join(name)} has open questions"
+            f"{'/'.join(name)} has open asks"
             for node in self.world.running()
             for shard, replica in node.core.replicas.items()
             for name in (self.world.documents_of(shard) if replica.serves else ())
@@ -49,14 +49,14 @@ class Kiosks(WorkloadChecker):
         provider, place = self.world.cashiers.provider, "/".join(name)
         open_ids = sorted(view["asked"].keys() - view["ended"].keys())
         if view["twice"] or open_ids:
-            raise Violation("kiosks", f"{place}: {view['twice']} ended twice, and {open_ids} never")
+            raise Violation("kiosks", f"{place}: the asks {view['twice']} concluded twice, and {open_ids} never concluded")
         for ask, ended in view["ended"].items():
             bought = ended == f"receipt {view['asked'][ask]}"
             self.world.marks[f"questions_{'answered' if bought else ended.partition(' ')[0]}"] += 1
             if bought and (ask not in provider.paid or ask in provider.refunded):
-                what = "got the money back" if ask in provider.paid else "paid nothing"
-                raise Violation("kiosks", f"{place}: {ask} has a ticket, and {what}")
+                what = "was refunded" if ask in provider.paid else "paid nothing"
+                raise Violation("kiosks", f"{place}: ask {ask} has a ticket, but {what}")
             if not bought and ask in provider.paid - provider.refunded - provider.lost:
-                raise Violation("kiosks", f"{place}: {ask} ended with {ended!r}, and its money is gone")
+                raise Violation("kiosks", f"{place}: ask {ask} ended with {ended!r}, but its payment was not refunded")
             if not bought and ask in provider.owed:
-                raise Violation("kiosks", f"{place}: {ask} ended with {ended!r}, and `undo` did not get its receipt")
+                raise Violation("kiosks", f"{place}: ask {ask} ended with {ended!r}, but `undo` did not receive its receipt")

@@ -34,5 +34,8 @@ class Leaderships(Checker):
             off_ms = {voter: abs(ahead_ms - middle_ms) for voter, ahead_ms in known_ms.items()}
             leader = report.status.leader
             if leader in off_ms and off_ms[leader] <= RESIGN_OFF_MS / 2 < RESIGN_OFF_MS < off_ms[order.to]:
-                what = f"shard {order.shard} is to go from {leader} to {order.to}, whose clock is {off_ms[order.to]:.0f} ms off"
+                what = (
+                    f"the leadership of shard {order.shard} is being transferred from {leader} to {order.to}, "
+                    f"whose clock is off by {off_ms[order.to]:.0f} ms"
+                )
                 raise Violation("leaderships", f"{what}: {order.why}")

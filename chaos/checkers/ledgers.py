@@ -51,12 +51,12 @@ class Ledgers(WorkloadChecker):
         sends = [(call, _number(call)) for call in calls if call.kind is Kind.SEND]
         twice = {number: count for number, count in counted.items() if count > 1}
         if twice:
-            raise Violation("exactly once", f"{'/'.join(name)} has {twice} more than once: {entries}")
+            raise Violation("exactly once", f"duplicate write: {'/'.join(name)} contains {twice} more than once: {entries}")
         for call, number in sends:
             if call.ok and call.place[0] == final[0] and number not in counted:
-                raise Violation("lost", f"{number} was acknowledged and is not in {'/'.join(name)}: {call}")
+                raise Violation("lost", f"lost write: {number} was acknowledged, but is not in {'/'.join(name)}: {call}")
             if call.told_unchanged and number in counted:
-                raise Violation("exactly once", f"{number} was said not to have changed anything, and stands there: {call}")
+                raise Violation("exactly once", f"write {number} was reported as not applied, but is in the ledger: {call}")
         self._in_order(name, entries, sends)
 
     def _in_order(self, name: Name, entries: list[int], sends: list[tuple[Call, int]]) -> None:
@@ -69,7 +69,11 @@ class Ledgers(WorkloadChecker):
                 continue
             before = last.get(call.client)
             if before is not None and before[0] > place:
-                raise Violation("order", f"{call.client} sent {before[1]} before {number} to {'/'.join(name)}: {entries}")
+                raise Violation(
+                    "order",
+                    f"session order is violated: {call.client} sent {before[1]} before {number}, "
+                    f"but {'/'.join(name)} contains {entries}",
+                )
             last[call.client] = (place, number)
 
     def _one_order(self, name: Name, calls: list[Call], view: Any) -> None:
@@ -83,7 +87,7 @@ class Ledgers(WorkloadChecker):
             intervals.append(interval)
         end_ms = self.world.now_ms
         if view is not None:
-            intervals.append(Interval(end_ms, end_ms, _read(view["entries"]), f"at last it reads {view['entries']}"))
+            intervals.append(Interval(end_ms, end_ms, _read(view["entries"]), f"the final read returns {view['entries']}"))
         found = search(intervals, NOTHING)
         self.world.marks[f"histories_{found.verdict.name.lower()}"] += 1
         if found.verdict is Verdict.NOT_LINEARIZABLE:
@@ -91,8 +95,8 @@ class Ledgers(WorkloadChecker):
             left = [str(call.label) for number, call in enumerate(intervals) if number not in set(found.longest) and call.known]
             raise Violation(
                 "linearizability",
-                f"no order of the calls to {'/'.join(name)} explains their answers; the longest that could be explained ends "
-                f"{explained[-3:]}, and nothing fits next: {left[:4]}",
+                f"the history of {'/'.join(name)} is not linearizable; the longest valid order ends with "
+                f"{explained[-3:]}, and none of these can follow: {left[:4]}",
             )
 
 

@@ -93,7 +93,9 @@ class Links(WorkloadChecker):
     def _check_pace(self, name: Name) -> None:
         updates = self._updates[name]
         if name[1].startswith(SPINS) and updates > UPDATES_PER_BEGINNING_MAX * self._beginnings:
-            raise Violation("links", f"{'/'.join(name)} got {updates} updates, though it began only {self._beginnings} times")
+            raise Violation(
+                "links", f"{'/'.join(name)} received {updates} link updates, but its cycle began only {self._beginnings} times"
+            )
 
     def applied(self, node: SimulatedNode) -> None:
         """Record and check the state that a node has applied, from which it computes the values that it sends."""
@@ -129,7 +131,9 @@ class Links(WorkloadChecker):
             was = self._shown.get((other, place))
             if received.value and was != received.value:
                 raise Violation(
-                    "links", f"{'/'.join(name)} has {received.value!r} of {source} at {place}, which showed {was!r}"
+                    "links",
+                    f"{'/'.join(name)} has {received.value!r} as its copy of {source} at {place}, "
+                    f"but the source exported {was!r}",
                 )
             self._check_order((name, live.epoch, source), live.index, place)
 
@@ -140,7 +144,10 @@ class Links(WorkloadChecker):
         """
         newest_at, newest = self._newest.get(link, (0, (0, 0)))
         if (at > newest_at and place < newest) or (at < newest_at and place > newest):
-            raise Violation("links", f"{link} was at {place} by command {at}, and at {newest} by command {newest_at}")
+            raise Violation(
+                "links",
+                f"the copy of {link} went backwards: it was at {place} at command {at}, and at {newest} at command {newest_at}",
+            )
         self._newest[link] = max((newest_at, newest), (at, place))
 
     def watch(self) -> None:
@@ -164,7 +171,10 @@ class Links(WorkloadChecker):
                 self._watch(name)
             for link, source, shows in _lacking(live, living):
                 if not self._pauses(source, shows):
-                    late.append(f"{'/'.join(name)} has {_received(live).get(link)} of {link}, which shows {shows!r}")
+                    late.append(
+                        f"{'/'.join(name)} has {_received(live).get(link)} as its copy of {link}, "
+                        f"but the source exports {shows!r}"
+                    )
         return late
 
     def _pauses(self, source: Name, value: bytes | None) -> bool:
@@ -196,7 +206,9 @@ class Links(WorkloadChecker):
                 continue  # the run did not wait for that update
             first = views.get((SPACE, keys[0])) if keys else None
             if shown != (None if first is None else first["number"]):
-                raise Violation("links", f"{'/'.join(name)} sees {shown} in {keys}, which shows {first}")
+                raise Violation(
+                    "links", f"{'/'.join(name)} reads {shown} from its links to {keys}, but the source exports {first}"
+                )
 
 
 def _lacking(live: LiveDocument, living: dict[Name, LiveDocument]) -> Iterator[tuple[str, Name, bytes | None]]:

@@ -60,20 +60,25 @@ class Listings:
         space = call.name[0]
         shown = {(space, row.key): (row.epoch, row.index) for row in rows}
         if len(shown) < len(rows):
-            raise Violation("listings", f"{call.client} is shown a document twice: {[row.key for row in rows]}")
+            raise Violation(
+                "listings", f"{call.client} received a listing with a duplicate document: {[row.key for row in rows]}"
+            )
         start = 0
         for length in pages:
             keys = [row.key for row in rows[start : start + length]]
             if keys != sorted(keys):
-                raise Violation("listings", f"{call.client} is shown keys out of order: {keys}")
+                raise Violation("listings", f"{call.client} received a listing with keys out of order: {keys}")
             start += length
         doubtful = {other.name for other in self._world.history.calls if other.kind is Kind.DELETE}
         for name, floor in known.items():
             if name not in shown and name not in doubtful:
                 raise Violation(
-                    "listings", f"{'/'.join(name)} lived at {floor} when {call.client} began to list, and is missing"
+                    "listings",
+                    f"{'/'.join(name)} existed at {floor} before the listing of {call.client} began, but is missing from it",
                 )
             if name in shown and shown[name] < floor:
-                raise Violation("listings", f"{'/'.join(name)} was at {floor} and is listed at {shown[name]}: {call}")
+                raise Violation(
+                    "listings", f"stale listing: {'/'.join(name)} was at {floor}, but is listed at {shown[name]}: {call}"
+                )
         for name, place in shown.items():
             self._world.answers.reached(name, place, call)

@@ -74,7 +74,7 @@ class LiveQueryChecker(WorkloadChecker):
             page.view = msgspec.json.decode(delta.body)
         elif (delta.from_epoch, delta.from_index) != page.place or place <= page.place:
             raise Violation(
-                "live pages", f"{page.client} is at {page.place}, and gets a patch from {delta.from_epoch} to {place}"
+                "live pages", f"{page.client} is at {page.place}, but received a patch from {delta.from_epoch} to {place}"
             )
         else:
             page.view = apply_patch(page.view, msgspec.json.decode(delta.body))
@@ -85,9 +85,11 @@ class LiveQueryChecker(WorkloadChecker):
             return
         rows, places = page.view["rows"], _places(page.view)
         if places != sorted(set(places), reverse=page.asked["reverse"]) or len(places) > page.asked["limit"]:
-            raise Violation("live pages", f"{page.client} sees documents out of order, twice or too many: {places}")
+            raise Violation(
+                "live pages", f"{page.client} has a live page with unordered, duplicate or too many documents: {places}"
+            )
         if page.name.endswith(".own") and any(row["value"]["owner"] != page.principal for row in rows):
-            raise Violation("live pages", f"{page.principal} sees what others own: {rows}")
+            raise Violation("live pages", f"{page.principal} has a live page with rows that other users own: {rows}")
         self._compare(page, {key: number for number, key in places}, places[-1] if page.view["next"] else None)
 
     def _compare(self, page: LiveQuery, numbers: dict[str, int], last: tuple[int, str] | None) -> None:
@@ -123,7 +125,10 @@ class LiveQueryChecker(WorkloadChecker):
             else:
                 wrong = (highest[key], key) < last
             if wrong:
-                raise Violation("live pages", f"{page.client} knows that {key} has {least} in {page.name}, and sees {numbers}")
+                raise Violation(
+                    "live pages",
+                    f"{page.client} has observed that {key} has at least {least}, but its page of {page.name} has {numbers}",
+                )
         page.known.update({key: max(number, page.known.get(key, 0)) for key, number in numbers.items()})
 
     def documents(self) -> dict[str, Any]:
@@ -140,11 +145,11 @@ class LiveQueryChecker(WorkloadChecker):
             return []  # latent corruption that the node has not read yet
         for page in self.open:
             if page.view is None:
-                found.append(f"{page.client} has got nothing of {page.name}")
+                found.append(f"{page.client} has received no page of {page.name}")
             elif page.name == "Scores":
                 numbers = {key: view["number"] for key, view in documents.items()}
                 if page.view["value"]["numbers"] != numbers:
-                    found.append(f"{page.client} has {page.view['value']['numbers']}, and there are {numbers}")
+                    found.append(f"{page.client} has the aggregate {page.view['value']['numbers']} instead of {numbers}")
             else:
                 own = page.name.endswith(".own")
                 places = [
@@ -154,9 +159,9 @@ class LiveQueryChecker(WorkloadChecker):
                 wanted = places[: page.pages[max(page.pages)]["limit"]], len(places) > page.pages[max(page.pages)]["limit"]
                 shown = _places(page.view), bool(page.view["next"])
                 if shown != wanted:
-                    found.append(f"{page.client} has {shown} of {page.name}, and there are {wanted}")
+                    found.append(f"{page.client} has the rows {shown} of {page.name} instead of {wanted}")
             if page.view is not None and not page.view["complete"]:
-                found.append(f"{page.client} is told that documents of {page.name} lack the newest code")
+                found.append(f"the page of {page.client} still reports documents of {page.name} without the newest code")
         return found
 
 

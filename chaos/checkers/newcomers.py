@@ -28,4 +28,4 @@ class NewSessionChecker(Checker):
                     live = replica.cache.peek(*name)
                     if live is not None and live.sessions.forgotten_before_ms > times[gateway] + AHEAD_MS_MAX:
                         ahead_ms = live.sessions.forgotten_before_ms - times[gateway]
-                        raise Violation("newcomers", f"{'/'.join(name)} refuses new clients of {gateway} for {ahead_ms} ms")
+                        raise Violation("newcomers", f"{'/'.join(name)} rejects new clients of {gateway} for {ahead_ms} ms")

@@ -112,8 +112,8 @@ class NewestCode(WorkloadChecker):
         if restart == self._since_restart() and self.world.now_ms < restart[0] + QUORUM_WAIT_MS / 2:  # clocks may run fast
             wanted = max(wanted, restart[1])
         if version < wanted:
-            what = f"{asker} asked for {'/'.join(name)} after version {wanted + 1} was deployed"
-            raise Violation("newest_code", f"{what}, and got the view of version {version + 1} at {place[0]}.{place[1]}")
+            what = f"{asker} read {'/'.join(name)} after version {wanted + 1} was deployed"
+            raise Violation("newest_code", f"{what}, but received the view of version {version + 1} at {place[0]}.{place[1]}")
         self.world.marks["first_views_of_new_code"] += 1
 
     def _since_restart(self) -> tuple[float, int]:

@@ -61,14 +61,14 @@ class Noninterference:
         differences = self._first.differences(transcript)
         if not variant:
             if differences:
-                raise Violation("determinism", f"a world differs from itself in {_described(differences)}")
+                raise Violation("determinism", f"two runs of the same world differ in {_described(differences)}")
             return
         if leaks := {channel: pair for channel, pair in differences.items() if channel[0] != CONTROL_SPACE}:
-            raise Violation("noninterference", f"{VIEWER} can tell the worlds apart by {_described(leaks)}")
+            raise Violation("noninterference", f"{VIEWER} can distinguish the worlds by {_described(leaks)}")
         for channel in transcript.channels:
             is_refusal_of_a_live_query = channel[1:] == ("", Reply.__name__)
             if channel[0] == CONTROL_SPACE and channel not in differences and not is_refusal_of_a_live_query:
-                raise Violation("controls", f"a value that is shown makes no difference in {_named(channel)}")
+                raise Violation("controls", f"the control failed: a visible value makes no difference in {_named(channel)}")
 
 
 def _described(differences: dict[Channel, tuple[Arrival | None, Arrival | None]]) -> str:

@@ -64,7 +64,7 @@ class OldHistory(Checker):
                 return
             if first is None:
                 if live.index and not installed:
-                    raise Violation("old history", f"{node.name} has {live.id} at {live.position}, and no history")
+                    raise Violation("old history", f"{node.name} has {live.id} at {live.position} without any history")
                 return
             rows = [
                 decode_row(body)
@@ -81,12 +81,12 @@ class OldHistory(Checker):
         if is_cut(first.body) and self.world.scenario.archive is not None and not installed:
             rows = self._archived(document, first) + rows
             if any(row.commands[0].kind == CommandKind.ERASE and row.codes[0] == Code.OK for row in rows[1:]):
-                raise Violation("old history", f"what {name} had before it was erased can still be read")
+                raise Violation("old history", f"the erased history of {name} is still readable")
             if rows[0].commands[0].kind not in BEGINNINGS:
-                raise Violation("old history", f"the archive lacks commands of {name} that {node.name} has deleted")
+                raise Violation("old history", f"{node.name} deleted commands of {name} that the archive does not have")
             self.world.marks["histories_read_on_in_the_archive"] += 1
         elif rows[0].commands[0].kind not in BEGINNINGS and not is_cut(first.body) and not installed:
-            raise Violation("old history", f"{node.name} lacks what {live.id} had before {rows[0]}")
+            raise Violation("old history", f"{node.name} is missing the history of {live.id} before {rows[0]}")
         self._check_rows(node, live, rows)
         if decode_first_row(first.body).record is None:
             return
@@ -96,14 +96,16 @@ class OldHistory(Checker):
         if record:
             self.world.replicas.kept(node.name, replica.id, name, first.last, record)
         elif not installed:
-            raise Violation("old history", f"{node.name} has {name} from {first.last} on, and no record from there")
+            raise Violation(
+                "old history", f"the history of {name} on {node.name} starts at {first.last}, but has no checkpoint there"
+            )
 
     def _check_rows(self, node: SimulatedNode, live: LiveDocument, rows: list[HistoryRow]) -> None:
         for before, after in pairwise(rows):
             if before.after != after.before and after.commands[0].kind != CommandKind.THAW:
-                raise Violation("old history", f"{node.name} lacks commands of {live.id} between {before} and {after}")
+                raise Violation("old history", f"{node.name} is missing commands of {live.id} between {before} and {after}")
         if rows[-1].after != live.chain[:CHAIN_MARK_BYTES]:
-            raise Violation("old history", f"{node.name} has {live.id} at {live.position}, and no history up to there")
+            raise Violation("old history", f"{node.name} has {live.id} at {live.position}, but its history ends earlier")
 
     def _archived(self, document: DocumentId, own: StoredCommands) -> list[HistoryRow]:
         """The archived history before the locally stored commands `own`, read through the same code that operators use."""
@@ -123,4 +125,4 @@ class OldHistory(Checker):
             return
         newest_ms = max(self.world.injector.jumped_from_ms, *(each.wall_ms for each in self.world.nodes.values()))
         if first.now_ms > newest_ms - self.world.scenario.history_ms:
-            raise Violation("old history", f"{node.name} deleted commands of {name} too early: it begins with {first}")
+            raise Violation("old history", f"{node.name} deleted commands of {name} too early: the history starts at {first}")

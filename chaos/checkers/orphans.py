@@ -28,7 +28,7 @@ class Orphans(Checker):
         for (key, watch), name in replica.fanout._by_watch.items():
             stream = self._stream(key)
             if self._hears(replica, key) and (stream is None or watch not in stream.watches):
-                yield f"watch {watch} of stream {key} on {name}, which is over"
+                yield f"watch {watch} of stream {key} on {name}, which has ended"
         totals = replica.request_tracker._batcher.cache.totals
         asking = totals.standing if totals is not None else []
         for key in (*replica.fanout.streams, *replica.request_tracker._reader.waiting_watches.streams, *asking):

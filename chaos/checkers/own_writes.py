@@ -61,7 +61,9 @@ class ReadYourWritesChecker(Checker):
                 continue
             if (watch.epoch, watch.index) < (reply.epoch, reply.index):
                 at = f"{(reply.epoch, reply.index)} while its watch is at {(watch.epoch, watch.index)}"
-                raise Violation("own writes", f"a client of {node.name} is answered at {at} of {'/'.join(name)}")
+                raise Violation(
+                    "own writes", f"read-your-writes: a client of {node.name} received a response for {'/'.join(name)} at {at}"
+                )
 
     def _leaders(self, shard: ShardId) -> list[NodeId]:
         """The nodes that consider themselves the leader of a shard."""

@@ -46,6 +46,6 @@ class ObservedPositions:
             if earlier.position.epoch == present.position.epoch and earlier.past[:common] != present.past[:common]:
                 raise Violation(
                     "positions",
-                    f"{self._name} was shown as {earlier.past} at {earlier.position}, and after a replica was "
-                    f"outvoted it continues in the same epoch, as {present.past} at {present.position}",
+                    f"{self._name} was observed as {earlier.past} at {earlier.position}, but after a replica was outvoted it "
+                    f"continues in the same epoch, as {present.past} at {present.position}",
                 )

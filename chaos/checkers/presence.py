@@ -69,22 +69,24 @@ class Presence(WorkloadChecker):
             return
         for cursor in _cursors(self.world.watches.view_of(client, watch)):
             if cursor not in self._ever:
-                raise Violation("passing", f"{client} is shown {cursor}, which nobody has set")
+                raise Violation("passing", f"{client} received the cursor {cursor}, which no client set")
             self.world.marks["cursors_shown"] += 1
         for emitted in delta.emitted or ():
             place = (emitted.epoch, emitted.index)
             if not (delta.from_epoch, delta.from_index) < place <= (delta.epoch, delta.index):
-                raise Violation("passing", f"{client} hears at {(delta.epoch, delta.index)} what was said at {place}")
+                raise Violation(
+                    "passing", f"{client} received at {(delta.epoch, delta.index)} an event that was emitted at {place}"
+                )
             self._hears(client, watch, place, msgspec.json.decode(emitted.payload))
 
     def _hears(self, client: str, watch: int, place: Revision, said: dict[str, Any]) -> None:
         number, who = said["number"], self.world.principals[client]
         by, hidden = self._said[number]
         if said["by"] != by or (hidden and who != by):
-            raise Violation("passing", f"{who} hears {said}, which {by} {'whispered' if hidden else 'said'}")
+            raise Violation("passing", f"{who} received the event {said}, which {by} {'sent privately' if hidden else 'sent'}")
         heard = self._heard.setdefault((client, watch, place), set())
         if number in heard:
-            raise Violation("passing", f"{client} hears {number} twice")
+            raise Violation("passing", f"{client} received event {number} twice")
         heard.add(number)
         self.world.marks["events_heard"] += 1
 
@@ -106,7 +108,7 @@ class Presence(WorkloadChecker):
         for (client, watch), name in viewers.items():
             sees = Counter(_cursors(self.world.watches.view_of(client, watch)))
             if sees != shown[name]:
-                late.append(f"{client} sees {dict(sees)} at {'/'.join(name)}, where {dict(shown[name])} is shown")
+                late.append(f"{client} has the cursors {dict(sees)} of {'/'.join(name)} instead of {dict(shown[name])}")
         return late
 
 

@@ -28,7 +28,10 @@ def remains(world: World, names: list[str]) -> list[str]:
 def check_pinned(key: str, old: Reply, new: Reply) -> None:
     """Raise Violation unless a reused key rejects a message for its old document, and accepts one for its new document."""
     if old.failure is None or new.failure is not None:
-        raise Violation("purges", f"{key} answered a message for its old document with {old}, and for its new one with {new}")
+        raise Violation(
+            "purges",
+            f"{key} responded with {old} to a message for its purged document, and with {new} to one for its new document",
+        )
 
 
 def check_reused(key: str, before: Reply, after: Reply) -> None:

@@ -81,7 +81,7 @@ class Replicas(Checker):
         for family, key in node.disk.rotten:
             for replica in node.core.replicas.values() if family is Family.BUNDLES else ():
                 if replica.health.damaged and key.hex() in replica.health.cause:
-                    raise Violation("storage", f"{node.name} takes shard {replica.id} for damaged: {replica.health.cause}")
+                    raise Violation("storage", f"{node.name} reports shard {replica.id} as corrupt: {replica.health.cause}")
 
     def _left(self, node: SimulatedNode, child: ShardId, name: Name) -> None:
         """Read a document's position from the new shard, if commands ran on it in the turn in which a split moved it."""
@@ -121,7 +121,7 @@ class Replicas(Checker):
         """Check the checkpoint that a node retains for replaying the commands after `place`."""
         record = decode_record(body)
         if (record.epoch, record.index) != place:
-            raise Violation("old history", f"{who} keeps {name} at {record.epoch}.{record.index} instead of {place}")
+            raise Violation("old history", f"{who} stores {name} at {record.epoch}.{record.index} instead of {place}")
         self._compare_stored(who, shard, name, body)
 
     def chain_at(self, name: Name, place: Revision) -> bytes | None:

@@ -33,4 +33,4 @@ class Secrets(WorkloadChecker):
         who = self.world.principals[client]
         for owner in _SECRET.findall(sent):
             if owner.decode() != who:
-                raise Violation("secrets", f"{who} is sent what is for {owner.decode()}: {sent[:300]!r}")
+                raise Violation("secrets", f"{who} received data that is private to {owner.decode()}: {sent[:300]!r}")

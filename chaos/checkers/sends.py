@@ -61,7 +61,9 @@ class Sends(WorkloadChecker):
         if command.kind == CommandKind.CREATE:
             self._made[place] = COINS
             if self._first.setdefault(command.key, place) != place and is_document(command.principal):
-                raise Violation("sends", f"{command.key} was deleted, and what was sent before creates it again at {place}")
+                raise Violation(
+                    "sends", f"{command.key} was deleted, but a message sent before the deletion recreated it at {place}"
+                )
         elif command.kind == CommandKind.FORK:
             self._made[place] = msgspec.msgpack.decode(order_of(command.payload).state)["coins"]
         elif command.kind == CommandKind.DELIVER:
@@ -79,16 +81,20 @@ class Sends(WorkloadChecker):
 
     def _check_run(self, item: tuple[str, ItemId], place: tuple[int, int, int]) -> None:
         if item in self._undone:
-            raise Violation("sends", f"{item} runs at {place}, and its sender was told that it had not")
+            raise Violation("sends", f"message {item} ran at {place}, although it was reported to its sender as not delivered")
         if self._ran.setdefault(item, place) != place:
-            raise Violation("sends", f"{item} runs at {place}, and ran at {self._ran[item]}")
+            raise Violation("sends", f"message {item} ran twice: at {place}, and earlier at {self._ran[item]}")
         self.world.marks["items_run"] += 1
 
     def _check_told(self, sender: str, payload: bytes) -> None:
         conclusion = decode_conclusion(payload)
         item = (sender, conclusion.item)
         if (conclusion.code >= 0) != (item in self._ran):
-            raise Violation("sends", f"the sender of {item} is told {conclusion.code}; it ran at {self._ran.get(item)}")
+            raise Violation(
+                "sends",
+                f"the sender of message {item} received the outcome {conclusion.code}, "
+                f"but the message ran at {self._ran.get(item)}",
+            )
         if conclusion.code < 0:
             self._undone.add(item)
 
@@ -105,13 +111,15 @@ class Sends(WorkloadChecker):
         for (sender, item), place in self._ran.items():
             record = records.get((SPACE, sender.removeprefix(f"{SPACE}/")))
             if has(place) and record is not None and record.epoch and (record.epoch, record.index) < item[:2]:
-                raise Violation("sends", f"the restore has the delivery of {sender, item} at {place}, and lacks its send")
+                raise Violation("sends", f"the restore includes the delivery of {(sender, item)} at {place}, but not its send")
             if has(self._told.get((sender, item))) and not has(place):
-                raise Violation("sends", f"the restore has the conclusion of {sender, item}, and lacks its delivery at {place}")
+                raise Violation(
+                    "sends", f"the restore includes the outcome of {(sender, item)}, but not its delivery at {place}"
+                )
 
     def behind(self) -> list[str]:
         """Documents with items in flight."""
-        return [f"{'/'.join(name)} has something on its way" for name, live in self._purses().items() if live.sends]
+        return [f"{'/'.join(name)} has messages in flight" for name, live in self._purses().items() if live.sends]
 
     def _purses(self) -> dict[Name, LiveDocument]:
         """All purses, including deleted ones."""
@@ -130,4 +138,4 @@ class Sends(WorkloadChecker):
         views = {name: self.world.final_view(name, self.world.clients[0].name) for name in living}
         coins, made = sum(view["coins"] for view in views.values()), sum(self._made.values())
         if coins != made:
-            raise Violation("sends", f"purses were made with {made} coins, and hold {coins}: {views}")
+            raise Violation("sends", f"coins are not conserved: the purses began with {made}, and now hold {coins}: {views}")

@@ -95,9 +95,11 @@ class OffloadChecker(Checker):
         if stub.pack in self._packs and name in self._packs[stub.pack]:
             packed = decode_record(self._packs[stub.pack][name])
         if packed is None or (packed.chain, packed.index) != (stub.chain, stub.index):
-            raise Violation("shelving", f"{node} leaves {name!r} at {stub.index} to {stub.pack}, which has {packed}")
+            raise Violation("shelving", f"{node} offloaded {name!r} at index {stub.index} to {stub.pack}, which has {packed}")
         if stub.last_row is not None and self._rows[stub.pack].get(name) != stub.last_row:
-            raise Violation("shelving", f"{node} leaves row {stub.last_row} of {name!r} to {stub.pack}, which does not have it")
+            raise Violation(
+                "shelving", f"{node} offloaded row {stub.last_row} of {name!r} to {stub.pack}, which does not contain it"
+            )
         document = document_of(name)
         self._stubs.add((document, stub.pack))
         self._check_no_follower(document, stub.pack)

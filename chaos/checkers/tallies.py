@@ -43,7 +43,10 @@ class Tallies(WorkloadChecker):
             return
         place = (call.name, call.place)
         if self._told.setdefault(place, call.reply.payload) != call.reply.payload:
-            raise Violation("tallies", f"{call} is told another sum than {self._told[place]!r}")
+            raise Violation(
+                "tallies",
+                f"{call} returned a different sum than {self._told[place]!r}, which was returned for the same position",
+            )
 
     def finished(self) -> None:
         """Check that each tally lies between the acknowledged and the attempted increments."""
@@ -54,7 +57,10 @@ class Tallies(WorkloadChecker):
             view = self.world.final_view(name, self.world.clients[0].name)
             found = 0 if view is None else view[TALLY]
             if not least <= found <= most:
-                raise Violation("tallies", f"{'/'.join(name)} has {found} {TALLY}; {least} are acknowledged, {most} were added")
+                raise Violation(
+                    "tallies",
+                    f"{'/'.join(name)} has {found} {TALLY}, outside the range from {least} acknowledged to {most} attempted",
+                )
 
 
 def _amount(call: Call) -> int:

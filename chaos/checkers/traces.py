@@ -57,5 +57,5 @@ class Traces(Checker):
         for span in spans:
             name = span.parent + span.id
             if name in known:
-                raise Violation("traces", f"{node.name} notes {span.name} of {span.about} twice")
+                raise Violation("traces", f"{node.name} recorded the span {span.name} of {span.about} twice")
             known.add(name)

@@ -19,7 +19,11 @@ class SecretRotationChecker(Checker):
         The node may not know of the theft yet. In that case it must not return secrets or admit a new member.
         """
         if secrets or name != stolen:
-            raise Violation("trust", f"{node} {'gives its secrets to' if secrets else 'lets in'} whoever stole {stolen}")
+            raise Violation(
+                "trust",
+                f"{node} {'gave its secrets to' if secrets else 'admitted'} an attacker "
+                f"with the stolen credentials of {stolen}",
+            )
 
     def finished(self) -> None:
         members = [node for node in self.world.running() if node.membership is not None and node.membership.secrets is not None]
@@ -28,4 +32,8 @@ class SecretRotationChecker(Checker):
             assert node.membership.secrets is not None
             wanted = node.core.metadata.current.access.secrets
             if node.membership.secrets.number != wanted.number:
-                raise Violation("trust", f"{node.name} has the secrets {node.membership.secrets.number}, not {wanted.number}")
+                raise Violation(
+                    "trust",
+                    f"{node.name} has version {node.membership.secrets.number} of the cluster "
+                    f"secrets instead of version {wanted.number}",
+                )

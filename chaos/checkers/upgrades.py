@@ -85,13 +85,13 @@ class Upgrades(WorkloadChecker):
                 self.world.marks["messages_of_older_code"] += 1
             return
         if wanted != here + 1:
-            raise Violation("upgrades", f"{what}: an upgrade leads from version {here + 1} to {wanted + 1}")
+            raise Violation("upgrades", f"{what}: an upgrade goes from version {here + 1} to version {wanted + 1}")
         step = (((command.space, command.key), live.epoch), command.code_hash)
         if step not in self._at:
             self.world.marks["upgrades"] += 1
         self._reached.setdefault((command.space, command.key), {})[live.epoch] = wanted
         if self._at.setdefault(step, (index, offset)) != (index, offset):
-            raise Violation("upgrades", f"{what}: it became version {wanted + 1} twice")
+            raise Violation("upgrades", f"{what}: it was upgraded to version {wanted + 1} twice")
 
     def finished(self) -> None:
         """Check that each upgrade hook of a document ran once, and saw at least as many entries as the previous hook."""

@@ -72,7 +72,10 @@ class Watches(Checker):
         start, end = (delta.from_epoch, delta.from_index), (delta.epoch, delta.index)
         may_differ = self.world.divergences.differs(viewer.name, end[0])  # a new leader may then show another state
         if viewer.begun and end < viewer.place and not may_differ:
-            raise Violation("watches", f"{client} is at {viewer.place} of {viewer.name} and is shown {end}")
+            raise Violation(
+                "watches",
+                f"the watch of {client} went backwards: it was at {viewer.place} of {viewer.name}, and received {end}",
+            )
         if delta.reset:
             if viewer.begun:
                 self.world.marks["resets"] += 1
@@ -81,16 +84,16 @@ class Watches(Checker):
             if end < start or (
                 end == start and self.world.presence.changes_state(viewer.name, msgspec.json.decode(delta.body))
             ):
-                raise Violation("watches", f"{client} is sent a patch of {viewer.name} from {start} to {end}")
+                raise Violation("watches", f"{client} received an invalid patch of {viewer.name} from {start} to {end}")
             if not viewer.begun or start != viewer.place:
-                raise Violation("watches", f"{client} is at {viewer.place} of {viewer.name} and is sent a patch from {start}")
+                raise Violation("watches", f"{client} is at {viewer.place} of {viewer.name}, but received a patch from {start}")
             before, patch, _ = self._patched
             if before is not viewer.view or patch != delta.body:
                 try:
                     self._patched = (viewer.view, delta.body, apply_patch(viewer.view, msgspec.json.decode(delta.body)))
                 except ValueError as error:
                     raise Violation(
-                        "watches", f"a patch of {viewer.name} at {end} does not fit {client}'s view: {error}"
+                        "watches", f"a patch of {viewer.name} at {end} does not apply to {client}'s view: {error}"
                     ) from error
             viewer.view = self._patched[2]
         viewer.begun, viewer.place = True, end
@@ -106,7 +109,7 @@ class Watches(Checker):
                     views[asked] = self.world.final_view(viewer.name, client)
                 shown = views[asked]
                 if shown is not None and shown != self.world.presence.lasting(viewer.name, viewer.view):
-                    raise Violation("watches", f"{client} has {viewer.view} of {viewer.name}, which shows {shown}")
+                    raise Violation("watches", f"{client} has the view {viewer.view} of {viewer.name} instead of {shown}")
 
     def ended(self, client: str, watch: int, failure: Failure) -> None:
         viewer = self._viewers[(client, watch)]
@@ -126,5 +129,5 @@ class Watches(Checker):
                 continue
             if viewer.name in living and (not viewer.begun or viewer.place != end):
                 stands = viewer.place if viewer.begun else "nothing"
-                late.append(f"{client} is at {stands} of {'/'.join(viewer.name)}, which is at {end}")
+                late.append(f"{client} is at {stands} of {'/'.join(viewer.name)}, but the document is at {end}")
         return late

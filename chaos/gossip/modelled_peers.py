@@ -189,7 +189,7 @@ class ModelledCluster:
     def _answer(self, target: Endpoint, data: bytes) -> None:
         name = self.by_endpoint[target]
         packet = decode(data, TAG, STREAM_BYTES_MAX)
-        assert isinstance(packet, Packet), "the core sends what can be read"
+        assert isinstance(packet, Packet), "the core sends only decodable packets"
         if name in self.down or self.random.random() < self.loss:
             return
         for message in packet.messages:
@@ -205,7 +205,7 @@ class ModelledCluster:
             self._at(self.now_ms + 1_000, lambda: self.step(StreamFailed(request.request)))
             return
         packet = decode(request.data, TAG, STREAM_BYTES_MAX)
-        assert isinstance(packet, Packet), "the core sends what can be read"
+        assert isinstance(packet, Packet), "the core sends only decodable packets"
         (message,) = packet.messages
         data = encode_packet(TAG, name, 1, [encode_message(self._reply(name, message))])
         self._at(self.now_ms + self.random.randint(*RTT_MS), lambda: self.step(StreamReplied(request.request, data)))

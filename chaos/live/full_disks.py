@@ -187,7 +187,7 @@ class Clients(LiveWorkload):
             self.raise_errors()
             return self._taken_s > began_s
 
-        await until(is_taken, f"a write is taken {what}", WITHIN_S, exact=True)
+        await until(is_taken, f"a write is accepted {what}", WITHIN_S, exact=True)
         self._report.writes_after_s.setdefault(what, []).append(self._taken_s - began_s)
 
     async def refused(self) -> None:
@@ -198,7 +198,7 @@ class Clients(LiveWorkload):
             self.raise_errors()
             return self._report.refused > refused + 5
 
-        await until(is_refused, "the disks are so full that writes are refused", WITHIN_S)
+        await until(is_refused, "writes are rejected because the disks are full", WITHIN_S)
 
     async def erase(self) -> None:
         """Verify and erase the finished documents."""

@@ -118,7 +118,7 @@ class Load(LiveWorkload):
             self.raise_errors()
             return all(self.acknowledged[writer] >= count for writer, count in self._awaited.items())
 
-        await until(probe, "every writer is answered", timeout_s)
+        await until(probe, "every writer has its responses", timeout_s)
 
     async def watches_advance(self) -> None:
         """Wait until each ledger's viewer has seen as many writes as have been acknowledged so far. Raises like `flows`."""
@@ -165,4 +165,4 @@ class Load(LiveWorkload):
 def _difference(what: str, found: list[int], expected: list[int]) -> str:
     at = next((at for at, (one, other) in enumerate(zip(found, expected, strict=False)) if one != other), None)
     at = min(len(found), len(expected)) if at is None else at
-    return f"{what}: {len(found)} entries for {len(expected)} acknowledged; from place {at}: {found[at : at + 5]}"
+    return f"{what}: {len(found)} entries for {len(expected)} acknowledged; from index {at}: {found[at : at + 5]}"

@@ -123,7 +123,7 @@ class ViewerWorkload(LiveWorkload):
             seen = await self.look()
             return all(writer.answered >= wanted[writer.key] for writer in self._writers) and seen >= wanted[KEY]
 
-        await until(probe, "every writer is answered and every viewer is up to date", WITHIN_S)
+        await until(probe, "every writer has its responses and every viewer is up to date", WITHIN_S)
 
     async def verify(self) -> int:
         """Stop writing. Verify that every document received each number once and in order, and that every viewer saw the last.

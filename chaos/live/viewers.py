@@ -60,7 +60,7 @@ class StallDetector:
             await asyncio.sleep(TICK_S)
             now_s = time.monotonic()
             if now_s - before_s > PAUSE_S / 2:
-                self.found.append(Fault("the measuring process stood still", before_s, now_s))
+                self.found.append(Fault("the measuring process stalled", before_s, now_s))
             before_s = now_s
 
 
@@ -93,7 +93,7 @@ class Viewer:
             async for change in watch:
                 number, now_s = change.view["last"].get(KEY, 0), time.monotonic()
                 if change.position < position or number < self.seen:
-                    raise NotReached(f"a viewer was shown {number} at {change.position} after {self.seen} at {position}")
+                    raise NotReached(f"a viewer received {number} at {change.position} after {self.seen} at {position}")
                 if now_s - before_s > self._pace_s + PAUSE_S:
                     self._pauses.append(Pause("viewers", before_s + self._pace_s, now_s))
                 position, before_s, self.seen = change.position, now_s, number

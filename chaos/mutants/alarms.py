@@ -30,7 +30,7 @@ from cluster.shard.storage.checkpoints import CheckpointStore
 MUTANTS, mutant = collector()
 
 
-@mutant("a cancelled alarm still rings", CLOCKS)
+@mutant("a cancelled alarm still fires", CLOCKS)
 def cancelled_alarm_rings(patch: Patch) -> None:
     patch.set(PendingHandlers, "cancel", lambda pending, what: int(what in pending._alarms))
 
@@ -52,7 +52,7 @@ def fold_ignored(patch: Patch) -> None:
     patch.set(Timeline, "at_wall", lambda timeline, wall, fold: at_wall(timeline, wall, 0))
 
 
-@mutant("it is not written to disk that an alarm has rung, so it rings again after a restart", CLOCKS)
+@mutant("the firing of an alarm is not persisted, so it fires again after a restart", CLOCKS)
 def rung_again_after_a_restart(patch: Patch) -> None:
     rung: dict[int, tuple[PendingHandlers, set[str]]] = {}
 
@@ -76,12 +76,12 @@ def rung_again_after_a_restart(patch: Patch) -> None:
     original_counts = patch.set(PendingHandlers, "_counts", counts)
 
 
-@mutant("the time of a shard stands still until clocks that were ahead have caught up with it", CLOCKS_AHEAD)
+@mutant("a shard's time stalls until the real time reaches that of clocks that were ahead", CLOCKS_AHEAD)
 def time_stands_still(patch: Patch) -> None:
     patch.set(SlewedClock, "_read", lambda clock, now_ms, wall_ms: max(wall_ms, clock._time_ms))
 
 
-@mutant("an operator who corrects the time of documents sets it back to the clocks", CLOCKS_AHEAD)
+@mutant("an operator's correction of document time sets it back to the wall clocks", CLOCKS_AHEAD)
 def correction_sets_the_time_back(patch: Patch) -> None:
     def slow_down(clock: SlewedClock, speed: float, now_ms: float) -> None:
         clock._time_ms = 0.0
@@ -89,7 +89,7 @@ def correction_sets_the_time_back(patch: Patch) -> None:
     patch.set(SlewedClock, "slow_down", slow_down)
 
 
-@mutant("a node keeps the first clock that it hears of a peer, also when that is set", CLOCK_JUMPS)
+@mutant("a node keeps its first estimate of a peer's clock, even after that clock is set", CLOCK_JUMPS)
 def clock_heard_once(patch: Patch) -> None:
     def heard(clocks: Clocks, node: NodeId, wall_ms: int, sent_ms: float, now_ms: float) -> None:
         if node not in clocks._offsets_ms:
@@ -98,12 +98,12 @@ def clock_heard_once(patch: Patch) -> None:
     original = patch.set(Clocks, "heard", heard)
 
 
-@mutant("a leader gives entries the time of its own clock, whatever the other voters' show", ONE_CLOCK_AHEAD)
+@mutant("a leader stamps entries with its own clock, and ignores the other voters' clocks", ONE_CLOCK_AHEAD)
 def own_clock_believed(patch: Patch) -> None:
     patch.set(Clocks, "stamp", lambda clocks, replica, wall_ms: wall_ms)
 
 
-@mutant("a leader that knows two clocks takes the time half way between them", ONE_CLOCK_AHEAD)
+@mutant("a leader with two clock readings uses their midpoint", ONE_CLOCK_AHEAD)
 def time_between_two_clocks(patch: Patch) -> None:
     def forget(clocks: Clocks, node: NodeId) -> None:
         original(clocks, node)

@@ -49,7 +49,7 @@ MUTANTS, mutant = collector()
 # what is shipped
 
 
-@mutant("log entries count as archived before the store has answered", ARCHIVES)
+@mutant("log entries count as archived before the store has responded", ARCHIVES)
 def archived_before_it_arrives(patch: Patch) -> None:
     def add(uploads: Uploads, upload: Upload, stored: Callable[[float], None]) -> None:
         if not upload.name.startswith(LOGS):
@@ -60,7 +60,7 @@ def archived_before_it_arrives(patch: Patch) -> None:
     original = patch.set(Uploads, "add", add)
 
 
-@mutant("old commands are deleted when the archive has the first object of them", ARCHIVED_HISTORY)
+@mutant("old commands are deleted as soon as their first object is archived", ARCHIVED_HISTORY)
 def history_deleted_after_one_object(patch: Patch) -> None:
     def has(
         shipper: HistoryShipper, history: HistoryStore, wall_ms: float, document: DocumentId, place: StoredCommands
@@ -72,7 +72,7 @@ def history_deleted_after_one_object(patch: Patch) -> None:
     original = patch.set(HistoryShipper, "has", has)
 
 
-@mutant("an object counts as stored if the store says that its name is taken", ARCHIVES)
+@mutant("an object counts as stored if the store reports that its name is taken", ARCHIVES)
 def taken_name_counts_as_stored(patch: Patch) -> None:
     def create(store: ObjectStore, name: str, body: bytes) -> Created:
         try:
@@ -85,7 +85,7 @@ def taken_name_counts_as_stored(patch: Patch) -> None:
     original = patch.set(ObjectStore, "create", create)
 
 
-@mutant("a node takes its own object for that of another one, because it is encrypted anew each time", ARCHIVES)
+@mutant("a node mistakes its own object for another node's, because each encryption differs", ARCHIVES)
 def compared_while_encrypted(patch: Patch) -> None:
     def compared(store: ObjectStore, name: str, body: bytes) -> Created:
         original(store, name, body)
@@ -94,7 +94,7 @@ def compared_while_encrypted(patch: Patch) -> None:
     original = patch.set(ObjectStore, "_compared", compared)
 
 
-@mutant("a restarted node gives its objects the names of earlier ones, and takes those for its own", ARCHIVES)
+@mutant("a restarted node reuses the names of earlier objects, and mistakes those for its own", ARCHIVES)
 def names_used_again(patch: Patch) -> None:
     def log_name(at_ms: int, node: NodeId, boot: int, number: int) -> str:
         return name(at_ms, node, 1, number)  # type: ignore[no-any-return]
@@ -107,7 +107,7 @@ def names_used_again(patch: Patch) -> None:
     original = patch.set(ObjectStore, "create", create)
 
 
-@mutant("a leader ships what is in its log and not committed", ARCHIVES)
+@mutant("a leader ships uncommitted entries", ARCHIVES)
 def uncommitted_entries_shipped(patch: Patch) -> None:
     def entries(shipper: LogShipper, replica: ShardReplica | None, begun: Piece | None) -> list[Run]:
         if replica is None or replica.archive is None or not replica.serves:
@@ -120,12 +120,12 @@ def uncommitted_entries_shipped(patch: Patch) -> None:
     patch.set(LogShipper, "_entries", entries)
 
 
-@mutant("commands are shipped before the code that they name (once a bug of Moot)", ARCHIVES)
+@mutant("commands are shipped before the code that they reference (once a bug of Moot)", ARCHIVES)
 def commands_shipped_before_their_code(patch: Patch) -> None:
     patch.set(logs, "NEED_CODE", frozenset())
 
 
-@mutant("a shard that was recovered without a majority goes on in its old line", OUTLIVED_ARCHIVES)
+@mutant("a shard that was recovered without a majority continues in its old timeline", OUTLIVED_ARCHIVES)
 def lines_share_entries(patch: Patch) -> None:
     patch.set(logs, "part_of", lambda shard, lineage, first, last, *_: LogPart(shard, (), first, last))
 
@@ -133,7 +133,7 @@ def lines_share_entries(patch: Patch) -> None:
 # what is kept
 
 
-@mutant("a follower cuts its log although the archive lacks it", ARCHIVES)
+@mutant("a follower truncates entries that are not archived yet", ARCHIVES)
 def follower_cuts_unshipped_log(patch: Patch) -> None:
     def compact(replica: ShardReplica, now_ms: float, turn: ReadyBuilder, old: LogIndex | None = None) -> None:
         hold = replica.archive
@@ -145,7 +145,7 @@ def follower_cuts_unshipped_log(patch: Patch) -> None:
     original = patch.set(ShardReplica, "compact", compact)
 
 
-@mutant("a replica that joins lacks the log that is not archived yet (once a bug of Moot)", ARCHIVES_AND_MOVES)
+@mutant("a joining replica does not get the unarchived part of the log (once a bug of Moot)", ARCHIVES_AND_MOVES)
 def joined_without_unshipped_log(patch: Patch) -> None:
     def start(
         sender: SnapshotSender,
@@ -161,7 +161,7 @@ def joined_without_unshipped_log(patch: Patch) -> None:
     original = patch.set(SnapshotSender, "open", start)
 
 
-@mutant("a node that gave up log for the archive does so for ever", ARCHIVES)
+@mutant("a node that once discarded unarchived entries keeps discarding them", ARCHIVES)
 def release_never_ends(patch: Patch) -> None:
     def arrived(hold: LogHold, archived: ArchiveProgress, applied: LogIndex, at_ms: float) -> None:
         released = hold.released
@@ -171,7 +171,7 @@ def release_never_ends(patch: Patch) -> None:
     original = patch.set(LogHold, "arrived", arrived)
 
 
-@mutant("the archive has a gap, and the base before it counts as before", ARCHIVES)
+@mutant("a base still counts as sufficient although the archive has a gap after it", ARCHIVES)
 def gap_forgotten(patch: Patch) -> None:
     def arrived(archiver: Archiver, shipped: logs.LogObject, now_ms: float) -> None:
         for part in shipped.parts:
@@ -197,12 +197,12 @@ def archived_entries_emptied(patch: Patch) -> None:
     patch.set(archived_replicas, "AppendEntries", append)
 
 
-@mutant("alarms of a restored cluster ring before an operator has looked at it", ARCHIVES_AND_CLOCKS)
+@mutant("alarms of a restored cluster fire before an operator has released them", ARCHIVES_AND_CLOCKS)
 def restored_alarms_ring(patch: Patch) -> None:
     patch.set(metadata, "EVERYTHING_HELD", NOTHING_HELD)
 
 
-@mutant("an earlier moment is restored with what was erased since then", RESTORED_ERASURES)
+@mutant("a point-in-time restore brings back data that was erased later", RESTORED_ERASURES)
 def restore_ignores_erasures(patch: Patch) -> None:
     patch.set(restore, "erased_later", lambda archive, *_: ErasedDocuments(archive.cluster))
 

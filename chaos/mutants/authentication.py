@@ -31,7 +31,7 @@ def webhook_sender_unchecked(patch: Patch) -> None:
     patch.set(webhooks, "webhook_of", lambda principal: NAME)
 
 
-@mutant("a revocation of tokens forgets the one before")
+@mutant("a token revocation overwrites the previous one")
 def revocation_forgets_others(patch: Patch) -> None:
     def without_tokens(request: RevokeTokens, before: Access, *rest: object) -> Access:
         return original(request, msgspec.structs.replace(before, revocations=()), *rest)  # type: ignore[no-any-return]
@@ -39,7 +39,7 @@ def revocation_forgets_others(patch: Patch) -> None:
     original = patch.set(access, "_without_tokens", without_tokens)
 
 
-@mutant("keys that a node fetched from an issuer replace those that an operator has given since")
+@mutant("keys that a node fetched from an issuer replace those that an operator has set since")
 def late_keys_replace_given_ones(patch: Patch) -> None:
     def with_keys(request: ReplaceKeys, before: Access) -> Access:
         known = before.authority(request.name)

@@ -46,12 +46,12 @@ def followers_charge(patch: Patch) -> None:
     original = patch.set(Applier, "_remember", remember)
 
 
-@mutant("a space without a balance goes on writing", TILLS)
+@mutant("a space with an exhausted balance keeps accepting writes", TILLS)
 def writes_at_zero(patch: Patch) -> None:
     patch.set(Usage, "check", lambda usage, space: None)
 
 
-@mutant("a node adds what it may use in all to what it had", TILLS)
+@mutant("a node adds its total allowance to its previous allowance", TILLS)
 def grants_add_up(patch: Patch) -> None:
     def answered(balances: Balances, reply: Reply, now_ms: float) -> None:
         lease = balances._usage.leases[balances._asked[reply.id][0]]
@@ -62,7 +62,7 @@ def grants_add_up(patch: Patch) -> None:
     original = patch.set(Balances, "_answered", answered)
 
 
-@mutant("what had run is refused when it is repeated after the balance was used up", TILLS)
+@mutant("the retry of an applied command is rejected after the balance is exhausted", TILLS)
 def repeats_refused(patch: Patch) -> None:
     def remembered(batcher: Batcher, operation: Operation) -> object:
         return None if batcher._shared.usage.closed(operation.space) else original(batcher, operation)
@@ -70,13 +70,13 @@ def repeats_refused(patch: Patch) -> None:
     original = patch.set(Batcher, "_remembered", remembered)
 
 
-@mutant("a space whose balance was used up once never writes again", TILLS)
+@mutant("a space whose balance was exhausted once never accepts writes again", TILLS)
 def payment_unnoticed(patch: Patch) -> None:
     closed = property(lambda lease: lease.limited and lease.used >= lease.granted and lease.empty_at >= 0)
     patch.set(Lease, "closed", closed)
 
 
-@mutant("alarms that became due while the balance was used up do not ring after the payment", TILLS)
+@mutant("alarms that became due while the balance was exhausted do not fire after the payment", TILLS)
 def unpaid_alarms_forgotten(patch: Patch) -> None:
     def look_at_paused(alarms: Alarms, now_ms: int) -> None:
         alarms._paused = {space: None for space in alarms._paused if alarms._usage.closed(space)}

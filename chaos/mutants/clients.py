@@ -28,7 +28,7 @@ def client_repeats_under_a_new_session(patch: Patch) -> None:
     original = patch.set(ClientSession, "_on_disconnected", on_disconnected)
 
 
-@mutant("the client acknowledges an answer that it is still waiting for")
+@mutant("the client acknowledges a response that it has not received")
 def client_acks_what_it_waits_for(patch: Patch) -> None:
     def send_write(session: ClientSession, pending: PendingOperation, acked_through: int) -> None:
         original(session, pending, acked_through + 1)
@@ -79,7 +79,7 @@ def client_stays_where_it_is_not_served(patch: Patch) -> None:
     patch.set(Gateways, "open_to", lambda gateways, named, here, now_ms: [])
 
 
-@mutant("a client that hears nothing looks for no other gateway")
+@mutant("a client does not fail over from an unresponsive gateway")
 def client_waits_at_a_gateway_that_hangs(patch: Patch) -> None:
     def look(liveness: Liveness, oldest: PendingOperation, now_ms: float) -> LivenessAction:
         found: LivenessAction = original(liveness, oldest, now_ms)

@@ -42,7 +42,7 @@ def resumed_as_another(patch: Patch) -> None:
     admits = patch.set(Connections, "lets_in", lets_in)
 
 
-@mutant("a new leader does not look for connections that did not return", LOBBIES)
+@mutant("a new leader does not expire connections that did not resume", LOBBIES)
 def nobody_looks_for_the_lost(patch: Patch) -> None:
     patch.set(
         connections,
@@ -51,7 +51,7 @@ def nobody_looks_for_the_lost(patch: Patch) -> None:
     )
 
 
-@mutant("a watch that was ended before it was open is opened all the same, and never ends", LOBBIES)
+@mutant("a watch that was closed while it was opening is opened anyway, and never ends", LOBBIES)
 def left_before_it_came(patch: Patch) -> None:
     patch.set(WaitingWatches, "cancel_stream", lambda watches, stream: [])
 
@@ -65,12 +65,12 @@ def ended_where_nobody_serves(patch: Patch) -> None:
     original = patch.set(Streams, "_end_everywhere", end)
 
 
-@mutant("a watch that a client gave up while its connection was broken goes on when it is back", LOBBIES_AND_LOST_STREAMS)
+@mutant("a watch that a client closed while disconnected resumes after the reconnect", LOBBIES_AND_LOST_STREAMS)
 def given_up_while_away(patch: Patch) -> None:
     patch.set(Session, "end_left", lambda session, left: None)
 
 
-@mutant("a connection whose gateway died is dropped without telling its document", LOBBIES)
+@mutant("a connection whose gateway died is dropped without notifying its document", LOBBIES)
 def lost_for_good(patch: Patch) -> None:
     def close(fanout: Fanout, stream: Any, watch: int, *, lost: bool = False) -> None:
         before = list(fanout.departed)

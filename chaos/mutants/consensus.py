@@ -155,7 +155,7 @@ def previous_entry_not_compared(patch: Patch) -> None:
     patch.set(Log, "matches", matches)
 
 
-@mutant("an acknowledgement names the last entry of the log instead of the last one verified (trap 26)")
+@mutant("an acknowledgement reports the last entry of the log instead of the last one verified (trap 26)")
 def ack_of_unverified_tail(patch: Patch) -> None:
     def accepted(state: State, index: LogIndex) -> AppendEntriesReply:
         return AppendEntriesReply(state.term, state.log.last_index, False, state.commit_index, state.term)
@@ -166,7 +166,7 @@ def ack_of_unverified_tail(patch: Patch) -> None:
 # retries
 
 
-@mutant("an append that a follower does not answer is never repeated (trap 30)")
+@mutant("an unacknowledged append is never retransmitted (trap 30)")
 def unanswered_append_never_repeated(patch: Patch) -> None:
     patch.set(replication, "_ask_again", lambda state, peer, progress, now_ms: None)
 

@@ -48,7 +48,7 @@ def destroyed_without_witnesses(patch: Patch) -> None:
     _covered_if(patch, lambda keeper, covering: True)
 
 
-@mutant("a majority of the witnesses is enough, although the disk has room", CUSTODY)
+@mutant("a majority of the witnesses is enough, although the disk has free space", CUSTODY)
 def majority_of_witnesses_enough(patch: Patch) -> None:
     _covered_if(patch, lambda keeper, covering: all(2 * len(nodes) > keeper._replication_factor for nodes in covering))
 

@@ -129,7 +129,7 @@ def exact_pin_ignored(patch: Patch) -> None:
     patch.set(incarnations, "is_stale", lambda live, pin: incarnations.has_ended(live, pin[0]))
 
 
-@mutant("a parked document forgets the commands that its record lacks", _in("runaway"), checker="losses")
+@mutant("a parked document forgets the commands that are not in its checkpoint", _in("runaway"), checker="losses")
 def unsaved_commands_parked_away(patch: Patch) -> None:
     def park(cache: DocumentCache, parked: ParkedState) -> None:
         before(cache, parked)
@@ -138,7 +138,7 @@ def unsaved_commands_parked_away(patch: Patch) -> None:
     before = patch.set(DocumentCache, "park", park)
 
 
-@mutant("a parked document holds up its whole shard", _in("runaway-without-leader"), checker="repairs")
+@mutant("a parked document blocks its whole shard", _in("runaway-without-leader"), checker="repairs")
 def parked_document_blocks_its_shard(patch: Patch) -> None:
     def apply_some(replica: ShardReplica, *arguments: Any) -> bool:
         return not replica.cache.parked and bool(before(replica, *arguments))
@@ -213,7 +213,7 @@ def _destroy_when_retired(patch: Patch) -> None:
     before = patch.set(Custody, "retire", retire)
 
 
-@mutant("a loaded replica tells the survivors that they were removed", _in("survivor-beside-loaded-base"), checker="losses")
+@mutant("a loaded replica notifies the survivors that they were removed", _in("survivor-beside-loaded-base"), checker="losses")
 def loaded_replica_removes_peers(patch: Patch) -> None:
     def removal_of(teller: ShardReplica, replica: Any, node: NodeId) -> Any:
         raft = teller.raft
@@ -429,12 +429,12 @@ def files_of_lost_log_erased(patch: Patch) -> None:
     patch.set(registry.ReplicaRegistry, "has_unsettled", lambda replicas: False)
 
 
-@mutant("a recovered replica is given up for one damaged entry", _in("damage-found-by-recovery"), checker="repairs")
+@mutant("a recovered replica is abandoned because of one corrupt entry", _in("damage-found-by-recovery"), checker="repairs")
 def only_voter_given_up(patch: Patch) -> None:
     patch.set(LostLogs, "salvage", lambda lost_logs, shard: None)
 
 
-@mutant("a recovery continues from a survivor without reading its records", _in("unread-damaged-record"), checker="repairs")
+@mutant("a recovery continues from a survivor without reading its checkpoints", _in("unread-damaged-record"), checker="repairs")
 def records_of_source_unread(patch: Patch) -> None:
     patch.set(Survivors, "verify", lambda survivors, shard, after, now_ms: b"")
 
@@ -587,12 +587,12 @@ def entries_after_halt_ignored(patch: Patch) -> None:
     _trust_the_plan(patch)
 
 
-@mutant("a recovery silently stops at a damaged object of the archive", _in("damaged-log-object"), checker="losses")
+@mutant("a recovery silently stops at a corrupt object of the archive", _in("damaged-log-object"), checker="losses")
 def damaged_object_ends_the_log(patch: Patch) -> None:
     patch.set(ArchiveSource, "hidden_entries", lambda *arguments: iter(()))
 
 
-@mutant("a recovery shelves a survivor's documents although their pack is damaged", _in("damaged-pack"), checker="losses")
+@mutant("a recovery offloads a survivor's documents although their pack is corrupt", _in("damaged-pack"), checker="losses")
 def damaged_pack_trusted(patch: Patch) -> None:
     patch.set(recovery, "endangered_documents", lambda *arguments: iter(()))
 
@@ -603,7 +603,7 @@ def unnamed_range_stranded(patch: Patch) -> None:
     _trust_the_plan(patch)
 
 
-@mutant("`moot status` believes a shard map that lacks the last moves", _in("unreported-moves"), checker="repairs")
+@mutant("`moot status` trusts a shard map that is missing the last moves", _in("unreported-moves"), checker="repairs")
 def outdated_map_believed(patch: Patch) -> None:
     patch.set(remedies, "for_leaderless", lambda model, shards: "an election takes seconds")
 
@@ -642,7 +642,7 @@ def learner_taken_for_loaded(patch: Patch) -> None:
     before = patch.set(Survivors, "surveyed", surveyed)
 
 
-@mutant("a replica is opened although its records are ahead of its log", _in("only-voter-loses-tail"), checker="meanings")
+@mutant("a replica is opened although its checkpoints are ahead of its log", _in("only-voter-loses-tail"), checker="meanings")
 def lost_tail_not_noticed(patch: Patch) -> None:
     patch.set(CheckpointStore, "newest_saved", lambda records: 0)
 
@@ -652,7 +652,7 @@ def padding_archived(patch: Patch) -> None:
     patch.set(quorum_recovery, "_inherited", lambda replica: replica.raft.commit_index)
 
 
-@mutant("a new line counts on its parent for entries that were not committed", _in("cut-before-fork"), checker="states")
+@mutant("a new timeline relies on its parent for entries that were not committed", _in("cut-before-fork"), checker="states")
 def uncommitted_entries_inherited(patch: Patch) -> None:
     patch.set(quorum_recovery, "_inherited", lambda replica: replica.raft.last_index)
 
@@ -691,7 +691,7 @@ def orphaned_child_ignored(patch: Patch) -> None:
     patch.set(ranges._RangeSweep, "_until_newer", lambda walk, found, end: end)
 
 
-@mutant("a replica forgets that it has refused a heal", _in("uninformed-survivor"), checker="archives")
+@mutant("a replica forgets that it has rejected a heal", _in("uninformed-survivor"), checker="archives")
 def refused_heal_forgotten(patch: Patch) -> None:
     patch.set(heals, "note_refusals", lambda *arguments: None)
 

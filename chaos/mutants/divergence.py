@@ -13,7 +13,7 @@ from cluster.shard import divergence
 MUTANTS, mutant = collector()
 
 
-@mutant("a leader takes the sums of all followers for equal to its own", ONE_DIVERGES)
+@mutant("a leader assumes that the checksums of all followers equal its own", ONE_DIVERGES)
 def sums_not_compared(patch: Patch) -> None:
     patch.set(ShardComparison, "differs_since", lambda state, item, digest: None)
 
@@ -23,7 +23,7 @@ def frozen_despite_a_majority(patch: Patch) -> None:
     patch.set(divergence, "majority_chain", lambda chains, voters: None)
 
 
-@mutant("a wrong replica does not take over the record of the majority", ONE_DIVERGES)
+@mutant("an outvoted replica does not adopt the majority's checkpoint", ONE_DIVERGES)
 def verdict_ignored(patch: Patch) -> None:
     patch.set(FollowerComparer, "_take_over", lambda follower, replica, verdict, turn: None)
 

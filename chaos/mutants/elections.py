@@ -65,7 +65,7 @@ def quorum_one_short(patch: Patch) -> None:
     patch.set(quorum, "majority", majority)
 
 
-@mutant("a candidate counts a vote that nobody gave")
+@mutant("a candidate counts a vote that no replica granted")
 def vote_counted_that_nobody_gave(patch: Patch) -> None:
     def become_candidate(state: State, *arguments: Any, **options: Any) -> None:
         original(state, *arguments, **options)
@@ -74,7 +74,7 @@ def vote_counted_that_nobody_gave(patch: Patch) -> None:
     original = patch.set(roles, "become_candidate", become_candidate)
 
 
-@mutant("a refusal is counted as a vote (trap 22)")
+@mutant("a rejection is counted as a vote (trap 22)")
 def refusal_counted_as_vote(patch: Patch) -> None:
     def on_vote(state: State, sender: ReplicaId, reply: RequestVoteReply, now_ms: float) -> None:
         election.on_candidate_vote(state, sender, msgspec.structs.replace(reply, granted=True), now_ms)
@@ -90,7 +90,7 @@ def wiped_node_not_fenced(patch: Patch) -> None:
 # terms
 
 
-@mutant("answers of earlier terms are accepted (trap 28)")
+@mutant("responses from earlier terms are accepted (trap 28)")
 def stale_answers_believed(patch: Patch) -> None:
     def receive(state: State, sender: ReplicaId, message: Any, now_ms: float) -> None:
         if isinstance(message, AppendEntriesReply | RequestVoteReply) and message.term < state.term:
@@ -101,7 +101,7 @@ def stale_answers_believed(patch: Patch) -> None:
     original = patch.set(core, "_receive", receive)
 
 
-@mutant("a higher term in an answer is ignored")
+@mutant("a higher term in a response is ignored")
 def higher_term_in_answer_ignored(patch: Patch) -> None:
     def receive(state: State, sender: ReplicaId, message: Any, now_ms: float) -> None:
         if isinstance(message, AppendEntriesReply | RequestVoteReply) and message.term > state.term:
@@ -111,7 +111,7 @@ def higher_term_in_answer_ignored(patch: Patch) -> None:
     original = patch.set(core, "_receive", receive)
 
 
-@mutant("a pre-vote is granted in the voter's own term, so nobody ever wins one (trap 17)")
+@mutant("a pre-vote is granted in the voter's own term, so no candidate ever wins one (trap 17)")
 def pre_vote_granted_in_own_term(patch: Patch) -> None:
     def answer(state: State, sender: ReplicaId, request: RequestVote, now_ms: float) -> None:
         granted = (
@@ -127,12 +127,12 @@ def candidate_tries_once(patch: Patch) -> None:
     patch.handler(core.EVENTS, election.on_candidate_deadline, lambda state, event, now_ms: roles.arm_election(state, now_ms))
 
 
-@mutant("a refused candidate waits for the vote of the dead leader until its time is up", DEPLOYMENTS)
+@mutant("a rejected candidate waits for the dead leader's vote until its timeout", DEPLOYMENTS)
 def dead_leaders_vote_awaited(patch: Patch) -> None:
     patch.set(election, "_verdict", lambda state, now_ms: quorum.vote_result(state.configuration, state.votes))
 
 
-@mutant("a replica that waits for code, and had to win an election, goes on leading", DEPLOYMENTS)
+@mutant("a replica that had to win an election keeps its leadership while it waits for code", DEPLOYMENTS)
 def unready_leader_stays(patch: Patch) -> None:
     patch.set(ShardReplica, "give_way", lambda replica, peer, applied, now_ms, turn: False)
 
@@ -159,7 +159,7 @@ def no_entry_at_the_terms_start(patch: Patch) -> None:
     original = patch.set(roles, "become_leader", become_leader)
 
 
-@mutant("a leader that no quorum answers does not step down (trap 20)", FAULTY_LEADERS)
+@mutant("a leader that has lost contact with its quorum does not step down (trap 20)", FAULTY_LEADERS)
 def leader_without_quorum_goes_on(patch: Patch) -> None:
     def check(state: State, now_ms: float) -> bool:
         state.check_quorum_ms = now_ms + state.config.election_timeout_ms_min

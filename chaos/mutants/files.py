@@ -20,7 +20,7 @@ from cluster.shard.storage.files import FileStore
 MUTANTS, mutant = collector()
 
 
-@mutant("a command names a file before a majority has it", UPLOADS)
+@mutant("a command references a file before a majority has it", UPLOADS)
 def named_before_a_majority_has_it(patch: Patch) -> None:
     patch.set(_Voters, "hold", lambda voters, upload: True)
 
@@ -30,7 +30,7 @@ def streamed_upload_never_grows(patch: Patch) -> None:
     patch.set(Uploads, "is_growing", lambda uploads, operation: False)
 
 
-@mutant("a file goes with the command that names it no more, while the stored record still does", UPLOADS)
+@mutant("a file is deleted with its last reference in memory, although the stored checkpoint still references it", UPLOADS)
 def erased_before_the_record_is_replaced(patch: Patch) -> None:
     def names_file(stored: StoredShard, hash: str) -> bool:
         documents = [live.instance.blobs for live in stored._cache.living() if live.instance is not None]
@@ -39,12 +39,12 @@ def erased_before_the_record_is_replaced(patch: Patch) -> None:
     patch.set(StoredShard, "names_file", names_file)
 
 
-@mutant("a promise for a file never ends in a shard that gets no more commands", UPLOADS)
+@mutant("a hold on a file never expires in an idle shard", UPLOADS)
 def promise_waits_for_a_command(patch: Patch) -> None:
     patch.set(RequestTracker, "propose_time", lambda request_tracker, now_ms, wall_ms, turn: None)
 
 
-@mutant("a large file counts as archived when its first piece is", ARCHIVED_UPLOADS)
+@mutant("a large file counts as archived once its first chunk is", ARCHIVED_UPLOADS)
 def archived_after_one_piece(patch: Patch) -> None:
     def stored(shipper: FileShipper, shipment: _Shipment, now_ms: float) -> None:
         original(shipper, shipment, now_ms)
@@ -55,7 +55,7 @@ def archived_after_one_piece(patch: Patch) -> None:
     original = patch.set(FileShipper, "_stored", stored)
 
 
-@mutant("a new leader does not ship the files that the last one has not", ARCHIVED_UPLOADS)
+@mutant("a new leader does not archive the files that its predecessor left unarchived", ARCHIVED_UPLOADS)
 def files_of_the_last_leader_forgotten(patch: Patch) -> None:
     def look_at(shipper: FileShipper, replica: ShardReplica) -> None:
         return None
@@ -72,12 +72,12 @@ def files_of_the_lost_cluster_forgotten(patch: Patch) -> None:
     original = patch.set(ArchivedFileFetcher, "_ask", ask)
 
 
-@mutant("a file that a reader has found damaged is not fetched again", DAMAGED_FILES)
+@mutant("a file that a reader has found corrupt is not fetched again", DAMAGED_FILES)
 def damaged_file_kept(patch: Patch) -> None:
     patch.set(Files, "note_damaged", lambda files, hash: None)
 
 
-@mutant("the parts of a file stay on the disk if its note is damaged", DAMAGED_FILES)
+@mutant("the parts of a file stay on the disk if its metadata is corrupt", DAMAGED_FILES)
 def orphaned_parts_kept(patch: Patch) -> None:
     patch.set(FileStore, "erase_orphans", lambda store, batch, receipts: None)
 

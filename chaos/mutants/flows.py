@@ -17,7 +17,7 @@ from cluster.shard.apply import forks
 MUTANTS, mutant = collector()
 
 
-@mutant("what had come is forgotten if the part behind it fails", FLOWS)
+@mutant("a received result is lost if the part of the flow that follows it fails", FLOWS)
 def failed_part_forgotten(patch: Patch) -> None:
     patch.set(DocumentFlows, "keep", lambda flows, cause, run, refused: None)
 
@@ -71,7 +71,7 @@ def fork_keeps_flows(patch: Patch) -> None:
     original = patch.set(forks, "disarmed", disarmed)
 
 
-@mutant("a document gets new code in which a flow that waits has no place", FLOWS)
+@mutant("a document is upgraded to code in which a suspended flow cannot resume", FLOWS)
 def upgrade_ignores_flows(patch: Patch) -> None:
     patch.set(upgrades, "handlers_gone", lambda armed, new: [])
 
@@ -81,12 +81,12 @@ def cancelled_flow_rings(patch: Patch) -> None:
     patch.set(DocumentFlows, "_withdraw", lambda flows, ctx, id: None)
 
 
-@mutant("a question is withdrawn, and the flow that waits for it hears nothing", FLOWS)
+@mutant("an ask is withdrawn without resuming the flow that awaits it", FLOWS)
 def withdrawn_without_a_word(patch: Patch) -> None:
     patch.set(DocumentFlows, "interrupt", lambda flows, ctx, id: False)
 
 
-@mutant("a flow that waits again keeps the variables of the await before", FLOWS)
+@mutant("a flow that suspends again keeps the variables of its previous await", FLOWS)
 def older_variables_kept(patch: Patch) -> None:
     def suspend(flows: DocumentFlows, running: Running, step: str, variables: Any) -> None:
         before = flows._flows[running.id].variables if running.id in flows._flows else b""

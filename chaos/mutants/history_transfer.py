@@ -28,7 +28,7 @@ def code_of_records_not_fetched(patch: Patch) -> None:
     patch.set(ProgramCache, "name_code", lambda programs, code_hash, batch: None)
 
 
-@mutant("new nodes do not fetch code that only history names", RENEWALS_WITH_WHOLE_HISTORY)
+@mutant("new nodes do not fetch code that only history references", RENEWALS_WITH_WHOLE_HISTORY)
 def code_of_history_not_fetched(patch: Patch) -> None:
     patch.set(StoredShard, "_name_code", lambda stored, body, batch: None)
 

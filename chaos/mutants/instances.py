@@ -17,7 +17,7 @@ from cluster.documents.wasm.programs import ProgramFunction
 MUTANTS, mutant = collector()
 
 
-@mutant("a page that began as zeros is not written back", REMAINS)
+@mutant("a memory page that was initially zero is not reset", REMAINS)
 def page_not_written_back(patch: Patch) -> None:
     def restore(pages: DirtyPageTracker) -> None:
         zeros = [(place, bytes(content)) for place, content in pages._runs if not any(content)]
@@ -43,7 +43,7 @@ def start_is_free(patch: Patch) -> None:
     original = patch.set(Instance, "begin", begin)
 
 
-@mutant("an instance is kept as a trap left it", REMAINS)
+@mutant("an instance is reused in the state in which a trap left it", REMAINS)
 def kept_after_a_trap(patch: Patch) -> None:
     def call(instance: _ReusableInstance, request: bytes, fuel: int) -> tuple[CallOutcome, bool]:
         ended, fits = original(instance, request, fuel)
@@ -62,7 +62,7 @@ def kept_with_a_changed_table(patch: Patch) -> None:
     patch.set(reusable, "_is_harmless", lambda body: True)
 
 
-@mutant("a program reads the state for its first call, whichever call runs", REMAINS)
+@mutant("every call of a program reads the state of its first call", REMAINS)
 def reads_for_another_call(patch: Patch) -> None:
     def call(program: JavaScript, request: bytes, fuel: int, read: ReadState) -> CallOutcome:
         before = program._reads.read
@@ -71,7 +71,7 @@ def reads_for_another_call(patch: Patch) -> None:
     original = patch.set(JavaScript, "call", call)
 
 
-@mutant("a view of a program is not made again when what it has read changes", REMAINS)
+@mutant("a program's view is not recomputed when the state that it read changes", REMAINS)
 def reads_not_noticed(patch: Patch) -> None:
     def read(function: ProgramFunction, document: Document, name: str, key: str) -> bytes:
         root = document._moot_root

@@ -29,7 +29,7 @@ def one_class_for_all_viewers(patch: Patch) -> None:
     viewers_share_a_view(patch)
 
 
-@mutant("the policy of a record's field admits everybody", TWO_WORLDS)
+@mutant("the policy of a record's field admits all viewers", TWO_WORLDS)
 def record_policy_admits_all(patch: Patch) -> None:
     hidden_fields_shown(patch)
 
@@ -52,7 +52,7 @@ def resumed_patch_shared_across_the_gate(patch: Patch) -> None:
     patch.set(fanout, "DeltaKey", Step)
 
 
-@mutant("a viewer who comes back gets a patch from a position at which the gate excluded it", TWO_WORLDS)
+@mutant("a viewer who reconnects gets a patch from a position at which the gate excluded it", TWO_WORLDS)
 def patch_from_behind_the_gate(patch: Patch) -> None:
     patch.set(fanout, "_gate_may_differ", lambda live, viewer: False)
 
@@ -62,7 +62,7 @@ def hidden_edits_sent(patch: Patch) -> None:
     patch.set(Evaluator, "was_admitted", lambda evaluator, interval, policy=None: True)
 
 
-@mutant("a gate that closes and reopens within a batch keeps no event back", TWO_WORLDS)
+@mutant("a gate that closes and reopens within a batch withholds no event", TWO_WORLDS)
 def events_pass_a_closed_gate(patch: Patch) -> None:
     def add(buffer: EventBuffer, live: LiveDocument, emitted: list[Emission]) -> None:
         original(buffer, live, [replace(emission, audience=None) for emission in emitted])
@@ -84,7 +84,7 @@ def class_outlives_its_rights(patch: Patch) -> None:
     original = patch.set(WatchedDocument, "classify", classify)
 
 
-@mutant("a crowd stays together when a command changes the rights of its members", TWO_WORLDS)
+@mutant("a watch group is not split when a command changes the rights of its members", TWO_WORLDS)
 def crowd_outlives_its_rights(patch: Patch) -> None:
     def classify(watched: WatchedDocument) -> None:
         if watched.live.instance is not None:

@@ -16,7 +16,7 @@ MUTANTS, mutant = collector()
 
 
 @mutant(
-    "leases and CheckQuorum count from when a heartbeat's answer arrives, not from when the heartbeat was sent (trap 37)",
+    "leases and CheckQuorum count from a heartbeat's response, not from when the heartbeat was sent (trap 37)",
     LEASES_AND_DELAYS,
 )
 def lease_counts_from_receipt(patch: Patch) -> None:
@@ -47,7 +47,7 @@ def lease_kept_while_handing_over(patch: Patch) -> None:
     original = patch.set(lease, "holds", holds)
 
 
-@mutant("an answer under a lease is sent although the lease ended while the answer was computed", LEASES_AND_PAUSES)
+@mutant("a lease read is served although the lease expired while it was computed", LEASES_AND_PAUSES)
 def lease_not_looked_at_again(patch: Patch) -> None:
     def answer(request_tracker: RequestTracker, reads: Any, now_ms: float, turn: Any, expired: Any, clock: Any) -> None:
         original(request_tracker, reads, now_ms, turn, expired, lambda: now_ms)

@@ -20,7 +20,7 @@ from cluster.shard.reads.subscribers import Subscribers
 MUTANTS, mutant = collector()
 
 
-@mutant("a document goes on to show what it linked to before", LINKS)
+@mutant("a document keeps the copy of its previous link target", LINKS)
 def former_source_shown(patch: Patch) -> None:
     def sources(link: Linked, document: Document) -> dict[str, str]:
         found: dict[str, str] = original(link, document)
@@ -30,7 +30,7 @@ def former_source_shown(patch: Patch) -> None:
     original = patch.set(Linked, "sources", sources)
 
 
-@mutant("nobody is told that what a document links to is gone", LINKS)
+@mutant("the deletion of a link's source is not propagated", LINKS)
 def absence_not_told(patch: Patch) -> None:
     def lacks(received: DocumentLinks, payload: bytes) -> bool:
         return b'"present":true' in payload and bool(original(received, payload))
@@ -38,7 +38,7 @@ def absence_not_told(patch: Patch) -> None:
     original = patch.set(DocumentLinks, "lacks", lacks)
 
 
-@mutant("a value that changes while an earlier one is on its way is never sent", LINKS)
+@mutant("a value that changes while an earlier update is in flight is never sent", LINKS)
 def changed_meanwhile(patch: Patch) -> None:
     def grant(subscribers: Subscribers, stream: Any, watch: int, credit_bytes: int) -> None:
         name = subscribers._by_stream.get(stream, {}).get(watch)
@@ -56,17 +56,17 @@ def position_of_the_creation(patch: Patch) -> None:
     original = patch.set(DocumentLinks, "take", take)
 
 
-@mutant("a new leader does not know which documents are told of links while nobody uses them", LINKS_THAT_WAKE)
+@mutant("a new leader does not know which idle documents must receive link updates", LINKS_THAT_WAKE)
 def sleepers_forgotten(patch: Patch) -> None:
     patch.set(DocumentCache, "woken", lambda cache, after, limit: [])
 
 
-@mutant("documents that link to each other in a ring never slow down", LINKS_IN_RINGS)
+@mutant("a cycle of linked documents is never throttled", LINKS_IN_RINGS)
 def ring_never_slows(patch: Patch) -> None:
     patch.set(links, "pause_after", lambda hops: 0.0)
 
 
-@mutant("an update that has to pause is forgotten, so a ring of links stops", LINKS_IN_RINGS)
+@mutant("a throttled update is dropped, so a cycle of links stops", LINKS_IN_RINGS)
 def paused_update_forgotten(patch: Patch) -> None:
     def schedule(leader_task: links.Links, number: int, follow: Any) -> None:
         if not links.pause_after(decode_update(follow.update).hops):
@@ -75,7 +75,7 @@ def paused_update_forgotten(patch: Patch) -> None:
     original = patch.set(links.Links, "_schedule", schedule)
 
 
-@mutant("documents with too many links take turns without a pause", TOO_MANY_LINKS)
+@mutant("documents with too many links rotate their subscriptions without a pause", TOO_MANY_LINKS)
 def turns_without_a_pause(patch: Patch) -> None:
     def open_next(leader_task: links.Links, now_ms: float) -> None:
         original(leader_task, now_ms)

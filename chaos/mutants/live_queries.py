@@ -18,7 +18,7 @@ from cluster.shard.reads.waiting_watches import Waiting
 MUTANTS, mutant = collector()
 
 
-@mutant("a page does not care for the first row behind it, so it tells of a next one that is gone", SCORES)
+@mutant("a page does not track the first row after it, so it reports a next page that no longer exists", SCORES)
 def row_behind_the_page_ignored(patch: Patch) -> None:
     def reach(index: Index, asked: bytes, who: str) -> AffectedRange:
         wanted = index._order.range(asked, who)
@@ -34,7 +34,7 @@ def row_behind_the_page_ignored(patch: Patch) -> None:
     patch.set(Index, "reach", reach)
 
 
-@mutant("who waits at a leader that is replaced is not told to ask the next one", SCORES)
+@mutant("a waiting query is not redirected when its leader is replaced", SCORES)
 def questions_kept_by_old_leaders(patch: Patch) -> None:
     def end(totals: Totals) -> list[Waiting]:
         original(totals)
@@ -43,12 +43,12 @@ def questions_kept_by_old_leaders(patch: Patch) -> None:
     original = patch.set(Totals, "end", end)
 
 
-@mutant("a space that is counted again forgets who waits for news of it", SCORES)
+@mutant("a recount of a space drops the queries that wait for its changes", SCORES)
 def counted_again_without_who_waits(patch: Patch) -> None:
     patch.set(Totals, "_drop", lambda totals, name: totals._counts.pop(name, None))
 
 
-@mutant("leaders forget a space for which nobody asks, although somebody waits for news of it", SCORES)
+@mutant("leaders evict a space without recent queries, although a query waits for its changes", SCORES)
 def watched_space_forgotten(patch: Patch) -> None:
     def housekeep(totals: Totals) -> None:
         waiting: dict[int, tuple[_SpaceTotals, LiveQueryRegistry]] = {}
@@ -62,7 +62,7 @@ def watched_space_forgotten(patch: Patch) -> None:
     original = patch.set(Totals, "housekeep", housekeep)
 
 
-@mutant("a page is shown without the shards that have not answered", SCORES)
+@mutant("a page is delivered without the shards that have not responded", SCORES)
 def missing_part_taken_for_empty(patch: Patch) -> None:
     def merge(parts: PartialResults, answer: LiveResult) -> bool:
         missing = {name: shard for name, shard in parts._shards.items() if shard.read is None}
@@ -75,7 +75,7 @@ def missing_part_taken_for_empty(patch: Patch) -> None:
     patch.set(PartialResults, "whole", property(lambda parts: any(shard.read is not None for shard in parts._shards.values())))
 
 
-@mutant("a shard that has refused once is not asked again", SCORES)
+@mutant("a shard that has rejected one query is not queried again", SCORES)
 def refusing_shard_given_up(patch: Patch) -> None:
     def take(parts: PartialResults, reply: Reply, answer: LiveResult, now_ms: float, next_ms: float) -> Failure | None:
         refusing = [shard for shard in parts._shards.values() if shard.asked == reply.id and reply.failure is not None]
@@ -87,7 +87,7 @@ def refusing_shard_given_up(patch: Patch) -> None:
     original = patch.set(PartialResults, "take", take)
 
 
-@mutant("who begins to watch gets the page as the others have it, without asking the shards", SCORES)
+@mutant("a new watcher gets the cached page of other watchers, without a query of the shards", SCORES)
 def newcomers_shown_an_old_page(patch: Patch) -> None:
     patch.set(PartialResults, "begin_round", lambda parts, now_ms: None)
 

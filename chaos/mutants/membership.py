@@ -97,7 +97,7 @@ def removed_replica_stays(patch: Patch) -> None:
     patch.set(ReplicaLifecycle, "on_removed", lambda lifecycle, node, item, now_ms: None)
 
 
-@mutant("a node that the configuration names is never told to create its replica")
+@mutant("a node in the configuration is never invited to create its replica")
 def newcomer_not_invited(patch: Patch) -> None:
     patch.set(ReplicaLifecycle, "on_absent", lambda lifecycle, node, item, now_ms: None)
 

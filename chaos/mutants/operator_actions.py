@@ -42,7 +42,7 @@ def repair_not_shown(patch: Patch) -> None:
     original = patch.set(DocumentInstance, "repair", repair)
 
 
-@mutant("the answer of a repair is not kept, so a repeated one is evaluated again", OPERATOR_EDITS)
+@mutant("the response to a repair is not stored, so a retry is evaluated again", OPERATOR_EDITS)
 def repair_not_remembered(patch: Patch) -> None:
     def repair(live: LiveDocument, run: Run) -> Outcome:
         outcome = original.run(live, run)
@@ -116,7 +116,7 @@ def thaw_keeps_sessions(patch: Patch) -> None:
     original = patch.kind(CommandKind.THAW, run=thaw)
 
 
-@mutant("a thawed document stays frozen if its record was frozen when it was copied", THAWS)
+@mutant("a thawed document stays frozen if its checkpoint was frozen when it was copied", THAWS)
 def thaw_stays_frozen(patch: Patch) -> None:
     def thaw(live: LiveDocument, run: Run) -> Outcome:
         outcome = original.run(live, run)
@@ -137,12 +137,12 @@ def thaw_keeps_chains(patch: Patch) -> None:
     original = patch.kind(CommandKind.THAW, run=thaw)
 
 
-@mutant("an erased document keeps the answers to its clients", ERASURES)
+@mutant("an erased document keeps its stored responses", ERASURES)
 def erasure_keeps_answers(patch: Patch) -> None:
     patch.set(SessionTable, "forget_answers", lambda sessions: None)
 
 
-@mutant("a replica that was away keeps the history that the others have erased", ERASURES)
+@mutant("a replica that was offline keeps the history that the others have erased", ERASURES)
 def erased_history_stays_where_it_was(patch: Patch) -> None:
     patch.set(snapshot, "erases", lambda body: False)
 

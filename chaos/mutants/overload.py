@@ -14,7 +14,7 @@ from cluster.shard.proposals.batcher import Batcher
 MUTANTS, mutant = collector()
 
 
-@mutant("a leader with too much to do proposes everything in the order of arrival", OVERLOADS)
+@mutant("an overloaded leader proposes all commands in the order of arrival", OVERLOADS)
 def greedy_senders_keep_others_waiting(patch: Patch) -> None:
     patch.set(Admission, "take", lambda admission, now_ms: admission.take_all())
 
@@ -24,7 +24,7 @@ def expensive_commands_bypass_the_queue(patch: Patch) -> None:
     patch.set(Admission, "lets_through", lambda admission, arrived, applied: admission.at_rest)
 
 
-@mutant("a leader refuses nothing, however long it would wait", OVERLOADS)
+@mutant("a leader rejects no command, however long it would be queued", OVERLOADS)
 def nothing_refused_early(patch: Patch) -> None:
     patch.set(Admission, "refuse", lambda admission, now_ms: [])
 
@@ -34,7 +34,7 @@ def apply_backlog_unbounded(patch: Patch) -> None:
     patch.set(request_tracker, "UNAPPLIED_MAX", 1 << 30)
 
 
-@mutant("what a leader refuses stays in its queue", OVERLOADS)
+@mutant("a command that a leader rejects stays in its queue", OVERLOADS)
 def refused_commands_run(patch: Patch) -> None:
     def refuse(admission: Admission, now_ms: float) -> list[ShedCommand]:
         refused: list[ShedCommand] = original(admission, now_ms)
@@ -45,7 +45,7 @@ def refused_commands_run(patch: Patch) -> None:
     original = patch.set(Admission, "refuse", refuse)
 
 
-@mutant("a leader that steps down answers none of the commands that wait for their turn", PATIENT_CLIENTS)
+@mutant("a leader that steps down does not respond to its queued commands", PATIENT_CLIENTS)
 def waiting_commands_forgotten(patch: Patch) -> None:
     def take_all(admission: Admission) -> IncomingOperations:
         original(admission)
@@ -54,21 +54,21 @@ def waiting_commands_forgotten(patch: Patch) -> None:
     original = patch.set(Admission, "take_all", take_all)
 
 
-@mutant("nobody is charged for what commands cost, so a slice has any number of dear ones", OVERLOADS)
+@mutant("the cost of commands is not charged, so a slice admits any number of expensive ones", OVERLOADS)
 def costs_not_charged(patch: Patch) -> None:
     patch.set(FairShareAccounting, "charge", lambda shares, now_ms, took_ms, costs: None)
 
 
-@mutant("a viewer is cut off as a slow reader as soon as much waits for it, however fast it reads")
+@mutant("a viewer is disconnected as a slow reader as soon as its backlog is large, however fast it reads")
 def fast_readers_cut_off(patch: Patch) -> None:
     patch.set(Session, "_is_slow", lambda session: True)
 
 
-@mutant("connections may take all files that a process may open", FLOODS)
+@mutant("connections may use all file descriptors of a process", FLOODS)
 def no_files_kept(patch: Patch) -> None:
     patch.set(descriptor_reserve, "first_spare", lambda files: files)
 
 
-@mutant("what a stranger sends is decoded before the gate refuses him", COUNTED_WORK)
+@mutant("an unauthorized client's payload is decoded before the gate rejects it", COUNTED_WORK)
 def strangers_decoded_first(patch: Patch) -> None:
     patch.set(Batcher, "_check_admitted", lambda batcher, operation, channel, code_hash: None)

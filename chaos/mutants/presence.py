@@ -42,7 +42,7 @@ def cursor_lost_with_its_leader(patch: Patch) -> None:
     original = patch.set(WatchState, "open", opened)
 
 
-@mutant("a viewer that fell behind is not told which presence values were removed", NOTES)
+@mutant("a viewer that fell behind is not notified of removed presence values", NOTES)
 def gone_cursors_not_told(patch: Patch) -> None:
     def since(presence: PresenceValues, revision: int) -> bytes:
         gone = presence._gone

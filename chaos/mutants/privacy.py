@@ -123,7 +123,7 @@ def presence_outlives_its_document(patch: Patch) -> None:
     original = patch.set(WatchedDocument, "_carry_over", carry_over)
 
 
-@mutant("whoever adds to a hidden tally is told the sum", case="tally/private field/plain/read/addition/live")
+@mutant("any client that increments a hidden tally receives the sum", case="tally/private field/plain/read/addition/live")
 def addition_tells_the_sum(patch: Patch) -> None:
     patch.set(class_reader, "is_for_everyone", lambda spec: True)
 
@@ -144,7 +144,8 @@ def caller_chooses_who(patch: Patch) -> None:
 
 
 @mutant(
-    "a policy takes the event for the viewer", case="field/field policy/plain/event with swapped parameters/hidden write/live"
+    "a policy receives the event in place of the viewer",
+    case="field/field policy/plain/event with swapped parameters/hidden write/live",
 )
 def event_taken_for_the_viewer(patch: Patch) -> None:
     patch.set(events, "wrong_parameters", lambda policy: None)
@@ -160,7 +161,7 @@ def event_policy_gets_the_wrong_self(patch: Patch) -> None:
 
 
 @mutant(
-    "a viewer gets an event from a time when it was shut out",
+    "a viewer gets an event from a time when the gate excluded it",
     case="field/gate/plain/event/write and erase while hidden/one batch",
 )
 def audience_decided_after_the_batch(patch: Patch) -> None:
@@ -215,7 +216,7 @@ def aggregate_has_hidden_fields(patch: Patch) -> None:
     patch.set(aggregates, "public_part", lambda kind, value, *, viewing=False: value)
 
 
-@mutant("the policy of a field of a record is not asked", case="dict/record policy/plain/http/hidden write/live")
+@mutant("the policy of a record's field is not evaluated", case="dict/record policy/plain/http/hidden write/live")
 def record_policy_not_asked(patch: Patch) -> None:
     hidden_fields_shown(patch)
 
@@ -261,7 +262,7 @@ def new_link_served_by_old_code(patch: Patch) -> None:
     original = patch.set(Reader, "_awaits_upgrade", awaits)
 
 
-@mutant("a new measure shows what old code exported", case="field/field policy/plain/aggregate/hidden write/opened aggregate")
+@mutant("a new measure exposes what old code exported", case="field/field policy/plain/aggregate/hidden write/opened aggregate")
 def old_export_in_new_measure(patch: Patch) -> None:
     patch.set(aggregates.AggregateDeclaration, "tells_more", lambda aggregate, other, shown: False)
 

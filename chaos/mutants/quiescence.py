@@ -18,7 +18,7 @@ from cluster.shard.replica import ShardReplica
 MUTANTS, mutant = collector()
 
 
-@mutant("sleeping groups are not told that a node has stopped answering (trap 50)")
+@mutant("quiescent groups are not notified that a node has stopped responding (trap 50)")
 def sleepers_not_told(patch: Patch) -> None:
     def hear(unquiescer: Unquiescer) -> None:
         unquiescer._liveness.take_news()
@@ -36,17 +36,17 @@ def woken_without_a_timer(patch: Patch) -> None:
     original = patch.set(quiescence, "wake", wake)
 
 
-@mutant("a leader sleeps although a reachable follower lacks entries (trap 51)")
+@mutant("a leader quiesces although a reachable follower is missing entries (trap 51)")
 def leader_sleeps_while_somebody_lacks_entries(patch: Patch) -> None:
     patch.set(quiescence, "_has_everything", lambda state, progress: True)
 
 
-@mutant("a leader sleeps although it reaches no quorum (trap 51)")
+@mutant("a leader quiesces although it cannot reach a quorum (trap 51)")
 def leader_sleeps_without_a_quorum(patch: Patch) -> None:
     patch.set(quiescence, "_leader_may_sleep", lambda state, now_ms: True)
 
 
-@mutant("a follower sleeps although it does not hear its leader (trap 50)")
+@mutant("a follower quiesces although it has lost contact with its leader (trap 50)")
 def follower_sleeps_unwatched(patch: Patch) -> None:
     def rest(state: State, now_ms: float) -> None:
         original(state, now_ms)
@@ -56,7 +56,7 @@ def follower_sleeps_unwatched(patch: Patch) -> None:
     original = patch.set(quiescence, "sleep_if_idle", rest)
 
 
-@mutant("a group that falls asleep instead of standing keeps its room among the elections")
+@mutant("a group that quiesces instead of campaigning keeps its election slot")
 def sleeper_keeps_its_room(patch: Patch) -> None:
     def ring(schedule: Schedule, replicas: dict[ShardId, ShardReplica], now_ms: float, wall_ms: int) -> None:
         resting = [replica for replica in replicas.values() if replica.resting]
@@ -77,6 +77,6 @@ def new_member_stays_paused(patch: Patch) -> None:
     original = patch.set(Members, "_set_places", set_places)
 
 
-@mutant("a leader begins one snapshot after the other for a node that is gone", WIPES)
+@mutant("a leader keeps starting snapshots for a node that is gone", WIPES)
 def snapshots_for_the_dead(patch: Patch) -> None:
     patch.set(NodeLiveness, "responds", lambda liveness, node: True)

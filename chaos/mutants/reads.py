@@ -48,7 +48,7 @@ from cluster.shard.storage.keys import INDEX_MAX
 MUTANTS, mutant = collector()
 
 
-@mutant("a leader answers reads without asking a quorum whether it still leads")
+@mutant("a leader serves reads without confirming its leadership with a quorum")
 def read_without_quorum(patch: Patch) -> None:
     def answer(state: State) -> None:
         state.effects.reads_ready.extend(item[:2] for item in state.reads_waiting)
@@ -57,7 +57,7 @@ def read_without_quorum(patch: Patch) -> None:
     patch.set(reads, "answer_confirmed", answer)
 
 
-@mutant("a new leader answers reads before it knows what earlier leaders committed (trap 34)")
+@mutant("a new leader serves reads before it knows what earlier leaders committed (trap 34)")
 def read_before_the_terms_first_entry(patch: Patch) -> None:
     def on_read(state: State, event: Any, now_ms: float) -> None:
         start = state.term_start
@@ -70,7 +70,7 @@ def read_before_the_terms_first_entry(patch: Patch) -> None:
     patch.handler(core.EVENTS, reads.on_read, on_read)
 
 
-@mutant("for reads, a heartbeat counts from when its answer arrives, not from when it was sent (trap 37)", RIVALS)
+@mutant("for reads, a heartbeat counts from its response, not from when it was sent (trap 37)", RIVALS)
 def round_counts_from_receipt(patch: Patch) -> None:
     def on_acked(state: State, event: Any, now_ms: float) -> None:
         reads.on_peer_acked(state, type(event)(event.peer, event.term, now_ms), now_ms)
@@ -78,7 +78,7 @@ def round_counts_from_receipt(patch: Patch) -> None:
     patch.handler(core.EVENTS, reads.on_peer_acked, on_acked)
 
 
-@mutant("a confirmed read is answered before the entries that it must reflect are applied")
+@mutant("a confirmed read is served before the entries that it must reflect are applied")
 def read_before_applied(patch: Patch) -> None:
     def ready(waiting: WaitingReads, applied: int) -> Any:
         return original(waiting, 1 << 60)
@@ -87,7 +87,7 @@ def read_before_applied(patch: Patch) -> None:
     patch.set(WaitingReads, "answerable", lambda waiting, applied: bool(waiting._confirmed))
 
 
-@mutant("a read is answered by a replica that has not reached the position that it asks for")
+@mutant("a read is served by a replica that has not reached the requested position")
 def at_least_ignored(patch: Patch) -> None:
     def read(reader: Reader, stream: Any, operation: Any, *more: Any) -> Any:
         operation.epoch = operation.index = 0
@@ -146,7 +146,7 @@ def read_quorum_one_short(patch: Patch) -> None:
     original = patch.set(reads, "answer_confirmed", answer)
 
 
-@mutant("any replica answers linearizable reads from its own state")
+@mutant("any replica serves linearizable reads from its own state")
 def read_at_any_replica(patch: Patch) -> None:
     def submit(streams: Streams, number: int, operations: list[Operation], now_ms: float) -> None:
         for operation in operations:
@@ -196,7 +196,7 @@ def policy_asked_once(patch: Patch) -> None:
     original = patch.set(Evaluator, "allows", answer)
 
 
-@mutant("fields behind a policy are shown to everybody")
+@mutant("fields with a policy are visible to all viewers")
 def policies_not_asked(patch: Patch) -> None:
     patch.set(Evaluator, "allows", lambda evaluator, policy, who: True)
     patch.set(Evaluator, "evaluate_row_policy", lambda evaluator, policy, row, who, budget: (True, frozenset()))
@@ -214,12 +214,12 @@ def forwarded_twice(patch: Patch) -> None:
     original = patch.set(Inbox, "_on_forwarded", on_forwarded)
 
 
-@mutant("operations that were sent to a lost leader are never answered")
+@mutant("operations that were sent to a lost leader never get a response")
 def operations_of_a_lost_node_not_given_up(patch: Patch) -> None:
     patch.set(Streams, "_give_up", lambda streams, lost: None)
 
 
-@mutant("proposals of a deposed leader are never answered", PATIENT_CLIENTS)
+@mutant("proposals of a deposed leader never get a response", PATIENT_CLIENTS)
 def proposals_of_the_deposed_not_answered(patch: Patch) -> None:
     def lose(proposals: InflightProposals, turn: Any) -> None:
         proposals._waiting.clear()
@@ -238,27 +238,27 @@ def clients_never_sent_on(patch: Patch) -> None:
     patch.set(UnreachableLeaders, "failure", lambda unreachable, shard: None)
 
 
-@mutant("a peer that is connected and was never heard does not fall silent", NEW_GATEWAYS)
+@mutant("a connected peer that has never sent anything is not detected as silent", NEW_GATEWAYS)
 def unheard_peer_never_silent(patch: Patch) -> None:
     patch.set(NodeLiveness, "connected", lambda liveness, node, now_ms: liveness.disconnected(node))
 
 
-@mutant("a leader that is heard and answers nothing counts as reached", MUTE_GATEWAYS)
+@mutant("a leader that sends heartbeats but no responses counts as reachable", MUTE_GATEWAYS)
 def deaf_peer_reached(patch: Patch) -> None:
     patch.set(NodeLiveness, "reachable", lambda liveness, connected: connected - liveness.silent)
 
 
-@mutant("a gateway at which all clients have gathered keeps them", GATHERINGS)
+@mutant("a gateway that has all clients does not rebalance them", GATHERINGS)
 def clients_stay_gathered(patch: Patch) -> None:
     patch.set(spreading, "clients_to_move", lambda *arguments: [])
 
 
-@mutant("a gateway takes itself for the leader of every room", GATHERINGS)
+@mutant("a gateway assumes that it is the leader of every room", GATHERINGS)
 def pages_not_steered(patch: Patch) -> None:
     patch.set(DocumentDirectory, "leader", lambda directory, document: directory.here)
 
 
-@mutant("a page that cannot reach its leader is sent there again and again", GATHERINGS)
+@mutant("a page that cannot reach its leader is redirected there repeatedly", GATHERINGS)
 def steered_pages_forgotten(patch: Patch) -> None:
     patch.set(Steering, "_expire", lambda steering, *arguments: steering._asked.clear())
 
@@ -266,7 +266,7 @@ def steered_pages_forgotten(patch: Patch) -> None:
 # thousands of viewers
 
 
-@mutant("of the watches that are due to be opened again, those that do not fit into one turn are forgotten", CROWDS)
+@mutant("watches that are due to be reopened are dropped if they do not fit into one turn", CROWDS)
 def only_one_turn_of_watches_moved(patch: Patch) -> None:
     def take_due(watches: WatchFailover, *arguments: Any) -> Any:
         taken = original(watches, *arguments)
@@ -277,7 +277,7 @@ def only_one_turn_of_watches_moved(patch: Patch) -> None:
     original = patch.set(WatchFailover, "take_due", take_due)
 
 
-@mutant("viewers that a slice of time did not reach are not sent the change", CROWDS)
+@mutant("viewers that do not fit into one time slice are not sent the change", CROWDS)
 def viewers_after_a_pause_skipped(patch: Patch) -> None:
     def flush(fanout: Fanout, turn: Any, expired: Any = lambda: False) -> None:
         original(fanout, turn, expired)
@@ -286,17 +286,17 @@ def viewers_after_a_pause_skipped(patch: Patch) -> None:
     original = patch.set(Fanout, "flush", flush)
 
 
-@mutant("viewers who are served together stay so when policies may say something new about them", SMALL_CROWDS)
+@mutant("viewers stay in one watch group although their policies may now give different results", SMALL_CROWDS)
 def crowds_never_disperse(patch: Patch) -> None:
     patch.set(WatchedDocument, "disperse", lambda watched: None)
 
 
-@mutant("a viewer in a crowd is answered before its node has passed on the change to it", SMALL_CROWDS_AND_CREDIT)
+@mutant("a viewer in a watch group gets its response before its node has forwarded the change to it", SMALL_CROWDS_AND_CREDIT)
 def answers_overtake_crowds(patch: Patch) -> None:
     patch.set(WatchMultiplexer, "late_of", lambda crowds, stream: [])
 
 
-@mutant("who opens a watch is sent the first view of others, although the document has changed since")
+@mutant("a new watch gets the cached initial view, although the document has changed since")
 def first_views_kept(patch: Patch) -> None:
     patch.set(Fanout, "end_batch", lambda fanout: None)
 
@@ -308,7 +308,7 @@ def first_views_kept(patch: Patch) -> None:
     original = patch.set(Fanout, "changed", changed)
 
 
-@mutant("each page of a history reads on to the end", COUNTED_WORK)
+@mutant("each page of a history decodes all remaining rows", COUNTED_WORK)
 def pages_read_to_the_end(patch: Patch) -> None:
     def read(store: HistoryStore, document: DocumentId, epoch: int, from_index: int, limit: int) -> Iterator[Any]:
         return original(store, document, epoch, from_index, INDEX_MAX)  # type: ignore[no-any-return]
@@ -316,12 +316,12 @@ def pages_read_to_the_end(patch: Patch) -> None:
     original = patch.set(HistoryStore, "read", read)
 
 
-@mutant("a watch is opened at the next leader with arguments that its document has refused")
+@mutant("a watch is opened at the next leader with arguments that its document has rejected")
 def refused_arguments_kept(patch: Patch) -> None:
     patch.set(Watch, "restore", lambda watch, change: None)
 
 
-@mutant("a gateway hears that its watches were closed only when all lanes to it are connected again", BROKEN_LANES)
+@mutant("a gateway learns that its watches were closed only when all lanes to it have reconnected", BROKEN_LANES)
 def answers_pass_a_broken_lane(patch: Patch) -> None:
     def on_disconnected(network: PeerNetwork, node: NodeId, refused: bool, now_ms: float) -> None:
         original(network, node, refused, now_ms)

@@ -53,7 +53,9 @@ MUTANTS, mutant = collector()
 
 
 @mutant(
-    "new lines are numbered by counting, so a lost line's epochs are reused", _in("unarchived-recovery"), checker="meanings"
+    "new timelines are numbered sequentially, so the epochs of a lost timeline are reused",
+    _in("unarchived-recovery"),
+    checker="meanings",
 )
 def lines_counted(patch: Patch) -> None:
     def forked(lineage: Lineage, index: LogIndex, line: int = 0) -> Any:
@@ -67,7 +69,7 @@ def abandoned_entries_restored(patch: Patch) -> None:
     patch.set(restore_source, "is_inherited", lambda lineage, index: bool(lineage.forks))
 
 
-@mutant("a line counts before the archive has its fork", _in("lost-before-fork"), checker="archives")
+@mutant("a timeline counts before the archive has its fork", _in("lost-before-fork"), checker="archives")
 def line_begun_before_fork(patch: Patch) -> None:
     patch.set(catalog, "is_stranded", lambda *arguments: False)
 
@@ -86,7 +88,7 @@ def _trust_newest_bases(patch: Patch) -> None:
     before = patch.set(retention, "needed_for", needed_for)
 
 
-@mutant("a restore believes a split that a recovery has overwritten in a gap", _in("overwritten-split"), checker="losses")
+@mutant("a restore trusts a split that a recovery has overwritten in a gap", _in("overwritten-split"), checker="losses")
 def overwritten_split_restored(patch: Patch) -> None:
     patch.set(restore_source, "_is_refuted", lambda *arguments: False)
     patch.set(restore, "superseded_shards", lambda *arguments: set())  # it would hide the bug until the recovery is recorded
@@ -257,27 +259,27 @@ def padded_fork_unmatched(patch: Patch) -> None:
     patch.set(forks, "_forks", lambda lines, shard, records: [first for first, _ in records])
 
 
-@mutant("a restore insists on the newest base although it is damaged", _in("damaged-newest-bases"), checker="archives")
+@mutant("a restore insists on the newest base although it is corrupt", _in("damaged-newest-bases"), checker="archives")
 def damaged_base_kept(patch: Patch) -> None:
     patch.set(restore, "fall_back", lambda *arguments: False)
 
 
-@mutant("a restore insists on a base whose pack is damaged", _in("damaged-pack-of-base"), checker="archives")
+@mutant("a restore insists on a base whose pack is corrupt", _in("damaged-pack-of-base"), checker="archives")
 def base_without_its_pack_kept(patch: Patch) -> None:
     patch.set(fallback, "_worse_bases", lambda *arguments: [])
 
 
-@mutant("a restore silently ends before damaged log objects", _in("damaged-end-of-log"), checker="losses")
+@mutant("a restore silently ends before corrupt log objects", _in("damaged-end-of-log"), checker="losses")
 def damaged_end_of_log_ignored(patch: Patch) -> None:
     patch.set(restore, "hidden_from_restore", lambda *arguments: {})
 
 
-@mutant("entries that are shipped again hide a damaged log object", _in("damaged-log-shipped-again"), checker="losses")
+@mutant("entries that are shipped again hide a corrupt log object", _in("damaged-log-shipped-again"), checker="losses")
 def repeated_entries_count_as_progress(patch: Patch) -> None:
     patch.set(unreadable, "_may_be_reshipping", lambda *arguments: False)
 
 
-@mutant("a restore trusts the date of a damaged log object", _in("survivor-days-behind"), checker="losses")
+@mutant("a restore trusts the date of a corrupt log object", _in("survivor-days-behind"), checker="losses")
 def date_of_damaged_log_trusted(patch: Patch) -> None:
     patch.set(catalog, "misdated_nodes", lambda *arguments: set())
 
@@ -292,12 +294,12 @@ def slow_writer_skipped(patch: Patch) -> None:
     patch.set(catalog, "_may_be_misdated", lambda *arguments: False)
 
 
-@mutant("a later timeline hides damaged log objects from a restore", _in("time-in-damaged-log"), checker="losses")
+@mutant("a later timeline hides corrupt log objects from a restore", _in("time-in-damaged-log"), checker="losses")
 def damaged_log_before_recovery_ignored(patch: Patch) -> None:
     patch.set(unreadable, "_begun_later", lambda *arguments: {})
 
 
-@mutant("a survivor's first log object hides its damaged ones", _in("time-in-damaged-reshipped-log"), checker="losses")
+@mutant("a survivor's first log object hides its corrupt ones", _in("time-in-damaged-reshipped-log"), checker="losses")
 def damaged_reshipped_log_ignored(patch: Patch) -> None:
     patch.set(unreadable, "_logs_from_forks", unreadable._logs_of)
 
@@ -373,7 +375,9 @@ def foreign_pack_trusted(patch: Patch) -> None:
     patch.set(packs, "digest_in", lambda name: None)
 
 
-@mutant("a restore takes code in parts for found without the parts", _in("code-in-parts-damaged"), checker="archives")
+@mutant(
+    "a restore treats chunked code as present although its chunks are missing", _in("code-in-parts-damaged"), checker="archives"
+)
 def code_without_its_parts(patch: Patch) -> None:
     def note(system: Any, *arguments: Any) -> None:
         listed = dict(getattr(system.live.instance, "new_bundles", ()))
@@ -383,7 +387,7 @@ def code_without_its_parts(patch: Patch) -> None:
     before = patch.set(SystemDocument, "note", note)
 
 
-@mutant("a restore knows of erasures only from their notes", _in("erasure-without-note"), checker="archives")
+@mutant("a restore learns of erasures only from their markers", _in("erasure-without-note"), checker="archives")
 def logged_erasure_overlooked(patch: Patch) -> None:
     patch.set(erased, "_logged", lambda lines: {})
 
@@ -403,7 +407,7 @@ def rollback_forgotten(patch: Patch) -> None:
     patch.set(Auditor, "log_stored", lambda auditor, name: None)
 
 
-@mutant("a leader shelves documents into a store that only it uses", _in("leader-with-own-archive"), checker="losses")
+@mutant("a leader offloads documents to a store that only it uses", _in("leader-with-own-archive"), checker="losses")
 def shelved_into_own_archive(patch: Patch) -> None:
     patch.set(Archiver, "_shares_archive", lambda archiver, node: node in archiver._archiving)
 
@@ -427,7 +431,7 @@ def file_routed_by_stale_map(patch: Patch) -> None:
     patch.set(FileShipper, "_shards_of", lambda shipper, name: [shipper._context.router.shard_of(*name)])
 
 
-@mutant("a file that is named again still counts as archived", _in("file-named-again"), checker="archives")
+@mutant("a file that is referenced again still counts as archived", _in("file-named-again"), checker="archives")
 def stale_file_note_trusted(patch: Patch) -> None:
     patch.set(FileShipper, "_named", FileShipper._note)
     _trust_file_flags(patch)
@@ -450,7 +454,7 @@ def purge_backdated(patch: Patch) -> None:
     patch.set(Proposer, "_advance_time", lambda proposer: None)
 
 
-@mutant("a base hides that it lacks purged documents", _in("purge-during-base"), checker="losses")
+@mutant("a base does not record that it omits purged documents", _in("purge-during-base"), checker="losses")
 def purge_hidden_by_base(patch: Patch) -> None:
     patch.set(bases, "_last_purge", lambda replica: 0)
 
@@ -495,7 +499,7 @@ def unchecked_logs_forgotten(patch: Patch) -> None:
     before = patch.set(Auditor, "with_log", with_log)
 
 
-@mutant("retention does not know that an old file was named again", _in("old-file-named-again"), checker="archives")
+@mutant("retention does not know that an old file was referenced again", _in("old-file-named-again"), checker="archives")
 def file_named_again_deleted(patch: Patch) -> None:
     patch.set(retention, "parse_hint", lambda name: None)
 
@@ -649,7 +653,7 @@ def ownership_assumed(patch: Patch) -> None:
     patch.set(ProvenRanges, "owned_end", lambda ranges, shard, line: math.inf)
 
 
-@mutant("a message's cause names the entry before the one that sent it", _in("payment-in-flight"), checker="states")
+@mutant("a message's cause references the entry before the one that sent it", _in("payment-in-flight"), checker="states")
 def cause_one_entry_early(patch: Patch) -> None:
     before: Any = patch.set(causes, "cause_at", lambda cache, index: before(cache, max(0, index - 1)))
 
@@ -716,6 +720,6 @@ def range_before_first_base_unknown(patch: Patch) -> None:
     patch.set(survivors, "_widened", lambda archive, catalog, ranges: dict(ranges))
 
 
-@mutant("a plan does not name a living document that it omits", _in("later-erasure-before-fork"), checker="losses")
+@mutant("a plan does not report a live document that it omits", _in("later-erasure-before-fork"), checker="losses")
 def omitted_document_unnamed(patch: Patch) -> None:
     patch.set(erased, "_still_existing", lambda *_: set())

@@ -63,7 +63,7 @@ def slow_lane_always_open(patch: Patch) -> None:
     patch.set(SlowLane, "due_ms", lambda lane, claimant, now_ms: now_ms)
 
 
-@mutant("views run at once, whatever they cost", cell=Cell("slow-view-on-changes", "python", 10))
+@mutant("views run immediately, whatever they cost", cell=Cell("slow-view-on-changes", "python", 10))
 def views_never_deferred(patch: Patch) -> None:
     def start(reads: ReadScheduler, document: Name, what: str = VIEWS) -> bool:
         reads._granted = (document, what)

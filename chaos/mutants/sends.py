@@ -36,17 +36,17 @@ def _judge_otherwise(patch: Patch, wrong: Verdict) -> None:
     original = patch.set(DedupTable, "judge", judge)
 
 
-@mutant("an item runs again if its answer is lost", SENDS)
+@mutant("a message runs again if its acknowledgement is lost", SENDS)
 def item_runs_again(patch: Patch) -> None:
     _judge_otherwise(patch, Verdict.REPEAT)
 
 
-@mutant("a document that was forgotten is taken for a new one, whatever it knew", SENDS)
+@mutant("a purged document is treated as new, whatever messages it had received", SENDS)
 def fences_ignored(patch: Patch) -> None:
     _judge_otherwise(patch, Verdict.FENCED)
 
 
-@mutant("senders are forgotten while their items wait", SENDS)
+@mutant("senders are evicted while their messages are pending", SENDS)
 def forgotten_unasked(patch: Patch) -> None:
     def take(forgetting: DedupGC, now_ms: float) -> Any:
         for name, crowded in forgetting._crowded.items():
@@ -58,7 +58,7 @@ def forgotten_unasked(patch: Patch) -> None:
     original = patch.set(DedupGC, "take", take)
 
 
-@mutant("a leader brings items with a fence that it never confirmed", SENDS)
+@mutant("a leader delivers messages with a fence that it never confirmed", SENDS)
 def fence_unconfirmed(patch: Patch) -> None:
     def told(machine: DeliveryStateMachine, memory: DedupState) -> DeliveryAction:
         act: DeliveryAction = original(machine, memory)
@@ -67,7 +67,7 @@ def fence_unconfirmed(patch: Patch) -> None:
     original = patch.set(DeliveryStateMachine, "told", told)
 
 
-@mutant("an item that was sent before counts as undone if a replica near by has not heard of it", SENDS)
+@mutant("a message that was sent before counts as undelivered if a nearby replica has not seen it", SENDS)
 def replica_believed(patch: Patch) -> None:
     def glanced(relay: OutboxRelay, lane: Any, reply: Reply, now_ms: float) -> None:
         item = (lane.name, lane.to, lane.item.id)
@@ -83,7 +83,7 @@ def replica_believed(patch: Patch) -> None:
     patch.set(OutboxRelay, "_TOLD", {**original, DeliveryAction.GLANCE: glanced})
 
 
-@mutant("what a document has sent is lost when it is deleted", SENDS)
+@mutant("a document's pending messages are lost when it is deleted", SENDS)
 def outbox_deleted(patch: Patch) -> None:
     def end_changes(live: LiveDocument, command: LogCommand) -> None:
         parting = live.parting
@@ -93,12 +93,12 @@ def outbox_deleted(patch: Patch) -> None:
     original = patch.set(runner, "_end_changes", end_changes)
 
 
-@mutant("an item that comes late creates its target again after that was deleted", SENDS)
+@mutant("a late message recreates its deleted target", SENDS)
 def target_comes_back(patch: Patch) -> None:
     patch.set(kinds, "is_document", lambda principal: False)
 
 
-@mutant("an item that is taken back is regarded as undone at once", SENDS)
+@mutant("a withdrawn message immediately counts as undelivered", SENDS)
 def taken_back_unasked(patch: Patch) -> None:
     def take_back(outbox: DocumentOutbox, id: str) -> int:
         found: int = original(outbox, id)
@@ -110,7 +110,7 @@ def taken_back_unasked(patch: Patch) -> None:
     original = patch.set(DocumentOutbox, "take_back", take_back)
 
 
-@mutant("a leader does not hear that a document has something else for the same target", SENDS)
+@mutant("a leader is not notified that a document has another message for the same target", SENDS)
 def next_item_unheard(patch: Patch) -> None:
     def news(outbox: DocumentOutbox) -> dict[str, Item | None] | None:
         found: dict[str, Item | None] | None = original(outbox)
@@ -119,14 +119,14 @@ def next_item_unheard(patch: Patch) -> None:
     original = patch.set(DocumentOutbox, "news", news)
 
 
-@mutant("a new leader does not look for what documents have sent before", SENDS)
+@mutant("a new leader does not scan for pending messages", SENDS)
 def outboxes_unread(patch: Patch) -> None:
     patch.set(
         outbox_relay, "PendingWorkScanner", lambda cache, index, first: PendingWorkScanner(cache, index, first, due_ms=math.inf)
     )
 
 
-@mutant("a fork pays again what the original has on its way", SENDS_AND_FORKS)
+@mutant("a fork resends the payments that its source has in flight", SENDS_AND_FORKS)
 def fork_pays_again(patch: Patch) -> None:
     def disarmed(state: bytes) -> bytes:
         fields = msgspec.msgpack.decode(original(state), type=dict[str, msgspec.Raw])

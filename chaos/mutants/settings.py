@@ -17,7 +17,7 @@ from cluster.shard.proposals.batcher import Batcher
 MUTANTS, mutant = collector()
 
 
-@mutant("replicas take the limits that they know, and not those in the log", SETTINGS)
+@mutant("replicas apply their locally known limits instead of those in the log", SETTINGS)
 def own_limits(patch: Patch) -> None:
     def run(runner: CommandRunner, live: LiveDocument, offsets: list[int], task: Task) -> None:
         task.entry = msgspec.structs.replace(task.entry, limits=task.metadata.settings.limits or None)

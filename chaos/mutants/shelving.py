@@ -23,7 +23,7 @@ from cluster.shard.proposals.cold_storage import ColdStorageQueue
 MUTANTS, mutant = collector()
 
 
-@mutant("documents leave the disks before the archive has them", COLD_DOCUMENTS)
+@mutant("documents are deleted from the disks before the archive has them", COLD_DOCUMENTS)
 def shelved_before_the_pack_arrives(patch: Patch) -> None:
     def add(uploads: Uploads, upload: Upload, stored: Callable[[float], None]) -> None:
         if not upload.name.startswith(PACKS):
@@ -48,7 +48,7 @@ def heal_reaches_stub(patch: Patch) -> None:
     patch.set(detector, "is_cold", lambda *arguments: False)
 
 
-@mutant("documents come back without their sessions", COLD_DOCUMENTS)
+@mutant("documents are reloaded without their sessions", COLD_DOCUMENTS)
 def sessions_stay_in_the_archive(patch: Patch) -> None:
     def unshelve(live: LiveDocument, body: bytes, program: Program) -> bool:
         back: bool = original(live, body, program)
@@ -59,12 +59,12 @@ def sessions_stay_in_the_archive(patch: Patch) -> None:
     original = patch.set(cold_storage, "unshelve", unshelve)
 
 
-@mutant("the last commands of documents do not come back", COLD_DOCUMENTS)
+@mutant("documents are reloaded without their last commands", COLD_DOCUMENTS)
 def last_commands_stay_in_the_archive(patch: Patch) -> None:
     patch.set(last_rows, "put_back", lambda *arguments: None)
 
 
-@mutant("a document that has changed is shelved as it was before", COLD_DOCUMENTS)
+@mutant("a document that has changed is offloaded in its earlier state", COLD_DOCUMENTS)
 def changed_document_shelved(patch: Patch) -> None:
     def shelve(live: LiveDocument, command: LogCommand, cluster: bytes) -> bool:
         live.chain, chain = cold_storage._decode_order(command.payload).chain, live.chain

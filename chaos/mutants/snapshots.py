@@ -62,12 +62,12 @@ def snapshot_without_sessions(patch: Patch) -> None:
     original = patch.set(StoredShard, "read", read)
 
 
-@mutant("a snapshot claims a later index than its records have")
+@mutant("a snapshot claims a later index than its checkpoints have")
 def snapshot_of_unsaved_records(patch: Patch) -> None:
     patch.set(ShardReplica, "save_some", lambda replica, through, turn: True)
 
 
-@mutant("a snapshot lacks the records that were written while it was read")
+@mutant("a snapshot omits the checkpoints that were written while it was read")
 def snapshot_misses_what_is_written_meanwhile(patch: Patch) -> None:
     def send_opening(transfer: Any, node: Any, turn: Any) -> None:
         transfer.point = LogIndex(max(transfer.point, transfer.replica.raft.commit_index))
@@ -92,7 +92,7 @@ def install_keeps_the_log(patch: Patch) -> None:
     original = patch.set(StoredShard, "switch", switch)
 
 
-@mutant("the switch to another generation of records is not written to disk")
+@mutant("the switch to another generation of checkpoints is not written to disk")
 def switch_not_written(patch: Patch) -> None:
     def set_generation(store: CheckpointStore, batch: Any, generation: int) -> None:
         store._generation = generation
@@ -132,7 +132,7 @@ def failed_snapshot_not_offered_again(patch: Patch) -> None:
     original = patch.set(replication, "_ask_again", ask_again)
 
 
-@mutant("a document whose history was deleted is used again, and nobody can see it as it was before", OLD_HISTORY)
+@mutant("a document whose history was deleted is used again without a checkpoint of its earlier state", OLD_HISTORY)
 def no_record_before_the_first_command(patch: Patch) -> None:
     patch.set(HistoryTruncator, "_wake", lambda history, document, batch: None)
 

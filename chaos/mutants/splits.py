@@ -41,7 +41,7 @@ def split_counts_anew(patch: Patch) -> None:
     original = patch.set(split, "found_stored", found)
 
 
-@mutant("only the leader of a new shard tells the other voters to create their replicas", SPLITS)
+@mutant("only the leader of a new shard invites the other voters to create their replicas", SPLITS)
 def split_invites_nobody_to_vote(patch: Patch) -> None:
     patch.set(lifecycle, "may_invite", lambda replica: replica.leads)
 

@@ -44,7 +44,7 @@ MUTANTS, mutant = collector()
 # what a restart finds
 
 
-@mutant("a node without peers answers before its disk is synced", LONE_NODES)
+@mutant("a node without peers responds before its disk is synced", LONE_NODES)
 def lone_node_answers_before_its_sync(patch: Patch) -> None:
     def run(*arguments: Any) -> tuple[Ready, bool]:
         held, _ = original(*arguments)
@@ -87,12 +87,12 @@ def log_start_not_written(patch: Patch) -> None:
 # power cuts
 
 
-@mutant("after a power cut, unsynced writes behind a lost one are taken for damage (once a bug of Moot)", POWER_CUTS)
+@mutant("after a power cut, unsynced writes after a lost one are mistaken for corruption (once a bug of Moot)", POWER_CUTS)
 def power_cut_taken_for_damage(patch: Patch) -> None:
     patch.set(wal_recovery, "was_synced", lambda missing, synced: True)
 
 
-@mutant("a log that lacks a synced write is cut there (trap 10)", TORN_LOGS)
+@mutant("a log that is missing a synced write is truncated there (trap 10)", TORN_LOGS)
 def lost_write_taken_for_the_end(patch: Patch) -> None:
     patch.set(wal_recovery, "was_synced", lambda missing, synced: False)
 
@@ -100,7 +100,7 @@ def lost_write_taken_for_the_end(patch: Patch) -> None:
 # full disks
 
 
-@mutant("a follower without room acknowledges entries that it does not take", FULL_DISKS)
+@mutant("a follower with a full disk acknowledges entries that it does not store", FULL_DISKS)
 def dropped_entries_acknowledged(patch: Patch) -> None:
     def on_message(inbox: Inbox, node: NodeId, item: RaftItem, now_ms: float) -> None:
         replica, message = inbox._context.replicas.get(item.shard), item.message
@@ -114,18 +114,18 @@ def dropped_entries_acknowledged(patch: Patch) -> None:
     original = patch.set(Inbox, "_on_message", on_message)
 
 
-@mutant("a node without room takes no entries at all, so that a new leader answers no reads", FULL_DISKS)
+@mutant("a node with a full disk accepts no entries at all, so a new leader serves no reads", FULL_DISKS)
 def first_entry_dropped(patch: Patch) -> None:
     patch.set(Inbox, "_has_room", lambda inbox, replica, message: False)
 
 
-@mutant("a node does not notice that its disk is full, and takes writes", FULL_DISKS)
+@mutant("a node does not notice that its disk is full, and accepts writes", FULL_DISKS)
 def full_disk_unnoticed(patch: Patch) -> None:
     patch.set(Routes, "_refuse_commands", lambda routes, stream, operations, full: operations)
     patch.set(DiskPressure, "set_room", lambda disk, no_room, now_ms: None)
 
 
-@mutant("a node whose disk is full refuses reads too", FULL_DISKS)
+@mutant("a node whose disk is full rejects reads too", FULL_DISKS)
 def full_disk_refuses_reads(patch: Patch) -> None:
     def refuse(routes: Routes, stream: StreamKey, operations: list[Operation], full: str) -> list[Operation]:
         for operation in operations:
@@ -135,7 +135,7 @@ def full_disk_refuses_reads(patch: Patch) -> None:
     patch.set(Routes, "_refuse_commands", refuse)
 
 
-@mutant("a node whose disk was full does not notice that it has room again", FULL_DISKS)
+@mutant("a node whose disk was full does not notice that it has free space again", FULL_DISKS)
 def room_never_comes_back(patch: Patch) -> None:
     def set_room(disk: DiskPressure, no_room: str, now_ms: float) -> None:
         if no_room:
@@ -147,9 +147,7 @@ def room_never_comes_back(patch: Patch) -> None:
 # damage
 
 
-@mutant(
-    "a damaged entry is treated as an incomplete write at the end of the log, and the log is cut there (trap 10)", DAMAGED_LOGS
-)
+@mutant("a corrupt entry is treated as a torn write at the end of the log, which is truncated there (trap 10)", DAMAGED_LOGS)
 def rot_taken_for_the_end_of_the_log(patch: Patch) -> None:
     def open_log(cls: type[ShardLog], engine: Engine, shard: ShardId) -> ShardLog:
         try:
@@ -181,7 +179,7 @@ def _sealed_entry(log: ShardLog, key: bytes, body: bytes) -> bytes:
     return checksum.to_bytes(keys.CHECKSUM_BYTES, "big") + body
 
 
-@mutant("a damaged entry is skipped, and the next one takes its index", DAMAGED_LOGS)
+@mutant("a corrupt entry is skipped, and the next one takes its index", DAMAGED_LOGS)
 def rotten_entry_skipped(patch: Patch) -> None:
     def entries(log: ShardLog, first: LogIndex, last: LogIndex) -> Iterator[tuple[LogIndex, Term, bytes]]:
         at = first
@@ -201,7 +199,7 @@ def checksum_not_compared(patch: Patch) -> None:
     patch.set(keys, "unseal", lambda family, key, value: value[keys.CHECKSUM_BYTES :])
 
 
-@mutant("a damaged record is treated as a document that never existed", DAMAGED_RECORDS)
+@mutant("a corrupt checkpoint is treated as a document that never existed", DAMAGED_RECORDS)
 def rotten_record_taken_for_none(patch: Patch) -> None:
     def get(store: CheckpointStore, generation: int, document: DocumentId) -> bytes | None:
         try:
@@ -213,7 +211,7 @@ def rotten_record_taken_for_none(patch: Patch) -> None:
     original = patch.set(CheckpointStore, "get", get)
 
 
-@mutant("a failed read is treated as a missing record", FAILED_READS)
+@mutant("a failed read is treated as a missing checkpoint", FAILED_READS)
 def read_error_taken_for_no_record(patch: Patch) -> None:
     def get(store: CheckpointStore, generation: int, document: DocumentId) -> bytes | None:
         try:
@@ -227,12 +225,15 @@ def read_error_taken_for_no_record(patch: Patch) -> None:
     original = patch.set(CheckpointStore, "get", get)
 
 
-@mutant("clients are told of a damaged record instead of being served by another replica (once a bug of Moot)", DAMAGED_RECORDS)
+@mutant(
+    "clients get an error for a corrupt checkpoint instead of being served by another replica (once a bug of Moot)",
+    DAMAGED_RECORDS,
+)
 def rot_told_to_clients(patch: Patch) -> None:
     patch.set(refusals, "UNREADABLE", StorageDamaged("a record does not open"))
 
 
-@mutant("a replica with a damaged state is not repaired from its peers", DAMAGED_RECORDS)
+@mutant("a replica with corrupt state is not repaired from its peers", DAMAGED_RECORDS)
 def damaged_state_never_repaired(patch: Patch) -> None:
     def look_after(receiver: SnapshotReceiver, replica: ShardReplica, turn: ReadyBuilder) -> None:
         if not replica.health.damaged:
@@ -241,7 +242,7 @@ def damaged_state_never_repaired(patch: Patch) -> None:
     original = patch.set(SnapshotReceiver, "look_after", look_after)
 
 
-@mutant("a replica with a damaged state goes on serving", DAMAGED_RECORDS)
+@mutant("a replica with corrupt state keeps serving", DAMAGED_RECORDS)
 def damaged_replica_serves_on(patch: Patch) -> None:
     def found(replica: ShardReplica, what: str, turn: ReadyBuilder) -> None:
         return None
@@ -249,7 +250,7 @@ def damaged_replica_serves_on(patch: Patch) -> None:
     patch.set(ShardReplica, "found_unreadable", found)
 
 
-@mutant("damaged code counts as damage of each replica that needs it (once a bug of Moot)", DAMAGED_CODE)
+@mutant("corrupt code counts as corruption of each replica that needs it (once a bug of Moot)", DAMAGED_CODE)
 def damaged_code_harms_replicas(patch: Patch) -> None:
     def get(programs: ProgramCache, code_hash: bytes) -> Program:
         if code_hash not in programs._programs:

@@ -11,7 +11,7 @@ from cluster.node.core.clients.tallies import TallyCoalescer, _Sum
 MUTANTS, mutant = collector()
 
 
-@mutant("a node that has lost the answer to a sum sends it in another session", TALLIES)
+@mutant("a node that has lost the response to a batch of increments resends it in another session", TALLIES)
 def sum_counts_again(patch: Patch) -> None:
     def step(adding: TallyCoalescer, event: Event) -> None:
         machine = adding._machine
@@ -25,7 +25,7 @@ def sum_counts_again(patch: Patch) -> None:
     original = patch.set(TallyCoalescer, "_step", step)
 
 
-@mutant("additions that come while a sum is on its way are acknowledged with it", TALLIES)
+@mutant("increments that arrive while a batch is in flight are acknowledged with it", TALLIES)
 def late_additions_join(patch: Patch) -> None:
     def merge(adding: TallyCoalescer, number: int, operation: Operation) -> None:
         place = (operation.space, operation.key, operation.channel, operation.pin)
@@ -38,7 +38,7 @@ def late_additions_join(patch: Patch) -> None:
     original = patch.set(TallyCoalescer, "_merge", merge)
 
 
-@mutant("of two additions of one principal the last counts", TALLIES)
+@mutant("only the last of two increments by one principal counts", TALLIES)
 def amounts_overwritten(patch: Patch) -> None:
     def takes(merged: _Sum, who: str, amount: int) -> bool:
         merged.by.pop(who, None)

@@ -9,7 +9,7 @@ from cluster.shard.accounting.traces import Traces
 MUTANTS, mutant = collector()
 
 
-@mutant("each acknowledgement of a follower counts for all that it has had before")
+@mutant("each acknowledgement of a follower is traced for all earlier entries too")
 def disk_noted_again(patch: Patch) -> None:
     def stored(traces: Traces, shard: ShardId, term: Term, through: LogIndex, node: NodeId) -> None:
         for entry in traces.logged.get(shard, ()):

@@ -103,7 +103,7 @@ def watch_opened_before_the_upgrade(patch: Patch) -> None:
     original = patch.set(Reader, "_awaits_upgrade", awaits_upgrade)
 
 
-@mutant("a leader that has restarted serves the old code until it hears who has compiled the new code", UPGRADES)
+@mutant("a restarted leader serves the old code until it learns which nodes have compiled the new code", UPGRADES)
 def old_code_after_a_restart(patch: Patch) -> None:
     patch.set(Upgrades, "_is_unreported", lambda upgrading, code_hash: False)
 
@@ -122,12 +122,12 @@ def upgraded_before_others_compiled(patch: Patch) -> None:
     original = patch.set(Upgrades, "_ready", ready)
 
 
-@mutant("a repeated command is refused because the new code encodes its payload differently", REMADE)
+@mutant("a retried command is rejected because the new code encodes its payload differently", REMADE)
 def repeats_across_upgrades_compared(patch: Patch) -> None:
     patch.set(upgrades, "spelt_otherwise", lambda live, command, stored: False)
 
 
-@mutant("an entry starts to run before all code that it names is compiled, and restarts later without a rollback")
+@mutant("an entry starts to run before all code that it references is compiled, and restarts later without a rollback")
 def entry_begins_without_its_code(patch: Patch) -> None:
     # `Applier.apply` no longer catches CodeMissing, so it skips the rollback that would prevent any harm.
     patch.set(applier_module, "CodeMissing", StorageDamaged)
@@ -138,7 +138,7 @@ def entry_begins_without_its_code(patch: Patch) -> None:
     original = patch.set(Applier, "_shares", shares)
 
 
-@mutant("code that comes in parts is stored without the last one")
+@mutant("chunked code is stored without its last chunk")
 def last_part_forgotten(patch: Patch) -> None:
     def put(store: BundleStore, batch: Batch, code_hash: bytes, body: bytes | tuple[bytes, ...]) -> None:
         original(store, batch, code_hash, body[:-1] if isinstance(body, tuple) else body)

@@ -20,7 +20,7 @@ from cluster.workers.ledger import Entry, Ledger
 MUTANTS, mutant = collector()
 
 
-@mutant("a question whose lease has ended is handed out to nobody", KIOSKS)
+@mutant("an ask whose lease has expired is never dispatched again", KIOSKS)
 def expired_lease_frees_nothing(patch: Patch) -> None:
     def expire(leases: AskLeases, now_ms: float) -> list[Any]:
         original(leases, now_ms)
@@ -33,7 +33,7 @@ def expired_lease_frees_nothing(patch: Patch) -> None:
     patch.set(AskLeases, "_free", free)
 
 
-@mutant("a postponed question is forgotten", KIOSKS)
+@mutant("a postponed ask is dropped", KIOSKS)
 def postponed_for_good(patch: Patch) -> None:
     def ends_at(leases: AskLeases, until_ms: float, name: Any, ask: str) -> None:
         if leases._documents[name].leases[ask].stream is not None:
@@ -42,7 +42,7 @@ def postponed_for_good(patch: Patch) -> None:
     original = patch.set(AskLeases, "_ends_at", ends_at)
 
 
-@mutant("waiting workers are not told of new questions", KIOSKS)
+@mutant("waiting workers are not notified of new asks", KIOSKS)
 def news_kept_back(patch: Patch) -> None:
     patch.set(OpenAsks, "newly_asked", lambda asks, present: ())
 
@@ -53,7 +53,7 @@ def answers_have_keys_of_their_own(patch: Patch) -> None:
     patch.set(worker_runner, "key_of", lambda ask, answer: f"{ask.id}{next(keys)}"[:60])
 
 
-@mutant("what came too late is not undone if that fails at first", KIOSKS)
+@mutant("the undo of a late answer is not retried if it fails", KIOSKS)
 def undone_once_at_most(patch: Patch) -> None:
     async def undo(job: delivery.Job, value: Any, why: str, number: int) -> None:
         if number == 1:
@@ -89,7 +89,7 @@ def collected_answer_dropped(patch: Patch) -> None:
     patch.set(HeldAnswers, "send_back", lambda answers, ids, now_ms: answers.consume(ids))
 
 
-@mutant("workers that already wait are not told of a new ask", KIOSKS)
+@mutant("workers that are already waiting are not notified of a new ask", KIOSKS)
 def new_asks_not_announced(patch: Patch) -> None:
     patch.set(Asks, "changed", lambda queue, live, now_ms, turn: None)
 

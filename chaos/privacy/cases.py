@@ -49,7 +49,9 @@ class Case(NamedTuple):
             case = cls(Shape(*names[:4]), *names[4:])
             if case.shape.is_possible and case in episodes_of(case.shape):
                 return case
-        raise ValueError(f"{text!r} is no case: write place/rule/spelling/exit/action/circumstance, as a failure prints it")
+        raise ValueError(
+            f"{text!r} is not a valid case: write place/rule/spelling/exit/action/circumstance, as a failure prints it"
+        )
 
 
 def pairs_of_class(shape: Shape) -> set[Pair]:

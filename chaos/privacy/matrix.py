@@ -181,9 +181,14 @@ class Matrix:
             self.ran.add(shape)
             self.reached |= pairs_of_class(shape)
             if report := difference(first, play(scripts.first)[0], ("first run", "second run")):
-                self._fail(case, Violation("controls", f"a world does not repeat itself\n{report}"))
+                self._fail(case, Violation("controls", f"two runs of the same world differ\n{report}"))
             if not _shows(shape, first, play(scripts.control)[0]):
-                self._fail(case, Violation("controls", "a value that the viewer may see makes no difference at the exit"))
+                self._fail(
+                    case,
+                    Violation(
+                        "controls", "the control failed: a value that the viewer may see makes no difference at the exit"
+                    ),
+                )
         if report := difference(first, play(scripts.second)[0], ("first world", "second world")):
             self._fail(case, Violation("noninterference", report))
         if reached:

@@ -45,7 +45,7 @@ class AccessChanges(Observer):
 
     def unfinished(self) -> list[str]:
         """Changes that still await a response."""
-        return [f"{self._waiting} changes of access are unanswered"] if self._waiting else []
+        return [f"{self._waiting} access changes are pending"] if self._waiting else []
 
     def _add(self) -> None:
         self._add_issuer(_fetched(0), lambda: self._added(), fetched=True)

@@ -267,12 +267,12 @@ class AuthoredTestDriver(Observer):
 
     def unfinished(self) -> list[str]:
         """Describe what the run still waits for."""
-        found = [f"{seat.actor.who} waits for an answer" for seat in self._seats if seat.busy]
+        found = [f"{seat.actor.who} waits for a response" for seat in self._seats if seat.busy]
         if self._plan is not None and self._passed_ms < self._plan.declaration.lasts_ms:
             found.append("time passes for the document")
         if self._plan is not None and (self._workers.underway or self._working):
             found.append("a worker is busy")
-        return found + ([f"{self._waiting} deployments are on their way"] if self._waiting else [])
+        return found + ([f"{self._waiting} deployments are in flight"] if self._waiting else [])
 
     def settled(self) -> None:
         """Wait for the test's `eventually` checks, once faults have ended and all calls are complete. Raises Violation."""
@@ -438,7 +438,7 @@ class AuthoredTestDriver(Observer):
         """Log the calls still in flight, because a message may have failed a check before its sender got the response."""
         for seat in self._seats:
             if seat.open_call is not None:
-                self.noted("actor", seat.actor.who, f"{seat.open_call} is on its way")
+                self.noted("actor", seat.actor.who, f"{seat.open_call} is in flight")
         if self._seats:
             self._workers.end()
 

@@ -73,7 +73,7 @@ def _spread(world: World, clients: list[SessionClient], names: list[NodeId]) -> 
     while world.now_ms - asked_ms < REST_MS or not _is_even(served, len(clients)):
         if world.now_ms >= ends_ms:
             counts = {name: len(each) for name, each in served.items()}
-            raise Violation("spreading", f"after {SPREAD_MS:.0f} ms clients are not spread, or still move: {counts}")
+            raise Violation("spreading", f"after {SPREAD_MS:.0f} ms, clients are unbalanced or still moving: {counts}")
         for name, own in served.items():
             others = [(str(other), len(each)) for other, each in known.items() if other != name]
             came_ms = {client: since_ms[client] for client in own}

@@ -67,7 +67,10 @@ def flood_connections(world: World) -> None:
         if len(engine) < ENGINE_FILES and source.random() < 0.7:
             number = files.open()
             if number is None:
-                raise Violation("files", f"connections have all {FILES} files of {node.name}, and its engine has {len(engine)}")
+                raise Violation(
+                    "files",
+                    f"connections use all {FILES} file descriptors of {node.name}, and its storage engine has {len(engine)}",
+                )
             engine.append(number)
         elif engine:
             files.close(engine.pop(source.randrange(len(engine))))
@@ -80,14 +83,14 @@ def flood_connections(world: World) -> None:
 
     step()
     if not world.run_until(ends_ms, lambda: node.files_short):
-        raise Violation("files", f"{node.name} takes connections without end")
+        raise Violation("files", f"{node.name} accepts connections without limit")
     replies: list[Reply] = []
     question = Operation(0, Kind.READ.value, "counter", "nobody", "newcomer@sim")
     UnaryCall(world, source, question, replies.append).start()
     if not world.run_until(world.now_ms + ANSWERED_MS, lambda: bool(replies), 1.0):
-        raise Violation("files", f"{node.name} takes no connections, and no other node answers")
+        raise Violation("files", f"{node.name} accepts no connections, and no other node responds")
     world.run_until(ends_ms + EVERY_MS)
     if any(client.stream is None for client in served):
-        raise Violation("files", f"{node.name} takes no connections, and lost a client that it had")
+        raise Violation("files", f"{node.name} accepts no connections, and dropped an established client")
     node.files_short = False
     world.marks["connections_flooded"] += 1

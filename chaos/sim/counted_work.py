@@ -95,7 +95,7 @@ class _WorkBoundPhase:
 
     def use(self) -> None:
         if (failure := self._ask(Kind.CREATE, OWNER, b"{}").failure) is not None:
-            raise Violation("counted work", f"{SPACE}/{KEY} is not created: {failure}")
+            raise Violation("counted work", f"{SPACE}/{KEY} could not be created: {failure}")
         with ExitStack() as stack:
             stack.enter_context(_noted(DocumentProgram, "check_sent", self._decoded))
             stack.enter_context(_noted(Evaluator, "evaluate_row_policy", self._asked_policy))
@@ -111,7 +111,7 @@ class _WorkBoundPhase:
         is_open = self._source.random() < 0.5
         self._sent.append(_message(number, is_open, OWNER))
         if (failure := self._ask(Kind.SEND, OWNER, self._sent[-1]).failure) is not None:
-            raise Violation("counted work", f"a member is refused: {failure}")
+            raise Violation("counted work", f"a member's request was rejected: {failure}")
         self._open[number] = is_open
 
     # -- unauthorized clients ----------------------------------------------------------------------------------------
@@ -119,9 +119,9 @@ class _WorkBoundPhase:
     def _intrude(self) -> None:
         failure = self._ask(Kind.SEND, STRANGER, _message(0, True, STRANGER)).failure
         if failure is None or failure.reason != PermissionDenied.reason:
-            raise Violation("counted work", f"a stranger is answered {failure}")
+            raise Violation("counted work", f"an unauthorized client received the unexpected response {failure}")
         if self._strange:
-            raise Violation("counted work", "what a stranger sends is decoded before the gate refuses him")
+            raise Violation("counted work", "an unauthorized client's payload was decoded before the gate rejected it")
 
     def _decoded(self, program: DocumentProgram, channel: str, payload: bytes, *limits: object) -> None:
         self._strange += STRANGER.encode() in payload
@@ -133,11 +133,13 @@ class _WorkBoundPhase:
         count = self._source.randint(1, ROWS)
         reply = self._ask(Kind.READ, who, msgspec.json.encode({"rows": {"latest": count}}))
         if reply.failure is not None:
-            raise Violation("counted work", f"a member may not read: {reply.failure}")
+            raise Violation("counted work", f"a member's read was rejected: {reply.failure}")
         window = msgspec.json.decode(reply.payload)["rows"]
         shown, seen = sorted(map(int, window["rows"])), [number for number, is_open in self._open.items() if is_open]
         if (shown, window["total"]) != (sorted(seen[-count:]), len(seen)):
-            raise Violation("counted work", f"{who} is shown {shown} of {window['total']} as the last {count} of {seen}")
+            raise Violation(
+                "counted work", f"{who} received {shown} of {window['total']} rows instead of the last {count} of {seen}"
+            )
 
     def _asked_policy(self, evaluator: Evaluator, policy: object, row: object, who: Principal, cost: RowPass) -> None:
         """Count policy evaluations per evaluator, because evicting a document discards its cached results."""
@@ -147,7 +149,9 @@ class _WorkBoundPhase:
             return  # a viewer of another document
         self._asked[(evaluator, who)] += 1
         if self._asked[(evaluator, who)] > len(self._sent):
-            raise Violation("counted work", f"{len(self._sent)} rows were written, and {who} has the policy asked more often")
+            raise Violation(
+                "counted work", f"{len(self._sent)} rows were written, but the policy was evaluated more often for {who}"
+            )
 
     # -- history -----------------------------------------------------------------------------------------------------
 
@@ -174,7 +178,7 @@ class _WorkBoundPhase:
                 if len(decoded) > len(page["commands"]) + 1:
                     raise Violation(
                         "counted work",
-                        f"a page of history shows {len(page['commands'])} commands, and decodes {len(decoded)} rows",
+                        f"a history page returned {len(page['commands'])} commands, but decoded {len(decoded)} rows",
                     )
                 decoded.clear()
                 shown += page["commands"]
@@ -182,7 +186,7 @@ class _WorkBoundPhase:
         indexes = [command["position"]["index"] for command in shown]
         sent = [command["payload"] for command in shown if command["channel"] == "write"]
         if indexes != list(range(indexes[0], last + 1)) or sent != self._sent[len(self._sent) - len(sent) :]:
-            raise Violation("counted work", f"the pages of a history that ends at {last} have the commands {indexes}")
+            raise Violation("counted work", f"the pages of a history that ends at {last} contain the wrong commands: {indexes}")
 
     def _witnesses(self, applied: int) -> list[tuple[SimulatedNode, ShardReplica]]:
         """The replicas that have run the document's commands themselves, up to entry `applied`.
@@ -209,7 +213,7 @@ class _WorkBoundPhase:
         UnaryCall(self._world, self._source, operation, replies.append).start()
         self._world.run_until(self._world.now_ms + ANSWERED_MS, lambda: bool(replies), 1.0)
         if not replies:
-            raise Violation("counted work", f"{SPACE}/{KEY} does not answer {kind.name}")
+            raise Violation("counted work", f"{SPACE}/{KEY} did not respond to {kind.name}")
         return replies[0]
 
 

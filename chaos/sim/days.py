@@ -119,9 +119,9 @@ NODES_JOINING = {
 }
 SIMULATED_ONLY = {
     MembershipScenario.UNWELL: "needs a network that loses packets",
-    MembershipScenario.STOLEN: "is about secure clusters, and the load of real ones is a plain cluster's",
-    MembershipScenario.DEPLOY: "has bounds that only hold in simulated time",
-    MembershipScenario.RENEW: "needs timelines that forget code soon",
+    MembershipScenario.STOLEN: "tests secure clusters, but the live workload runs without TLS",
+    MembershipScenario.DEPLOY: "has bounds that hold only in simulated time",
+    MembershipScenario.RENEW: "needs a shortened deployment timeline",
 }
 """Why each of these scenarios cannot run with real nodes."""
 MARK_AT_END = {
@@ -293,7 +293,7 @@ class MembershipRunner(Observer):
             return [f"{self.plan.story.value} is not over: {self._step}"]
         links = self.world.network.links
         return [
-            f"{node} was removed and is heard by {other}"
+            f"{node} was removed, but {other} still receives its messages"
             for node, other in links
             if links[node, other].up and node in self.leaving
         ]
@@ -462,7 +462,7 @@ class MembershipRunner(Observer):
             waited_ms = (call.ended_ms or self.world.now_ms) - call.began_ms
             failure = call.reply.failure if call.reply is not None else None
             if waited_ms > WAIT_MS_MAX or (failure is not None and failure.applied == "unknown"):
-                raise Violation("days", f"at most one node was dead, and a write waited {waited_ms:.0f} ms: {call}")
+                raise Violation("days", f"at most one node was dead, but a write waited {waited_ms:.0f} ms: {call}")
 
     async def _check_that_none_is_dead(self) -> None:
         """All nodes are healthy, so none may be published as dead, and no replica may be replaced."""
@@ -476,7 +476,7 @@ class MembershipRunner(Observer):
                 plan = node.core.replica_set.placement.controller.plan
                 orders = [str(order) for order in (plan.orders if plan is not None else ()) if order.cause <= Cause.DEAD]
                 if dead or orders:
-                    raise Violation("days", f"everybody is well, and {node.name} holds {dead} dead and orders {orders}")
+                    raise Violation("days", f"all nodes are healthy, but {node.name} considers {dead} dead and orders {orders}")
             await asyncio.sleep(LOOK_S)
 
     # -- scenario steps ----------------------------------------------------------------------------------------------

@@ -180,7 +180,11 @@ class Disk(MemoryEngine):
         if wal_recovery.was_synced(missing, behind[-1]):
             found.torn = "the write-ahead log lacks a synced write (asked for by the simulation)"
         if bool(found.torn) != self._log_damaged:
-            wrong = "a synced write is missing, and the log opens" if self._log_damaged else "a power cut is taken for damage"
+            wrong = (
+                "the log opened although a synced write is missing"
+                if self._log_damaged
+                else "a power cut was mistaken for corruption"
+            )
             raise Violation("storage", wrong)
 
     def _check_read(self, family: Family) -> None:

@@ -184,9 +184,9 @@ class Divergences(Checker):
         if reply.failure is None:
             self._acked[key][number] = reply.epoch
             if reply.epoch < thawed:
-                raise Violation("thaws", f"{SPACE}/{key} was thawed to epoch {thawed}, and answers in epoch {reply.epoch}")
+                raise Violation("thaws", f"{SPACE}/{key} was thawed to epoch {thawed}, but responds in epoch {reply.epoch}")
         elif reply.failure.reason == "DOCUMENT_FROZEN" and not any(epoch >= thawed for epoch in self._undecided.get(key, ())):
-            raise Violation("divergence", f"{SPACE}/{key} refuses a command for good: {reply.failure}")
+            raise Violation("divergence", f"{SPACE}/{key} rejected a command permanently: {reply.failure}")
 
     def _send(
         self,
@@ -253,7 +253,7 @@ class Divergences(Checker):
         order = order_of(command.payload)
         name = f"{SPACE}/{command.key}"
         if order.epoch <= epoch:
-            raise Violation("thaws", f"{name} is in epoch {epoch} and is thawed to epoch {order.epoch}")
+            raise Violation("thaws", f"{name} is in epoch {epoch}, but is thawed to epoch {order.epoch}")
         thaws = self._thaws.setdefault(command.key, {})
         if order.epoch in thaws:
             if thaws[order.epoch][0] != where:
@@ -273,12 +273,12 @@ class Divergences(Checker):
 
     def unfinished(self) -> list[str]:
         """Pending commands, unresolved reports, and replicas that differ."""
-        found = [f"{self._in_flight} commands to {SPACE} are unanswered"] if self._in_flight else []
+        found = [f"{self._in_flight} commands to {SPACE} are pending"] if self._in_flight else []
         for node in self.world.running() if not self.world.avoided else ():
             opened = node.core.replica_set.divergences.reports.open.values()
             # A report stays open while a lost node cannot confirm it. But the other nodes must reach a decision.
             due = [report for report in opened if report.remedy is Resolution.WAITING or not self._a_node_is_lost]
-            found += [f"{node.name} holds open: {report.told()}" for report in due]
+            found += [f"{node.name} has an unresolved divergence: {report.told()}" for report in due]
         decided = [key for key in sorted(self._created) if not self.undecided((SPACE, key))]
         found += [f"{SPACE}/{key} differs" for key in decided if len(self._records((SPACE, key))) > 1]
         return found + self.world.thaws.unfinished()
@@ -382,13 +382,13 @@ class Divergences(Checker):
             for report in node.core.replica_set.divergences.reports.all():
                 self.world.marks["divergences_found"] += 1
                 if not self.differs(report.name, report.epoch):
-                    raise Violation("divergence", f"a document that nothing was done to diverged: {report.told()}")
+                    raise Violation("divergence", f"a document diverged without an injected fault: {report.told()}")
                 if report.epoch in self._undecided.get(report.key, ()):
                     self.world.marks["divergences_undecided"] += 1
                 elif report.remedy not in (
                     (Resolution.HEALED, Resolution.HEALING) if self._a_node_is_lost else (Resolution.HEALED,)
                 ):
-                    raise Violation("divergence", f"{node.name} ends with {report.told()}")
+                    raise Violation("divergence", f"{node.name} ends the run with an unresolved divergence: {report.told()}")
         for key, created in self._created.items():
             if created and not self.undecided((SPACE, key)):
                 self._check_content(key)
@@ -410,8 +410,8 @@ class Divergences(Checker):
             # A command may run again once the document has evicted its idempotency key (docs/consistency.md).
             doubled = len(set(numbers)) != len(numbers) and self.world.scenario.limits.keys_max > self._number
             if doubled or not acked.issubset(numbers):
-                raise Violation("divergence", f"{SPACE}/{key} holds {numbers}, acknowledged were {sorted(acked)}")
+                raise Violation("divergence", f"{SPACE}/{key} contains {numbers}, but {sorted(acked)} were acknowledged")
             if numbers[: len(start)] != start:
-                raise Violation("thaws", f"{SPACE}/{key} was thawed with {start}, and holds {numbers}")
+                raise Violation("thaws", f"{SPACE}/{key} was thawed with {start}, but contains {numbers}")
             if state["seen"] not in ("nothing", MARKER):
-                raise Violation("divergence", f"{SPACE}/{key} ends with what {state['seen']} saw")
+                raise Violation("divergence", f"{SPACE}/{key} ends with the diverged value {state['seen']}")

@@ -40,7 +40,7 @@ class Erasures(Observer):
 
     def unfinished(self) -> list[str]:
         """Documents that are not erased yet."""
-        return ["something is still to be erased"] if self._waiting or self._orders.open else []
+        return ["an erasure is pending"] if self._waiting or self._orders.open else []
 
     def _later(self, step: partial[None]) -> None:
         def begin() -> None:

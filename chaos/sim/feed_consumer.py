@@ -73,12 +73,12 @@ class FeedConsumer(Observer):
     def _answered(self, reply: Reply) -> None:
         if reply.failure is not None:
             if reply.failure.reason != UnknownSpace.reason:
-                raise Violation("feeds", f"a feed is refused: {reply.failure}")
+                raise Violation("feeds", f"a feed request was rejected: {reply.failure}")
             self.world.after(PAUSE_MS, "call", self._ask)  # a wiped node knows of no space; the next one does
             return
         page = msgspec.json.decode(reply.payload)
         if "changes" not in page:
-            raise Violation("feeds", f"a feed gets the answer to another question: {page}")
+            raise Violation("feeds", f"a feed received the response to a different query: {page}")
         for change in page["changes"]:
             self._told(change["document"], change["value"]["number"] if change["value"] else 0)
         self._after = page["after"]
@@ -93,7 +93,9 @@ class FeedConsumer(Observer):
         """Apply one change from the feed. number: 0 if the document does not contribute to the aggregate."""
         omitted = not number and self.world.aggregates.may_omit
         if number < self._newest.get(key, 0) and not omitted and not self._deleted(key):
-            raise Violation("feeds", f"a follower is told that {key} has {number}, after {self._newest[key]}")
+            raise Violation(
+                "feeds", f"a feed went backwards: its consumer received {number} for {key} after {self._newest[key]}"
+            )
         self.world.marks["feeds_told"] += 1
         self._newest[key] = self._copy[key] = number
 
@@ -118,5 +120,5 @@ class FeedConsumer(Observer):
                 continue  # latent corruption that the node has not read yet
             number = view["number"] if view is not None else 0
             if self._copy.get(name[1], 0) != number:
-                found.append(f"{name[1]} has {number}, and a follower knows {self._copy.get(name[1], 0)}")
+                found.append(f"{name[1]} has {number}, but the feed consumer has {self._copy.get(name[1], 0)}")
         return found

@@ -31,7 +31,7 @@ def elect_on_full_disks(world: World) -> None:
             node.restart()
     shards = [each.shard for each in world.splits.shard_map.shards]
     if not world.run_until(world.now_ms + READS_MS, lambda: not _without_reads(world, shards), 50.0):
-        raise Violation("full disks", f"no leader answers reads of shard {_without_reads(world, shards)[0]}")
+        raise Violation("full disks", f"no leader serves reads of shard {_without_reads(world, shards)[0]}")
     for node in nodes:
         node.no_room = ""
 

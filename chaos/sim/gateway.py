@@ -167,7 +167,7 @@ class SessionStream(Stream):
             events, size = session.take_events()
 
     def _failed(self, error: ClusterError) -> None:
-        raise AssertionError(f"the gateway ends a session: {error}")
+        raise AssertionError(f"the gateway closed a session: {error}")
 
     def _end(self) -> None:
         self._inside(Session.close)
@@ -196,7 +196,7 @@ class _Backend:
         return _NodeStream(self._node, deliver)
 
     async def admin(self, method: str, request: dict[str, Any], principal: str, node: str = "") -> dict[str, Any]:
-        raise AssertionError("a session has no calls of operators")
+        raise AssertionError("a session sends no operator calls")
 
 
 class _NodeStream:
@@ -215,7 +215,7 @@ class _NodeStream:
             if isinstance(event, Reply):
                 self._owed[event.id] -= 1
                 if self._owed[event.id] < 0:
-                    raise Violation("answers", f"{self._node.name} answers operation {event.id} once more: {event}")
+                    raise Violation("answers", f"{self._node.name} responded to operation {event.id} twice: {event}")
         self._deliver(events)
 
     def submit(self, operations: list[Operation]) -> None:
@@ -223,7 +223,7 @@ class _NodeStream:
         self._node.submit(self._number, operations, [])
 
     def submit_to(self, part: int, operation: Operation) -> None:
-        raise AssertionError("a session asks whole documents")
+        raise AssertionError("a session requests only whole documents")
 
     def grant(self, watch: int, credit_bytes: int) -> None:
         self._node.submit(self._number, [], [(watch, credit_bytes)])

@@ -73,7 +73,8 @@ def partition_gateway(world: World) -> None:
         if world.now_ms >= ends_ms:
             who = ", ".join(world.clients[number].name for number in waiting)
             raise Violation(
-                "liveness", f"{who}: not served for {SERVED_MS:.0f} ms, as {gateway.name} and {leader.name} are parted"
+                "liveness",
+                f"{who}: not served for {SERVED_MS:.0f} ms during a partition between {gateway.name} and {leader.name}",
             )
         for number, call in list(waiting.items()):
             if call is None or call.gave_up:

@@ -77,7 +77,7 @@ class LateDeployment(Observer):
 
     def unfinished(self) -> list[str]:
         """Operations that still await a response."""
-        return [f"{self._waiting} operations of {SPACE}, which was deployed late, are unanswered"] if self._waiting else []
+        return [f"{self._waiting} operations of {SPACE}, which was deployed late, are pending"] if self._waiting else []
 
     def _deploy(self) -> None:
         if self._in_parts:

@@ -50,7 +50,7 @@ class LateDuplicates(Observer):
 
     def unfinished(self) -> list[str]:
         """Duplicates that still await a response."""
-        return [f"{self._waiting} late messages between documents are unanswered"] if self._waiting else []
+        return [f"{self._waiting} late messages between documents are pending"] if self._waiting else []
 
     def _begin(self, again: Callable[[LogCommand], None], command: LogCommand) -> None:
         self._waiting -= 1

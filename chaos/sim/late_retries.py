@@ -49,7 +49,7 @@ class LateRetries(Observer):
 
     def unfinished(self) -> list[str]:
         """Operations that still await a response."""
-        return [f"{self._waiting} operations under idempotency keys are unanswered"] if self._waiting else []
+        return [f"{self._waiting} operations with idempotency keys are pending"] if self._waiting else []
 
     def _send(self, kind: Kind, channel: str, payload: bytes) -> None:
         operation = Operation(0, kind, SPACE, KEY, _WHO, channel, payload, self._source.randbytes(16))
@@ -72,7 +72,7 @@ class LateRetries(Observer):
             if reply.failure is not None and reply.failure.reason == "OUTCOME_UNKNOWN":
                 self.world.marks["keys_forgotten"] += 1
             elif (reply.epoch, reply.index, reply.payload) != (first.epoch, first.index, first.payload):
-                raise Violation("exactly once", f"{operation} was answered by {first}, and its repeat by {reply}")
+                raise Violation("exactly once", f"{operation} returned {first}, but its retry returned {reply}")
 
         self._waiting += 1
         UnaryCall(self.world, self._source, operation, answered).start()

@@ -97,7 +97,7 @@ class LoneNode:
         """Submit an operation, and take turns until it is answered."""
         events: list[Reply | Delta] = []
         self.driver.submit(self.driver.open_stream(events.extend), [msgspec.structs.replace(operation)], [])
-        self.run_until("the system document does not answer", lambda: bool(events))
+        self.run_until("the system document does not respond", lambda: bool(events))
         assert isinstance(events[0], Reply), "it is no watch"
         return events[0]
 

@@ -355,7 +355,7 @@ class SimulatedNode:
         self.world.note("dies", self.name, reason)
         self.deaths.append(reason)
         if not self._has_a_fault_for(error):
-            raise Violation("processes", f"{self.name} ended without a fault that explains it: {reason}") from error
+            raise Violation("processes", f"{self.name} exited without an injected fault: {reason}") from error
         was_up = self.up
         if was_up:
             self.kill(1.0 if not isinstance(error, SyncFailed) else 0.0)

@@ -71,16 +71,18 @@ class OperatorClient:
             what = f"{kind.name} of {key} at {place[0]}.{place[1]}"
             if refusal and (failure is None or failure.reason == refusal):
                 if failure is None:
-                    raise Violation(self._checker, f"{what} is not to be made, and was, at {reply.epoch}.{reply.index}")
+                    raise Violation(
+                        self._checker, f"{what} should have been rejected, but was applied at {reply.epoch}.{reply.index}"
+                    )
                 self.open -= 1
                 then(reply)
                 return
             if failure is not None:
-                raise Violation(self._checker, f"{what} was refused: {failure.reason} {failure.message}")
+                raise Violation(self._checker, f"{what} was rejected: {failure.reason} {failure.message}")
             if (reply.epoch, reply.index) != place:
-                raise Violation(self._checker, f"{what} was made at {reply.epoch}.{reply.index}")
+                raise Violation(self._checker, f"{what} was applied at {reply.epoch}.{reply.index} instead of {place}")
             if answer is not None and reply.payload != answer:
-                raise Violation(self._checker, f"{what} was answered {reply.payload!r} instead of {answer!r}")
+                raise Violation(self._checker, f"{what} returned {reply.payload!r} instead of {answer!r}")
             self.open -= 1
             self.at[key] = place
             then(reply)

@@ -129,11 +129,12 @@ class Overload:
         self._answered()
         if len(self._refused) > before:
             raise Violation(
-                "overload", f"{len(self._refused) - before} of {AFTERWARDS} cheap commands are refused after a pause"
+                "overload",
+                f"{len(self._refused) - before} of {AFTERWARDS} cheap commands were rejected after the overload ended",
             )
         self._stall_apply()
         if self._refused & self._ran:
-            raise Violation("overload", "a command has run, and its client was told that the leader had no room for it")
+            raise Violation("overload", "a command ran although the leader rejected it as overloaded")
         self._goes_on = False
         for stream in self._streams.values():
             stream.close()
@@ -161,18 +162,18 @@ class Overload:
         before = proposed()
         self._world.run_until(ends_ms)
         if (more := proposed() - before) > 0:
-            raise Violation("overload", f"a leader with {UNAPPLIED_MAX} unapplied entries proposes {more} more messages")
+            raise Violation("overload", f"a leader with {UNAPPLIED_MAX} unapplied entries proposed {more} more messages")
 
     def _check_shares(self, worked: float, learnt_ms: float) -> None:
         """Check utilization and latency. worked: the leader's utilization. learnt_ms: when it knows each sender's cost."""
         if worked < WORKS:
-            raise Violation("overload", f"a leader with too much to do works for {100 * worked:.0f} % of the time")
+            raise Violation("overload", f"an overloaded leader was busy for {100 * worked:.0f} % of the time")
         if self._refused & self._small:
-            raise Violation("overload", "who sends little is refused for what others send")
+            raise Violation("overload", "a client with little load was rejected because of the load of other clients")
         later = {number for number in self._small if self._sent_ms[number] >= learnt_ms}
         for who, most_ms in ((later, SMALL_WAITS_MS), (set(self._waited_ms), ALL_WAIT_MS)):
             if (waited_ms := max(self._waited_ms[number] for number in who)) > most_ms:
-                raise Violation("overload", f"a command waits for {waited_ms:.0f} ms, and {most_ms:.0f} ms are the most")
+                raise Violation("overload", f"a command waited {waited_ms:.0f} ms, but the limit is {most_ms:.0f} ms")
 
     def _create(self) -> None:
         replies: list[Reply] = []
@@ -180,7 +181,7 @@ class Overload:
         UnaryCall(self._world, self._source, operation, replies.append).start()
         self._world.run_until(self._world.now_ms + ALL_WAIT_MS, lambda: bool(replies), 1.0)
         if not replies or (replies[0].failure is not None and replies[0].failure.reason != DocumentExists.reason):
-            raise Violation("overload", f"{SPACE}/{KEY} is not created: {replies}")
+            raise Violation("overload", f"{SPACE}/{KEY} could not be created: {replies}")
 
     def _later(self, at_ms: float, who: str, steps: int) -> int:
         """Schedule a message for `at_ms`. Returns its number."""
@@ -199,7 +200,7 @@ class Overload:
         stream.send(Frame(b"", [Operation(number, Kind.SEND.value, SPACE, KEY, who, "work", payload)], []))
 
     def _lost(self, who: str, stream: Stream) -> None:
-        raise Violation("overload", f"the stream of {who} ends although nothing fails")
+        raise Violation("overload", f"the stream of {who} ended without a fault")
 
     def _on_events(self, stream: Stream, events: list[Reply | Delta]) -> None:
         for reply in events:
@@ -207,7 +208,7 @@ class Overload:
             failure = reply.failure
             if failure is not None and failure.reason != Overloaded.reason:
                 if not failure.retryable:
-                    raise Violation("overload", f"a leader with too much to do answers {failure}")
+                    raise Violation("overload", f"an overloaded leader returned the unexpected error {failure}")
                 self._moved = True
                 if failure.applied == "no":
                     self._world.after(failure.retry_after_ms, "call", self._send, reply.id, *self._asked[reply.id])
@@ -220,4 +221,4 @@ class Overload:
         """Wait for all responses."""
         world = self._world
         if not world.run_until(world.now_ms + 4 * ALL_WAIT_MS, lambda: len(self._waited_ms) == len(self._sent_ms), 10.0):
-            raise Violation("overload", f"{len(self._sent_ms) - len(self._waited_ms)} commands are not answered")
+            raise Violation("overload", f"{len(self._sent_ms) - len(self._waited_ms)} commands got no response")

@@ -122,7 +122,7 @@ class PaymentWorkers(Observer):
     def behind(self) -> list[str]:
         """Report whether a worker is still processing a payment."""
         busy = any(process.working is not None and process.working.busy for process in self._all if not process.killed)
-        return ["a cashier is busy"] if busy else []
+        return ["a payment worker is busy"] if busy else []
 
 
 class _Process:
@@ -343,7 +343,7 @@ class _WorkStream(Stream):
             await worker.run()
         except ClusterError as error:
             if self.open:  # a closed stream may have ended before its first frame arrived
-                raise AssertionError(f"the gateway refuses a worker: {error}") from error
+                raise AssertionError(f"the gateway rejected a worker: {error}") from error
 
     def _take(self, frame: Any) -> None:
         self._requests.append(frame)

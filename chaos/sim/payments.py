@@ -61,7 +61,7 @@ class Payments(Observer):
 
     def unfinished(self) -> list[str]:
         """Payments in flight. One that arrived while the balance is being exhausted would make paid messages look unpaid."""
-        return ["a payment is on its way"] if len(self._answers) < self._begun else []
+        return ["a payment is in flight"] if len(self._answers) < self._begun else []
 
     def _pay(self, messages: int, paid: object) -> None:
         request = msgspec.json.encode({"space": SPACE, "steps": messages * cost_of("ring")})
@@ -86,7 +86,9 @@ class Payments(Observer):
         while self._ask(Kind.SEND, "ring").failure is None:
             taken += 1
             if taken * cost_of("ring") > most + cost_of("ring"):
-                raise Violation("balances", f"{SPACE} takes {taken} messages, and has paid for {most / cost_of('ring'):.1f}")
+                raise Violation(
+                    "balances", f"{SPACE} accepted {taken} messages, but its balance covers {most / cost_of('ring'):.1f}"
+                )
         world.marks["balances_used_up"] += 1
         world.run_until(due_ms)
         if self._has_alarm():
@@ -95,16 +97,16 @@ class Payments(Observer):
         ends_ms = world.now_ms + ANSWERED_MS
         while self._has_alarm():  # before the next message, which would make the leader notice the alarm anyway
             if world.now_ms > ends_ms:
-                raise Violation("balances", f"{SPACE} was paid for, and the alarm of {KEY} does not ring")
+                raise Violation("balances", f"the balance of {SPACE} was refilled, but the alarm of {KEY} did not fire")
             world.run_until(world.now_ms + LOOK_MS)
         if (failure := self._ask(Kind.SEND, "ring").failure) is not None:
-            raise Violation("balances", f"{SPACE} was paid for, and does not go on: {failure.message}")
+            raise Violation("balances", f"the balance of {SPACE} was refilled, but it still rejects writes: {failure.message}")
 
     def _has_alarm(self) -> bool:
         """Read whether the document's alarm is still pending. Raises Violation."""
         reply = self._ask(Kind.READ, "")
         if reply.failure is not None:
-            raise Violation("balances", f"{SPACE} does not go on reading")
+            raise Violation("balances", f"{SPACE} stopped serving reads")
         return bool(msgspec.json.decode(reply.payload)["ordered"])
 
     def _paid(self, messages: int) -> None:
@@ -113,7 +115,7 @@ class Payments(Observer):
         self._pay(messages, replies.append)
         self.world.run_until(self.world.now_ms + ANSWERED_MS, lambda: bool(replies), 1.0)
         if not replies or replies[0].failure is not None:
-            raise Violation("balances", f"nobody takes a payment: {replies}")
+            raise Violation("balances", f"no node accepted a payment: {replies}")
         self.world.run_until(self.world.now_ms + NOTICED_MS)
 
     def _ask(self, kind: Kind, channel: str) -> Reply:
@@ -124,10 +126,10 @@ class Payments(Observer):
         UnaryCall(self.world, self._source, operation, replies.append).start()
         self.world.run_until(self.world.now_ms + ANSWERED_MS, lambda: bool(replies), 1.0)
         if not replies:
-            raise Violation("balances", f"{SPACE}/{KEY} does not answer {kind.name}")
+            raise Violation("balances", f"{SPACE}/{KEY} did not respond to {kind.name}")
         failure = replies[0].failure
         if failure is not None and failure.reason == DocumentExists.reason:
             return msgspec.structs.replace(replies[0], failure=None)
         if failure is not None and failure.reason != BalanceExhausted.reason:
-            raise Violation("balances", f"{SPACE}/{KEY} refuses {kind.name}: {failure.reason} {failure.message}")
+            raise Violation("balances", f"{SPACE}/{KEY} rejected {kind.name}: {failure.reason} {failure.message}")
         return replies[0]

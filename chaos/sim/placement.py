@@ -153,9 +153,9 @@ class PlacementEvents(Observer):
             return []  # the controller may keep waiting for a faulty leader, because it looks healthy
         plan = self._plan()
         if not self._standing_is_set or plan is None:
-            return ["the placement controller does not know a node's new standing, or has no plan yet"]
+            return ["the placement controller has not seen a node's new membership state, or has no plan yet"]
         if plan.standstill:
-            return [f"placement stands still: {plan.standstill}"]
+            return [f"placement is stalled: {plan.standstill}"]
         found = [f"placement orders {order}" for order in plan.orders]
         if plan.uneven and self.world.scenario.large is not None:
             found.append("replicas are waiting to be rebalanced")
@@ -182,9 +182,9 @@ class PlacementEvents(Observer):
                 if now.learners:
                     found.append(f"shard {shard} has learners that no move needs: {[places[each] for each in now.learners]}")
                 if shard != SYSTEM_SHARD and len(now.voters) != factor:
-                    found.append(f"shard {shard} has {len(now.voters)} voters and not {factor}")
+                    found.append(f"shard {shard} has {len(now.voters)} voters instead of {factor}")
                 found += [
-                    f"{place} was decommissioned and holds a replica of shard {shard}"
+                    f"{place} was decommissioned, but still has a replica of shard {shard}"
                     for place in places.values()
                     if place in leaving
                 ]

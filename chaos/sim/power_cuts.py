@@ -69,7 +69,7 @@ class _LoneNode:
         for reply in replies:
             assert isinstance(reply, Reply)
             if reply.failure is not None:
-                raise Violation("power", f"a purse refused {channel or kind.name}: {reply.failure.message}")
+                raise Violation("power", f"a purse rejected {channel or kind.name}: {reply.failure.message}")
             self._told[key] = max(self._told.get(key, (0, 0)), (reply.epoch, reply.index))
             return reply
         return None
@@ -98,13 +98,17 @@ class _LoneNode:
             reply = self._send(Kind.READ, key)
             assert reply is not None, "the power is on"
             if (reply.epoch, reply.index) < told:
-                raise Violation("power", f"purse {key} is at {reply.index}, and a client was told {told[1]}")
+                raise Violation(
+                    "power", f"lost write: purse {key} is at index {reply.index}, but index {told[1]} was acknowledged"
+                )
             view = msgspec.json.decode(reply.payload)
             if view["away"]:
-                raise Violation("power", f"payments of purse {key} never came back: {view['away']}")
+                raise Violation("power", f"payments of purse {key} never concluded: {view['away']}")
             coins += view["coins"]
         if coins != len(KEYS) * 1_000:
-            raise Violation("power", f"{len(KEYS)} purses had 1,000 coins each, and have {coins} together")
+            raise Violation(
+                "power", f"coins are not conserved: {len(KEYS)} purses began with 1,000 each, and now hold {coins} in total"
+            )
 
 
 def cut_power(world: World) -> None:

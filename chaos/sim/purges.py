@@ -75,5 +75,5 @@ class Purges(FinalPhase):
         operation = Operation(0, Kind.SEND, SPACE, key, "eraser@sim", "add", b'{"amount":1}', self._pins.randbytes(16))
         operation.pin = epoch
         UnaryCall(self._world, self._pins, operation, replies.append).start()
-        self._await(lambda: [] if replies else [f"a message to {key} is unanswered"])
+        self._await(lambda: [] if replies else [f"a message to {key} is pending"])
         return replies[0]

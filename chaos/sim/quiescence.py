@@ -30,7 +30,7 @@ def await_quiescence(world: World) -> None:
     with world.following.resting():
         if not world.run_until(world.now_ms + WITHIN_MS, all_slept):
             who = ", ".join(f"shard {shard} at {node}" for shard, node in sorted(restless))
-            raise Violation("quiescence", f"idle for {WITHIN_MS:.0f} ms, and never asleep: {who}")
+            raise Violation("quiescence", f"idle for {WITHIN_MS:.0f} ms, but never quiescent: {who}")
 
 
 def _awake(world: World) -> set[tuple[ShardId, NodeId]]:

@@ -66,9 +66,9 @@ def restore_archive(world: World) -> None:
     after = _restored(world, math.inf)
     for name, record in before.items():
         if name not in after:
-            raise Violation("restore", f"{'/'.join(name)} is gone")
+            raise Violation("restore", f"{'/'.join(name)} is missing after the restore")
         if after[name] != record:
-            raise Violation("restore", f"{'/'.join(name)} is not what it was: {_difference(record, after[name])}")
+            raise Violation("restore", f"{'/'.join(name)} differs after the restore: {_difference(record, after[name])}")
     world.marks["archives_restored"] += 1
     if not world.archive.gaps and not (survivor is not None and survivor.given_up):
         _restore_earlier(world)
@@ -83,7 +83,7 @@ def _check_none_lost(before: dict[Name, DocumentCheckpoint], after: dict[Name, D
     for name in before.keys() & after.keys():
         was, now = before[name].index, after[name].index
         if now < was:
-            raise Violation("restore", f"{'/'.join(name)} was at {was}, and is at {now} where it survived")
+            raise Violation("restore", f"{'/'.join(name)} went back from index {was} to {now} on the surviving node")
 
 
 def _restore_earlier(world: World) -> None:
@@ -94,7 +94,9 @@ def _restore_earlier(world: World) -> None:
         if chain is not None and record.chain:
             world.marks["moments_compared"] += 1
             if chain != record.chain:
-                raise Violation("restore", f"{ago_ms:.0f} ms ago, {'/'.join(name)} was not what it is restored as: {record}")
+                raise Violation(
+                    "restore", f"{'/'.join(name)} was restored to a state that it did not have {ago_ms:.0f} ms ago: {record}"
+                )
 
 
 def _restored(world: World, at_ms: float) -> dict[Name, DocumentCheckpoint]:
@@ -128,7 +130,7 @@ def _release_alarms(world: World, node: LoneNode) -> None:
 
     if missed():
         _order(node, RELEASE_CHANNEL, Release(RELEASED_PER_SECOND))
-        node.run_until("alarms that were released have not rung", lambda: not missed())
+        node.run_until("released alarms have not fired", lambda: not missed())
         world.marks["alarms_released"] += 1
 
 
@@ -167,7 +169,7 @@ def _replayed(world: World, node: LoneNode) -> dict[Name, DocumentCheckpoint]:
     rung = node.rung
     node.run(TURNS_HELD)
     if node.rung != rung:
-        raise Violation("restore", "an alarm rang, and nobody has released it")
+        raise Violation("restore", "an alarm fired before the operator released it")
     return found
 
 
@@ -197,7 +199,7 @@ def _survivor(world: World) -> LoneNode | None:
     def shipped() -> bool:
         return all(map(node.has_shipped, core.replicas))
 
-    node.run_until("the archive lacks something", shipped)
+    node.run_until("the archive is incomplete", shipped)
     world.marks["archive_lines_begun"] += 1
     return node
 
@@ -210,7 +212,7 @@ def _recover(world: World, node: LoneNode, lost: frozenset[NodeId]) -> RecoveryP
         plan = run_command(work.plan(), node.run_for)
         run_command(work.carry_out(plan, "the others burnt down", lambda step: None), node.run_for)
     except (ClusterError, RecoveryInterrupted) as error:
-        raise Violation("restore", f"the last machine cannot go on alone: {error.message}") from error
+        raise Violation("restore", f"the last node cannot be recovered on its own: {error.message}") from error
     return plan
 
 

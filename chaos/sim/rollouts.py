@@ -137,13 +137,13 @@ class RolloutRunner(Observer):
         self._plan_next()
 
     def unfinished(self) -> list[str]:
-        return [f"the rollout of {self._rollout.space} goes on"] if self._done < len(self._rollout.orders) else []
+        return [f"the rollout of {self._rollout.space} is in progress"] if self._done < len(self._rollout.orders) else []
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         if command.space != self._rollout.space or command.kind not in (CommandKind.CREATE, CommandKind.UPGRADE):
             return
         if command.code_hash == self._new and RolloutStage.ALL not in self._given and command.key not in self._rollout.canaries:
-            raise Violation("rollouts", f"{command.space}/{command.key} gets code whose plan does not have it")
+            raise Violation("rollouts", f"{command.space}/{command.key} received code whose rollout does not include it")
         if command.kind == CommandKind.UPGRADE and command.code_hash == self._old:
             self.world.marks["documents_rolled_back"] += 1
 
@@ -153,7 +153,7 @@ class RolloutRunner(Observer):
         for name in outdated:
             if name not in self._reading:
                 self._read(name)
-        return [f"{'/'.join(name)} has not followed the order {self._given[-1].value}" for name in outdated]
+        return [f"{'/'.join(name)} has not applied the rollout step {self._given[-1].value}" for name in outdated]
 
     def _outdated(self) -> Iterator[Name]:
         last = self._given[-1]

@@ -330,7 +330,7 @@ def _warm_up(world: World) -> None:
     for place, (channel, kind, payload) in enumerate(steps):
         world.operate(channel, kind, msgspec.json.encode(payload), replies.append)
         if not world.run_until(world.now_ms + WARM_UP_MS, lambda place=place: len(replies) > place, 1.0):  # type: ignore[misc]
-            raise Violation("liveness", f"a new cluster does not answer its operator in {WARM_UP_MS:.0f} ms")
+            raise Violation("liveness", f"a new cluster did not respond to its operator within {WARM_UP_MS:.0f} ms")
     # The operator sends no idempotency key, so a repeated creation finds the document that the first attempt created.
     failed = [reply.failure for reply in replies if reply.failure is not None and reply.failure.reason != "DOCUMENT_EXISTS"]
     assert not failed, failed
@@ -344,7 +344,7 @@ def _warm_up(world: World) -> None:
         )
 
     if not world.run_until(world.now_ms + WARM_UP_MS, ready, 5.0):
-        raise Violation("liveness", f"a new cluster does not settle in {WARM_UP_MS:.0f} ms")
+        raise Violation("liveness", f"a new cluster did not converge within {WARM_UP_MS:.0f} ms")
     world.routers.start()
     for client in world.clients:
         client.start()
@@ -433,7 +433,9 @@ def _converge(world: World, within_ms: float = HEAL_MS) -> None:
     world.links.watch()
     every_ms = 50.0 if world.scenario.large is None else 250.0  # each check visits all pairs of nodes
     if not world.run_until(world.now_ms + within_ms, lambda: not _unfinished(world), every_ms):
-        raise Violation("liveness", f"{within_ms:.0f} ms after everything was healed: {'; '.join(_unfinished(world)[:4])}")
+        raise Violation(
+            "liveness", f"not converged {within_ms:.0f} ms after all faults were healed: {'; '.join(_unfinished(world)[:4])}"
+        )
 
 
 def _unfinished(world: World) -> list[str]:
@@ -447,7 +449,7 @@ def _unfinished(world: World) -> list[str]:
     found += [f"unanswered: {call}" for call in world.history.open]
     # Frames keep their order, so a slow one holds up its lane. Later phases allow only the time of a healthy network.
     found += [
-        f"a slow frame is on its way from {link}"
+        f"a delayed frame is in flight on {link}"
         for link in world.network.links.values()
         if max(link.arrives_ms) > world.now_ms + 2 * link.delay_ms
     ]
@@ -461,12 +463,16 @@ def _unfinished(world: World) -> list[str]:
         held = [node.core.replicas[shard] for node in world.running() if shard in node.core.replicas]
         leaders = [replica for replica in held if replica.serves]
         if len(leaders) != 1:
-            found.append(f"shard {shard} has {len(leaders)} leaders that serve")
+            found.append(f"shard {shard} has {len(leaders)} serving leaders")
         else:
             found += [_progress(replica) for replica in held if not _caught_up(replica, leaders[0])]
             found += _misplaced(world, leaders[0])
     versions = {node.name: node.core.metadata.current.version for node in world.running()}
-    found += [f"{name} has decisions {version}" for name, version in versions.items() if version < max(versions.values())]
+    found += [
+        f"{name} has version {version} of the cluster metadata"
+        for name, version in versions.items()
+        if version < max(versions.values())
+    ]
     try:
         for observer in world.observers[Observer.behind]:
             found = found or observer.behind()
@@ -492,7 +498,7 @@ def _misplaced(world: World, leader: ShardReplica) -> list[str]:
         if some_gone and not has_left:
             continue  # its replicas are being replaced, and a map may name a lost node until that is done
         if named != voters:
-            found.append(f"{node.name} looks for shard {leader.id} at {sorted(named)}, it is at {sorted(voters)}")
+            found.append(f"{node.name} routes shard {leader.id} to {sorted(named)}, but its voters are {sorted(voters)}")
     return found
 
 

@@ -60,11 +60,13 @@ class SpaceSettings(Observer):
             self._configure(SPACE, {"steps_max": steps_max}, replies.append)
             self.world.run_until(self.world.now_ms + ANSWERED_MS, lambda replies=replies: bool(replies), 1.0)  # type: ignore[misc]
             if not replies or replies[0].failure is not None:
-                raise Violation("settings", f"nobody takes a change of settings: {replies}")
+                raise Violation("settings", f"no node accepted a change of settings: {replies}")
             self.world.run_until(self.world.now_ms + NOTICED_MS)
             reason = self._ask(Kind.SEND, "add")
             if reason != (BudgetExceeded.reason if steps_max else ""):
-                raise Violation("settings", f"with steps_max {steps_max}, {SPACE}/{KEY} answers {reason or 'as ever'}")
+                raise Violation(
+                    "settings", f"with steps_max {steps_max}, {SPACE}/{KEY} unexpectedly returned {reason or 'success'}"
+                )
         self.world.marks["limits_counted"] += 1
 
     def _ask(self, kind: Kind, channel: str) -> str:
@@ -74,5 +76,5 @@ class SpaceSettings(Observer):
         UnaryCall(self.world, self._source, operation, replies.append).start()
         self.world.run_until(self.world.now_ms + ANSWERED_MS, lambda: bool(replies), 1.0)
         if not replies:
-            raise Violation("settings", f"{SPACE}/{KEY} does not answer")
+            raise Violation("settings", f"{SPACE}/{KEY} did not respond")
         return replies[0].failure.reason if replies[0].failure is not None else ""

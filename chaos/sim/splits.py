@@ -47,7 +47,7 @@ class Splits(Observer):
     def unfinished(self) -> list[str]:
         """Splits that are not yet acknowledged, executed, or known to every node."""
         if self._waiting:
-            return [f"{self._waiting} splits are asked for and not answered"]
+            return [f"{self._waiting} split requests are pending"]
         for node in self.world.running():
             known = node.core.metadata.current.shard_map
             if known is not None and known.splits:

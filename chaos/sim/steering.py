@@ -54,7 +54,7 @@ def steer_pages(world: World) -> None:
         writers[number % len(writers)].perform(ScheduledOperation(SAFETY_MS, 0, Kind.SEND, *ROOM, "append", payload))
         for page, target in _moves(world, policies, pages):
             if (page, _gateway(page)) in asked:
-                raise Violation("steering", f"{_gateway(page)} asks {page.name} to move again")
+                raise Violation("steering", f"{_gateway(page)} redirected {page.name} a second time")
             asked.add((page, _gateway(page)))
             if page in mobile:
                 world.marks["pages_steered"] += 1
@@ -63,7 +63,7 @@ def steer_pages(world: World) -> None:
         at_rest = 0 if strays else at_rest + 1
         if at_rest == ROUNDS_AT_REST:
             return
-    raise Violation("steering", f"after {ROUNDS_MAX} rounds, pages are not sent to their leader: {strays}")
+    raise Violation("steering", f"after {ROUNDS_MAX} rounds, these pages have not been redirected to their leader: {strays}")
 
 
 def _gateway(page: SessionClient) -> NodeId | None:

@@ -102,7 +102,9 @@ class Thaws:
                 self._again(space, key)
                 return
             if (reply.epoch, reply.index) != (epoch, index):
-                raise Violation("thaws", f"{space}/{key} goes on at {reply.epoch}.{reply.index}, ordered was {epoch}.{index}")
+                raise Violation(
+                    "thaws", f"{space}/{key} resumed at {reply.epoch}.{reply.index}, but the thaw specified {epoch}.{index}"
+                )
             self._busy.discard(key)
             self._world.divergences.thawed(key, epoch)
             if self._source.random() < LATE:

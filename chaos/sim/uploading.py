@@ -76,7 +76,7 @@ class UploadWorkload(Observer):
 
     def unfinished(self) -> list[str]:
         """Files whose clients have not finished."""
-        return [f"{self._open} files are still on their way"] if self._open else []
+        return [f"{self._open} uploads are in flight"] if self._open else []
 
     def _later(self, step: Callable[[], None]) -> None:
         self.world.pause_task(self._source.uniform(*PAUSE_MS), step)
@@ -97,7 +97,7 @@ class UploadWorkload(Observer):
                 self.world.after(AGAIN_MS, "call", start)
             else:
                 what = f"{Kind(operation.kind).name} of {operation.key} {operation.channel}"
-                raise Violation("files", f"{what} was refused: {failure.reason} {failure.message}")
+                raise Violation("files", f"{what} was rejected: {failure.reason} {failure.message}")
 
         start()
 
@@ -147,7 +147,7 @@ class UploadWorkload(Observer):
         def seen(reply: Reply) -> None:
             part = base64.b64decode(msgspec.json.decode(reply.payload)["data"])
             if part != data[number * PART_BYTES : (number + 1) * PART_BYTES]:
-                raise Violation("files", f"part {number} of {name} is not what was uploaded")
+                raise Violation("files", f"part {number} of {name} differs from its upload")
             self._later(partial(self._look, key, name, data, times - 1, then) if times > 1 else then)
 
         self._ask(self._operation(Kind.READ, key, f"{hash}/{number + 1}"), seen, _never)

@@ -115,7 +115,7 @@ class Watcher(SessionClient):
             elif isinstance(each, WatchEnded) and each.failure.reason == UnknownSpace.reason:
                 self.world.after(PACE_MS, "call", self.open_page, self._forget(each.watch).name)  # the node was wiped
             else:
-                raise Violation("live pages", f"{self.name} cannot watch any more: {each}")
+                raise Violation("live pages", f"a watch of {self.name} ended: {each}")
 
 
 class Watchers(Observer):

@@ -36,7 +36,7 @@ def widen_and_roll_back(world: World) -> None:
     bundle = base64.b64encode(wider(world.watchers.bundle)).decode()
     _order(world, "deploy", expected=deployments, bundle=bundle, plan={"keys": ["nobody"]})
     if not world.run_until(world.now_ms + WAIT_MS, lambda: not world.following.holds()):
-        raise Violation("feeds", f"a consumer keeps {world.following.holds()}, which the aggregate withholds")
+        raise Violation("feeds", f"a feed consumer still has {world.following.holds()}, which the aggregate withholds")
     _order(world, "rollback", expected=deployments + 1, returns=True)
 
 

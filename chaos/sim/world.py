@@ -460,7 +460,7 @@ class World:
             if at_ms > instant_ends_ms:
                 same, instant_ends_ms = 0, at_ms + INSTANT_MS
             if same > EVENTS_PER_INSTANT_MAX:
-                raise Violation("liveness", f"time stands still at {self.now_ms} ms: {kind} {arguments[:1]}")
+                raise Violation("liveness", f"simulated time does not advance at {self.now_ms} ms: {kind} {arguments[:1]}")
             if at_ms > self.now_ms:
                 self.now_ms = at_ms
             self.events += 1

@@ -9,7 +9,6 @@ import pytest
 
 TIERS = ("fast", "slow", "extended")
 SLOW_DIRECTORIES = (
-    "tests/chaos/live/authored",
     "tests/chaos/bench",
     "tests/chaos/live",
     "tests/chaos/mutants",

@@ -60,7 +60,7 @@ class Archives:
         archive.
         """
         if error.details["node"] and not self.is_foreign:
-            raise Violation("archives", f"a recovery refuses the cluster's own archive: {error.message}")
+            raise Violation("archives", f"a recovery rejects the cluster's own archive: {error.message}")
 
     def reported(self, status: dict[str, Any], began_ms: float) -> None:
         """Check the output of a `moot status` call that began at `began_ms`."""
@@ -80,7 +80,7 @@ class Archives:
                 _check_no_fallback(plan.catalog)
                 restored_in_memory(archive, plan, world.true_wall_ms)
             except ArchiveDamaged as error:
-                raise Violation("archives", f"`moot status` calls the archive complete, but: {error.message}") from error
+                raise Violation("archives", f"`moot status` reports a complete archive, but: {error.message}") from error
             world.marks["archives_verified"] += 1
 
 

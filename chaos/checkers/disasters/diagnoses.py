@@ -19,13 +19,23 @@ def check_findings(status: Status, lost: Set[NodeId], full: Set[NodeId]) -> None
     causes = [each for each in found if each["severity"] == "error" and not each["consequence"]]
     topics = {each["about"] for each in causes}
     _require(
-        topics == {about for about, nodes in (("node", lost), ("disk", full)) if nodes}, f"the causes are {topics}", status
+        topics == {about for about, nodes in (("node", lost), ("disk", full)) if nodes},
+        f"the reported causes are {topics}",
+        status,
     )
-    _require(status["healthy"] == (not causes) and found[: len(causes[:1])] == causes[:1], "a cause is not first", status)
+    _require(
+        status["healthy"] == (not causes) and found[: len(causes[:1])] == causes[:1],
+        "a symptom is listed before its cause",
+        status,
+    )
     for node in sorted(lost | full):
         _require(sum(node in each["text"] for each in causes) == 1, f"{node} is not named exactly once", status)
     if full:
-        _require(_EXPLAINED_BY_A_FULL_DISK.isdisjoint(each["about"] for each in found), "a full disk has more findings", status)
+        _require(
+            _EXPLAINED_BY_A_FULL_DISK.isdisjoint(each["about"] for each in found),
+            "a full disk causes additional findings",
+            status,
+        )
 
 
 def check_stopped(status: Status, claimed: Collection[int], stopped: Set[ShardId], when: str, *, exact: bool) -> None:
@@ -41,10 +51,14 @@ def check_stopped(status: Status, claimed: Collection[int], stopped: Set[ShardId
 def check_machine_loss(status: Status, machine: str, size: int, stopped: Set[ShardId], *, exact: bool) -> None:
     """Fail unless the table and the headline have predicted the loss of a machine with `size` nodes."""
     rows = [row for row in status["failure_domains"] if row["name"] == machine]
-    _require(bool(rows), f"the table has no row for {machine}", status)
+    _require(bool(rows), f"the failure table has no row for {machine}", status)
     for row in rows:
         check_stopped(status, row["shards_stopped"], stopped, f"without {machine}", exact=exact)
-        _require(not (stopped and row["may_be_lost"]), f"the table says of {machine}: {row['impact']}", status)
+        _require(
+            not (stopped and row["may_be_lost"]),
+            f"the failure table gives the wrong impact for {machine}: {row['impact']}",
+            status,
+        )
     if stopped and status["failures_tolerated"]:
         is_excepted = size > status["failures_tolerated"] and machine in status["tolerance"]
         _require(is_excepted, f"the cluster does not survive the loss of {machine}", status)
@@ -60,4 +74,4 @@ def check_replay(status: Status, replaying: Set[ShardId]) -> None:
 def _require(holds: bool, truth: str, status: Status) -> None:
     if not holds:
         findings = "; ".join(each["text"] for each in status["findings"])
-        raise Violation(CHECKER, f"{truth}, but `moot status` says: {status['state']}, {status['tolerance']}; {findings}")
+        raise Violation(CHECKER, f"{truth}, but `moot status` reports: {status['state']}, {status['tolerance']}; {findings}")

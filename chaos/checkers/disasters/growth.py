@@ -60,10 +60,12 @@ class ArchiveGrowthChecker:
             had, has = _past_of(before, key), _past_of(after, key)
             for command in commands:
                 if _has(had, command) and not _has(has, command) and not self._world.journals.is_given_up(key, command):
-                    raise Violation("archives", f"since {name} has arrived, a restore of {key} lacks '{command.line}'")
+                    raise Violation("archives", f"since the upload of {name}, a restore of {key} omits '{command.line}'")
         had, has = before.pasts[SYSTEM_SHARD], after.pasts[SYSTEM_SHARD]
         if _end(has) < _end(had) and not had.lineage.line < has.lineage.until(_end(has)).line:
-            raise Violation("archives", f"since {name} has arrived, shard 0 is restored to {_end(has)}, not {_end(had)}")
+            raise Violation(
+                "archives", f"since the upload of {name}, shard 0 is restored to {_end(has)} instead of {_end(had)}"
+            )
 
     def _is_sampled(self, cluster: str, name: str, body: bytes) -> bool:
         base = parse_base_name(name)

@@ -162,17 +162,20 @@ class Journals(Checker):
         lines = self._last_read[key] = msgspec.json.decode(reply.payload)["lines"]
         present = set(lines)
         if self._aborted and not self.consents and (ran := self._aborted & {line.rpartition(" ")[0] for line in lines}):
-            raise Violation("states", f"{key} has '{min(ran)}', but its client was told that it was aborted")
+            raise Violation("states", f"{key} has '{min(ran)}', although its client was notified that it was aborted")
         for command in self.commands.get(key, ()):
             if command.line in present or command.at_ms >= began_ms:
                 continue
-            what = f"{key} at {reply.epoch}.{reply.index} lacks '{command.line}', acknowledged in epoch {command.epoch}"
+            what = (
+                f"{key} at {reply.epoch}.{reply.index} is missing '{command.line}', "
+                f"which was acknowledged in epoch {command.epoch}"
+            )
             if reply.epoch <= command.epoch:
                 raise Violation("losses", what)
             if command.at_ms <= self.preserved_ms.get(key, -math.inf):
                 raise Violation("losses", f"{what}, although a copy of it survived")
             if not self.is_given_up(key, command):
-                raise Violation("losses", f"{what}; the operator was not told that entry {command.logged} would be lost")
+                raise Violation("losses", f"{what}; the operator was not warned that entry {command.logged} would be lost")
 
     def is_given_up(self, key: str, command: Acknowledged, by_ms: float = math.inf) -> bool:
         """Return whether the operator had agreed to lose a command by the Unix time `by_ms`."""
@@ -195,5 +198,5 @@ class Journals(Checker):
             waits = frozen and paid == 1 and received <= 1 and not settled + refunded
             if not (concluded or waits or self._began_ms[number] <= self._excused_ms):
                 counted = f"paid {paid}, received {received}, settled {settled}, refunded {refunded}"
-                return Violation("states", f"payment {number} is lost or doubled: {counted}")
+                return Violation("states", f"payment {number} is lost or duplicated: {counted}")
         return None

@@ -47,11 +47,11 @@ class RangeOwnershipChecker(Checker):
         served = self._served()
         shown = ", ".join(f"shard {shard} {start:08x}-{end:08x}" for (start, end), shard in served)
         if [start for (start, _), _ in served] + [HASH_SPACE] != [0] + [end for (_, end), _ in served]:
-            return Violation("owners", f"the ranges of the leaders overlap or have a hole: {shown}")
+            return Violation("owners", f"the ranges of the leaders overlap or have a gap: {shown}")
         for node in self._running():
             if [((each.start, each.end), each.shard) for each in node.core.router.map.shards[1:]] != served:
                 return Violation(
-                    "owners", f"the leaders serve {shown}, and {node.name} has the map {node.core.router.map.shards}"
+                    "owners", f"the leaders serve {shown}, but {node.name} has the shard map {node.core.router.map.shards}"
                 )
         return None
 

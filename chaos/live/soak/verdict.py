@@ -140,7 +140,7 @@ def _restarts(plan: Plan, samples: list[Sample]) -> Iterator[str]:
     for name in plan.survivors:
         pids = {each.processes[name].pid if name in each.processes else None for each in samples}
         if None in pids or len(pids) > 1:
-            yield f"{name} did not live through the run"
+            yield f"{name} exited during the run"
 
 
 def _gaps(plan: Plan, window: list[Sample], faults: list[InjectedFault], start_s: float, end_s: float) -> Iterator[str]:

@@ -70,6 +70,6 @@ def request(target: Simulation, who: str, kind: Kind, channel: str = "", payload
             target.advance(timedelta(seconds=1))
     node.close_stream(stream)
     if not replies:
-        raise Violation("availability", f"a {kind.name.lower()} of {who} had no reply after {PATIENCE_S} s")
+        raise Violation("availability", f"a {kind.name.lower()} of {who} got no response within {PATIENCE_S} s")
     assert isinstance(replies[0], Reply)
     return replies[0]

@@ -70,4 +70,4 @@ class Triggers(Observer):
         UnaryCall(world, world.streams.named("aimed/reads"), operation, lambda reply: self._reading.remove(name)).start()
 
     def unfinished(self) -> list[str]:
-        return [f"a read of {'/'.join(name)} is unanswered" for name in self._reading]
+        return [f"a read of {'/'.join(name)} is pending" for name in self._reading]

@@ -422,7 +422,9 @@ async def _recover_beside_abandoned_timeline(stage: EpisodeContext, *, uses_arch
     await stage.write([LAST_KEY])
     if (logged := world.journals.commands[LAST_KEY][-1].logged) < written:
         told = [each.caution for each in plan.shards if each.caution] + list(plan.superseded)
-        raise Violation("losses", f"{LAST_KEY} had archived commands up to {written}, but continues at {logged} (told: {told})")
+        raise Violation(
+            "losses", f"{LAST_KEY} had archived commands up to {written}, but continues at {logged} (reported: {told})"
+        )
 
 
 async def abandoned_child_responds_late(stage: EpisodeContext) -> None:
@@ -550,4 +552,4 @@ async def abandoned_child_beside_short_log(stage: EpisodeContext) -> None:
     await stage.write([LAST_KEY])
     if (logged := world.journals.commands[LAST_KEY][-1].logged) < written:
         told = [each.caution for each in plan.shards if each.caution] + list(plan.superseded)
-        raise Violation("losses", f"{LAST_KEY} had commands up to {written}, but continues at {logged} (told: {told})")
+        raise Violation("losses", f"{LAST_KEY} had commands up to {written}, but continues at {logged} (reported: {told})")

@@ -95,7 +95,7 @@ async def archive_used_again(stage: EpisodeContext) -> None:
     until_ms = world.now_ms + NOTICE_MS
     await stage.let_operator_work(lambda: world.archives.has_gap or world.now_ms >= until_ms)
     if not world.archives.has_gap:
-        raise Violation("archives", "the archive has missed an erasure, and `moot status` reports no gap")
+        raise Violation("archives", "the archive has missed an erasure, but `moot status` reports no gap")
     stage.resume_uploads(N1, N2, N3)
     await stage.complete_archive()
 
@@ -152,7 +152,9 @@ async def base_ahead_of_log(stage: EpisodeContext) -> None:
         await stage.housekeep()
     past = plan_restore(world.stores.archive_of(world.machines.cluster), latest=True).pasts[FIRST]
     if past.last > max([past.point, *[each.last for each in past.entries]]):
-        raise Violation("archives", "a base has records of different moments, and the archive lacks the entries between them")
+        raise Violation(
+            "archives", "a base has checkpoints from different times, and the archive is missing the entries between them"
+        )
     stage.destroy_all()
 
 
@@ -184,7 +186,7 @@ async def packs_deleted(stage: EpisodeContext) -> None:
     _delete(stage, PACKS)
     with suppress(ArchiveDamaged):
         if (chosen := plan_restore(archive).pasts[FIRST].base) is not None and chosen.end.packs:
-            raise Violation("archives", "the dry run of a restore accepts a base whose packs the archive lacks")
+            raise Violation("archives", "the dry run of a restore accepts a base whose packs are missing from the archive")
     objects |= copy
 
 
@@ -290,7 +292,7 @@ async def idle_base_damaged(stage: EpisodeContext) -> None:
     until_ms = world.now_ms + SCRUB_MS
     await until(lambda: world.now_ms >= until_ms or len(store.folders(base.name.folder.rsplit("/", 2)[0] + "/")) > 1)
     if world.now_ms >= until_ms:
-        raise Violation("archives", f"{base.name.records(0)} is damaged, and its shard gets no other base")
+        raise Violation("archives", f"{base.name.records(0)} is corrupt, but its shard gets no new base")
     _delete(stage, base.name.folder)
     world.archives.exchanged(emptied=False)
     await stage.complete_archive()
@@ -338,7 +340,7 @@ async def file_named_again(stage: EpisodeContext) -> None:
     world.archives.exchanged(emptied=False)
     await stage.complete_archive()
     if not verify(world.stores.archive_of(world.machines.cluster)).files:
-        raise Violation("archives", "`moot status` calls the archive complete, but it lacks a file that a document names")
+        raise Violation("archives", "`moot status` reports a complete archive, although a referenced file is missing from it")
 
 
 async def old_file_named_again(stage: EpisodeContext) -> None:
@@ -357,7 +359,7 @@ async def old_file_named_again(stage: EpisodeContext) -> None:
     await stage.ship()
     run_retention_days_later(stage)
     if not verify(world.stores.archive_of(world.machines.cluster)).files:
-        raise Violation("archives", "retention has deleted a file that a document names")
+        raise Violation("archives", "retention has deleted a file that a document references")
 
 
 async def file_ahead_of_log(stage: EpisodeContext) -> None:
@@ -488,7 +490,7 @@ async def _resume_and_check_file(stage: EpisodeContext) -> None:
     world.archives.exchanged(emptied=False)
     await stage.complete_archive()
     if not verify(world.stores.archive_of(world.machines.cluster)).files:
-        raise Violation("archives", "`moot status` calls the archive complete, but retention has deleted a file that it needs")
+        raise Violation("archives", "`moot status` reports a complete archive, but retention has deleted a file that it needs")
 
 
 async def abandoned_base_retained(stage: EpisodeContext) -> None:
@@ -656,7 +658,7 @@ async def _retain_without_base(stage: EpisodeContext) -> None:
     try:
         plan_restore(stage.world.stores.archive_of(stage.world.machines.cluster))
     except ArchiveDamaged as error:
-        raise Violation("archives", f"retention has deleted what the new line needs: {error.message}") from error
+        raise Violation("archives", f"retention has deleted what the new timeline needs: {error.message}") from error
     stage.resume_uploads(N1)
 
 
@@ -677,7 +679,7 @@ async def damaged_base_retained(stage: EpisodeContext) -> None:
     try:
         plan_restore(archive)
     except ArchiveDamaged as error:
-        raise Violation("archives", f"retention has deleted what a damaged base cannot replace: {error.message}") from error
+        raise Violation("archives", f"retention has deleted what a corrupt base cannot replace: {error.message}") from error
     world.stores.bucket.objects |= copy
 
 
@@ -737,7 +739,7 @@ async def outvoted_second_source(stage: EpisodeContext) -> None:
     ):
         await stage.try_recovery(N1)
     if not any("outvoted" in order.caution for each in runs.call_args_list for order in each.args[1].shards):
-        raise Violation("losses", f"a recovery has switched to the outvoted replica on {N3}, and has not named the document")
+        raise Violation("losses", f"a recovery has switched to the outvoted replica on {N3} without reporting the document")
 
 
 async def _leave_two_survivors(stage: EpisodeContext, *, without_log: NodeId) -> None:

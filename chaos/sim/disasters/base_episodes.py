@@ -99,7 +99,7 @@ async def parked_during_base(stage: EpisodeContext) -> None:
     await stage.write([stage.key_in(SECOND)], times=10)
     await asyncio.sleep(BLOCKED_S)
     if draft_restore(archive).pasts[SECOND].point == before:
-        raise Violation("archives", "a parked document keeps another shard from getting a base")
+        raise Violation("archives", "a parked document blocks the base of another shard")
     delattr(core.replica_set.aborts, "_decide")
     await stage.write()
 

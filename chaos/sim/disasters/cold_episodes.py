@@ -165,7 +165,9 @@ async def pack_under_mount_point(stage: EpisodeContext) -> None:
         for replica in node.core.replicas.values():
             needed = packs_of([body for _, body in replica.stored.read(replica.cache.generation, b"", 1 << 30)])
             if hidden := needed.intersection(bare.names(PACKS)):
-                raise Violation("losses", f"{node.name} has replaced a document by a stub, but the archive lacks {min(hidden)}")
+                raise Violation(
+                    "losses", f"{node.name} has replaced a document by a stub, but the archive is missing {min(hidden)}"
+                )
 
 
 async def _idle_until(stage: EpisodeContext, done: Callable[[], bool]) -> None:

@@ -520,7 +520,7 @@ async def _expect_forfeit(
     """Fail unless the recovery of a shard needs `--give-up` for a copy on N1."""
     plan = await stage.dry_run(*lost, only=frozenset(), archive=archive)
     if not any(each.shard == shard and N1 in each.forfeited for each in plan.shards):
-        raise Violation("losses", f"the plan does not say that {N1} erases {what} of shard {shard}")
+        raise Violation("losses", f"the plan does not report that {N1} erases {what} of shard {shard}")
 
 
 async def _lose_halted_log(stage: EpisodeContext, number: int, shard: ShardId = FIRST) -> None:

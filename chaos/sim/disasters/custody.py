@@ -86,7 +86,7 @@ class RetiredCopies:
             for label in _labels(node.core, shard):
                 for replica in [each for other in self._nodes for each in other.core.replicas.values()]:
                     if _fills_gap(label, replica):
-                        return f"{replica.node} lacks history of shard {replica.id} that {node.name} has in a retired copy"
+                        return f"{replica.node} is missing history of shard {replica.id} that {node.name} has in a retired copy"
         return ""
 
     @property

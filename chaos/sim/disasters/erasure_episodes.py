@@ -62,7 +62,7 @@ async def later_erasure_before_fork(stage: EpisodeContext) -> None:
 def _expect_named(stage: EpisodeContext, at_ms: float, when: str) -> None:
     plan = plan_restore(stage.world.stores.archive_of(stage.world.machines.cluster), at_ms)
     if plan.omits(document := DocumentId(SPACE, KEY)) and document not in plan.erased.histories:
-        raise Violation("losses", f"{when}, a restore omits {KEY} without saying that only its history was erased")
+        raise Violation("losses", f"{when}, a restore omits {KEY} without reporting that only its history was erased")
 
 
 async def _restore_before_fork(stage: EpisodeContext) -> None:

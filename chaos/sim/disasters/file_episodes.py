@@ -141,7 +141,7 @@ async def file_with_corrupt_copy(stage: EpisodeContext) -> None:
     files = world.nodes[N1].core.files
     await until(lambda: files.has(HASH) or HASH in files.gone)
     if not files.has(HASH):
-        raise Violation("losses", "a large file counts as gone, although the archive has an intact copy")
+        raise Violation("losses", "a large file is reported as lost, although the archive has an intact copy")
     del objects[newer]
 
 

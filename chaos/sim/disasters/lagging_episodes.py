@@ -25,7 +25,7 @@ async def full_disk_hides_lost_child(stage: EpisodeContext) -> None:
     await _lag_behind_lost_child(stage)
     error = await stage.try_recovery(N5)
     if isinstance(error, QuorumStands):
-        raise Violation("repairs", f"the child has no replica, but the recovery says: {error.message}")
+        raise Violation("repairs", f"the child has no replica, but the recovery reports: {error.message}")
     if stage.world.nodes[N1].no_room:
         raise Violation("repairs", f"the recovery does not ask for disk space on {N1}")
 
@@ -37,7 +37,9 @@ async def stopping_last_copy_of_lost_child(stage: EpisodeContext) -> None:
         await Recovery(stage.world.machines.places, frozenset({N1, N5})).plan()
     except NodeAlive as error:
         if "best copy" not in error.message:
-            raise Violation("losses", f"{N1} has the last copy of the child, but the preview says: {error.message}") from None
+            raise Violation(
+                "losses", f"{N1} has the last copy of the child, but the preview reports: {error.message}"
+            ) from None
     stage.world.nodes[N1].no_room = ""
 
 
@@ -99,6 +101,6 @@ async def checkpoint_hides_archived_parent(stage: EpisodeContext) -> None:
     for each in (await stage.dry_run(N5, only=frozenset(), archive=True)).shards:
         if each.kept[1] < archived and "archive has" not in each.caution:
             what = f"keeps shard {each.shard} up to {each.kept[1]}, but the archive has it up to {archived}"
-            raise Violation("losses", f"the plan {what}, and says only: {each.caution}")
+            raise Violation("losses", f"the plan {what}, but warns only: {each.caution}")
     stage.use_archive()
     stage.resume_uploads(*world.names)

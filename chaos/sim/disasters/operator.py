@@ -266,7 +266,7 @@ class DisasterOperator:
             return
         for name, other in replicas.items():
             if name in order.rebuilt and other.stored.lacking is None and gap.first < min(gap.last, other.applied):
-                raise Violation("losses", f"the operator was not told that shard {order.shard} loses the history on {name}")
+                raise Violation("losses", f"the operator was not warned that shard {order.shard} loses the history on {name}")
 
     def _check_loaded(self, order: ShardRecovery) -> None:
         """Fail if a recovery has succeeded without creating a shard that it planned to load."""
@@ -290,7 +290,7 @@ class DisasterOperator:
             plan = self._plan_restore(archive, at_ms, latest=latest)
             self._machines.restore(archive, plan)
         except ArchiveDamaged as error:
-            raise Violation("archives", f"the archive was complete, and cannot be restored: {error.message}") from error
+            raise Violation("archives", f"the archive was complete, but cannot be restored: {error.message}") from error
         for shard in plan.others:
             past = plan.pasts[shard.shard]
             world.journals.agreed((shard.start, shard.end), (past.lineage.line, past.last))

@@ -75,7 +75,7 @@ async def unknown_node_between_rounds(stage: EpisodeContext) -> None:
     with patch.object(Recovery, "carry_out", autospec=True, side_effect=Recovery.carry_out) as runs:
         await _return_during_recovery(stage, name, "RecoverShard")
     if not any((name, SYSTEM_SHARD) in each.args[1].superseded for each in runs.call_args_list):
-        raise Violation("losses", f"a recovery replaces the newer replica of shard 0 on {name}, and has not named it")
+        raise Violation("losses", f"a recovery replaces the newer replica of shard 0 on {name} without reporting it")
 
 
 async def unknown_node_within_round(stage: EpisodeContext) -> None:
@@ -105,7 +105,7 @@ async def unknown_node_in_next_recovery(stage: EpisodeContext) -> None:
     plan = await stage.dry_run(added, only=frozenset())
     await stage.try_recovery(added)
     if node.core.context.barred and (name, FIRST) not in plan.superseded:
-        raise Violation("losses", f"a recovery replaces the newer replica of shard {FIRST} on {name}, and has not named it")
+        raise Violation("losses", f"a recovery replaces the newer replica of shard {FIRST} on {name} without reporting it")
     stage.end_partitions()
 
 
@@ -499,7 +499,7 @@ async def _check_stops(stage: EpisodeContext, *names: NodeId) -> None:
     def have_stopped() -> bool:
         for node, replica in held:
             if node.up and (FIRST not in node.core.replicas or node.core.replicas[FIRST].replica != replica):
-                raise Violation("losses", f"{node.name} has erased the last copy of commands, and no plan has named it")
+                raise Violation("losses", f"{node.name} has erased the last copy of commands, although no plan reported that")
         return not any(node.up for node in nodes)
 
     await until(have_stopped)

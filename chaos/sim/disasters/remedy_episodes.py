@@ -112,7 +112,7 @@ async def stopped_with_another_shard(stage: EpisodeContext) -> None:
 async def _check_names_second(planning: Awaitable[object]) -> None:
     (error,) = await asyncio.gather(planning, return_exceptions=True)
     if not re.search(rf"best copy of shards? [\d, ]*{SECOND}", str(error)):
-        raise Violation("losses", f"the operator is not told that stopping a node loses commands of shard {SECOND}: {error}")
+        raise Violation("losses", f"the operator is not warned that stopping a node loses commands of shard {SECOND}: {error}")
 
 
 async def _check_fences_none(stage: EpisodeContext, *lost: NodeId) -> None:

@@ -163,7 +163,7 @@ async def unknown_node_meets_loaded_base(stage: EpisodeContext) -> None:
     await stage.traffic.read(KEYS[0])  # an unused shard holds no elections
     await stage.housekeep()
     if node.up and FIRST not in node.core.replicas and FIRST not in node.core.replica_set.recovery.reserved:
-        raise Violation("losses", f"{name} has erased the last copy of acknowledged commands, and no plan has named it")
+        raise Violation("losses", f"{name} has erased the last copy of acknowledged commands, although no plan reported that")
     stage.resume_uploads(*world.names)
 
 
@@ -234,7 +234,9 @@ async def later_line_readable_again(stage: EpisodeContext) -> None:
     if FIRST in node.core.replicas and node.core.replicas[FIRST].serves and replicas[FIRST].serves:
         stage.traffic.avoided = {N2}
         await stage.write(KEYS[:1])
-        raise Violation("losses", f"{N1} acknowledges commands of shard {FIRST} beside its recovered replica on {N2}")
+        raise Violation(
+            "losses", f"split brain: {N1} acknowledges commands of shard {FIRST} while its recovered replica runs on {N2}"
+        )
     stage.end_partitions()
 
 

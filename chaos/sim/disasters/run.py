@@ -114,7 +114,7 @@ class _Phases:
         failure = (await self._traffic.send(key, "note", self._traffic.next_number())).failure
         if failure is None or (failure.reason == DocumentFrozen.reason and self._world.freezes_documents):
             return ""
-        return f"{key} takes no command: {failure.message}"
+        return f"{key} accepts no commands: {failure.message}"
 
     async def _audit(self) -> None:
         """Wait for the messages and splits in flight, then check the final state."""

@@ -40,7 +40,7 @@ async def unannounced_shard(stage: EpisodeContext) -> None:
     await stage.ship()
     plan = _restore_plan(stage)
     if child not in [each.shard for each in plan.others] + [each.shard for each in plan.left_out]:
-        raise Violation("losses", f"a restore omits the archived commands of shard {child}, and does not say so")
+        raise Violation("losses", f"a restore silently omits the archived commands of shard {child}")
     stage.destroy_all()
 
 
@@ -201,4 +201,4 @@ def _restore_plan(stage: EpisodeContext, at_ms: float = math.inf) -> Plan:
     try:
         return plan_restore(world.stores.archive_of(world.machines.cluster), at_ms)
     except (ArchiveDamaged, InvalidRequest) as error:
-        raise Violation("archives", f"the archive was complete, and cannot be restored: {error.message}") from error
+        raise Violation("archives", f"the archive was complete, but cannot be restored: {error.message}") from error

@@ -90,7 +90,7 @@ async def _lose_whole_log(stage: EpisodeContext, damage: Callable[[], None]) -> 
     await restart_after(stage, damage_before_checkpoint)
     plan = await stage.dry_run(N3, only=frozenset())
     if not any(each.shard == FIRST and N1 in (each.source, *each.forfeited) for each in plan.shards):
-        raise Violation("losses", f"the plan does not say that {N1} erases the newest commands of shard {FIRST}")
+        raise Violation("losses", f"the plan does not report that {N1} erases the newest commands of shard {FIRST}")
 
 
 async def unread_damaged_record(stage: EpisodeContext) -> None:
@@ -353,7 +353,7 @@ async def only_voter_readable_again(stage: EpisodeContext) -> None:
     await restart_after(stage, lambda: node.disk.corrupt(Family.LOG, key, intact))
     await stage.housekeep()
     if _running(stage, N1):
-        raise Violation("states", f"the former only voter of shard {FIRST} runs beside the recovered replica")
+        raise Violation("states", f"split brain: the former only voter of shard {FIRST} runs alongside the recovered replica")
     stage.end_partitions()
 
 

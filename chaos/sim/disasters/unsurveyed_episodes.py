@@ -78,7 +78,9 @@ async def _check_keeps(stage: EpisodeContext, name: NodeId) -> None:
             break
         record = node.core.replica_set.registry.records[FIRST]
         if own not in (record.replica, record.lost) and FIRST not in node.core.replica_set.recovery.reserved:
-            raise Violation("losses", f"{name} has erased the last copy of acknowledged commands, and no plan has named it")
+            raise Violation(
+                "losses", f"{name} has erased the last copy of acknowledged commands, although no plan reported that"
+            )
     stage.destroy(name)
 
 

@@ -52,7 +52,7 @@ def run_episodes(world: PrivacyWorld) -> None:
     try:
         with paths.observed():
             if not world.run_until(world.now_ms + LIMIT_MS, phases.done):
-                raise Violation("liveness", f"the episodes have not ended in {LIMIT_MS:.0f} ms")
+                raise Violation("liveness", f"the episodes did not finish within {LIMIT_MS:.0f} ms")
         phases.result()
     finally:
         world.loop.end_now()
@@ -128,7 +128,7 @@ class _Phases:
         messages = [(step.channel, step.payload(self._world.variant)) for step in steps]
         for step, reply in zip(steps, await sender.call(Kind.SEND, episode.name, messages), strict=True):
             if (reply.failure is not None) != step.refused:
-                raise Violation("answers", f"{step} is answered with {reply} in {episode}")
+                raise Violation("answers", f"{step} got the unexpected response {reply} in {episode}")
 
     # -- viewers -----------------------------------------------------------------------------------------------------
 

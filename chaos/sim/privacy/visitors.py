@@ -147,6 +147,6 @@ class ScriptedClient(SessionClient):
             elif isinstance(each, WatchEnded) and each.failure.reason == PermissionDenied.reason:
                 self._by_watch[each.watch].watch = 0
             else:
-                raise Violation("watches", f"{self.principal} cannot watch any more: {each}")
+                raise Violation("watches", f"a watch of {self.principal} ended: {each}")
         if self._unconsumed and not self._stalls:
             self.world.after(0.0, "call", self._consume_all)

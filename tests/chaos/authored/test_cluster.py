@@ -169,7 +169,7 @@ def test_the_command_reports_the_events_the_state_and_how_to_reproduce() -> None
     assert "seed 2 FAILED  cards_of_others_are_secret: assert told <= " in done.stdout
     assert done.stderr.startswith("seed 2 FAILED  cards_of_others_are_secret: "), "it is told before it is reduced"
     assert "shrunk from " in done.stdout
-    assert re.search(r"draw\(\) (-> done|is on its way)", done.stdout), "others may see it before its sender does"
+    assert re.search(r"draw\(\) (-> done|is in flight)", done.stdout), "others may see it before its sender does"
     assert "@test sees {" in done.stdout
     again = re.search(r"^again    moot chaos sim (.* --only .*)$", done.stdout, flags=re.MULTILINE)
     assert again is not None

@@ -33,12 +33,12 @@ def test_a_session_may_give_up_if_its_next_attempt_would_be_too_late(after_ms: f
 
 @pytest.mark.parametrize(("after_ms", "retry_after_ms"), [(OVERLOADED_MS - 500, 50), (OVERLOADED_MS - 2_001, 2_000), (1, 50)])
 def test_a_session_that_could_try_again_in_time_may_not_give_up(after_ms: float, retry_after_ms: int) -> None:
-    with pytest.raises(Violation, match="gives up what it could repeat"):
+    with pytest.raises(Violation, match="could have retried"):
         tell(after_ms, retry_after_ms)
 
 
 def test_only_a_full_cluster_ends_the_retries_of_a_session() -> None:
-    with pytest.raises(Violation, match="gives up what it could repeat"):
+    with pytest.raises(Violation, match="could have retried"):
         tell(OVERLOADED_MS, OVERLOADED_MS, "UNAVAILABLE")
 
 
@@ -55,5 +55,5 @@ def tell_unknown_after_a_refusal(*, in_doubt: bool) -> None:
 
 def test_a_balance_rejection_explains_an_unknown_outcome_only_after_a_lost_attempt() -> None:
     tell_unknown_after_a_refusal(in_doubt=True)
-    with pytest.raises(Violation, match="has forgotten this one"):
+    with pytest.raises(Violation, match="evicted a session"):
         tell_unknown_after_a_refusal(in_doubt=False)

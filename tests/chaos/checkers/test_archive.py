@@ -60,23 +60,23 @@ def test_committed_entries_may_be_archived_twice() -> None:
 
 
 def test_an_archived_entry_must_be_committed_and_identical() -> None:
-    with pytest.raises(Violation, match="entry 11 of shard 1, which is not committed"):
+    with pytest.raises(Violation, match="uncommitted entry 11 of shard 1"):
         Shipped().ship(9, 11)
-    with pytest.raises(Violation, match="another entry 1 of shard 1"):
+    with pytest.raises(Violation, match=r"entry 1 of shard 1 in .* differs"):
         Shipped().ship(1, 2, term=2)
 
 
 def test_a_log_is_truncated_only_where_it_is_archived() -> None:
     shipped = Shipped()
     shipped.ship(1, 5)
-    with pytest.raises(Violation, match="n1 cuts entries 6 to 7 of shard 1"):
+    with pytest.raises(Violation, match="n1 truncated entries 6 to 7 of shard 1"):
         shipped.cut(7)
 
 
 def test_a_gap_is_allowed_only_after_a_node_released_its_backlog() -> None:
     shipped = Shipped()
     shipped.ship(1, 2)
-    with pytest.raises(Violation, match="behind entries 3 to 5 of shard 1, which nobody gave up"):
+    with pytest.raises(Violation, match="skips entries 3 to 5 of shard 1, which no replica abandoned"):
         shipped.ship(6, 10)
     shipped.hold.released = True
     shipped.cut(5)
@@ -88,7 +88,7 @@ def test_a_gap_is_allowed_only_after_a_node_released_its_backlog() -> None:
 def test_every_entry_is_eventually_archived() -> None:
     shipped = Shipped()
     shipped.ship(1, 8)
-    with pytest.raises(Violation, match="entries 9 to 10 of shard 1 never came"):
+    with pytest.raises(Violation, match="entries 9 to 10 of shard 1 were never archived"):
         shipped.checker.finished()
 
 
@@ -99,7 +99,7 @@ def test_commands_wait_for_their_code_but_not_indefinitely(comes: bool) -> None:
     shipped.checker.entry_committed(shipped.commands[(SHARD, 2)])
     shipped.node.clock_ms += CODE_PATIENCE_MS - 1
     shipped.ship(1, 1)
-    with pytest.raises(Violation, match="comes without the code 000102"):
+    with pytest.raises(Violation, match="archived without the code 000102"):
         shipped.ship(2, 3)
     if comes:
         shipped.checker.stored(code_name(code), b"")

@@ -36,5 +36,5 @@ def refuse_and_run(sent_ms: float, *, runs_first: bool) -> None:
 @pytest.mark.parametrize("runs_first", [False, True])
 def test_a_retry_is_not_rejected_once_the_command_is_logged(runs_first: bool) -> None:
     refuse_and_run(LOGGED_MS - 1, runs_first=runs_first)
-    with pytest.raises(Violation, match="refuses a repeated command"):
+    with pytest.raises(Violation, match="rejected the retry of a logged command"):
         refuse_and_run(LOGGED_MS + 1, runs_first=runs_first)

@@ -72,7 +72,7 @@ def _first() -> tuple[int, ...]:
 
 def test_a_shard_that_replaces_all_voters_at_once_is_reported() -> None:
     a, b, c = _first()
-    with pytest.raises(Violation, match="can decide without"):
+    with pytest.raises(Violation, match="has a quorum disjoint from"):
         _committed(_placed((a, b, c), (c + 1, c + 2, c + 3)), _placed((c + 1, c + 2, c + 3)))
 
 
@@ -88,5 +88,5 @@ def test_a_removed_replica_that_reappears_is_reported() -> None:
     """Trap 12."""
     a, b, c = _first()
     gone = _placed((a, b))
-    with pytest.raises(Violation, match="brings back"):
+    with pytest.raises(Violation, match="reuses one of the replica IDs"):
         _committed(_placed((a, b), (c,)), gone, _placed((a, b), (c,)))

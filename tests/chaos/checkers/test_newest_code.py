@@ -56,7 +56,7 @@ def read_old_view(running: str, compiled: str) -> None:
 
 @pytest.mark.parametrize(("running", "compiled"), [("abcde", "abcde"), ("abcde", "ab"), ("ab", "ab"), ("a", "abc")])
 def test_a_leader_that_knows_of_a_majority_serves_no_old_code(running: str, compiled: str) -> None:
-    with pytest.raises(Violation, match="got the view of version 1"):
+    with pytest.raises(Violation, match="received the view of version 1"):
         read_old_view(running, compiled)
 
 

@@ -35,7 +35,7 @@ def test_a_fault_explains_only_what_comes_soon_after_it(began_s: float, ended_s:
 
 
 def test_a_pause_is_not_blamed_on_the_cluster_if_the_observer_stalled() -> None:
-    still = [Fault("the measuring process stood still", 10.0, 11.5)]
+    still = [Fault("the measuring process stalled", 10.0, 11.5)]
     assert explanation(Pause("viewers", 9.8, 12.0), [], still)
     assert not explanation(Pause("viewers", 9.8, 13.0), [], still), "more than a second remains"
     assert not explanation(Pause("viewers", 20.0, 22.0), [], still)

@@ -68,7 +68,7 @@ def test_a_run_without_evidence_is_inconclusive() -> None:
         ("too short", run(0)),
         ("too short", run(29, memory=lambda minute: minute)),
         ("not finished", run()[:-1]),
-        ("n1 did not live", run(pid=lambda minute: minute > 40)),
+        ("n1 exited", run(pid=lambda minute: minute > 40)),
         ("too few read operations", run(reads=lambda minute: -5 * (minute > 40))),
         ("no fault", [each for each in run() if not isinstance(each, InjectedFault)]),
         ("too few samples", [each for each in run() if not (isinstance(each, Sample) and 1000 < each.at_s < 2500)]),

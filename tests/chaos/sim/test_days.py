@@ -49,7 +49,7 @@ def test_the_unwell_scenario_fails_if_a_frozen_node_is_replaced(
     monkeypatch.setattr(days, "FROZEN_S", 14.0)
     outcome = run(scenario_of(MembershipScenario.UNWELL, SMALL, with_faults=False))
     assert outcome.checker == "days"
-    assert "everybody is well, and" in outcome.violation
+    assert "all nodes are healthy, but" in outcome.violation
 
 
 @pytest.mark.extended

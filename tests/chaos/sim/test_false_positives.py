@@ -79,7 +79,7 @@ def test_a_tally_is_counted_despite_a_corrupt_record_at_the_leader() -> None:
         rot_at_leader(world, ("article", "a"))
         world.tallies.finished()
         world.history.calls[0].payload = b'{"by":4}'
-        with pytest.raises(Violation, match="has 3 views; 4 are acknowledged"):
+        with pytest.raises(Violation, match="has 3 views, outside the range from 4 acknowledged"):
             world.tallies.finished()
 
 
@@ -88,7 +88,7 @@ def test_coins_are_counted_despite_a_corrupt_purse_at_the_leader() -> None:
         rot_at_leader(world, ("purse", "p"))
         world.sends.finished()
         world.sends._made[SHARD, 0, 0] = 1
-        with pytest.raises(Violation, match="made with 1001 coins, and hold 1000"):
+        with pytest.raises(Violation, match="began with 1001, and now hold 1000"):
             world.sends.finished()
 
 
@@ -148,7 +148,7 @@ def test_a_link_into_an_oscillating_cycle_may_remain_pending() -> None:
         _converge(world)
         world.links.finished()
         world.links._latest.clear()
-        with pytest.raises(Violation, match="echo/e sees None"):
+        with pytest.raises(Violation, match="echo/e reads None"):
             world.links.finished()
 
 
@@ -195,7 +195,7 @@ def test_a_survivor_with_a_log_gap_is_lost_only_once_it_has_a_base_after_the_gap
     run_until = LoneNode.run_until
 
     def with_a_gap(node: LoneNode, what: str, holds: Callable[[], bool]) -> None:
-        if what == "the archive lacks something":
+        if what == "the archive is incomplete":
             replica = node.core.replicas[SHARD]
             assert replica.archive is not None
             stream, begun = node.driver.open_stream(lambda events: None), replica.applied

@@ -115,7 +115,7 @@ def transcript(hidden: bytes, shown: bytes, at_ms: float = 1.0) -> Transcript:
         pytest.param(1, transcript(b"same", b"other", at_ms=1.5), "noninterference", id="another time"),
         pytest.param(1, Transcript(), "noninterference", id="a missing reply"),
         pytest.param(1, transcript(b"same", b"same"), "controls", id="a shown value makes no difference"),
-        pytest.param(0, transcript(b"same", b"other"), "determinism", id="a world differs from itself"),
+        pytest.param(0, transcript(b"same", b"other"), "determinism", id="two runs of the same world differ"),
     ],
 )
 def test_the_checker_rejects_invalid_runs(variant, later, checker):
