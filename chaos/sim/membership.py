@@ -27,14 +27,8 @@ from cluster.node.admin.drain import change_standing, remove_empty_nodes
 from cluster.node.admin.secrets import replace_secrets
 from cluster.node.core import node_metadata
 from cluster.node.leader_transfer import keep_drained, transfer_all
-from cluster.node.membership.bootstrap import (
-    JoinResponse,
-    as_initial_nodes,
-    ask_until_answered,
-    check_answer,
-    configured_node,
-    introduction_of,
-)
+from cluster.node.membership.bootstrap import as_initial_nodes, ask_until_answered, configured_node
+from cluster.node.membership.join_client import JoinResponse, check_answer, introduction_of
 from cluster.node.membership.join_server import JoinServer
 from cluster.node.membership.membership import Membership
 from cluster.node.system_document import SystemDocumentClient
@@ -214,7 +208,7 @@ async def introduce(
 ) -> JoinResponse:
     """Send a node's join request to a member over the simulated network. secrets: the secrets that the node has.
 
-    Raises like `cluster.node.membership.bootstrap.introduce_to`.
+    Raises like `cluster.node.membership.join_client.introduce_to`.
     """
     world, other, began_ms = node.world, node.world.nodes[member], node.world.now_ms
     if not world.network.reaches(node.name, member) or other.membership is None or not other.answers:

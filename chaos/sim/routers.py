@@ -22,7 +22,7 @@ from cluster.errors import Unavailable
 from cluster.ids import NodeId, router_id
 from cluster.node.core import node_metadata
 from cluster.node.core.assembly import CoreDependencies
-from cluster.node.membership.bootstrap import introduction_of
+from cluster.node.membership.join_client import introduction_of
 from cluster.node.membership.router_server import RouterServer
 from cluster.node.router.attachments import Attachments, members_of
 from cluster.raft.config import RaftConfig

@@ -43,16 +43,11 @@ from cluster.node.core.node_core import NodeCore
 from cluster.node.core.peers.lanes import Lane
 from cluster.node.leader_transfer import keep_drained, transfer_all
 from cluster.node.loop import NodeLoop, monotonic_ms
-from cluster.node.membership.bootstrap import (
-    Bootstrap,
-    JoinResponse,
-    bootstrap,
-    check_addresses,
-    introduce_to,
-)
+from cluster.node.membership.bootstrap import Bootstrap, bootstrap, check_addresses
 from cluster.node.membership.clone_detection import replaced
 from cluster.node.membership.data_directory import note_failure
 from cluster.node.membership.gossip import NodeGossip
+from cluster.node.membership.join_client import JoinResponse, introduce_to
 from cluster.node.membership.join_server import (
     initial_registration,
     register_message,

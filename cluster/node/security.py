@@ -37,8 +37,8 @@ from cluster.foundation.text_files import plain_pem
 from cluster.ids import NodeId
 from cluster.node.admin.context import Security
 from cluster.node.issuer_keys import IssuerKeys, ProposeMetadata
-from cluster.node.membership.bootstrap import JoinCredentials
 from cluster.node.membership.credentials import Credentials, read_newer
+from cluster.node.membership.join_client import JoinCredentials
 from cluster.node.transport.authentication import PeerAuthenticator
 from cluster.router.auth.audit import refused_peer
 from cluster.router.auth.token_identity import TokenIdentity

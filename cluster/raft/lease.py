@@ -18,7 +18,7 @@ from __future__ import annotations
 import math
 
 from cluster.ids import ReplicaId
-from cluster.raft import quorum, transfer
+from cluster.raft import quorum
 from cluster.raft.events import NEVER
 from cluster.raft.state import State
 
@@ -26,7 +26,7 @@ from cluster.raft.state import State
 def holds(state: State, now_ms: float) -> bool:
     """Whether the leader may serve a read now without contacting other replicas."""
     config = state.config
-    if not config.lease_reads or state.transfer_to is not None or transfer.may_still_campaign(state):
+    if not config.lease_reads or state.transfer_to is not None or may_still_campaign(state):
         return False
     liveness, term = state.liveness, state.term
 
@@ -50,3 +50,8 @@ def promised_until_ms(state: State) -> float:
     if state.leader is not None:
         heard_ms = max(heard_ms, state.heard_ms)
     return max(state.promised_until_ms, heard_ms + state.config.election_timeout_ms_min)
+
+
+def may_still_campaign(state: State) -> bool:
+    """Whether a delayed TimeoutNow from this term could still cause a replica to campaign."""
+    return any(to not in state.progress or state.progress[to].match_index <= last for to, last in state.timeouts_sent.items())

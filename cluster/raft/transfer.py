@@ -4,8 +4,8 @@ The leader rejects new proposals, brings the target up to date, and sends it Tim
 ignore leader stickiness for this campaign, because the leader requested it (thesis 4.2.3).
 
 Invariants: a leader accepts no proposals during a transfer, and aborts the transfer after a minimum election timeout, so a
-target that cannot catch up blocks the group no longer than that (trap 40). A TimeoutNow cannot be revoked: `may_still_campaign`
-is true until the receiver has newer entries, which invalidate the message (trap 38).
+target that cannot catch up blocks the group no longer than that (trap 40). A TimeoutNow cannot be revoked:
+`lease.may_still_campaign` is true until the receiver has newer entries, which invalidate the message (trap 38).
 
 A target that cannot serve yet declines by sending a vote rejection. Earlier releases ignore it and abort on the timeout.
 """
@@ -112,11 +112,6 @@ def abort_if_due(state: State, now_ms: float) -> None:
 def _abort(state: State) -> None:
     state.transfer_to = None
     state.transfer_until_ms = math.inf
-
-
-def may_still_campaign(state: State) -> bool:
-    """Whether a delayed TimeoutNow from this term could still cause a replica to campaign."""
-    return any(to not in state.progress or state.progress[to].match_index <= last for to, last in state.timeouts_sent.items())
 
 
 def on_timeout_now(state: State, sender: ReplicaId, message: TimeoutNow, now_ms: float) -> None:

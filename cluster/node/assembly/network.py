@@ -18,14 +18,11 @@ from cluster.node.backend import run_operation
 from cluster.node.core.node_core import NodeCore
 from cluster.node.core.peers.lanes import Lane
 from cluster.node.loop import NodeLoop, monotonic_ms
-from cluster.node.membership.bootstrap import (
-    Introduce,
-    configured_node,
-    save_peers,
-)
+from cluster.node.membership.bootstrap import configured_node, save_peers
 from cluster.node.membership.clone_detection import process_id
 from cluster.node.membership.cluster_file import ClusterFile
 from cluster.node.membership.gossip import NodeGossip
+from cluster.node.membership.join_client import Introduce
 from cluster.node.membership.join_server import (
     JoinServer,
     wall_ms,

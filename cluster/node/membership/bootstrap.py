@@ -17,17 +17,13 @@ import random
 import shutil
 import ssl
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
 from hashlib import blake2b
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-import msgspec
-
-import cluster
 from cluster.errors import (
-    ClockSkewed,
     ClusterError,
     ConfigurationInvalid,
     IdentityFenced,
@@ -39,7 +35,6 @@ from cluster.errors import (
 )
 from cluster.foundation.config import InitialNode, NodeConfig, is_wildcard, split_address
 from cluster.foundation.logs import log_event
-from cluster.foundation.session.failures import error_of
 from cluster.ids import NodeId
 from cluster.node.core import node_metadata
 from cluster.node.core.deploy.metadata import read_metadata
@@ -60,10 +55,14 @@ from cluster.node.membership.data_directory import (
     process_directories,
 )
 from cluster.node.membership.hosts import hosts_to_separate, with_host_label
-from cluster.node.membership.join_server import STARTING_PROTOCOL_VERSION, wall_ms
+from cluster.node.membership.join_client import (
+    Introduce,
+    JoinResponse,
+    introduce_to,
+)
+from cluster.node.membership.join_server import STARTING_PROTOCOL_VERSION
 from cluster.node.transport.gossip import bind_udp
-from cluster.node.transport.introduction import IntroductionResponse, IsNode, introduce, is_any_node
-from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Introduction
+from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MIN
 from cluster.node.watchdogs.disk_space import engine_settings
 from cluster.node.watchdogs.open_files import open_files
 from cluster.router.auth.identity import is_loopback_host
@@ -83,28 +82,9 @@ CHECK_S = 2.0
 """How long a restarting member waits for responses from other nodes."""
 ASKED_MAX = 5
 """The most peers that are asked whether this node may start."""
-SLOW_ANSWER_MS = 500.0
-"""Clock skew is trusted only if the round trip was faster than this, because a delayed request looks like a slow clock."""
 _log = logging.getLogger(__name__)
 
 PeerAddresses = list[tuple[str, int]]
-
-
-@dataclass(frozen=True, slots=True)
-class JoinCredentials:
-    """The credentials that a node of a secure cluster presents to a peer when it asks to join or to update its address.
-
-    key: the fingerprint of the node's key, in hexadecimal.
-    invitation: the invitation's secret, in hexadecimal; empty if the node has the cluster's secrets.
-    secrets: the sequence number of the node's cluster secrets.
-    is_node: checks that the peer's TLS-verified certificate belongs to a node that may receive these credentials.
-    """
-
-    tls: ssl.SSLContext
-    key: str
-    invitation: str = field(default="", repr=False)
-    secrets: int = 0
-    is_node: IsNode = is_any_node
 
 
 @dataclass(frozen=True, slots=True)
@@ -392,24 +372,6 @@ async def _with_metadata(config: NodeConfig, path: Path, opened: Bootstrap) -> B
 # -- joining -------------------------------------------------------------------------------------------------------------
 
 
-@dataclass(frozen=True, slots=True)
-class JoinResponse:
-    """A cluster member's response to a node's request to join or to update its address.
-
-    encoded: the cluster metadata as received.
-    secrets: the cluster secrets, if the requesting node needs them.
-    """
-
-    cluster_id: bytes
-    metadata: ClusterMetadata
-    encoded: bytes
-    secrets: str = field(default="", repr=False)
-
-
-Introduce = Callable[[str, int], Awaitable[JoinResponse]]
-"""Introduces this node to the node at (host, peer port). Raises like `introduce_to`."""
-
-
 async def _join(config: NodeConfig, path: Path, cluster_file: ClusterFile | None) -> Bootstrap:
     """Join a cluster, or resume an interrupted join. cluster_file: the file that the interrupted join wrote, if any."""
     if config.initial_nodes or config.init != "off":
@@ -487,72 +449,6 @@ async def ask_until_answered(addresses: PeerAddresses, introduce_at: Introduce, 
             _log.warning("cannot join the cluster yet: %(why)s; retrying", log_event("join_waits", why=last))
         await asyncio.sleep(wait_s * source.uniform(0.75, 1.25))
         wait_s = min(ASK_AGAIN_S_MAX, wait_s * 1.6)
-
-
-async def introduce_to(
-    host: str,
-    port: int,
-    config: NodeConfig,
-    cluster_id: bytes,
-    store: bytes,
-    *,
-    shown: JoinCredentials | None = None,
-    starting: bool = False,
-    version_min: int = PROTOCOL_VERSION_MIN,
-) -> JoinResponse:
-    """Introduce this node to another one. Raises Unavailable if that node cannot respond now, or its error if it rejects.
-
-    shown: the credentials to present, or None in a plain cluster.
-    starting, version_min: see `Introduction`.
-    """
-    introduction = introduction_of(config, cluster_id, store, wall_ms())
-    introduction = msgspec.structs.replace(introduction, starting=starting, version_min=version_min)
-    if shown is not None:
-        introduction = msgspec.structs.replace(introduction, key=shown.key, invitation=shown.invitation, secrets=shown.secrets)
-    tls, is_node = (shown.tls, shown.is_node) if shown is not None else (None, is_any_node)
-    answer, took_ms = await introduce(host, port, introduction, tls, is_node)
-    return check_answer(answer, took_ms, f"{host}:{port}", cluster_id)
-
-
-def introduction_of(config: NodeConfig, cluster_id: bytes, store: bytes, now_ms: int) -> Introduction:
-    """Build a node's introduction. cluster_id: empty for a joining node. now_ms: the node's wall clock."""
-    return Introduction(
-        PROTOCOL_VERSION_MIN,
-        PROTOCOL_VERSION_MAX,
-        cluster.__version__,
-        cluster_id.hex(),
-        config.node_id,
-        store.hex(),
-        config.advertised_host,
-        config.advertised_peer_port,
-        config.advertised_gossip_port,
-        config.client_port,
-        config.labels.get("host", ""),
-        config.labels.get("zone", ""),
-        now_ms,
-        client_address=config.advertise_clients,
-    )
-
-
-def check_accepted(answer: IntroductionResponse, took_ms: float, address: str) -> None:
-    """Raise the error in a response, or Unavailable if a retry may succeed."""
-    if answer.failure is not None:
-        error = error_of(answer.failure)
-        if error.retryable or (isinstance(error, ClockSkewed) and took_ms > SLOW_ANSWER_MS):
-            raise Unavailable(f"{address}: {error.message}")
-        raise error
-
-
-def check_answer(answer: IntroductionResponse, took_ms: float, address: str, cluster_id: bytes) -> JoinResponse:
-    """Validate and decode the response from the node at `address`. Raises like `introduce_to`."""
-    check_accepted(answer, took_ms, address)
-    try:
-        found = bytes.fromhex(answer.cluster_id)
-    except ValueError:
-        raise Unavailable(f"{address} sent a response that this release cannot decode") from None
-    if cluster_id and found != cluster_id:
-        raise WrongCluster(f"{address} belongs to cluster {found.hex()}", found=found.hex())
-    return JoinResponse(found, read_metadata(answer.metadata), answer.metadata, answer.secrets)
 
 
 async def _ask_to_start(

@@ -28,7 +28,7 @@ from cluster.foundation.security.invitation import Invitation
 from cluster.foundation.security.secrets import Secrets, SecretsDirectory
 from cluster.foundation.security.tls import PeerContexts, newcomer_context, peer_contexts
 from cluster.foundation.text_files import text_of
-from cluster.node.membership.bootstrap import Introduce, JoinCredentials, JoinResponse, introduce_to
+from cluster.node.membership.join_client import Introduce, JoinCredentials, JoinResponse, introduce_to
 from cluster.node.transport.introduction import fetch_authority
 
 _log = logging.getLogger(__name__)

@@ -27,7 +27,8 @@ from cluster.gossip.messages import Address, Load, State, Tags
 from cluster.ids import SYSTEM_SHARD, NodeId
 from cluster.node.core.node_core import NodeCore
 from cluster.node.membership.address_overrides import AddressOverrides
-from cluster.node.membership.bootstrap import Introduce, configured_node, named_addresses
+from cluster.node.membership.bootstrap import configured_node, named_addresses
+from cluster.node.membership.join_client import Introduce
 from cluster.node.membership.join_server import initial_registration, register_message, wall_ms
 from cluster.node.membership.shared_secrets import SharedSecrets, lacks_secrets
 from cluster.shard.map import nodes as registry

@@ -15,7 +15,7 @@ from cluster.node.core.assembly import CoreDependencies, open_core
 from cluster.node.core.config import CoreConfig
 from cluster.node.core.node_core import NodeCore
 from cluster.node.loop import monotonic_ms
-from cluster.node.membership.bootstrap import JoinResponse
+from cluster.node.membership.join_client import JoinResponse
 from cluster.node.watchdogs.stuck_reads import log_interrupted
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.failures import OnFailure

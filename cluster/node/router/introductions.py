@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from cluster.errors import ConfigurationInvalid, InvitationInvalid, ReleaseMismatch, Unavailable, WrongCluster
 from cluster.foundation.config import NodeConfig, address_text
 from cluster.ids import NodeId
-from cluster.node.membership.bootstrap import JoinResponse, check_accepted, check_answer, introduction_of
+from cluster.node.membership.join_client import JoinResponse, check_accepted, check_answer, introduction_of
 from cluster.node.membership.join_server import wall_ms
 from cluster.node.membership.router_server import ROUTERS_PROTOCOL_VERSION
 from cluster.node.transport.introduction import NOT_INVITED, IntroductionResponse, introduce, is_any_node

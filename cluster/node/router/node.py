@@ -34,7 +34,8 @@ from cluster.node.core.deploy.metadata import read_metadata
 from cluster.node.core.node_core import NodeCore
 from cluster.node.core.peers.lanes import Lane
 from cluster.node.loop import NodeLoop, monotonic_ms
-from cluster.node.membership.bootstrap import JoinResponse, ask_until_answered, named_addresses
+from cluster.node.membership.bootstrap import ask_until_answered, named_addresses
+from cluster.node.membership.join_client import JoinResponse
 from cluster.node.monitoring.call_latency import LatencyHistogram
 from cluster.node.monitoring.resource_usage import measure
 from cluster.node.native_code import NativeCode

@@ -14,9 +14,10 @@ from cluster.errors import ConfigurationInvalid, ReleaseMismatch, Unavailable
 from cluster.foundation.access import NO_ACCESS, Access, NodeAccess
 from cluster.foundation.config import InitialNode, NodeConfig
 from cluster.ids import NodeId
-from cluster.node.membership.bootstrap import bootstrap, introduce_to, introduction_of
+from cluster.node.membership.bootstrap import bootstrap
 from cluster.node.membership.cluster_file import load_cluster_file
 from cluster.node.membership.data_directory import load_directory_identity
+from cluster.node.membership.join_client import introduce_to, introduction_of
 from cluster.node.membership.join_server import register_message
 from cluster.node.membership.membership import Membership
 from cluster.node.transport.introduction import introduce

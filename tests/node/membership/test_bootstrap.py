@@ -30,9 +30,11 @@ from cluster.foundation.session.failures import error_of
 from cluster.ids import NodeId
 from cluster.node.core import node_metadata
 from cluster.node.membership import bootstrap as bootstrap_module
-from cluster.node.membership.bootstrap import bootstrap, check_answer, cluster_id_of, introduce_to, save_peers
+from cluster.node.membership import join_client
+from cluster.node.membership.bootstrap import bootstrap, cluster_id_of, save_peers
 from cluster.node.membership.cluster_file import CLUSTER_FILE, ClusterFile, load_cluster_file
 from cluster.node.membership.data_directory import IDENTITY_FILE, STORE, claim, identity_for_joining, load_directory_identity
+from cluster.node.membership.join_client import check_answer, introduce_to
 from cluster.node.membership.join_server import wall_ms
 from cluster.node.node import Node
 from cluster.node.transport.introduction import IntroductionResponse, introduce
@@ -262,11 +264,11 @@ async def test_clock_skew_blocks_a_join(tmp_path: Path, monkeypatch: pytest.Monk
     async with a_cluster(tmp_path) as (n1, address):
         now_ms = wall_ms()  # both clocks stand still, or the time that a question takes would count too
         monkeypatch.setattr(n1.network.join_server, "_clock_ms", lambda: now_ms)
-        monkeypatch.setattr(bootstrap_module, "wall_ms", lambda: now_ms + 2_500)
+        monkeypatch.setattr(join_client, "wall_ms", lambda: now_ms + 2_500)
         with pytest.raises(ClockSkewed, match=r"2\.5 s ahead of"):
             await bootstrap(configured(tmp_path / "d", join=(address,)))
         assert registry.find(n1.core.metadata.current.nodes, "n2") is None
-        monkeypatch.setattr(bootstrap_module, "wall_ms", lambda: now_ms - 1_500)
+        monkeypatch.setattr(join_client, "wall_ms", lambda: now_ms - 1_500)
         await boot(configured(tmp_path / "d", join=(address,)))
 
 
