@@ -23,6 +23,7 @@ from cluster.node.core.deploy.bundles import BundleFetch
 from cluster.node.core.node_core import NodeCore
 from cluster.node.core.node_metadata import ReplicaRecord, ReplicaRecords
 from cluster.node.core.peers.liveness import GroupLiveness, NodeLiveness
+from cluster.node.core.peers.pacing import Pacer
 from cluster.node.core.snapshot.transfers import TransferConfig, Transfers
 from cluster.node.core.subsystems.replica_set import ReplicaStorage
 from cluster.raft.config import RaftConfig
@@ -219,9 +220,10 @@ def open_core(around: CoreDependencies) -> NodeCore:
         group = GroupLiveness(liveness, number, members)
         return open_replica(one.shard, one.replica, members, one.first, dependencies, group, now_ms, one.term, watch)
 
+    peers = [node for node in around.first_nodes if node != around.node] if around.peers is None else list(around.peers)
     context = CoreContext(
         node=around.node,
-        peers=[node for node in around.first_nodes if node != around.node] if around.peers is None else list(around.peers),
+        peers=peers,
         router=router,
         cluster_id=around.cluster_id,
         metadata=metadata,
@@ -236,10 +238,11 @@ def open_core(around: CoreDependencies) -> NodeCore:
         chains=chains,
         cache_budget=cache_budget,
         liveness=liveness,
-        shared_groups=shared_groups,
+        pacer=Pacer(peers, shared_groups, around.core.heartbeat_ms, around.core.election_timeout_ms),
         replicas=_opened(held, open_held, around.engine, now_ms),
         barred=barred,
-        config=around.core,
+        apply_slice_ms=around.core.apply_slice_ms,
+        ring_pause_ms=around.core.ring_pause_ms,
         clock=around.clock,
         cluster_ahead_ms=node_metadata.cluster_ahead(around.engine),
         now_ms=now_ms,
@@ -253,6 +256,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
     )
     system.core = NodeCore(
         context,
+        around.core,
         node_metadata.load(around.engine, held),
         storage,
         BundleFetch(bundles, metadata, programs, keeps_old=not is_router(around.node)),

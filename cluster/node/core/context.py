@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable
 from dataclasses import InitVar, dataclass, field
 
 from cluster.ids import NodeId, ShardId
 from cluster.node.core.clocks import Clocks
 from cluster.node.core.cluster_time import ClusterTime
-from cluster.node.core.config import CoreConfig
 from cluster.node.core.containment import Containment, FaultBoundary
 from cluster.node.core.peers.liveness import NodeLiveness
 from cluster.node.core.peers.pacing import Pacer
@@ -47,7 +45,7 @@ class CoreContext:
     clock: returns monotonic milliseconds. The core uses it to bound time slices, and to check that the leader lease still holds
     after a read is computed.
     now_ms: the time of the latest event.
-    shared_groups: see `Pacer`.
+    apply_slice_ms: the default length of a time slice.
     turn: collects the writes, messages and responses of the current turn.
     replica_changed: updates state that depends on a replica, such as timers and the list of shards that this node leads. Call
     it whenever a replica handles an event outside the regular phases of a turn.
@@ -59,13 +57,14 @@ class CoreContext:
 
     node: NodeId
     cluster_id: bytes
-    config: CoreConfig
+    apply_slice_ms: float
     clock: Callable[[], float]
     now_ms: float
     replicas: dict[ShardId, ShardReplica]
     peers: list[NodeId]
     barred: set[NodeId]
     liveness: NodeLiveness
+    pacer: Pacer
     router: Router
     metadata: MetadataCache
     programs: ProgramCache
@@ -78,7 +77,7 @@ class CoreContext:
     chains: MessageChains
     cache_budget: CacheBudget
 
-    shared_groups: InitVar[Counter[NodeId]]
+    ring_pause_ms: InitVar[float]
     cluster_ahead_ms: InitVar[int]
     on_failure: InitVar[OnFailure]
 
@@ -86,7 +85,6 @@ class CoreContext:
     clocks: Clocks = field(init=False, default_factory=Clocks)
     turn: ReadyBuilder = field(init=False, default_factory=ReadyBuilder)
     containment: Containment = field(init=False, default_factory=Containment)
-    pacer: Pacer = field(init=False)
     cluster_time: ClusterTime = field(init=False)
     schedule: Schedule = field(init=False)
     gates: StatelessGates = field(init=False)
@@ -95,10 +93,9 @@ class CoreContext:
     work_for: FaultBoundary = field(init=False)
     contain: Callable[[ShardReplica, Exception], None] = field(init=False)
 
-    def __post_init__(self, shared_groups: Counter[NodeId], cluster_ahead_ms: int, on_failure: OnFailure) -> None:
-        self.pacer = Pacer(self.peers, shared_groups, self.config.heartbeat_ms, self.config.election_timeout_ms)
+    def __post_init__(self, ring_pause_ms: float, cluster_ahead_ms: int, on_failure: OnFailure) -> None:
         self.cluster_time = ClusterTime(self.clocks, cluster_ahead_ms)
-        self.schedule = Schedule(self.clocks.expect, self.config.ring_pause_ms, lambda replica: self.work_for(replica))
+        self.schedule = Schedule(self.clocks.expect, ring_pause_ms, lambda replica: self.work_for(replica))
         self.gates = StatelessGates(self.scheduler, self.usage, on_failure, lambda: self.cluster_time.read(self.now_ms))
 
     def slice(self, slice_ms: float | None = None) -> Callable[[], bool]:
@@ -106,7 +103,7 @@ class CoreContext:
 
         A component then defers its remaining work to the next turn, so that messages and heartbeats are not delayed.
         """
-        ends_ms = self.clock() + (self.config.apply_slice_ms if slice_ms is None else slice_ms)
+        ends_ms = self.clock() + (self.apply_slice_ms if slice_ms is None else slice_ms)
         return lambda: self.clock() >= ends_ms
 
     def heartbeat_peers(self) -> list[NodeId]:

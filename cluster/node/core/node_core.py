@@ -27,6 +27,7 @@ from collections.abc import Callable
 from cluster.foundation.session.operations import Operation
 from cluster.ids import NodeId, ShardId, Term
 from cluster.node.core.archiving.archiver import Archiver
+from cluster.node.core.config import CoreConfig
 from cluster.node.core.context import CoreContext
 from cluster.node.core.deploy.bundles import BundleFetch
 from cluster.node.core.deploy.metadata import MetadataSync
@@ -60,6 +61,7 @@ class NodeCore:
     def __init__(
         self,
         context: CoreContext,
+        config: CoreConfig,
         stored: StoredState,
         storage: ReplicaStorage,
         bundles: BundleFetch,
@@ -68,6 +70,7 @@ class NodeCore:
         entropy: Callable[[int], bytes],
     ) -> None:
         self.context = context
+        self._config = config
         self.node = context.node
         self.replicas = context.replicas
         self.peers = context.peers
@@ -86,21 +89,21 @@ class NodeCore:
         context.work_for, context.contain = self.failures.work_for, self.failures.contain
         context.replica_changed = self.replica_changed
 
-        self.clients = clients = ClientSide(context)
+        self.clients = clients = ClientSide(context, config)
         self._outbox = outbox = Outbox(context, context.files, clients.streams)
-        self.replica_set = replica_set = ReplicaSet(context, stored, storage, transfers, clients, outbox)
-        archive = context.config.archive
+        self.replica_set = replica_set = ReplicaSet(context, config, stored, storage, transfers, clients, outbox)
+        archive = config.archive
         self.archiver = (
             None if archive is None else Archiver(context, self.files, archive, self.liveness.generation, bundles.get, entropy)
         )
         self.code = code = CodeDistribution(context, bundles, self.archiver)
         self.metadata_sync = MetadataSync(context, replica_set.lifecycle, replica_set.splits, code.compilations)
         self.network = PeerNetwork(
-            context, stored.peer_stores, outbox, clients, replica_set, code, self.metadata_sync, self.archiver
+            context, config, stored.peer_stores, outbox, clients, replica_set, code, self.metadata_sync, self.archiver
         )
-        self.disk = DiskPressure(context, self.network.inbox, outbox)
-        self.rounds = HeartbeatRounds(context, outbox, clients, replica_set, code, self.network, self.disk)
-        self.tasks = BackgroundTasks(context, clients, replica_set, code, self.disk, self.archiver, compaction)
+        self.disk = DiskPressure(context, config, self.network.inbox, outbox)
+        self.rounds = HeartbeatRounds(context, config, outbox, clients, replica_set, code, self.network, self.disk)
+        self.tasks = BackgroundTasks(context, config, clients, replica_set, code, self.disk, self.archiver, compaction)
 
         for replica in self.replicas.values():
             context.cluster_time.raise_to(replica.time_ms, context.now_ms)
@@ -158,7 +161,7 @@ class NodeCore:
         """
         context = self.context
         ready = list(self._schedule.take_ready())
-        ends_ms = context.clock() + context.config.step_slice_ms
+        ends_ms = context.clock() + self._config.step_slice_ms
         for done, shard in enumerate(ready, 1):
             replica = self.replicas[shard]
             self._turn.complete = len(self._turn.batch.operations)
@@ -210,7 +213,7 @@ class NodeCore:
         if self.disk.no_room and not self.network.inbox.entries_bytes:
             waiting = [shard for shard in waiting if self.replicas[shard].is_used]
         at_ms = context.clock() if waiting else now_ms
-        ends_ms = at_ms + context.config.apply_slice_ms
+        ends_ms = at_ms + context.apply_slice_ms
         for done, shard in enumerate(waiting, 1):
             replica = self.replicas[shard]
             self._schedule.moved[shard] = None

@@ -8,6 +8,7 @@ from cluster.node.core.clients.document_streams import DocumentStreams
 from cluster.node.core.clients.live_queries import LiveQueries
 from cluster.node.core.clients.routes import Routes
 from cluster.node.core.clients.streams import Streams
+from cluster.node.core.config import CoreConfig
 from cluster.node.core.context import CoreContext
 from cluster.node.core.replicas.unquiesce import Unquiescer
 from cluster.shard.messages.ready import CloseItem
@@ -16,9 +17,9 @@ from cluster.shard.messages.ready import CloseItem
 class ClientSide:
     """The components that serve the client streams connected to this node."""
 
-    def __init__(self, context: CoreContext) -> None:
+    def __init__(self, context: CoreContext, config: CoreConfig) -> None:
         self._context = context
-        traces, chains, timeout_ms = context.traces, context.chains, context.config.election_timeout_ms
+        traces, chains, timeout_ms = context.traces, context.chains, config.election_timeout_ms
         self.unquiescer = Unquiescer(context)
         self.routes = Routes(context, traces, chains, self.unquiescer.hasten, timeout_ms, context.now_ms)
         self.streams = Streams(context, self.routes)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from cluster.node.core.config import CoreConfig
 from cluster.node.core.context import CoreContext
 from cluster.node.core.inbox import Inbox
 from cluster.node.core.outbox import Outbox
@@ -16,8 +17,9 @@ class DiskPressure:
     hangs: whether a write has been pending for over an election timeout. If so, heartbeats list none of the led groups.
     """
 
-    def __init__(self, context: CoreContext, inbox: Inbox, outbox: Outbox) -> None:
+    def __init__(self, context: CoreContext, config: CoreConfig, inbox: Inbox, outbox: Outbox) -> None:
         self._context = context
+        self._config = config
         self._inbox = inbox
         self._outbox = outbox
         self.no_room = ""
@@ -43,7 +45,7 @@ class DiskPressure:
 
     def check_stall(self, now_ms: float) -> None:
         """Update `hangs` from the age of the oldest write that is not yet durable."""
-        hangs = now_ms - self._outbox.waits_since_ms(now_ms) > self._context.config.election_timeout_ms
+        hangs = now_ms - self._outbox.waits_since_ms(now_ms) > self._config.election_timeout_ms
         if hangs != self.hangs:
             self.hangs = hangs
             self._context.look_at_all(now_ms)

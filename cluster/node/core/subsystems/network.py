@@ -5,6 +5,7 @@ from __future__ import annotations
 from cluster.errors import RejectedError
 from cluster.ids import NodeId, is_router
 from cluster.node.core.archiving.archiver import Archiver
+from cluster.node.core.config import CoreConfig
 from cluster.node.core.context import CoreContext
 from cluster.node.core.deploy.metadata import MetadataSync
 from cluster.node.core.heartbeats import Heartbeats
@@ -31,6 +32,7 @@ class PeerNetwork:
     def __init__(
         self,
         context: CoreContext,
+        config: CoreConfig,
         stores: dict[NodeId, bytes],
         outbox: Outbox,
         clients: ClientSide,
@@ -40,6 +42,7 @@ class PeerNetwork:
         archiver: Archiver | None,
     ) -> None:
         self._context = context
+        self._config = config
         self._liveness = context.liveness
         self._schedule = context.schedule
         self._outbox = outbox
@@ -48,10 +51,8 @@ class PeerNetwork:
         self._archiver = archiver
         self.garbage_frames = 0
         self.unreadable: dict[NodeId, UnreadableFrames] = {}
-        self.heartbeats = Heartbeats(
-            context, outbox, replica_set.peer_failures, metadata_sync, stores, context.config, context.now_ms
-        )
-        self.routers = Routers(context, outbox, context.config)
+        self.heartbeats = Heartbeats(context, outbox, replica_set.peer_failures, metadata_sync, stores, config, context.now_ms)
+        self.routers = Routers(context, outbox, config)
         self.inbox = Inbox(
             context,
             context.traces,
@@ -208,7 +209,7 @@ class PeerNetwork:
         """Record that one long step blocked the driver from delivering any input between `began_ms` and `ended_ms`."""
         self._schedule.parts_called = True
         self._liveness.stood_still(began_ms, ended_ms)
-        self._liveness.update_silence_due(self._context.config.election_timeout_ms)
+        self._liveness.update_silence_due(self._config.election_timeout_ms)
 
     @property
     def unanswering(self) -> set[NodeId]:

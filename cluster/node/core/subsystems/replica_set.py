@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from cluster.ids import ShardId
+from cluster.node.core.config import CoreConfig
 from cluster.node.core.context import CoreContext
 from cluster.node.core.divergence.detector import DivergenceDetector
 from cluster.node.core.files.task import FilesTask
@@ -57,6 +58,7 @@ class ReplicaSet:
     def __init__(
         self,
         context: CoreContext,
+        config: CoreConfig,
         stored: StoredState,
         storage: ReplicaStorage,
         transfers: Transfers,
@@ -64,7 +66,7 @@ class ReplicaSet:
         outbox: Outbox,
     ) -> None:
         self._context = context
-        config, files = context.config, context.files
+        files = context.files
 
         # Membership and placement.
         self.transfers = transfers

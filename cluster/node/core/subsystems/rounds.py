@@ -9,6 +9,7 @@ from collections import OrderedDict
 
 from cluster.ids import ShardId
 from cluster.node.core import node_metadata
+from cluster.node.core.config import CoreConfig
 from cluster.node.core.context import CoreContext
 from cluster.node.core.outbox import Outbox
 from cluster.node.core.subsystems.clients import ClientSide
@@ -24,6 +25,7 @@ class HeartbeatRounds:
     def __init__(
         self,
         context: CoreContext,
+        config: CoreConfig,
         outbox: Outbox,
         clients: ClientSide,
         replica_set: ReplicaSet,
@@ -32,6 +34,7 @@ class HeartbeatRounds:
         disk: DiskPressure,
     ) -> None:
         self._context = context
+        self._config = config
         self._liveness = context.liveness
         self._outbox = outbox
         self._streams = clients.streams
@@ -67,7 +70,7 @@ class HeartbeatRounds:
     def beat(self, now_ms: float) -> None:
         """Send one heartbeat round and perform the periodic work that is tied to it."""
         context, replica_set = self._context, self._replica_set
-        self._heartbeats.due_ms = now_ms + context.config.heartbeat_ms
+        self._heartbeats.due_ms = now_ms + self._config.heartbeat_ms
         self._heartbeats.greeting_due = False
         self._disk.check_stall(now_ms)
         for router in self._routers.expired(now_ms):
@@ -91,7 +94,7 @@ class HeartbeatRounds:
             self._liveness.begin_round(peers + sorted(self._routers.connected), now_ms, urgent=urgent, pacer=pacer)
         )
         context.pacer.wanted.clear()
-        self._liveness.update_silence_due(context.config.election_timeout_ms)
+        self._liveness.update_silence_due(self._config.election_timeout_ms)
         ahead_ms = context.cluster_time.to_store()
         if ahead_ms:
             node_metadata.remember_cluster_ahead(context.turn.batch, ahead_ms)

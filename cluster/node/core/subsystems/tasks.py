@@ -8,6 +8,7 @@ from cluster.node.core.archiving.archiver import Archiver
 from cluster.node.core.background_task import BackgroundTask
 from cluster.node.core.clients.balances import Balances
 from cluster.node.core.clients.tallies import TallyCoalescer
+from cluster.node.core.config import CoreConfig
 from cluster.node.core.context import CoreContext
 from cluster.node.core.deploy.forgotten_code import ForgottenCode
 from cluster.node.core.housekeeping import Housekeeping
@@ -33,6 +34,7 @@ class BackgroundTasks:
     def __init__(
         self,
         context: CoreContext,
+        config: CoreConfig,
         clients: ClientSide,
         replica_set: ReplicaSet,
         code: CodeDistribution,
@@ -40,7 +42,7 @@ class BackgroundTasks:
         archiver: Archiver | None,
         compaction: CompactionConfig,
     ) -> None:
-        config, now_ms = context.config, context.now_ms
+        now_ms = context.now_ms
         self._schedule = context.schedule
         self._splits = replica_set.splits
         self._archiver = archiver

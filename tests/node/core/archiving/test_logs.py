@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from copy import copy
-from dataclasses import replace
 from itertools import pairwise
 from types import SimpleNamespace
 
@@ -363,7 +362,7 @@ def test_a_slow_node_still_archives() -> None:
     for node in world.nodes.values():
         archiver = node.core.archiver
         archiver._context = copy(archiver._context)
-        archiver._context.config = replace(archiver._context.config, apply_slice_ms=0.0)
+        archiver._context.apply_slice_ms = 0.0
     add(client, store, 10)
     store.run(500)
     assert leader_of(world, shard_of(world)).core.archiver.lag_ms(world.now_ms) == 0

@@ -343,7 +343,7 @@ def test_a_watch_that_arrives_when_its_gateway_is_silent_is_not_opened(late_ms: 
     world.run(100)
     liveness = leader.core.liveness
     world.run(20, without=gateway)
-    silent_ms = liveness.heard_ms(gateway.name) + leader.core.context.config.election_timeout_ms
+    silent_ms = liveness.heard_ms(gateway.name) + leader.core._config.election_timeout_ms
     world.run(silent_ms - world.now_ms - 2 * STEP_MS + late_ms, without=gateway)
     assert (gateway.name in liveness.silent) == bool(late_ms)
     world.now_ms += 2 * STEP_MS
