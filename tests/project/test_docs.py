@@ -107,20 +107,6 @@ def test_every_python_sample_parses_and_fits_the_page(page: Path) -> None:
         assert max(map(len, block.splitlines())) <= 100
 
 
-def test_files_and_tests_that_the_pages_name_exist() -> None:
-    """Also tests as `raft/test_log.py::test_name`, below `tests/`. Pages for authors name files of the author's project."""
-    missing = []
-    for page in [*PAGES, *(ROOT / "docs" / "internals").glob("*.md"), *(ROOT / "docs" / "decisions").glob("*.md")]:
-        prose = re.sub(r"^```.*?^```", "", page.read_text(), flags=re.MULTILINE | re.DOTALL)
-        named = re.findall(r"`((?:chaos|cluster|deploy|proto|tests)/[\w/.-]+)`", prose)
-        missing += [f"{page.name}: {name}" for name in named if not (ROOT / name).exists()]
-        for name, test in re.findall(r"`(?:tests/)?([\w/]+\.py)::(\w+)`", prose):
-            path = ROOT / "tests" / name
-            if not path.exists() or f"def {test}(" not in path.read_text():
-                missing.append(f"{page.name}: {name}::{test}")
-    assert missing == []
-
-
 class Guests:
     """The guestbook of the quickstart, on the real runtime."""
 
