@@ -146,7 +146,7 @@ class RunChaos:
         """
         __tracebackhide__ = True
         declaration = import_module("cluster.chaos.declaration").read_declaration(chaos)
-        reached = import_module("chaos.authored.coverage").Reached()
+        reached = import_module("chaos.authored.coverage").ChaosCoverage()
         seeds = range(self.first, self.first + self.runs)
         ways = (("chaos.authored.single_node", "run"), ("chaos.sim.authored_seeds", "run_seed"))
         for module, name in ways:

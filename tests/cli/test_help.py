@@ -86,8 +86,8 @@ def test_all_documented_commands_exist() -> None:
 def test_every_command_function_is_registered() -> None:
     """app.py names them, and nothing else would notice one that it lacks."""
     declared = {
-        (f"cluster.cli.{path.stem}", name)
-        for path in (terminal.ROOT / "cluster" / "cli").glob("*.py")
+        (".".join(path.relative_to(terminal.ROOT).with_suffix("").parts), name)
+        for path in (terminal.ROOT / "cluster" / "cli").rglob("*.py")
         for name in re.findall(r"^@(?:command|changing|without_json)\b.*\n(?:@.*\n)*def (\w+)", path.read_text(), re.MULTILINE)
     }
     assert declared == {(command_of(path).callback.__module__, command_of(path).callback.__name__) for path in ALL}

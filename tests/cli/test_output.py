@@ -237,7 +237,7 @@ async def test_an_unanswered_change_explains_how_to_check_its_outcome(node: Scri
 
 def test_suggested_verification_commands_use_only_the_changes_parameters() -> None:
     checked = 0
-    for path in (ROOT / "cluster" / "cli").glob("*.py"):
+    for path in (ROOT / "cluster" / "cli").rglob("*.py"):
         for function in ast.parse(path.read_text()).body:
             for decorator in function.decorator_list if isinstance(function, ast.FunctionDef) else ():
                 if isinstance(decorator, ast.Call) and ast.unparse(decorator.func) == "changing":

@@ -30,6 +30,7 @@ _RENAMED_SINCE_4: Mapping[str, str] = {
     "MembershipState": "Standing",
     "MissingHistory": "Lacking",
     "PartialResult": "Part",
+    "chunked_deploy.Part": "parts.Part",
     "PartialSnapshot": "Partial",
     "PendingQuery": "Question",
     "PlacementReport": "Place",

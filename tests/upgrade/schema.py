@@ -49,6 +49,7 @@ class Descriptions:
         name = self._renamed.get(cls.__name__, cls.__name__)
         if self.classes.setdefault(name, cls) is not cls:
             name = f"{cls.__module__.rpartition('.')[2]}.{name}"
+            name = self._renamed.get(name, name)
         assert self.classes.setdefault(name, cls) is cls, f"{cls} needs another name"
         return name
 

@@ -169,7 +169,7 @@ class Aggregate:
 
 @dataclass(slots=True, eq=False, repr=False)
 class AggregateDeclaration:
-    """A validated aggregate. Implements `runtime.Aggregated`.
+    """A validated aggregate. Implements `runtime.DeclaredAggregate`.
 
     export: the name of the source export.
     kinds: the types of the exported fields that it uses.
@@ -190,11 +190,11 @@ class AggregateDeclaration:
     document: type[Document]
 
     def admits(self, who: Principal) -> Verdict:
-        """See runtime.Aggregated."""
+        """See runtime.DeclaredAggregate."""
         return Verdict(False) if excludes(self.document, who) else self.gate.admits(who)
 
     def given(self, shown: bytes | None) -> bytes | None:
-        """See runtime.Aggregated."""
+        """See runtime.DeclaredAggregate."""
         try:
             value = canonical_json.decode(shown or b"{}").get(self.export)
             return None if value is None else canonical_json.encode(self.show(value))
@@ -202,7 +202,7 @@ class AggregateDeclaration:
             return None
 
     def listed(self, shown: bytes | None) -> bytes | None:
-        """See runtime.Aggregated."""
+        """See runtime.DeclaredAggregate."""
         try:
             value = canonical_json.decode(shown or b"{}").get(self.export)
             fields = None if value is None else fields_of(value, self.kinds)
@@ -217,34 +217,34 @@ class AggregateDeclaration:
 
     @property
     def has_public_index(self) -> bool:
-        """See runtime.Aggregated."""
+        """See runtime.DeclaredAggregate."""
         return bool(self._public_indexes)
 
     @property
     def lists_all(self) -> bool:
-        """See runtime.Aggregated."""
+        """See runtime.DeclaredAggregate."""
         return any(not any(isinstance(self.kinds[by], OptionalType) for by in order.fields) for order in self._public_indexes)
 
     @property
     def is_open(self) -> bool:
-        """See runtime.Aggregated."""
+        """See runtime.DeclaredAggregate."""
         return self.gate.is_open
 
     def tells_more(self, other: AggregateDeclaration, shown: bytes) -> bool:
-        """See runtime.Aggregated."""
+        """See runtime.DeclaredAggregate."""
         if self.export != other.export or not self.outlets <= other.outlets:
             return True
         return self.given(shown) not in (None, other.given(shown))
 
     def total(self) -> AggregateTotal:
-        """See runtime.Aggregated."""
+        """See runtime.DeclaredAggregate."""
         indexes = {name: Index(order) for name, order in self.indexes.items()}
         measures = {name: make() for name, make in self.measures.items()}
         shows = bool(indexes) or any(type(each) is Top for each in measures.values())
         return AggregateTotal(self.export, self.kinds, measures, indexes, self.show if shows else whole)
 
     def page(self, index: str, asked: bytes) -> MergedPage:
-        """See runtime.Aggregated."""
+        """See runtime.DeclaredAggregate."""
         if index not in self.indexes:
             known = ", ".join(self.indexes) or "(no indexes)"
             raise InvalidRequest(f"{self.name} has no index {index[:64]!r}; available: {known}")

@@ -330,15 +330,15 @@ class MergedPage:
         self.personal = bool(order.people)
 
     def absorb(self, part: bytes) -> None:
-        """See runtime.Merged."""
+        """See runtime.MergedResult."""
         self.add(self.read(part))
 
     def read(self, part: bytes) -> tuple[list[Row], bool]:
-        """See runtime.Followed."""
+        """See runtime.LiveResult."""
         return self._order.merged(part)
 
     def add(self, part: tuple[list[Row], bool]) -> None:
-        """See runtime.Followed.
+        """See runtime.LiveResult.
 
         A shard with more rows has sent a full page. The merged page therefore ends no later than that shard's, and skips no
         rows.
@@ -348,7 +348,7 @@ class MergedPage:
         self._more |= behind is not None or more
 
     def result(self) -> dict[str, Any]:
-        """See runtime.Merged."""
+        """See runtime.MergedResult."""
         return {"rows": [_found(row) for row in self._rows], "next": self._next}
 
     @property
@@ -356,7 +356,7 @@ class MergedPage:
         return self._order.token(self._rows[-1], self._wanted.mark) if self._more else ""
 
     def changes(self, before: MergedPage) -> list[dict[str, Any]]:
-        """See runtime.Followed. Rows with unchanged keys keep their relative order, so the patch needs no moves."""
+        """See runtime.LiveResult. Rows with unchanged keys keep their relative order, so the patch needs no moves."""
         old, new = {row[:-1]: row[-1] for row in before._rows}, {row[:-1] for row in self._rows}
         patch: list[dict[str, Any]] = [
             {"op": "remove", "path": f"/rows/{at}"}

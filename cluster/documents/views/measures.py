@@ -388,15 +388,15 @@ class AggregateTotal:
         return self._indexes[index].reach(asked, who)
 
     def absorb(self, part: bytes) -> None:
-        """See runtime.Merged."""
+        """See runtime.MergedResult."""
         self.add(self.read(part))
 
     def read(self, part: bytes) -> Any:
-        """See runtime.Followed."""
+        """See runtime.LiveResult."""
         return canonical_json.decode(part)
 
     def add(self, part: Any) -> None:
-        """See runtime.Followed."""
+        """See runtime.LiveResult."""
         documents, left_out, parts = part
         self._documents += documents
         self._left_out += left_out
@@ -404,12 +404,12 @@ class AggregateTotal:
             measure.absorb(each)
 
     def result(self) -> dict[str, Any]:
-        """See runtime.Merged."""
+        """See runtime.MergedResult."""
         value = {name: measure.result() for name, measure in self._measures.items()}
         return {"documents": self._documents, "left_out": self._left_out, "value": value}
 
     def changes(self, before: AggregateTotal) -> list[dict[str, Any]]:
-        """See runtime.Followed."""
+        """See runtime.LiveResult."""
         new, old = self.result(), before.result()
         told = [("/value/", new.pop("value"), old.pop("value")), ("/", new, old)]
         return [

@@ -112,7 +112,7 @@ def replaced_methods() -> Iterator[tuple[str, Any, Any]]:
         yield from ((f"{kind.__name__}.{name}", ours, getattr(kind, name)) for name, ours in methods.items())
     for name, ours in builtin_methods._OF_MOMENTS.items():
         yield f"datetime.{name}", ours.__get__(1), getattr(datetime.min, name)
-    yield "datetime.fromtimestamp", builtin_methods.moments.fromtimestamp, datetime.fromtimestamp
+    yield "datetime.fromtimestamp", builtin_methods.datetimes.fromtimestamp, datetime.fromtimestamp
 
 
 def signature(name: str, native: Any) -> Signature:

@@ -43,7 +43,8 @@ class Token(Struct, frozen=True, array_like=True):
 
 
 class MergedChanges:
-    """An accumulator that builds one page of a feed from the changes that the shards return. It implements `runtime.Merged`.
+    """An accumulator that builds one page of a feed from the changes that the shards return. It implements
+    `runtime.MergedResult`.
 
     asked: the shards to query, each with its encoded cursor.
     """
