@@ -57,8 +57,8 @@ from cluster.client.credentials import Token
 from cluster.client.handle import fitting, payload_of, plain, taken
 from cluster.client.local_text import Splice
 from cluster.errors import Applied
-from cluster.ids import DocumentId, Position
 from cluster.foundation.session.operations import PassedEvent
+from cluster.ids import DocumentId, Position
 
 ViewT = TypeVar("ViewT")
 ArgumentsT = TypeVar("ArgumentsT", bound=Mapping[str, object])
