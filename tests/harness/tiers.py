@@ -13,6 +13,7 @@ SLOW_DIRECTORIES = (
     "tests/chaos/live",
     "tests/chaos/mutants",
     "tests/chaos/play",
+    "tests/editors",
     "tests/end_to_end",
     "tests/foreign",
     "tests/manual",
