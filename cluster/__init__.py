@@ -29,6 +29,7 @@ examples/         example document types
 simulate/         runs a document in a test, without a cluster
 v1/               code generated from proto/cluster/v1
 workers/          worker functions, which answer asks from documents
+yjs/              stores Yjs documents, for collaborative editors
 health.py         the container health check
 ids.py            identifiers of nodes, shards, documents and principals
 pytest_plugin.py  the pytest fixtures `simulate` and `chaos`

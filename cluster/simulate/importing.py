@@ -35,6 +35,7 @@ from cluster.documents.deploy.bundle import (
 )
 from cluster.documents.deploy.edition_choice import Choice, Loaded, choose
 from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.deploy.vendoring import BASES
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Settings
 from cluster.documents.sandbox.author_types import PREFIX
@@ -148,7 +149,7 @@ class BundleFinder(MetaPathFinder, Loader):
         self._folder = file.parent
         self._tops = {file.stem if file.is_file() else file.name}
         with contextlib.suppress(InvalidBundle, TooLarge, OSError):  # reported later, when the document is imported
-            self._tops |= {name.partition(".")[0] for name, _, _ in from_path(file).modules()}
+            self._tops |= {name.partition(".")[0] for name, _, _ in from_path(file).modules() if name not in BASES}
         self._namespace = ""
 
     def find_spec(

@@ -166,7 +166,7 @@ def code_hash(data: bytes) -> bytes:
 
 def from_source(source: str, *, name: str = "document", entry: str = "") -> Bundle:
     """Create a bundle with a single module."""
-    return Bundle(entry or name, _with_zone_rules({f"{name}.py": source.encode()})).with_own_pin()
+    return Bundle(entry or name, _completed({f"{name}.py": source.encode()})).with_own_pin()
 
 
 def from_path(path: Path, *, entry: str = "") -> Bundle:
@@ -196,18 +196,20 @@ def from_path(path: Path, *, entry: str = "") -> Bundle:
         found = _files(path, PurePosixPath(path.name))
         found |= vendoring.vendored(vendoring.requirements(path), found)
         entry = entry or f"{path.name}{cls}"
-    return Bundle(entry, _with_zone_rules(found)).with_own_pin(lambda: pin_of_project(path))
+    return Bundle(entry, _completed(found)).with_own_pin(lambda: pin_of_project(path))
 
 
-def _with_zone_rules(files: dict[str, bytes]) -> tuple[tuple[str, bytes], ...]:
-    """Return the files in order, with the time zone rules if a module imports `zoneinfo`."""
-    if any(
-        "zoneinfo" in vendoring.imported(source, module_name(path), package=path.endswith("/__init__.py"))
+def _completed(files: dict[str, bytes]) -> tuple[tuple[str, bytes], ...]:
+    """Return the files in order, with the base classes that they import, and the time zone rules if they import `zoneinfo`."""
+    hints = {b"zoneinfo", *(name.rpartition(".")[2].encode() for name in vendoring.BASES)}  # most files need no parsing
+    names = {
+        name
         for path, source in files.items()
-        if path.endswith(".py") and not is_static(path) and b"zoneinfo" in source
-    ):
-        files = files | {RULES_FILE: installed_rules()}
-    return tuple(sorted(files.items()))
+        if path.endswith(".py") and not is_static(path) and any(hint in source for hint in hints)
+        for name in vendoring.imported(source, module_name(path), package=path.endswith("/__init__.py"))
+    }
+    rules = {RULES_FILE: installed_rules()} if "zoneinfo" in names else {}
+    return tuple(sorted((files | vendoring.bases(names) | rules).items()))
 
 
 def split_class(path: Path) -> tuple[Path, str]:

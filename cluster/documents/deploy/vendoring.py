@@ -7,6 +7,9 @@ The setting belongs in a pyproject.toml inside or next to the package. The modul
 imports, directly or transitively, become part of the bundle. They are hashed, checked and metered like the author's own code.
 The bundle's `vendored.json` records their versions. A cluster never resolves dependencies itself.
 
+Moot's own base classes for documents (`BASES`) are vendored without a setting, so that a replay never depends on the installed
+release.
+
 Invariant: the same installed files yield the same bundle. No code of a distribution is executed here.
 """
 
@@ -24,6 +27,12 @@ from cluster.errors import InvalidBundle
 from cluster.foundation.text_files import InvalidToml, toml_of
 
 PINS: Final = "vendored.json"
+BASES: Final = {
+    f"{package}.{module}": f"{module.replace('.', '/')}.py"
+    for package in ("moot", "cluster")
+    for module in ("ai.chat_document", "yjs.ydocument")
+}
+"""Moot's modules that are document code, with their paths in this package. They import no other module of this kind."""
 _REQUIREMENT: Final = re.compile(r"([A-Za-z0-9](?:[A-Za-z0-9._-]*[A-Za-z0-9])?)(?:\s*==\s*([A-Za-z0-9.+!_-]+))?\Z")
 _COMPILED: Final = (".so", ".pyd", ".dll", ".dylib")
 
@@ -75,6 +84,12 @@ def vendored(named: Iterable[str], own: Mapping[str, bytes]) -> dict[str, bytes]
                     waiting.append(known)
     found[PINS] = json.dumps(pins, indent=2, sort_keys=True).encode() + b"\n"
     return found
+
+
+def bases(names: Iterable[str]) -> dict[str, bytes]:
+    """Return the files to add to a bundle that imports the modules `names`, by path: those that are in `BASES`."""
+    root = Path(__file__).parents[2]
+    return {f"{name.replace('.', '/')}.py": (root / BASES[name]).read_bytes() for name in names if name in BASES}
 
 
 def _distribution(requirement: str) -> tuple[str, str, list[tuple[str, str, bytes]]]:
