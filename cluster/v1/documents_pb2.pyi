@@ -1979,7 +1979,7 @@ class Present(_message.Message):
     watch: _builtins.int
     """The ID of the watch."""
     value: _builtins.bytes
-    """The value, as a JSON object of at most 256 bytes. Empty clears the value."""
+    """The value, as a JSON object of at most 2 KiB. Empty clears the value."""
     def __init__(
         self,
         *,

@@ -25,7 +25,7 @@ from cluster.documents.views.budget import FIELD_STEPS_MAX, FIELD_STEPS_PER_ROW
 from cluster.documents.views.exports import COUNTED_BYTES_MAX, EXPORT_BYTES_MAX, EXPORT_STEPS_MAX
 from cluster.documents.wasm.packing import MODULE_BYTES_MAX
 from cluster.ids import KEY_BYTES_MAX, Principal
-from cluster.shard.reads.presence import PRESENT_MAX
+from cluster.shard.reads.presence import PRESENT_MAX, TOTAL_BYTES_MAX
 from tests.documents.conftest import Stage, loaded
 
 KIB, MIB = 1 << 10, 1 << 20
@@ -136,6 +136,7 @@ LIMITS = {
     "bytes of the events of a command": ("0.1", 16 * KIB, enforced_by(EVENTS_BYTES_MAX)),
     "bytes of a presence value": ("0.1", 256, enforced_by(PRESENCE_BYTES_MAX)),
     "presence values": ("0.1", 1_024, enforced_by(PRESENT_MAX)),
+    "bytes of all presence values": ("0.1", 1_024 * 256, enforced_by(TOTAL_BYTES_MAX)),
     "connections": ("0.1", 1_024, enforced_by(DEFAULTS.connections_max)),
     "retained splices": ("0.1", 1_024, enforced_by(DEFAULTS.splices_retained_max)),
     "bytes of a Blob": ("0.1", 256 * KIB, runs("self.files.append(Blob(b'a' * n, 'text/plain'))")),
@@ -174,6 +175,7 @@ LIMITS = {
     "fields and functions": ("0.3", 1_000, enforced_by(MEMBERS_MAX)),
     "steps of all policies of a field": ("0.4", 2_000_000, enforced_by(FIELD_STEPS_MAX)),
     "steps added to that total per record": ("0.4", 100, enforced_by(FIELD_STEPS_PER_ROW)),
+    "bytes of a larger presence value": ("0.5", 2 * KIB, enforced_by(PRESENCE_BYTES_MAX)),
 }
 
 

@@ -30,7 +30,7 @@ from cluster.errors import InvalidName, InvalidPayload, TooLarge
 
 T = TypeVar("T")
 
-PRESENCE_BYTES_MAX: Final = 256
+PRESENCE_BYTES_MAX: Final = 2048
 """Maximum size of one connection's value, as JSON."""
 _DEPTH_MAX: Final = 8
 

@@ -479,7 +479,7 @@ export interface Document<S extends Fields, V = unknown, T = unknown> {
   /** Like `link`, but for up to 256 documents. */
   links<R>(source: Export<R, any>, of: { keys(doc: Reading<S>): Iterable<string> } & News<S>): Link<S, ReadonlyMap<string, R | null>>;
   /**
-   * Declares an ephemeral value of at most 256 bytes, such as a cursor position, that each connection publishes to other viewers.
+   * Declares an ephemeral value of at most 2 KiB, such as a cursor position, that each connection publishes to other viewers.
    * It is not stored, and handlers cannot read it. A document has at most one. `to` restricts who sees it.
    */
   presence<F extends Fields>(of: { value: RecordType<F>; to?: Policy<S> }): Presence<Wire<RecordType<F>>>;

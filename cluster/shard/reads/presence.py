@@ -4,7 +4,7 @@ A value belongs to one connection, which is named `principal#tag` (`connection_n
 viewers at the same revision share the patch to the latest one. A viewer that opens a watch or falls too far behind receives all
 values.
 
-Invariant: the number of connections and the size of each value are bounded. A viewer's values are correct after every delta.
+Invariant: the number of values and their total size are bounded. A viewer's values are correct after every delta.
 """
 
 from __future__ import annotations
@@ -22,6 +22,8 @@ from cluster.shard.messages.ready import StreamKey
 
 PRESENT_MAX: Final = 1024
 """The maximum number of connections with a presence value in one document."""
+TOTAL_BYTES_MAX: Final = 256 * 1024
+"""The maximum total size of one document's presence values, all of which a new viewer receives in one message."""
 GONE_MAX: Final = 256
 """The number of tombstones to retain. A viewer that is further behind receives all values."""
 
@@ -52,12 +54,13 @@ class PresenceValues:
     revision: a counter that increases with every change.
     """
 
-    __slots__ = ("_changed", "_floor", "_gone", "_patches", "_values", "_whole", "name", "revision")
+    __slots__ = ("_bytes", "_changed", "_floor", "_gone", "_patches", "_values", "_whole", "name", "revision")
 
     def __init__(self, name: str) -> None:
         self.name = name
         self.revision = 0
         self._values: dict[str, _Value] = {}
+        self._bytes = 0
         self._changed: dict[str, int] = {}
         """The revision at which each connection's value last changed, in revision order."""
         self._gone: dict[str, int] = {}
@@ -77,6 +80,14 @@ class PresenceValues:
                 retry_after_ms=1000,
                 bound="present_max",
             )
+        total = self._bytes + len(value) - (0 if known is None else len(known.value))
+        if total > TOTAL_BYTES_MAX:
+            raise Overloaded(
+                f"the presence values of a document can total at most {TOTAL_BYTES_MAX} bytes",
+                retry_after_ms=1000,
+                bound="presence_total_bytes_max",
+            )
+        self._bytes = total
         self._begin_revision()
         self._gone.pop(connection, None)
         self._changed.pop(connection, None)
@@ -87,8 +98,10 @@ class PresenceValues:
 
     def remove(self, connection: str) -> bool:
         """Remove the value of a connection. Returns whether there was one."""
-        if self._values.pop(connection, None) is None:
+        known = self._values.pop(connection, None)
+        if known is None:
             return False
+        self._bytes -= len(known.value)
         self._begin_revision()
         del self._changed[connection]
         self._gone[connection] = self.revision

@@ -12,7 +12,15 @@ from hypothesis import strategies as st
 from cluster.documents.state import apply_patch
 from cluster.errors import Overloaded
 from cluster.ids import NodeId, Principal
-from cluster.shard.reads.presence import GONE_MAX, PRESENT_MAX, PresenceValues, connection_name, joined, with_member
+from cluster.shard.reads.presence import (
+    GONE_MAX,
+    PRESENT_MAX,
+    TOTAL_BYTES_MAX,
+    PresenceValues,
+    connection_name,
+    joined,
+    with_member,
+)
 
 NAMES = ["alice@acme#1", "bob~/x@acme#2", "carol@acme#3"]
 STEPS = st.lists(st.tuples(st.sampled_from(NAMES), st.sampled_from([None, 1, 2])), max_size=30)
@@ -104,3 +112,14 @@ def test_patches_and_views_are_joined_without_decoding_them() -> None:
     assert joined(b'[{"a":1}]', b'[{"b":1}]') == b'[{"a":1},{"b":1}]'
     assert with_member(b"{}", "c", b"{}") == b'{"c":{}}'
     assert with_member(b'{"a":1}', "c", b"{}") == b'{"c":{},"a":1}'
+
+
+def test_the_total_size_of_the_values_is_bounded() -> None:
+    shown, large = PresenceValues("cursors"), b'"%b"' % (b"x" * 2046)
+    for number in range(TOTAL_BYTES_MAX // len(large)):
+        shown.set(str(number), large)
+    with pytest.raises(Overloaded, match="can total at most"):
+        shown.set("late", b"1")
+    shown.set("0", large.upper())
+    shown.remove("1")
+    shown.set("late", large)
