@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
-from typing import Any, Final, Protocol
+from typing import Any, Final, NoReturn, Protocol
 
 from chaos.authored.checks import answer_of, repeatable
 from chaos.authored.payloads import decoded, encoded
@@ -220,6 +220,10 @@ class _WorkerProcess(AnsweringBackend):
     def draw(self) -> float:
         """See TaskBackend."""
         return self._source.random()
+
+    def client(self, who: str) -> NoReturn:
+        """See TaskBackend."""
+        raise RuntimeError("ask.client is not available in a simulated chaos run")
 
     async def answer(self, who: str, ask: Ask, answer: bytes, since: datetime) -> ClusterError | None:
         """See TaskBackend."""

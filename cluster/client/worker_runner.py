@@ -164,6 +164,10 @@ class _TaskBackend:
         """See TaskBackend."""
         return self._working.source.random()
 
+    def client(self, who: str) -> Client:
+        """See TaskBackend."""
+        return self._client
+
     async def answer(self, who: str, ask: Ask, answer: bytes, since: datetime) -> ClusterError | None:
         """See TaskBackend."""
         give = partial(self._client.answer, ask.document.space, ask.document.key, ask.id, answer)

@@ -11,6 +11,7 @@ document.py         the test API: simulations, visitors, time, deployments and r
 connection.py       a visitor's session and its watches (screens)
 http.py             a visitor's HTTP client
 workers.py          runs worker functions for a simulated document
+client.py           the client that worker functions use on an in-process node
 document_time.py    an event loop that runs on simulated time
 noninterference.py  `assert_hidden`: runs a scenario with different secrets, and compares what a viewer receives
 recording.py        records everything that one viewer receives

@@ -15,9 +15,9 @@ import msgspec
 
 from cluster.documents.handlers.context import EPOCH
 from cluster.documents.runtime import OpenAsk
-from cluster.errors import ClusterError
+from cluster.errors import ClusterError, OutcomeUnknown
 from cluster.foundation.session.failures import error_of
-from cluster.foundation.session.operations import Kind
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import Principal
 from cluster.simulate.document_time import DocumentTimeLoop
 from cluster.workers.attempts import DispatchedAsk, attempt
@@ -27,6 +27,7 @@ from cluster.workers.ledger import Ledger
 from cluster.workers.task_backend import Step
 
 if TYPE_CHECKING:
+    from cluster.client import Client
     from cluster.simulate.document import Simulation
 
 
@@ -123,6 +124,19 @@ class SimulatedWorkers(NodeTaskBackend):
     def draw(self) -> float:
         """See TaskBackend."""
         return self._random.random()
+
+    def client(self, who: str) -> Client:
+        """See TaskBackend."""
+        from cluster.simulate.client import InProcessClient  # most tests do not need the client library
+
+        return InProcessClient(who, self._execute)
+
+    def _execute(self, operation: Operation) -> Reply:
+        reply = self._simulation.node.exchange(msgspec.structs.replace(operation, id=1))
+        self._simulation.settle()
+        if reply is None:
+            raise OutcomeUnknown("the operation is waiting for a document on the other side of a partition")
+        return reply
 
     def submit(self, who: str, ask: Ask, payload: bytes) -> ClusterError | None:
         """See NodeTaskBackend."""

@@ -95,7 +95,7 @@ async def _run(job: Job, limit: timedelta) -> Any:
             f"{ABANDONED_MAX} earlier calls of this function are still stuck: set a timeout on the requests that it makes"
         )
     try:
-        return await call(function.function, function.arguments(job.request, job.ask), limit)
+        return await call(function.function, function.arguments(job.request, job.ask_for(function.function)), limit)
     except Abandoned as abandoned:
         _await_late(job, abandoned.thread)
         raise

@@ -11,14 +11,17 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
-from typing import Any, Generic, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
 from typing import Final as Constant
 
 from cluster.errors import InvalidName
 from cluster.ids import DocumentId, Principal
 from cluster.workers.requests import RequestType
+
+if TYPE_CHECKING:
+    from cluster.client import Client
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -38,8 +41,15 @@ class Final(Exception):
     """
 
 
+class _ClientSlot:
+    """Keeps an ask's client out of its fields, so that an ask can be compared, pickled and serialized as plain data."""
+
+    __slots__ = ("_client",)
+    _client: Callable[[], Client]
+
+
 @dataclass(frozen=True, slots=True)
-class Ask:
+class Ask(_ClientSlot):
     """The metadata of the ask that a worker function is handling.
 
     id: the ask's id. It is the same in all attempts, so use it as an idempotency key.
@@ -52,6 +62,24 @@ class Ask:
     document: DocumentId
     deadline: datetime
     attempt: int
+
+    @property
+    def client(self) -> Client:
+        """An asyncio client that acts as the worker's principal: `ask.client.document(*ask.document)`. Do not close it.
+
+        It is available to `async` worker and undo functions. In tests and in `moot dev`, it cannot watch or query.
+        """
+        if not hasattr(self, "_client"):
+            raise RuntimeError("ask.client is available only in an `async` function that a worker calls")
+        return self._client()
+
+
+def ask_for(function: Callable[..., Any], ask: Ask, client: Callable[[], Client]) -> Ask:
+    """Return the ask to pass to a function. A synchronous function runs in a thread, where it cannot use the client."""
+    if inspect.iscoroutinefunction(function):
+        ask = replace(ask)
+        object.__setattr__(ask, "_client", client)
+    return ask
 
 
 @dataclass(frozen=True, slots=True)

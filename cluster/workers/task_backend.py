@@ -8,11 +8,14 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
 from datetime import datetime, timedelta
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from cluster.errors import ClusterError
 from cluster.workers.functions import Ask
 from cluster.workers.ledger import Ledger
+
+if TYPE_CHECKING:
+    from cluster.client import Client
 
 Step = Callable[[], Awaitable[None]]
 
@@ -31,6 +34,10 @@ class TaskBackend(Protocol):
 
     def draw(self) -> float:
         """A random number in [0, 1)."""
+        ...
+
+    def client(self, who: str) -> Client:
+        """Return a client that acts as the principal `who`, for `Ask.client`."""
         ...
 
     async def answer(self, who: str, ask: Ask, answer: bytes, since: datetime) -> ClusterError | None:

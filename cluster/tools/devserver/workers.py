@@ -17,13 +17,15 @@ from typing import Any, Final
 
 import msgspec
 
+from cluster.client import Client
 from cluster.documents.deploy.bundle import split_class
 from cluster.documents.deploy.project_files import saved_files
 from cluster.documents.handlers.context import EPOCH
 from cluster.errors import ClusterError
 from cluster.foundation.session.failures import error_of
-from cluster.foundation.session.operations import Kind, Operation
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import DocumentId
+from cluster.simulate.client import InProcessClient
 from cluster.tools.devserver.development_node import DevelopmentNode
 from cluster.workers.attempts import DispatchedAsk, attempt
 from cluster.workers.calls import traceback_of
@@ -54,7 +56,7 @@ class DevelopmentWorkers(NodeTaskBackend):
     """A runner that dispatches the development node's open asks to the project's worker functions.
 
     told: receives status and error messages.
-    changed: called after each answer, to refresh the UI.
+    changed: called after each operation of a worker, to refresh the UI.
     """
 
     def __init__(self, node: DevelopmentNode, told: Callable[[str], None], changed: Callable[[], None]) -> None:
@@ -131,11 +133,19 @@ class DevelopmentWorkers(NodeTaskBackend):
         """See TaskBackend."""
         return self._random.random()
 
+    def client(self, who: str) -> Client:
+        """See TaskBackend."""
+        return InProcessClient(who, self._execute)
+
+    def _execute(self, operation: Operation) -> Reply:
+        reply = self._node.ask(operation)
+        self._changed()
+        return reply
+
     def submit(self, who: str, ask: Ask, payload: bytes) -> ClusterError | None:
         """See NodeTaskBackend."""
         place: DocumentId = ask.document
-        reply = self._node.ask(Operation(0, Kind.ANSWER.value, place.space, place.key, who, "", payload))
-        self._changed()
+        reply = self._execute(Operation(0, Kind.ANSWER.value, place.space, place.key, who, "", payload))
         return None if reply.failure is None else error_of(reply.failure)
 
     def give_back(self, ask: Ask, after: timedelta) -> None:
