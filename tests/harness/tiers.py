@@ -20,6 +20,8 @@ SLOW_DIRECTORIES = (
     "tests/documents/typescript",
 )
 """Every test in these directories is slow. The fast tier does not even import them."""
+_MARKS_ALL_SLOW = re.compile(r"^pytestmark = (?:\[[^\]]*)?pytest\.mark\.slow\b", re.MULTILINE)
+"""The source of a file whose tests are all slow. The fast tier does not import it either."""
 _MAY_MARK_SLOW = re.compile(r"mark\.slow|tests\.seeds")
 """What the source of any other file with slow tests contains. The slow tier does not import the remaining files."""
 _HIDDEN = pytest.StashKey[bool]()
@@ -46,6 +48,8 @@ def _looks_fast(file: Path, config: pytest.Config) -> bool:
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     match config.getoption("tier"):
         case "fast" if _in_slow_directory(collection_path, config):
+            return True
+        case "fast" if collection_path.match("test_*.py") and _MARKS_ALL_SLOW.search(collection_path.read_text()):
             return True
         case "slow" | "extended" if collection_path.match("test_*.py") and _looks_fast(collection_path, config):
             return True

@@ -6,6 +6,7 @@ import ast
 import json
 import re
 import shlex
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -54,11 +55,16 @@ def options_of(command: Any) -> dict[str, Any]:
     return {name: parameter for name, parameter in named if name.startswith("-")}
 
 
-def command_in(words: list[str]) -> Any:
-    """The command that these words of a `moot` command line name. Takes them out of the list."""
+@cache
+def root_command() -> Any:
     from cluster.cli.app import app
 
-    command: Any = get_command(app)
+    return get_command(app)
+
+
+def command_in(words: list[str]) -> Any:
+    """The command that these words of a `moot` command line name. Takes them out of the list."""
+    command = root_command()
     while words and words[0] in options_of(command):  # those that say which cluster may stand before the command
         assert not options_of(command)[words.pop(0)].is_flag
         words.pop(0)

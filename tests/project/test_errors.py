@@ -41,8 +41,8 @@ def ours() -> list[type[ClusterError]]:
 def attached_details() -> dict[str, set[str]]:
     """Class name -> names of the details that the code gives to errors of that class."""
     found: dict[str, set[str]] = {cls.__name__: set() for cls in ours()}
-    named = re.compile("|".join(found))
-    for source in filter(named.search, (path.read_text() for path in SOURCE.rglob("*.py"))):
+    called = re.compile(rf"(?:{'|'.join(found)})\(")  # parsing every file would be slow
+    for source in filter(called.search, (path.read_text() for path in SOURCE.rglob("*.py"))):
         for node in ast.walk(ast.parse(source)):
             if isinstance(node, ast.Call) and node.keywords:
                 name = getattr(node.func, "attr", "") or getattr(node.func, "id", "")

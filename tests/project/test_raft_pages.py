@@ -46,9 +46,9 @@ def names(text: str, section: str) -> bool:
 
 @cache
 def docstrings(path: Path) -> dict[str, str]:
-    functions = (
-        node for node in ast.walk(ast.parse(path.read_text())) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
-    )
+    top = ast.parse(path.read_text()).body
+    members = [member for node in top if isinstance(node, ast.ClassDef) for member in node.body]
+    functions = (node for node in (*top, *members) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef))
     return {function.name: ast.get_docstring(function) or "" for function in functions}
 
 
@@ -69,10 +69,11 @@ def said_by(shown: str) -> str:
 
 
 def said_in(*folders: str) -> Iterator[str]:
-    """What all tests and scenarios of these folders say of themselves."""
+    """The docstrings of the tests and the comments of the scenarios in these folders that may name a trap."""
     for folder in folders:
         for path in sorted((TESTS / folder).rglob("test_*.py")):
-            yield from (text for name, text in docstrings(path).items() if name.startswith("test_"))
+            if re.search("[Tt]rap", path.read_text()):  # parsing every file would be slow
+                yield from (text for name, text in docstrings(path).items() if name.startswith("test_"))
         yield from (comments(path) for path in sorted((TESTS / folder / "scenarios").glob("*.txt")))
 
 

@@ -7,6 +7,7 @@ import re
 import tomllib
 from collections import Counter
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -70,7 +71,8 @@ def test_no_package_has_too_many_modules() -> None:
 
 def test_no_leftovers() -> None:
     authors_code = ROOT / "tests" / "documents" / "corpus"  # abstract methods are ordinary Python
-    marks = re.compile(r"\b(TODO|FIXME|XXX|HACK)\b|raise NotImplementedError")
+    words, stub = ("TODO", "FIXME", "XXX", "HACK"), "raise NotImplementedError"
+    marks = re.compile(rf"\b({'|'.join(words)})\b|{stub}")
     found = [
         f"{name_of(path)}:{number}"
         for path, text in text_files()
@@ -78,6 +80,7 @@ def test_no_leftovers() -> None:
         and not path.is_relative_to(ROOT / "cluster" / "v1")
         and not path.is_relative_to(authors_code)
         and path != Path(__file__)
+        and any(word in text for word in (*words, stub))  # much faster than the pattern
         for number, line in enumerate(text.splitlines(), 1)
         if marks.search(line)
     ]
@@ -86,10 +89,11 @@ def test_no_leftovers() -> None:
 
 def test_no_file_mentions_a_particular_machine() -> None:
     """Absolute paths of somebody's home or checkout mean nothing to a stranger."""
-    paths = re.compile(r"(?<![\w.])/(?:" + "|".join(("work", "root", "home/[a-z]", "Users")) + r")/[\w.]")
+    paths = re.compile(r"/(?<![\w.]/)(?:" + "|".join(("work", "root", "home/[a-z]", "Users")) + r")/[\w.]")
     found = [
         f"{name_of(path)}:{number}: {line.strip()[:80]}"
         for path, text in text_files()
+        if paths.search(text)
         for number, line in enumerate(text.splitlines(), 1)
         if paths.search(line)
     ]
@@ -158,6 +162,7 @@ def test_links_of_the_documentation_resolve(path: Path) -> None:
     assert broken == []
 
 
+@cache
 def anchors(page: Path) -> set[str]:
     """Heading anchors as code hosts make them: lower case, spaces to hyphens, punctuation dropped."""
     headings = re.findall(r"^#+ +(.+)$", re.sub(r"```.*?```", "", page.read_text(), flags=re.DOTALL), flags=re.MULTILINE)
