@@ -82,12 +82,19 @@ def lines_run() -> Callable[[Callable[[], object]], int]:
     return count_lines
 
 
+@pytest.fixture(scope="module")
+def staged_programs() -> list[DocumentProgram]:
+    """The programs that `stage` has loaded for a test module. While one is alive, its source is not compiled again."""
+    return []
+
+
 @pytest.fixture
-def stage() -> Callable[..., Stage]:
+def stage(staged_programs: list[DocumentProgram]) -> Callable[..., Stage]:
     """Deploys a source and creates a document of it."""
 
     def make(source: str, settings: Settings | None = None, **arguments: Any) -> Stage:
         made = Stage(source, settings)
+        staged_programs.append(made.program)
         created = made.create(**arguments)
         assert created.code is Code.OK, created
         return made
