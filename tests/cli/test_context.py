@@ -73,6 +73,7 @@ async def test_a_context_is_saved_used_listed_and_removed(tmp_path: Path) -> Non
         assert (await typed(tmp_path, "nodes")).code == Exit.UNREACHABLE
 
 
+@pytest.mark.slow
 async def test_every_way_to_name_a_secure_cluster_works(tmp_path: Path) -> None:
     async with cluster() as gateway, scripted("other") as (other,):
         file = str(context_file(gateway, tmp_path))

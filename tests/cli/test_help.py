@@ -83,6 +83,7 @@ def test_all_documented_commands_exist() -> None:
     }
 
 
+@pytest.mark.slow
 def test_every_command_function_is_registered() -> None:
     """app.py names them, and nothing else would notice one that it lacks."""
     declared = {

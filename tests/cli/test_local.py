@@ -181,6 +181,7 @@ def test_nodes_are_found_by_number_and_by_name(tmp_path: Path) -> None:
         local.find("3")
 
 
+@pytest.mark.slow
 def test_nothing_starts_while_another_program_holds_a_port_of_the_cluster(tmp_path: Path) -> None:
     local = LocalCluster.create(tmp_path / "a", 2)
     second = local.nodes[1]

@@ -151,6 +151,7 @@ def test_errors_are_one_json_value(tmp_path: Path) -> None:
     assert failed.err == ""
 
 
+@pytest.mark.slow
 def test_a_node_that_fails_by_a_bug_prints_the_error_and_the_next_step() -> None:
     """In a new process, because it ends the process at once, as `kill -9` does."""
     code = """
@@ -177,6 +178,7 @@ def test_nouns_agree_with_their_number() -> None:
     assert [counted(count, "entry", "entries") for count in (1, 2)] == ["1 entry", "2 entries"]
 
 
+@pytest.mark.slow
 def test_no_command_writes_a_plural_after_a_number_that_may_be_one() -> None:
     """`counted` chooses the noun. Limits, written in capitals, are never 1."""
     nouns = r" (bytes|changes|commands|documents|entries|events|messages|nodes|places|positions|replicas|seeds|shards|times)\b"

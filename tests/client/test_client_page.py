@@ -5,8 +5,12 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+import pytest
+
 import cluster.client
 from docs.generators.client import page
+
+pytestmark = pytest.mark.slow
 
 DOCS = Path(__file__).parents[2] / "docs"
 PAGE, ERRORS = DOCS / "authoring" / "python-client.md", DOCS / "errors.md"

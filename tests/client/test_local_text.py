@@ -13,6 +13,7 @@ from cluster.client.local_text import LocalText, Splice, applied, carry, differe
 from tests.client.text_editors import Author, Server, play
 
 
+@pytest.mark.slow
 @settings(deadline=None, max_examples=60)
 @given(
     seed=st.integers(0, 2**32),
@@ -29,6 +30,7 @@ def test_all_authors_and_the_document_end_with_the_same_text(
     assert all(player.editing.base == server.index for player in players)
 
 
+@pytest.mark.slow
 @settings(deadline=None, max_examples=60)
 @given(seed=st.integers(0, 2**32))
 def test_no_character_is_lost_or_duplicated(seed: int) -> None:
@@ -106,6 +108,7 @@ def test_the_diff_transforms_the_old_text_into_the_new(old: str, new: str) -> No
     assert applied(old, difference(old, new)) == new
 
 
+@pytest.mark.slow
 @given(data=st.data())
 def test_transforming_two_authors_edits_converges(data: st.DataObject) -> None:
     text = "once upon a time"

@@ -199,6 +199,7 @@ async def test_a_watch_continues_if_it_requests_more_credit_than_gateways_grant(
                 await anext(watch)
 
 
+@pytest.mark.slow
 async def test_closed_watches_free_their_slots_immediately() -> None:
     """As when a program turns to the next page of a list. Together they are more than a session may have."""
     async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE) as client:

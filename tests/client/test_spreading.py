@@ -46,6 +46,7 @@ async def use(client: Client, key: str, done: asyncio.Event) -> int:
     return count
 
 
+@pytest.mark.slow
 async def test_clients_with_the_same_address_list_spread_over_all_gateways() -> None:
     """All were at the first one, which did the work of three."""
     async with gateways(3) as cluster, AsyncExitStack() as stack:
@@ -56,6 +57,7 @@ async def test_clients_with_the_same_address_list_spread_over_all_gateways() -> 
             assert Counter(client.address for client in opened).keys() == begin_at
 
 
+@pytest.mark.slow
 async def test_clients_move_to_idle_gateways_while_they_write_and_watch() -> None:
     """They were given only the address of the one where they are."""
     async with gateways(3) as cluster, AsyncExitStack() as stack:

@@ -8,6 +8,7 @@ from cluster.errors import PermissionDenied
 from cluster.examples.shop import Order, Page, Stock
 
 
+@pytest.mark.slow
 def test_an_order_takes_from_the_stock_and_appears_on_the_page_of_its_customer() -> None:
     tea = Stock.simulate(key="tea", by="shop@acme", left=3)
     page = tea.beside(Page, key="ann@acme", by="ann@acme")

@@ -357,6 +357,7 @@ events = st.one_of(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(script=st.lists(st.tuples(events, st.integers(0, 3_000)), max_size=40), seed=st.integers(0, 99))
 def test_no_input_raises_and_the_next_deadline_is_always_in_the_future(script: list[tuple[Event, int]], seed: int) -> None:

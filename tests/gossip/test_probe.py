@@ -183,6 +183,7 @@ def test_a_helper_asked_about_itself_answers_for_its_process_only() -> None:
     assert not [message for message in former if isinstance(message, Ack)]
 
 
+@pytest.mark.slow
 def test_a_helper_sends_a_nack_beyond_its_limit() -> None:
     core = Core(2)
     for number in range(RELAYS_MAX):

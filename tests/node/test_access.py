@@ -21,6 +21,8 @@ from cluster.node.membership.data_directory import SECRETS
 from cluster.tools.local.examples import example
 from tests.node.membership.founding import a_cluster
 
+pytestmark = pytest.mark.slow
+
 
 def metrics(address: str, token: str, ca: str) -> bytes:
     """What Prometheus gets."""

@@ -31,6 +31,7 @@ def stored(folder: Path, text: str) -> bool:
     return any(text.encode() in file.read_bytes() for file in folder.rglob("*") if file.is_file())
 
 
+@pytest.mark.slow
 async def test_guests_of_a_secure_cluster(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG, "cluster")
     async with a_cluster(tmp_path, init="secure") as (node, join), client_of(node) as operator:

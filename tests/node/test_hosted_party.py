@@ -21,6 +21,8 @@ from tests.tools.devserver.browser import CHROMIUM, browsing
 from tests.tools.devserver.login_pages import SETTLED, after, http1, key_of
 from tests.tools.devserver.login_provider import CLIENT, login_provider
 
+pytestmark = pytest.mark.slow
+
 HOST = "party.localhost"
 HANDLERS = """photos: list[Blob] = field.public()
 
@@ -68,7 +70,6 @@ async def test_fifty_guests_get_in_from_the_address_of_one_proxy(tmp_path: Path)
         assert await asyncio.gather(*map(join, range(50))) == [None] * 50
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; this test is about a page in a browser")
 async def test_a_guest_uploads_and_logs_in_and_a_webhook_ends_the_party(tmp_path: Path) -> None:
     async with (

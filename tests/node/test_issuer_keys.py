@@ -211,6 +211,7 @@ async def test_a_name_never_goes_to_another_issuer() -> None:
     assert [each.name for each in node.cluster.access.authorities] == ["acme", "staff"]
 
 
+@pytest.mark.slow
 async def test_invalid_issuers_are_rejected_with_the_cause_and_change_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     node = Node()
     async with local_issuer() as issuer, local_issuer() as elsewhere:

@@ -74,6 +74,7 @@ def test_a_credential_admits_only_routers_and_ends_with_the_grace_period() -> No
         RouterCredential.decode(secrets.encode().encode(), "file")
 
 
+@pytest.mark.slow
 async def test_a_router_serves_documents_and_leaves_no_trace(tmp_path: Path) -> None:
     async with (
         a_cluster(tmp_path) as (node, join),
@@ -122,6 +123,7 @@ async def test_a_router_catches_up_as_it_attaches_again(tmp_path: Path, monkeypa
         assert behind[0] <= 0
 
 
+@pytest.mark.slow
 async def test_a_router_fetches_only_the_code_that_is_served(tmp_path: Path) -> None:
     async with (
         a_cluster(tmp_path) as (node, join),
@@ -141,6 +143,7 @@ async def test_a_router_fetches_only_the_code_that_is_served(tmp_path: Path) -> 
             assert router.core.code.bundles.get(replaced) is None
 
 
+@pytest.mark.slow
 async def test_a_secure_router_follows_new_keys_until_its_credential_is_revoked(tmp_path: Path) -> None:
     async with a_cluster(tmp_path, init="secure") as (node, join), local_issuer() as issuer:
         own, file, member = NodeSecrets(tmp_path / "n1"), tmp_path / "credential", f"127.0.0.1:{node.config.client_port}"
@@ -180,6 +183,7 @@ async def test_a_secure_router_follows_new_keys_until_its_credential_is_revoked(
                 assert not node.core.network.routers.attached
 
 
+@pytest.mark.slow
 async def test_a_router_of_a_lost_cluster_says_what_it_needs(tmp_path: Path) -> None:
     config = load(None, {}, ROUTER)
     async with a_cluster(tmp_path / "old") as (old, _), a_cluster(tmp_path / "new") as (new, _):

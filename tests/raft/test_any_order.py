@@ -10,6 +10,7 @@ import math
 from collections.abc import Callable
 from dataclasses import replace
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -47,6 +48,8 @@ from cluster.raft.messages import (
 from tests.raft.disk import Write
 from tests.raft.network import TEST_CONFIG
 from tests.raft.solo import Solo
+
+pytestmark = pytest.mark.slow
 
 TERMS = st.integers(0, 4).map(Term)
 INDEXES = st.integers(0, 7).map(LogIndex)

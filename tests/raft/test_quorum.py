@@ -27,6 +27,7 @@ def test_reached_is_the_highest_value_that_some_whole_quorum_has(values: list[in
     assert majority_value(values) == max(min(values[place] for place in quorum) for quorum in quorums(places))
 
 
+@pytest.mark.slow
 @given(st.integers(1, 7), st.data())
 def test_tally_reports_won_or_lost_exactly_when_no_further_vote_can_change_it(count: int, data: st.DataObject) -> None:
     """Trap 15: strangers' votes do not count, and a vote counts once."""
@@ -82,6 +83,7 @@ def small() -> list[Configuration]:
     return [Configuration(voters, (), outgoing) for voters in halves for outgoing in [(), *halves]]
 
 
+@pytest.mark.slow
 def test_commit_index_of_every_small_configuration_is_that_of_brute_force() -> None:
     """Trap 36: all of them with all orders of what their voters have, nothing left to chance."""
     for one in small():

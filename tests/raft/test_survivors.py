@@ -12,6 +12,8 @@ from cluster.raft.messages import HardState
 from tests.raft.network import Cluster
 from tests.raft.solo import entry
 
+pytestmark = pytest.mark.slow
+
 MEMBERS = (1, 2, 3, 4)
 _BEGUN = (Term(1), b"")
 _JOINT = (Term(1), entry([2, 3, 4], [1], [1, 2, 3]))

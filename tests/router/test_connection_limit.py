@@ -17,6 +17,8 @@ from tests.router.http_serving import Browser
 from tests.router.serving import Caller, info_of, serving
 from tests.router.shared_port import over_http2
 
+pytestmark = pytest.mark.slow
+
 CREATE = wire.CreateRequest(document=wire.Document(space="text", key="a"))
 
 

@@ -140,6 +140,7 @@ async def test_metadata_beyond_its_bound_is_refused(caller: Caller) -> None:
     assert error.code() in (grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.UNAVAILABLE)
 
 
+@pytest.mark.slow
 async def test_streams_that_come_and_go_leave_nothing_behind(caller: Caller) -> None:
     """Rapid reset (CVE-2023-44487): a stream that is cancelled at once must cost nothing afterwards."""
     for _ in range(300):

@@ -64,6 +64,7 @@ def test_concurrent_requests_for_a_file_share_its_bytes() -> None:
     assert replies[0].payload is replies[1].payload
 
 
+@pytest.mark.slow
 async def test_only_files_of_the_bundle_are_public(stranger: SecureBrowser) -> None:
     assert (await stranger.get("/album/ours/")).body == PAGE
     assert (await stranger.get("/album/ours/static/page.js")).body == b"let album;"

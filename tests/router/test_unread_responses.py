@@ -163,6 +163,7 @@ async def test_the_public_token_does_not_bypass_the_limit_over_grpc(method: str,
         await eventually(lambda: served.untaken.bytes == 0)
 
 
+@pytest.mark.slow
 async def test_an_anonymous_grpc_client_gets_all_responses_in_order() -> None:
     proof = bearer("anyone@public")
     numbers = [json.dumps({"number": each}).encode() for each in range(40)]

@@ -256,6 +256,7 @@ def breaks(rules: frozenset[str] = ALL, seeds: int = 3_000) -> str:
     return ""
 
 
+@pytest.mark.slow
 def test_every_item_runs_once_and_its_sender_gets_the_true_outcome() -> None:
     assert breaks(seeds=400) == ""
 

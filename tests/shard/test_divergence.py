@@ -101,6 +101,7 @@ TREES = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(tree=TREES)
 def test_equal_states_have_no_difference(tree: Any) -> None:
     dump = msgspec.msgpack.encode(tree)

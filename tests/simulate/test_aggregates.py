@@ -127,6 +127,7 @@ def test_users_are_not_shown_private_fields_of_exported_records(define: Define) 
     assert game.find("Board.all", start=2, by="ann@acme").rows == [row]
 
 
+@pytest.mark.slow
 def test_users_are_not_shown_what_was_private_before_new_code_dropped_it(define: Define) -> None:
     after = (
         GAMES.replace("    ratio: float\n", "")
@@ -236,6 +237,7 @@ def test_documents_are_not_counted_indefinitely_after_one_query(define: Define, 
     assert game.aggregate(code.Board, by="ann@acme").value["points"] == 8
 
 
+@pytest.mark.slow
 def test_idle_documents_get_the_code_of_a_new_aggregate(define: Define, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(totals, "UPGRADED_AT_ONCE", 2)
     monkeypatch.setattr(totals, "OUTDATED_MAX", 3)

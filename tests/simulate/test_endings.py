@@ -105,6 +105,7 @@ def test_a_connection_handler_deletes_its_document(define: Define, hook: str) ->
         room.visitor("ann@acme").watch()
 
 
+@pytest.mark.slow
 def test_last_messages_outlast_a_restart_and_the_retention(code: ModuleType, room: Simulation) -> None:
     lobby = room.beside(code.Room, key="lobby")
     screen = lobby.visitor("bob@acme").watch()

@@ -85,12 +85,14 @@ def test_the_table_finds_a_reader_that_skips_feeds(monkeypatch: pytest.MonkeyPat
         test_an_exposed_secret_is_found(sent, "feed")
 
 
+@pytest.mark.slow
 def test_keys_and_full_feeds_need_the_right_to_list(tmp_path: Path) -> None:
     (tmp_path / "vault.py").write_text(Path(source.__file__).read_text().replace("    listing = anyone\n", ""))
     unlisted = load(tmp_path / "vault.py")
     assert report(sent("key", unlisted)) == report(sent("feed", unlisted)) == ""
 
 
+@pytest.mark.slow
 def test_every_page_of_an_index_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
     def scenario(secret: int) -> None:
         looked_at().beside(Vault, key="last").visitor(ANN).keep(secret=secret, place="personal index")

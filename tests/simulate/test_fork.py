@@ -84,6 +84,7 @@ def test_a_secret_does_not_affect_the_file_of_a_principal_who_cannot_see_it() ->
     assert files[0] == files[1]
 
 
+@pytest.mark.slow
 def test_a_test_continues_from_the_view_of_a_principal(game: Simulation, tmp_path: Path) -> None:
     past, _ = seen_by(game.history(), BEN)
     file = tmp_path / "seen.json"

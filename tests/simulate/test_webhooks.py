@@ -51,6 +51,7 @@ def till(tmp_path: Path) -> Simulation:
     return simulated(tmp_path)
 
 
+@pytest.mark.slow
 def test_a_delivery_runs_until_it_succeeds_and_never_again(till: Simulation, tmp_path: Path) -> None:
     with pytest.raises(Exception, match="not yet"):
         till.webhook("payments", id="a", body=b"refuse")
@@ -82,6 +83,7 @@ def test_deliveries_postpone_expiry_and_do_not_revive_a_document(tmp_path: Path)
         till.webhook("payments", id="last")
 
 
+@pytest.mark.slow
 def test_old_ids_are_evicted(till: Simulation, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(webhooks, "DELIVERIES_MAX", 3)
     for id in "abcadba":

@@ -120,6 +120,7 @@ def test_killing_the_leader_loses_no_acknowledged_write(shell: Shell, client: Cl
     assert f"{leader} is back" in shell.paste(f"moot restart {leader}")
 
 
+@pytest.mark.slow
 def test_simulated_clusters_survive_their_faults(shell: Shell) -> None:
     output = shell.paste(SIMULATE)
     assert re.search(r"^faults +\d+ \w+", output, re.MULTILINE), output

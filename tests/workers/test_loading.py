@@ -47,6 +47,7 @@ def test_a_file_that_cannot_be_imported_is_named(root: Path, name: str, content:
         load(root)
 
 
+@pytest.mark.slow
 def test_the_extension_may_be_in_upper_case(root: Path) -> None:
     (root / "TILL.PY").write_text(TILL)
     assert names(root) == names(root / "TILL.PY") == ["TILL.charge"]

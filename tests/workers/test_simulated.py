@@ -71,6 +71,7 @@ def test_failed_attempts_are_retried_with_growing_backoff_under_one_id() -> None
     assert all(most / 2 <= pause <= most + 0.002 for pause, most in zip(pauses, (1, 2, 4, 4), strict=True))
 
 
+@pytest.mark.slow
 def test_a_flow_gets_what_a_function_returns_and_why_it_returned_nothing() -> None:
     numbers = iter(("1", "2"))
 
@@ -106,6 +107,7 @@ def test_final_ends_an_ask_and_so_does_the_overall_timeout() -> None:
     assert undone == ["unknown"], "a request that failed may have been carried out"
 
 
+@pytest.mark.slow
 def test_an_answer_that_a_flow_keeps_after_a_bug_counts_and_is_not_undone() -> None:
     @worker("bob@acme")
     def decide(request: Any) -> str:

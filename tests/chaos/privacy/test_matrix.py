@@ -48,6 +48,7 @@ def test_overwriting_a_private_tally_in_an_export_is_not_reported_as_a_leak() ->
     assert (matrix.episodes, matrix.failures) == (1, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rule", ["private in record", "record policy"])
 def test_a_linked_tally_changes_in_both_worlds_or_in_neither(rule: str) -> None:
     case = Case.parse(f"tally/{rule}/plain/export/hidden write/live")

@@ -20,6 +20,7 @@ def test_a_bound_is_a_larger_constant_that_its_modules_use(bound: Bound) -> None
         assert len(re.findall(rf"\b{bound.name}\b", Path(str(module.__file__)).read_text())) > 1
 
 
+@pytest.mark.slow
 def test_a_bound_names_all_modules_that_import_it() -> None:
     """Otherwise two modules would disagree about it, as they never do in a real node."""
     root, importers = Path(cluster.__file__).parent, defaultdict(set)

@@ -223,6 +223,7 @@ def test_every_checker_has_a_planted_bug():
     assert set(MEANT["disasters"]) - {mutant.checker for mutant in BUGS.values()} == set()
 
 
+@pytest.mark.slow
 def test_random_seeds_reach_every_episode():
     unreached = set(SCRIPTED)
     for seed in range(1, 100 * len(SCRIPTED)):

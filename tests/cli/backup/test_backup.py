@@ -197,6 +197,7 @@ def test_a_restore_warns_of_a_damaged_log_object_that_seems_harmless(archive: Pa
     assert (shown.exit_code, "any commands that only they hold are lost" in shown.output) == (0, True)
 
 
+@pytest.mark.slow
 def test_a_plan_shows_when_each_shard_ends(tmp_path: Path) -> None:
     bank = Bank(cluster_id=bytes.fromhex(CLUSTER))
     bank.open(bank.a, bank.b)
@@ -235,6 +236,7 @@ def test_a_killed_restore_is_recognized(archive: Path, tmp_path: Path, monkeypat
     assert "is not empty" in moot("restore", archive, tmp_path / "n1").output
 
 
+@pytest.mark.slow
 def test_all_commands_report_what_the_consistent_cut_leaves_out(tmp_path: Path) -> None:
     bank = Bank(cluster_id=bytes.fromhex(CLUSTER))
     bank.open(bank.a, bank.b)

@@ -113,6 +113,7 @@ def test_a_missing_or_unknown_code_lists_the_valid_codes(tmp_path: Path) -> None
     assert "stored-twice" in called("space", "explain", cwd=tmp_path).out
 
 
+@pytest.mark.slow
 async def test_a_deployment_asks_before_it_drops_values(
     node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -196,6 +197,7 @@ async def test_a_space_shows_records_and_enums_and_counts_documents_once_after_a
     assert "rank?: integer, marks?: integer (private)" in shown
 
 
+@pytest.mark.slow
 async def test_a_check_names_links_and_messages_of_other_spaces_that_would_not_arrive(
     node: ScriptedNode, tmp_path: Path
 ) -> None:

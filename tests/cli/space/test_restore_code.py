@@ -22,6 +22,7 @@ from tests.node.membership.founding import a_cluster
 SOURCE = "from cluster import Document, anyone\n\nclass Note(Document, version={}):\n    gate = anyone\n"
 
 
+@pytest.mark.slow
 async def test_code_of_an_earlier_release_is_restored_without_a_deployment(tmp_path: Path) -> None:
     async with (
         a_cluster(tmp_path) as (node, _),

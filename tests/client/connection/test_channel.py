@@ -143,6 +143,7 @@ def test_a_malformed_address_is_rejected(address: str, told: str) -> None:
         open_channel(address, Credentials(principal=ALICE))
 
 
+@pytest.mark.slow
 def test_a_forked_process_opens_clients_of_its_own_and_those_of_its_parent_are_refused() -> None:
     done = subprocess.run([sys.executable, forking.__file__], capture_output=True, text=True, timeout=50)
     assert done.stdout.splitlines() == [

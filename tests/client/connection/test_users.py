@@ -78,6 +78,7 @@ def streams(gateway: Gateway) -> tuple[int, int]:
     return len(gateway._documents.sessions), len(gateway._documents._shared)
 
 
+@pytest.mark.slow
 async def test_all_users_share_one_stream_which_ends_with_the_last_of_them(monkeypatch: pytest.MonkeyPatch) -> None:
     async with shop() as (cluster, _, client):
         await asyncio.gather(*(say(client, user) for user in range(500)))
@@ -102,6 +103,7 @@ async def test_an_unread_watch_blocks_no_other_user() -> None:
             await anext(slow)
 
 
+@pytest.mark.slow
 async def test_users_of_older_gateways_have_a_stream_each(monkeypatch: pytest.MonkeyPatch) -> None:
     """In a cluster that is being upgraded they go from one kind to the other."""
     async with gateways(2) as cluster:
@@ -124,6 +126,7 @@ async def test_users_of_older_gateways_have_a_stream_each(monkeypatch: pytest.Mo
             assert streams(new)[0] <= 2, "the client's own, and of the user who found out"
 
 
+@pytest.mark.slow
 async def test_users_have_a_stream_each_if_a_proxy_leads_them_to_an_older_gateway(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(multiplexing, "SESSIONS_METHOD", "/cluster.v1.DocumentService/Unknown")
     async with shop() as (cluster, _, client):
@@ -196,6 +199,7 @@ async def test_streams_of_idle_users_close_and_reopen(monkeypatch: pytest.Monkey
         assert relay.connections == 1
 
 
+@pytest.mark.slow
 async def test_unreferenced_users_are_released(monkeypatch: pytest.MonkeyPatch) -> None:
     """A web application has new ones all the time."""
     monkeypatch.setattr(users, "IDLE_S", 0.01)
@@ -212,6 +216,7 @@ async def test_unreferenced_users_are_released(monkeypatch: pytest.MonkeyPatch) 
         assert known["u0@acme", None] is kept._connection
 
 
+@pytest.mark.slow
 async def test_a_connection_that_fails_under_many_users_costs_few_new_ones_and_no_message() -> None:
     async with shop() as (cluster, relay, client):
         await asyncio.gather(*(say(client, user) for user in range(150)))

@@ -41,6 +41,7 @@ def test_the_annotations_of_a_class_are_copied_once_and_not_for_each_field(monke
     assert counts[0] == counts[1] > 0
 
 
+@pytest.mark.slow
 def test_a_class_with_too_many_members_is_refused_with_the_limit() -> None:
     told = f"Sheet has 1,001 fields and functions, but at most {MEMBERS_MAX:,}"
     with pytest.raises(InvalidBundle, match=told):

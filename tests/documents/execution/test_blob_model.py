@@ -7,6 +7,7 @@ from functools import cache
 from typing import Any
 
 import msgspec
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -17,6 +18,8 @@ from cluster.errors import UnknownBlob
 from cluster.ids import DocumentId, Principal
 from tests.documents.albums import ALBUM, kept, name_of, sent, shown
 from tests.documents.conftest import Stage, loaded
+
+pytestmark = pytest.mark.slow
 
 CHANGES = (
     "cover",

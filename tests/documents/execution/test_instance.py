@@ -241,6 +241,7 @@ def test_the_random_stream_is_the_concatenation_of_its_blocks() -> None:
     assert Stream(seed, b"moot.random").read(256) == whole
 
 
+@pytest.mark.slow
 def test_a_long_random_draw_takes_linear_time() -> None:
     """This one took minutes."""
     blocks = 150_000

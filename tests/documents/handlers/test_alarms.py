@@ -374,6 +374,7 @@ def test_open_asks_are_bounded_by_their_size_and_in_older_code_by_their_number(s
     assert json.loads(made.run("go", do="many asks", n=1).answer) == {"limit": "asks"}
 
 
+@pytest.mark.slow
 def test_an_ask_costs_the_same_however_many_are_open(stage: Staged, lines_run: Callable[[Callable[[], object]], int]) -> None:
     made = stage(SOURCE)
     given = {"who": "bob@acme", "cents": 7}

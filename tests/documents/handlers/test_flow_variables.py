@@ -33,6 +33,7 @@ def outcome(document, number, waits):
     return document.view()["log"] if result.code is Code.OK else result.error.splitlines()[-1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("batch", share(range(40), 1))
 def test_generated_flows_do_the_same_with_and_without_their_awaits(stage, batch):
     first = first_seed() + batch * FLOWS
@@ -147,6 +148,7 @@ def source_of(*bodies):
     return source
 
 
+@pytest.mark.slow
 def test_known_cases_are_unaffected_by_awaits_or_report_the_lost_change(stage):
     document = stage(source_of(*(f"{body}\nself.log.append(repr(({shown})))" for body, shown, _ in CASES.values())))
     for number, (name, (_, _, expected)) in enumerate(CASES.items()):

@@ -122,6 +122,7 @@ def test_handlers_get_the_results_of_plain_python(handler):
     assert json.loads(outcome.answer) == [repr(eval(each, names)) for each in EXPRESSIONS], outcome.error
 
 
+@pytest.mark.slow
 def test_results_and_steps_depend_on_neither_the_interpreter_nor_its_zones_nor_caches():
     cron = "ctx.cron('0 2 29 2 *', self.ring, zone=BERLIN, id='a'), ctx.due('a'), ctx.cancel('a')"
     source = handler_source(returning(*EXPRESSIONS, "sorted(mixed())", cron), TOP, "list[str]").replace("before", "after")

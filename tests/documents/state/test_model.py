@@ -248,6 +248,7 @@ json_values: st.SearchStrategy[Any] = st.recursive(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=150 // stride(2))
 @given(json_values, json_values)
 def test_diff_transforms_any_value_into_any_other(old: Any, new: Any) -> None:

@@ -143,6 +143,7 @@ def test_reads_are_charged_by_result_size_and_have_a_limit(bank: Bank) -> None:
     assert outcome.error == f"  in message look\nBudgetExceeded: the read limit was reached: {READ_BYTES_MAX}"
 
 
+@pytest.mark.slow
 def test_views_that_read_too_much_leave_no_instance_behind() -> None:
     """Their errors held the instances until the garbage was collected. Then the engine had no slot left, and shards halted."""
     program = PROGRAM.replace("({ ok: account(who)?.cents ?? 0 })", '({ ok: mootRead("notes", "").length })')
@@ -161,6 +162,7 @@ def test_views_that_read_too_much_leave_no_instance_behind() -> None:
     assert "the read limit" in str(bank.instance.read_failures())
 
 
+@pytest.mark.slow
 def test_a_handler_changes_thousands_of_rows_but_not_as_many_other_places(bank: Bank) -> None:
     owners = [f"{number}@acme" for number in range(2000)]
     rows = [{"op": "put", "path": f"/accounts/{owner}", "value": {"owner": owner, "cents": 1}} for owner in owners]

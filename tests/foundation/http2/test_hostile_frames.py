@@ -233,6 +233,7 @@ def test_a_request_with_too_many_headers_is_refused_alone(flags: int) -> None:
     assert not connection.over
 
 
+@pytest.mark.slow
 def test_header_blocks_are_remembered_within_a_bound_of_memory() -> None:
     """Each refers to a long entry of the table, so a few bytes mean kilobytes."""
     connection, _ = serve(BEGIN, limits=Http2Limits())

@@ -7,6 +7,7 @@ from collections import deque
 from itertools import count
 
 import hypothesis.strategies as st
+import pytest
 from hypothesis import given
 
 from cluster.foundation.session.client import ClientSession
@@ -279,6 +280,7 @@ class Crowd:
             heapq.heappush(self._timers, (machine.wake_at_ms, client))
 
 
+@pytest.mark.slow
 def test_many_waiting_clients_get_their_replies_without_reconnecting() -> None:
     """After five seconds all who still waited connected anew. That took longer than all the replies, so it began again."""
     clients = 800

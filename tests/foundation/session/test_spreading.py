@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -51,6 +52,7 @@ def test_gateways_behind_one_load_balancer_count_each() -> None:
     assert asked == [(client, "balancer") for client in range(64)]
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(0, 3000), min_size=2, max_size=6), st.integers(0, 1000))
 def test_all_gateways_converge_to_an_even_load(counts: list[int], seed: int) -> None:
     """Each knows of the others what was true one round ago. The clients may all be asked again at once here."""

@@ -15,6 +15,8 @@ from cluster.node.system_document import send_until_answered
 from tests.node.admin.field_versions import FIRST, files
 from tests.node.membership.founding import a_cluster
 
+pytestmark = pytest.mark.slow
+
 
 async def test_a_payment_counts_once_if_the_account_cannot_be_read_then(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

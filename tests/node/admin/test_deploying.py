@@ -75,6 +75,7 @@ async def test_deploying_to_the_space_of_another_project_reports_the_conflict() 
     assert (await refused("todo")).endswith(f"write version=2{other} deploy it under another name, such as note3")
 
 
+@pytest.mark.slow
 async def test_heartbeats_continue_while_a_node_compiles_code(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Code of 50 kB takes seconds. The others took the node for dead, and its shards got other leaders."""
     async with a_cluster(tmp_path, placement="off") as (n1, address):

@@ -24,6 +24,7 @@ from tests.node.membership.founding import a_cluster, comes
 KEEPING = code(3, "label", "headline", "name", "title")
 
 
+@pytest.mark.slow
 async def test_a_deployment_that_drops_stored_data_needs_confirmation(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with (
         a_cluster(tmp_path, placement="off") as (node, _),

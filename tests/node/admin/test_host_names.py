@@ -55,6 +55,7 @@ async def page_at(host: str, port: int, ca: str) -> bytes:
         return (await asyncio.wait_for(reader.read(), 20)).partition(b"\r\n\r\n")[2]
 
 
+@pytest.mark.slow
 async def test_a_name_belongs_to_one_space_until_an_operator_releases_it(tmp_path: Path) -> None:
     quiz, shop = ({"space": name, "bundle": site(name).encode()} for name in ("quiz", "shop"))
     async with a_cluster(tmp_path, init="secure") as (node, _):

@@ -136,6 +136,7 @@ async def status(node: SimulatedNode, **more: Any) -> dict[str, Any]:
     )
 
 
+@pytest.mark.slow
 async def test_a_cluster_with_a_follower_that_does_not_understand_its_leader_is_not_healthy() -> None:
     world, leader, (follower, other) = deaf_world()
     assert (await status(leader))["healthy"]
@@ -156,6 +157,7 @@ async def test_a_cluster_with_a_follower_that_does_not_understand_its_leader_is_
     assert [(await status(node))["healthy"] for node in world.nodes.values()] == [True] * 3
 
 
+@pytest.mark.slow
 async def test_a_voter_reports_what_its_copy_is_missing() -> None:
     world = started(compaction=SHORT_LOGS)
     leader, node = leader_of(world), world.nodes[NodeId(followers(world)[0])]
@@ -268,6 +270,7 @@ async def test_an_operator_can_speed_up_the_correction_of_documents_that_are_ahe
             await set_document_speed(contexts[0], {"speed_percent": speed})
 
 
+@pytest.mark.slow
 async def test_a_node_with_an_archive_reports_its_lag() -> None:
     world, store, client = archived(ArchiveConfig(every_ms=100, backlog_bytes=2_000))
     leader = leader_in(world, shard_of(world))

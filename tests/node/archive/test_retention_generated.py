@@ -21,6 +21,8 @@ from cluster.shard.map.map import Split
 from cluster.shard.model.entries import Entry, SplitEntry, encode_entry, encode_split
 from tests.node.restore.catalog.buckets import CLUSTER, NOON_MS, Bucket
 
+pytestmark = pytest.mark.slow
+
 DAYS, KEPT = 14, 3
 
 

@@ -91,6 +91,7 @@ def test_a_leader_whose_clock_is_far_off_hands_over_and_time_keeps_advancing() -
     assert replica_of(leader).raft.term == term, "leadership does not wander"
 
 
+@pytest.mark.slow
 def test_leadership_stays_when_no_voters_clock_is_close_to_the_median() -> None:
     """Three clocks are far apart. The one in the middle is the median, and no other voter would be a better leader."""
     world, leader = started()
@@ -192,6 +193,7 @@ def test_alarms_fire_on_time_after_all_clocks_were_ahead() -> None:
     assert sorted(view(client, "a")["rung"]) == ["after", *["beat"] * 5, "before"]
 
 
+@pytest.mark.slow
 def test_alarms_fire_under_a_new_leader_after_all_clocks_were_ahead() -> None:
     world, client = clocks(shards=1)
     world.set_clocks(AHEAD_MS)

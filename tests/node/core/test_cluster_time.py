@@ -56,6 +56,7 @@ def test_new_clients_can_write_at_every_gateway() -> None:
         assert write(node, told_ms(node)).failure is None
 
 
+@pytest.mark.slow
 def test_new_clients_can_write_after_all_nodes_were_restarted() -> None:
     world = busy_while_ahead()
     world.run(60_000)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from cluster.ids import NodeId
 from tests.node.core.replicas.idle_shards import sleeping_world
 from tests.node.core.world import tallies
@@ -18,6 +20,7 @@ def test_a_wiped_node_with_its_old_name_is_fenced() -> None:
     assert "new name" in victim.core.fenced
 
 
+@pytest.mark.slow
 def test_all_heartbeat_rounds_are_sent_together_and_idle_nodes_wake_for_nothing_else() -> None:
     """Waking an idle node costs more than the work for which it wakes. So all nodes send their rounds at the same time, at the
     pace of the fastest, and nothing else is due in between. Housekeeping happens together with a round.

@@ -189,6 +189,7 @@ def test_a_watch_waits_for_a_round_even_with_leases() -> None:
     assert answered_at_once(leased), "reads do not wait behind it"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", tiered(share(range(4), 2)))
 def test_a_leader_presumed_dead_never_serves_a_stale_read(seed: int) -> None:
     """Trap 39: its port is closed, but its process still answers. The other nodes wait until their promises have expired."""

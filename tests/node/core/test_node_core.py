@@ -120,6 +120,7 @@ def test_everything_synced_survives_the_crash_of_all_nodes() -> None:
     world.run_until(lambda: len(set(world.records("a"))) == 1)
 
 
+@pytest.mark.slow
 def test_a_follower_that_missed_the_truncated_log_gets_a_snapshot() -> None:
     world, _ = tallies(*"abc", shards=1, compaction=CompactionConfig(every_entries=20, kept_entries=5, lagging_entries=10))
     late = next(node for node in world.nodes.values() if node is not world.leader("a") and node.name != "n1")
@@ -357,6 +358,7 @@ def test_a_suspected_command_halts_only_its_shard_until_it_is_isolated() -> None
     world.run_until(lambda: len(set(world.records("a"))) == 1)
 
 
+@pytest.mark.slow
 def test_halted_replicas_catch_up_a_shorter_log_to_their_halt_position() -> None:
     """The two replicas with the newest entries are halted and do not campaign. The third cannot win without those entries."""
     world, _ = tallies("a", shards=1)

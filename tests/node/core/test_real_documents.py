@@ -24,6 +24,7 @@ def deployed(seed: int, name: str, **arguments: object) -> World:
     return world
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(range(SEEDS)))
 def test_concurrent_edits_of_a_text_converge_under_random_faults(seed: int) -> None:
     world = deployed(seed, "text", content="start ")
@@ -44,6 +45,7 @@ def test_concurrent_edits_of_a_text_converge_under_random_faults(seed: int) -> N
     world.run_until(lambda: len(set(world.records("one", "text"))) == 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(range(SEEDS)))
 def test_member_messages_never_leak_under_random_faults(seed: int) -> None:
     world = deployed(seed, "chat", title="lobby", members=["bob@acme"])

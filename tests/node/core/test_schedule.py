@@ -180,6 +180,7 @@ def test_documents_that_fall_idle_together_are_written_in_slices(monkeypatch: py
     assert all(not node.core.busy for node in world.nodes.values())
 
 
+@pytest.mark.slow
 def test_records_of_documents_in_use_are_written_in_slices_too_before_the_log_is_truncated(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -207,6 +208,7 @@ def _counted(written: list[int], step: Callable[[float, int], Ready], now_ms: fl
     return step(now_ms, wall_ms)
 
 
+@pytest.mark.slow
 def test_a_stream_that_ends_concerns_only_the_shards_that_it_watched(monkeypatch: pytest.MonkeyPatch) -> None:
     world, client = tallies(shards=16)
     for number in range(32):
@@ -230,6 +232,7 @@ def test_a_stream_that_ends_concerns_only_the_shards_that_it_watched(monkeypatch
     assert sum(open_now) == 31
 
 
+@pytest.mark.slow
 def test_groups_that_cannot_campaign_yield_their_election_slots() -> None:
     """The nodes do not hear each other at first, so groups come to their turn, and fall asleep without an election."""
     world = World(shards=STANDING_MAX + 6)

@@ -33,6 +33,8 @@ from tests.node.core.tally import TallyLoader, session_id
 from tests.node.core.world import SHORT_LOGS, failure_of, tallies
 from tests.node.restore.restored import restored
 
+pytestmark = pytest.mark.slow
+
 SHARD = ShardId(1)
 ENTRIES = 25
 ENTRIES_PER_SLICE = 20
@@ -327,9 +329,7 @@ def measure(run):
     return lines, sum(size for *_, size in reads.elements()) / max(1, sum(size for *_, size in reads))
 
 
-@pytest.mark.parametrize(
-    "batch", [pytest.param(1, id="single", marks=pytest.mark.slow), pytest.param(4, id="batched", marks=pytest.mark.extended)]
-)
+@pytest.mark.parametrize("batch", [1, 4], ids=["single", "batched"])
 @pytest.mark.parametrize("task", TASKS, ids=lambda task: task.__name__)
 def test_work_is_proportional_to_progress(task, batch):
     (lines, reads), (more_lines, more_reads) = (measure(task(entries, batch)) for entries in (ENTRIES, 10 * ENTRIES))

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import base64
 
+import pytest
+
 from cluster.documents.deploy.bundle import from_source
 from cluster.documents.runtime import Code
 from cluster.foundation.session.operations import Kind
@@ -60,6 +62,7 @@ class Pads:
         return "" if failure is None else failure.details["limit"]
 
 
+@pytest.mark.slow
 def test_limits_apply_to_one_space_from_one_position_on() -> None:
     pads = Pads()
     assert pads.send("work", rounds=5_000) == ""

@@ -81,6 +81,7 @@ def test_a_corrupt_replica_is_repaired_by_a_quiescent_leader_that_it_had_lost_tr
     world.run_until(lambda: not replica.health.damaged, within_ms=10_000)
 
 
+@pytest.mark.slow
 def test_a_replica_that_was_repaired_takes_over_although_nothing_is_written() -> None:
     """Its Raft core still counted the entries that came while it was damaged, and declined until the next one was applied."""
     world = started()

@@ -12,6 +12,8 @@ from cluster.errors import IdentityFenced
 from cluster.node.membership.data_directory import load_directory_identity
 from tests.node.membership.founding import a_cluster, comes, known, prepared
 
+pytestmark = pytest.mark.slow
+
 
 async def test_a_copy_does_not_start_while_the_original_runs(tmp_path: Path) -> None:
     async with a_cluster(tmp_path, placement="off") as (n1, address):

@@ -72,6 +72,7 @@ async def test_a_store_that_fails_a_start_is_replaced_at_the_next_if_others_have
     assert not any(note.exists() for note in notes), "it counts for one start, also if somebody moves the store back"
 
 
+@pytest.mark.slow
 async def test_a_store_whose_compaction_meets_damage_is_replaced_at_the_next_start(tmp_path: Path) -> None:
     """RocksDB takes no write after that. It tries the same compaction when it is opened again."""
     config = await with_damaged_table(tmp_path / "d", Family.HISTORY, 3)

@@ -34,6 +34,8 @@ from tests.node.core.world import World
 from tests.node.restore.archives import KEYS, fill, forget_bases, forget_deployments, lose, recover_from_the_first
 from tests.node.restore.restored import NODE, comparable, record, restored
 
+pytestmark = pytest.mark.slow
+
 PARENT, CHILD = ShardId(1), ShardId(3)
 
 
@@ -295,7 +297,6 @@ def split(world: World, store: Store) -> None:
     raise AssertionError("the shard was not split")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("lost", ["", "its base", "what the system shard heard of it"])
 def test_a_shard_that_was_split_off_is_restored(lost: str) -> None:
     world, store, client = started(ArchiveConfig(every_ms=100, base_commands=10))

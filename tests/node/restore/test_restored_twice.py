@@ -23,6 +23,8 @@ from tests.node.core.archiving.store import Store, started
 from tests.node.restore.archives import lose
 from tests.node.restore.restored import restored
 
+pytestmark = pytest.mark.slow
+
 
 def _from_earlier(*arguments: Any, has_files: bool) -> ClusterMetadata:
     now, shard_map, pasts, node, _, now_ms = arguments

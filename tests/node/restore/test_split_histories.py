@@ -28,6 +28,8 @@ from tests.node.restore.split_cluster import (
     child_on_lost_nodes,
 )
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("splits", [1, 2])
 def test_a_split_that_the_archive_lacks_is_kept_if_a_history_was_erased_after_it(splits: int) -> None:
@@ -52,7 +54,6 @@ def test_a_document_that_is_omitted_for_the_erasure_of_its_history_is_reported()
     assert (len(erased), len(erased.histories)) == (2, 1)
 
 
-@pytest.mark.slow
 def test_an_erasure_in_an_abandoned_child_costs_no_document() -> None:
     cluster = Cluster()
     store = cluster.store
@@ -80,7 +81,6 @@ def test_a_plan_that_wrongly_drops_a_child_reports_its_commands(monkeypatch: pyt
     assert [(row.shard, row.commands) for row in cluster.plan(latest=latest).left_out] == [(CHILD, 2)]
 
 
-@pytest.mark.slow
 def test_a_plan_that_revives_an_abandoned_child_reports_the_later_commands(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = Cluster()
     cluster.isolate("n1")
@@ -96,7 +96,6 @@ def test_a_plan_that_revives_an_abandoned_child_reports_the_later_commands(monke
     assert [(row.shard, row.commands) for row in cluster.plan().left_out] == [(PARENT, 1)]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("later", [[], [8]])
 def test_an_erasure_that_a_recovered_child_ships_again_does_not_count_as_later(later: list[int]) -> None:
     """A split has no time. Without a later command it belongs to the moment, and the child has no base of that moment."""
@@ -139,7 +138,6 @@ def test_a_shard_that_only_its_base_announces_is_kept_if_it_has_erased_a_history
     assert (cluster.restored(), len(cluster.plan().erased)) == ([[7], [7, 8]], 0)
 
 
-@pytest.mark.slow
 def test_a_restore_keeps_the_child_of_a_parent_that_was_recovered_without_its_range() -> None:
     """Until its next base, the archive shows the parent with the range that it had before the split."""
     cluster = Cluster(nodes=4)
@@ -159,7 +157,6 @@ def test_a_restore_keeps_the_child_of_a_parent_that_was_recovered_without_its_ra
     assert (cluster.restored(), cluster.plan().left_out) == ([[7, 9], [7, 8, 9]], [])
 
 
-@pytest.mark.slow
 def test_a_base_from_after_a_split_counts_only_with_latest_while_it_is_all_that_its_timeline_has() -> None:
     cluster = Cluster(base_commands=4)
     lose_nodes(cluster.world, "n1", "n3")
@@ -178,7 +175,6 @@ def test_a_base_from_after_a_split_counts_only_with_latest_while_it_is_all_that_
     assert list(plan_restore(Archive(cluster.store, ""), latest=True).catalog.before_gaps) == [CHILD], "the plan says so"
 
 
-@pytest.mark.slow
 def test_a_child_comes_from_the_log_of_a_parent_without_a_base() -> None:
     cluster = Cluster(nodes=5)
     before = cluster.last()
@@ -190,7 +186,6 @@ def test_a_child_comes_from_the_log_of_a_parent_without_a_base() -> None:
     assert cluster.world.client("n1").insist(Kind.READ, HIGH).payload == b'{"numbers":[0,7]}'
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("split_in", ["the archive", "the survivor's log"])
 def test_a_child_keeps_the_entries_of_its_parent_only_up_to_the_split(split_in: str, monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = Cluster()
@@ -217,7 +212,6 @@ def test_a_child_keeps_the_entries_of_its_parent_only_up_to_the_split(split_in: 
     assert parent.kept > child.kept
 
 
-@pytest.mark.slow
 def test_a_recovery_warns_of_the_erasures_that_it_loses() -> None:
     cluster = Cluster()
     cluster.erase(LOW, history=False)
@@ -236,7 +230,6 @@ def test_a_recovery_warns_of_the_erasures_that_it_loses() -> None:
     assert lost() == [PARENT]
 
 
-@pytest.mark.slow
 def test_a_recovery_warns_of_a_base_whose_entries_the_archive_lacks() -> None:
     cluster = Cluster(nodes=4)
     lost = [name for name, node in cluster.world.nodes.items() if PARENT in node.core.replicas]
@@ -248,7 +241,6 @@ def test_a_recovery_warns_of_a_base_whose_entries_the_archive_lacks() -> None:
         assert [each.shard for each in plan.shards if "while commands ran" in each.caution] == [PARENT] * ahead
 
 
-@pytest.mark.slow
 def test_a_marker_alone_keeps_a_document_out_of_an_abandoned_child_in_the_map() -> None:
     cluster = Cluster(base_commands=8)
     cluster.isolate("n2")

@@ -266,6 +266,7 @@ def lose_two(world, store) -> None:
     store.run(3_000)
 
 
+@pytest.mark.slow
 def test_a_gap_in_a_new_timeline_is_refused_until_it_has_a_base() -> None:
     world, store, client = started(ArchiveConfig(every_ms=100, backlog_bytes=2_000))
     add(client, store, 3)
@@ -287,6 +288,7 @@ def test_a_gap_in_a_new_timeline_is_refused_until_it_has_a_base() -> None:
     assert record(restored(store), "a") == record(world, "a")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_progress", [True, False])
 def test_a_gap_from_before_a_recovery_is_reported_until_the_next_base(has_progress: bool) -> None:
     world, store, client = started(ArchiveConfig(every_ms=100, backlog_bytes=2_000))

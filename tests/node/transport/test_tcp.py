@@ -270,6 +270,7 @@ async def test_connection_refused_is_evidence_of_death_within_a_few_retries(paus
         assert len(pauses) <= 3 * len(Lane)
 
 
+@pytest.mark.slow
 async def test_a_killed_process_gives_connection_refused_evidence_immediately(pauses: list[int]) -> None:
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-m", "tests.node.transport.benchmark", "tcp-echo", stdin=PIPE, stdout=PIPE

@@ -110,6 +110,7 @@ def test_an_altered_byte_ends_the_connection() -> None:
         dialler.tls.receive(acceptor.below.take())
 
 
+@pytest.mark.slow
 @given(garbage=st.binary(min_size=1, max_size=2_000), after=st.booleans())
 def test_garbage_is_an_error_of_tls_or_nothing(garbage: bytes, after: bool) -> None:
     end = connected()[1] if after else End(N1.accepting, server_side=True)

@@ -92,6 +92,7 @@ async def test_a_stream_of_events_ends_with_its_token(browser: SecureBrowser) ->
     assert (refused.status, refused.reason) == (401, "UNAUTHENTICATED")
 
 
+@pytest.mark.slow
 async def test_spaces_can_be_open_to_anonymous_callers() -> None:
     """Their pages follow documents too. When the space is closed again, that ends at once."""
     known = opened_to("pages")

@@ -30,6 +30,7 @@ async def streamed(browser, data):
     return await browser.post(UPLOAD, body, {"transfer-encoding": "chunked", "content-length": ""})
 
 
+@pytest.mark.slow
 async def test_a_chunked_body_of_any_size_arrives_whole():
     async with album() as browser:
         for size in (0, 2000, PART_BYTES, PART_BYTES + 1, 2 * PART_BYTES, 8 * PART_BYTES, 8 * PART_BYTES + 1):
@@ -74,6 +75,7 @@ async def test_a_truncated_body_is_not_stored_as_a_file(headers, last):
         await UploadBody(headers, receive).read()
 
 
+@pytest.mark.slow
 async def test_parameters_are_accepted_but_never_affect_how_a_file_is_served():
     download = "application/octet-stream"
     served = {

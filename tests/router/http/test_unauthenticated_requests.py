@@ -117,6 +117,7 @@ async def test_unfinished_websocket_messages_do_not_take_memory_from_others() ->
         await eventually(lambda: unfinished.held_bytes == 0)
 
 
+@pytest.mark.slow
 async def test_event_streams_do_not_take_slots_from_others() -> None:
     async with with_open_pages() as port:
         strangers = [await stranger_at(port) for _ in range(2)]

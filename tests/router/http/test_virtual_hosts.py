@@ -68,6 +68,7 @@ async def test_routes_get_the_page_and_missing_files_do_not(browser: SecureBrows
     assert (await browser.get("/quiz/a/score", host=QUIZ)).status == 401
 
 
+@pytest.mark.slow
 async def test_a_file_or_a_directory_wins_over_a_route(browser: SecureBrowser) -> None:
     for path, file in {
         "/docs/": "docs/index.html",
@@ -153,6 +154,7 @@ async def test_a_space_extends_the_policy_of_its_own_pages_and_workers() -> None
             assert await policy(path) - default == added
 
 
+@pytest.mark.slow
 async def test_a_host_name_serves_no_other_space(browser: SecureBrowser) -> None:
     """Every request has a token for all spaces, as it does behind an authenticating proxy."""
     assert (await browser.get("/quiz/a/score", host=QUIZ)).body == b"7"

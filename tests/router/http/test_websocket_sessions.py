@@ -94,6 +94,7 @@ async def test_an_invalid_frame_ends_the_session_with_a_reason(text: bytes, said
         await page.ended()
 
 
+@pytest.mark.slow
 async def test_a_frame_of_very_many_operations_is_not_read_to_its_end(caller: Caller) -> None:
     async with session(caller.port) as page:
         page.frame(b'{"operations":[%b{}]}' % (b"{}," * 300_000))

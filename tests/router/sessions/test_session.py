@@ -350,6 +350,7 @@ async def test_credit_beyond_the_bound_does_not_count() -> None:
         assert sum(granted) <= 1000
 
 
+@pytest.mark.slow
 async def test_a_slow_reader_is_ended_with_a_reason_and_its_memory_freed() -> None:
     """Invariant 9: beyond the bound the caller gets a typed, retryable refusal; nothing is dropped silently."""
     limits = Limits(outgoing_bytes_pause=100_000, outgoing_bytes_max=1_000_000)
@@ -368,6 +369,7 @@ async def test_a_slow_reader_is_ended_with_a_reason_and_its_memory_freed() -> No
     assert sent < 2000
 
 
+@pytest.mark.slow
 async def test_a_client_that_stops_reading_is_ended_after_a_time() -> None:
     limits = Limits(write_timeout_ms=1_000, outgoing_bytes_pause=50_000_000, outgoing_bytes_max=500_000_000)
     async with serving(limits=limits) as caller:
@@ -385,6 +387,7 @@ def _is_session(stream: EchoStream) -> bool:
     return type(getattr(stream.deliver, "__self__", None)).__name__ == "Session"
 
 
+@pytest.mark.slow
 async def test_a_stream_with_much_to_write_is_not_read() -> None:
     """Backpressure: who does not take replies cannot send more work either."""
     limits = Limits(outgoing_bytes_pause=100_000, outgoing_bytes_max=100_000_000)

@@ -412,6 +412,7 @@ async def test_a_watch_of_a_missing_document_fails_with_the_document_error(calle
     assert info_of(error).reason == "UNKNOWN_DOCUMENT"
 
 
+@pytest.mark.slow
 async def test_a_watcher_that_does_not_read_holds_a_bounded_amount_and_catches_up() -> None:
     backend = EchoBackend()
     async with serving(backend, limits=Limits(watch_credit_bytes=100_000, watch_credit_bytes_max=100_000)) as caller:

@@ -39,6 +39,7 @@ def refused(replies: list[Reply]) -> Counter[str]:
     return Counter(reply.failure.reason for reply in replies if reply.failure is not None)
 
 
+@pytest.mark.slow
 def test_each_of_thousands_of_users_may_continue() -> None:
     parts = with_tally()
     for sequence in (1, 2):
@@ -46,6 +47,7 @@ def test_each_of_thousands_of_users_may_continue() -> None:
     assert parts.live("a").index == 1 + 2 * USERS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("semantics", [1, 2])
 def test_entries_of_earlier_releases_keep_their_result(semantics: int) -> None:
     parts = with_tally()

@@ -156,6 +156,7 @@ def test_halves_that_are_not_measured_yet_do_not_count_as_idle() -> None:
     assert cluster.moves["splits"] == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", tiered(share(range(6), 2)))
 def test_a_shard_that_grows_becomes_many_and_they_are_spread(seed: int) -> None:
     """From one shard on three of six nodes, whoever decides meanwhile."""
@@ -211,6 +212,7 @@ def test_a_busy_shard_that_cannot_be_relieved_is_not_moved() -> None:
     assert not cluster.moves
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", tiered(share(range(6), 2)))
 def test_load_is_spread_over_leaders_and_converges(seed: int) -> None:
     source = random.Random(seed)

@@ -46,6 +46,7 @@ def test_the_tolerance_is_the_most_failures_that_stop_no_shard_whichever_nodes_f
     assert tolerance.stopped == tuple(number for number, each in enumerate(shards) if not runs(each, alive))
 
 
+@pytest.mark.slow
 @given(clusters, st.lists(st.sampled_from(["", "x", "y"]), min_size=len(NODES), max_size=len(NODES)))
 def test_a_failure_domain_is_expendable_if_every_shard_would_run_without_it(
     case: tuple[list[Voters], frozenset[NodeId]], where: list[str]

@@ -258,6 +258,7 @@ def test_the_greedy_principal_is_rejected_first():
     assert {one.operation.principal for one in leader.refused} == {"greedy@acme"}
 
 
+@pytest.mark.slow
 def test_many_cheap_commands_after_expensive_ones_are_not_rejected():
     leader = Leader(dict.fromkeys([f"dear{user}" for user in range(100)], 10.0))
     for user in range(100):

@@ -109,6 +109,7 @@ def disasters() -> Iterator[tuple[int, Disaster]]:
     return iter(planned)
 
 
+@pytest.mark.slow
 def test_every_hash_gets_one_owner_under_an_id_of_its_own() -> None:
     origins = set()
     for seed, made in disasters():
@@ -123,6 +124,7 @@ def test_every_hash_gets_one_owner_under_an_id_of_its_own() -> None:
     assert origins == set(Origin)
 
 
+@pytest.mark.slow
 def test_no_range_begins_empty_while_any_copy_has_it() -> None:
     for seed, made in disasters():
         empty = [each for each in made.plan.shards if each.origin is Origin.NOTHING]
@@ -130,6 +132,7 @@ def test_no_range_begins_empty_while_any_copy_has_it() -> None:
         assert not any(start < each.end and each.start < end for each in empty for _, _, start, end in made.copies), seed
 
 
+@pytest.mark.slow
 def test_a_refusal_names_a_node_whose_loss_permits_a_plan() -> None:
     refusals = 0
     for seed in range(first_seed(), first_seed() + HISTORIES // 4):

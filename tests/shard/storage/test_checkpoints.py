@@ -244,6 +244,7 @@ def test_corrupt_shard_values_are_detected(kind: int) -> None:
 NAMES = st.text(st.characters(codec="utf-8", exclude_categories=("Cc", "Cs")), min_size=1, max_size=6)
 
 
+@pytest.mark.slow
 @settings(max_examples=100, deadline=None)
 @given(st.sets(NAMES, max_size=12), NAMES, st.one_of(st.none(), NAMES))
 def test_scan_equals_filtering_all_keys_sorted_as_utf8(names: set[str], prefix: str, after: str | None) -> None:

@@ -269,6 +269,7 @@ def test_calls_that_raft_never_makes_fail_an_assertion() -> None:
             log.persist(Batch(), wrong)
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(st.lists(st.tuples(st.sampled_from(["append", "truncate", "compact", "install"]), st.integers(0, 9)), max_size=25))
 def test_any_history_of_changes_reads_back_like_a_plain_list(changes: list[tuple[str, int]]) -> None:

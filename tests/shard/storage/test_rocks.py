@@ -605,6 +605,7 @@ while True:
 """
 
 
+@pytest.mark.slow
 def test_everything_a_killed_writer_reported_as_synced_is_there(tmp_path: Path) -> None:
     """Trap 8: synced means on the disk, now and not some time later."""
     command = [sys.executable, "-c", WRITE_UNTIL_KILLED, str(tmp_path)]

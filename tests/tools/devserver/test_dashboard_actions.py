@@ -58,6 +58,7 @@ def test_no_field_names_a_file_or_another_option(action: str, fields: dict[str, 
         Actions().line(action, {**DOCUMENT, **fields})
 
 
+@pytest.mark.slow
 async def test_only_the_page_itself_may_run_actions_and_a_read_only_page_may_not(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

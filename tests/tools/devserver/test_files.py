@@ -17,6 +17,8 @@ from tests.tools.devserver.browser import CHROMIUM, browsing
 from tests.tools.devserver.projects import ERRANDS, PIXEL
 from tests.tools.devserver.serving import serving
 
+pytestmark = pytest.mark.slow
+
 FILM = hashlib.shake_128(b"film").digest(5 * 1024 * 1024)
 
 
@@ -37,7 +39,6 @@ async def test_a_program_posts_a_film_and_reads_a_range_of_it() -> None:
         assert shown.body == FILM
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(NODE is None, reason="Node.js runs the browser's client here, and is not installed")
 async def test_a_page_uploads_a_film_over_its_session() -> None:
     script = Path(javascript.__file__).with_name("uploaded_file.mjs")
@@ -55,7 +56,6 @@ async def test_a_page_uploads_a_film_over_its_session() -> None:
     assert (told["hash"], told["same"], told["type"]) == (True, True, "video/mp4")
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
 async def test_a_form_sends_a_large_picture_and_every_viewer_sees_it(tmp_path: Path) -> None:
     path = tmp_path / "errands.py"

@@ -92,6 +92,7 @@ async def test_a_page_keeps_the_refused_text(sheet: Sheet, tmp_path: Path) -> No
         assert await page.run("mend(); ends(client.outbox[0].answer)") == [f"{REWOUND} no"], "the pin outlasts a reload"
 
 
+@pytest.mark.slow
 def test_a_page_enters_a_new_epoch_only_if_all_input_is_acknowledged() -> None:
     outcomes = {
         "reset": ["new", None],

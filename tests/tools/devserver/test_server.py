@@ -406,6 +406,7 @@ async def test_the_size_of_a_body_is_limited_even_without_a_content_length(notes
         assert answer.reason == "TOO_LARGE"
 
 
+@pytest.mark.slow
 async def test_the_number_of_viewers_is_limited_and_unused_ones_are_removed(notes: Path) -> None:
     async with serving(notes) as page:
         await page.send("alice", "")

@@ -7,11 +7,14 @@ import itertools
 from pathlib import Path
 
 import msgspec
+import pytest
 
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId
 from cluster.tools.devserver.development_node import DevelopmentNode
 from cluster.tools.devserver.workers import DevelopmentWorkers
+
+pytestmark = pytest.mark.slow
 
 SHOP = """
 from datetime import timedelta

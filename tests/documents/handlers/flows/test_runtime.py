@@ -132,6 +132,7 @@ def test_if_one_branch_of_all_raises_immediately_the_others_are_never_awaited() 
     stage.ended()
 
 
+@pytest.mark.slow
 def test_all_of_mixed_awaitables_returns_a_tuple() -> None:
     stage = Stage("pair")  # creates the document to which it sends something
     stage.answer(BOB, "hm")
@@ -149,6 +150,7 @@ def test_the_first_answer_wins_and_the_other_ask_is_closed() -> None:
     stage.ended()
 
 
+@pytest.mark.slow
 def test_a_failed_segment_keeps_the_first_result_and_retries_with_backoff() -> None:
     stage = Stage("race")
     errors, advance = stage.document._node.failures, stage.document.advance

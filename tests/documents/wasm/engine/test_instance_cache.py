@@ -149,6 +149,7 @@ def modules(count: int, handle: str = COUNTING) -> list[Any]:
     return [module(handle, f"(global i32 (i32.const {number}))") for number in range(count)]
 
 
+@pytest.mark.slow
 def test_an_instance_is_evicted_after_being_idle_for_long(monkeypatch: pytest.MonkeyPatch) -> None:
     """Not before that: else modules that take turns would replace each other's instances with each call."""
     gc.collect()
@@ -166,6 +167,7 @@ def test_an_instance_is_evicted_after_being_idle_for_long(monkeypatch: pytest.Mo
     assert is_kept(guests[4])
 
 
+@pytest.mark.slow
 def test_cached_instances_have_a_total_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     gc.collect()
     monkeypatch.setattr(instance_cache, "KEPT_PAGES_MAX", 10)
@@ -178,6 +180,7 @@ def test_cached_instances_have_a_total_limit(monkeypatch: pytest.MonkeyPatch) ->
     assert [is_kept(guest) for guest in guests] == [False, True, False, False]
 
 
+@pytest.mark.slow
 def test_instances_end_with_their_module() -> None:
     guests = modules(2)
     for guest in guests:

@@ -198,6 +198,7 @@ def test_calls_are_compared_with_fresh_instances(monkeypatch: pytest.MonkeyPatch
     assert not caplog.records
 
 
+@pytest.mark.slow
 def test_programs_share_the_cached_instances() -> None:
     guests = [program(f"() => '{number}'") for number in range(KEPT_MAX + 3)]
     for _ in range(2):

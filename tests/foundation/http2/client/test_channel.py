@@ -123,6 +123,7 @@ async def test_many_calls_share_a_connection(by: str) -> None:
         assert len(to._links) == 1
 
 
+@pytest.mark.slow
 @BOTH
 async def test_streams_of_messages_in_both_directions(by: str) -> None:
     async with served(by) as (_, to, _):

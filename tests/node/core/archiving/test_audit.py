@@ -42,6 +42,7 @@ def rolled_back() -> tuple:
     return world, store
 
 
+@pytest.mark.slow
 def test_a_new_leader_does_not_confirm_a_store_that_was_rolled_back() -> None:
     world, store = rolled_back()
     world.restart_all(lose_unsynced=False)
@@ -50,6 +51,7 @@ def test_a_new_leader_does_not_confirm_a_store_that_was_rolled_back() -> None:
     assert len({node.core.replicas[shard_of(world)].archive.archived.refills for node in world.nodes.values()}) == 1
 
 
+@pytest.mark.slow
 def test_later_objects_do_not_hide_a_rollback(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(audit, "SHARDS_PER_ROUND", 0)  # as if other shards had their turns
     world, store = rolled_back()
@@ -59,6 +61,7 @@ def test_later_objects_do_not_hide_a_rollback(monkeypatch: pytest.MonkeyPatch) -
     assert record(restored(store), "a") == record(world, "a")
 
 
+@pytest.mark.slow
 def test_a_restart_does_not_hide_a_rollback_that_later_objects_follow() -> None:
     world, store = rolled_back()
     store.unreadable = lambda name: name.startswith(LOGS)  # the restart is faster than every answer
@@ -82,6 +85,7 @@ def test_a_shard_tracks_a_bounded_number_of_log_objects(monkeypatch: pytest.Monk
         assert len(leader_of(world, shard_of(world)).core.replicas[shard_of(world)].archive.archived.logs) == names_kept
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("folder", [BASES, CODE])
 def test_an_idle_cluster_refills_a_deleted_folder(folder: str) -> None:
     world, store = used()
@@ -118,6 +122,7 @@ def test_a_shard_tracks_the_first_day_and_the_latest_days(monkeypatch: pytest.Mo
     assert audit.first_of_days(logs) == ("log/a/1", "log/c/1", "log/d/1")
 
 
+@pytest.mark.slow
 def test_retention_may_delete_the_logs_before_a_base() -> None:
     world, client = tallies("a", core=CoreConfig(archive=ArchiveConfig(every_ms=100, base_every_ms=300)))
     store = Store(world)

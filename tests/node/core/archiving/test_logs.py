@@ -32,6 +32,8 @@ from tests.node.core.world import SimulatedNode, World
 from tests.shard.apply.operations import erase, told
 from tests.shard.parts import SHARD
 
+pytestmark = pytest.mark.slow
+
 FROM_DISK = RaftConfig(invariants_checked=True, tail_bytes_max=0)
 """No log entries stay in memory."""
 
@@ -42,7 +44,6 @@ def check_no_gap(store: Store) -> None:
     assert sorted(store.entries(shard)) == list(range(1, leader_of(store.world, shard).core.replicas[shard].applied + 1))
 
 
-@pytest.mark.slow
 def test_all_entries_are_archived_without_a_gap() -> None:
     world, store, client = started()
     add(client, store, 50)
@@ -334,7 +335,6 @@ def test_a_restarted_node_uploads_no_entry_again() -> None:
     assert all(part.last - part.first < 5 for part in new if part.shard == shard)
 
 
-@pytest.mark.slow
 def test_a_copy_of_the_data_directory_ends_archiving() -> None:
     world, store, client = started()
     add(client, store, 3)

@@ -1,5 +1,7 @@
 """Tests that `moot status` reports an archive as complete only when it has the cluster metadata that a restore needs."""
 
+import pytest
+
 from cluster.ids import SYSTEM_SHARD
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.config import CoreConfig
@@ -47,6 +49,7 @@ def test_an_archive_without_a_deployment_is_incomplete(monkeypatch):
     assert len(planned(store).metadata.spaces) == 2
 
 
+@pytest.mark.slow
 def test_an_archive_without_a_split_is_incomplete(monkeypatch):
     world, store = used()
     start, end = world.leader("a").core.replicas[shard_of(world)].cache.interval

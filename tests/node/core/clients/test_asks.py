@@ -74,6 +74,7 @@ def test_only_addressed_workers_are_notified_of_a_new_ask() -> None:
     assert bob.take(9) == [("a", "why", 1)]
 
 
+@pytest.mark.slow
 def test_answered_asks_are_not_dispatched_and_asks_of_evicted_documents_are() -> None:
     world, client = clocks(shards=1, cache_bytes_max=1)
     for number in range(70):

@@ -48,6 +48,7 @@ def test_a_feed_delivers_every_document_once_and_then_its_changes() -> None:
     assert not follower.told
 
 
+@pytest.mark.slow
 def test_documents_may_change_leave_and_return_between_pages() -> None:
     _, client = started()
     follower = Follower(client)
@@ -79,6 +80,7 @@ def test_changes_that_arrive_during_a_scan_are_not_skipped(monkeypatch: pytest.M
         assert follower.catch_up() == dict.fromkeys(KEYS, 10 * number + 3)
 
 
+@pytest.mark.slow
 def test_a_token_is_valid_after_a_split_with_other_leaders_and_after_a_restart() -> None:
     world, client = started(shards=1)
     early, late = Follower(client), Follower(client)

@@ -15,6 +15,7 @@ from cluster.shard.model.link_freshness import CHANGES_AT_ONCE, GRACE_MS, Freshn
 from tests.node.core.clients.office import AL, DI, SOURCE, SPACE, Office
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("length", [2, 4])
 @pytest.mark.parametrize(
     ("kind", "more"),
@@ -45,6 +46,7 @@ def test_commands_that_wait_for_a_source_keep_their_order() -> None:
     assert office.client.result(Kind.READ, office.ticket, space=SPACE)["notes"] == [str(number) for number in range(30)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("length", [2, 3])
 def test_access_fails_closed_while_the_source_is_unreachable_and_a_watch_resumes_afterwards(length: int) -> None:
     office = Office(length, nodes=5, shards=3, registry=True)
@@ -104,6 +106,7 @@ def test_an_aggregate_follows_the_sources_of_documents_that_are_not_in_memory() 
     assert office.agents() == 0
 
 
+@pytest.mark.slow
 def test_a_deployment_that_starts_to_gate_on_a_link_does_not_use_its_old_copy() -> None:
     office = Office(source=SOURCE.replace(" or who in self.inherited.get([])", ""), cache_bytes_max=1)
     office.evict()

@@ -81,6 +81,7 @@ def test_a_link_that_missed_an_erasure_loses_its_value_after_the_purge(monkeypat
     comes_to_see(world, client, "a", 0)
 
 
+@pytest.mark.slow
 def test_a_link_drops_a_document_lost_in_a_recovery_and_follows_the_recreated_one() -> None:
     """The only survivor of its shard has never heard of it, but the document that links to it has its value."""
     world, client = mirrors("a", nodes=5, shards=3, registry=True)
@@ -359,6 +360,7 @@ def test_links_continue_after_a_split() -> None:
         comes_to_see(world, client, key, number)
 
 
+@pytest.mark.slow
 def test_a_link_cycle_stops_if_it_converges_and_otherwise_backs_off() -> None:
     world, client = mirrors("a", "b")
     ask(client, Kind.SEND, "a", "put", number=5)

@@ -90,6 +90,7 @@ def test_a_sender_learns_that_a_target_could_not_be_created_by_use() -> None:
     assert diaries.ask(Kind.READ, "a")["unheard"] == ["document:purse/b"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("near", "asks"), [("b", False), ("a", True)])
 def test_a_cycle_of_links_and_messages_backs_off(near: str, asks: bool) -> None:
     bells = Purses("a", "b", bundle=from_source(BELL).encode())
@@ -98,6 +99,7 @@ def test_a_cycle_of_links_and_messages_backs_off(near: str, asks: bool) -> None:
     assert HOPS_AT_ONCE / 2 <= bells.ask(Kind.READ, near)["rung"] < HOPS_AT_ONCE + 10
 
 
+@pytest.mark.slow
 def test_documents_with_more_targets_than_lanes_take_turns(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(outbox_relay, "LANES_MAX", 2)
     purses = Purses(*"abcdefgh")
@@ -177,6 +179,7 @@ def test_sends_continue_after_a_split() -> None:
     assert purses.coins("a", "b", "c", "d") == [FULL] * 4
 
 
+@pytest.mark.slow
 def test_after_a_recovery_that_lost_the_answer_nothing_is_paid_twice(monkeypatch: pytest.MonkeyPatch) -> None:
     """The only survivor of the sender's shard has the payment, and not what came of it."""
     purses = Purses(nodes=5, shards=3, registry=True)

@@ -109,6 +109,7 @@ def test_an_increment_sent_as_a_message_is_still_an_increment_for_the_gateway() 
     assert operation.kind == Kind.ADD
 
 
+@pytest.mark.slow
 def test_a_shard_without_a_leader_is_retried_while_others_answer(monkeypatch: pytest.MonkeyPatch) -> None:
     """Time passes during a turn. So a sum may be sent again while answers are taken, and be refused at once."""
     songs = Songs()
@@ -209,6 +210,7 @@ def test_each_increment_is_a_message_while_older_nodes_may_rejoin(monkeypatch: p
     assert (view["plays"], view["index"]) == (5, 6)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(share(range(4), 2)))
 def test_every_increment_counts_exactly_once_while_its_node_lives(seed: int) -> None:
     """Leaders die or are cut off, with answers on their way."""
@@ -239,6 +241,7 @@ def test_every_increment_counts_exactly_once_while_its_node_lives(seed: int) -> 
     assert songs.view()["plays"] == added
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(share(range(4), 2)))
 def test_each_acknowledged_increment_counts_once_and_every_other_at_most_once(seed: int) -> None:
     """Nodes die with what their clients have on its way, leaders change, and frames are lost."""

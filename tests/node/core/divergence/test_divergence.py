@@ -197,6 +197,7 @@ def test_without_a_majority_only_that_document_freezes() -> None:
     assert len(reports(world)[leader_of(world).name]) == 1
 
 
+@pytest.mark.slow
 def test_a_document_that_froze_after_it_was_copied_for_a_split_stays_frozen() -> None:
     world = planted(lambda name: f"host-of-{name}")
     followers_of(world)[0].crash()

@@ -193,6 +193,7 @@ def test_a_history_with_two_heals_can_be_replayed() -> None:
     assert (verdict.differences, verdict.chain) == ([], "verified")
 
 
+@pytest.mark.slow
 def test_messages_between_documents_that_were_sent_before_heals_arrive_once() -> None:
     """After a thaw or a recovery they would be given up as lost."""
     purses = Purses()

@@ -73,6 +73,7 @@ def world(monkeypatch: pytest.MonkeyPatch) -> Counting:
     return world
 
 
+@pytest.mark.slow
 def test_pauses_are_not_mistaken_for_failures(world: Counting) -> None:
     assert world.full_rate(NodeId("n1")) == {"n2", "n3"}
     assert not world.full_rate(SPARE)
@@ -82,6 +83,7 @@ def test_pauses_are_not_mistaken_for_failures(world: Counting) -> None:
             assert all(core.liveness.responds(peer) and core.liveness.acknowledges(peer) for peer in core.peers)
 
 
+@pytest.mark.slow
 def test_a_failure_is_detected_after_the_pause_and_a_recovery_at_once(world: Counting) -> None:
     liveness = world.nodes[OTHER].core.liveness
     world.cut_off(SPARE)
@@ -90,6 +92,7 @@ def test_a_failure_is_detected_after_the_pause_and_a_recovery_at_once(world: Cou
     world.run_until(lambda: liveness.responds(SPARE) and liveness.acknowledges(SPARE), 2 * ROUND_MS)
 
 
+@pytest.mark.slow
 def test_the_rate_follows_watches_and_replicas(world: Counting) -> None:
     viewer = world.client(SPARE)
     viewer.result(Kind.WATCH, "a")
@@ -110,6 +113,7 @@ def test_an_older_release_gets_every_round(world: Counting) -> None:
     assert len(world.full_rate(SPARE)) == 8
 
 
+@pytest.mark.slow
 def test_reads_send_one_round_to_their_group(world: Counting) -> None:
     leader = world.leader("a").name
     world.client(SPARE).result(Kind.WATCH, "a")

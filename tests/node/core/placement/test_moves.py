@@ -124,6 +124,7 @@ def test_another_driver_finishes_the_move_of_a_dead_one(stage: int) -> None:
     assert move(world, leaving, "n4")[0].action is Action.DONE, "and once more changes nothing"
 
 
+@pytest.mark.slow
 def test_a_learner_catches_up_by_snapshot_while_the_log_is_compacted() -> None:
     world = started(compaction=SHORT_LOGS)
     writers, actors = load(world)
@@ -173,6 +174,7 @@ def transfer_to(world: World, name: str) -> None:
     world.run_until(lambda: replica_at(world, name).serves)
 
 
+@pytest.mark.slow
 def test_watches_and_writes_outlive_a_transfer_of_leadership() -> None:
     world = started()
     writers, actors = load(world)
@@ -201,6 +203,7 @@ def test_commands_are_refused_as_retryable_while_leadership_is_handed_over() -> 
     assert client.insist(Kind.SEND, KEY, "add", {"amount": 1}).failure is None, "given up after an election timeout"
 
 
+@pytest.mark.slow
 def test_a_shard_is_found_at_once_after_all_its_replicas_moved_away() -> None:
     """Neither the map nor the hint is right. The nodes that had replicas know the leader."""
     world = started(nodes=6)
@@ -211,6 +214,7 @@ def test_a_shard_is_found_at_once_after_all_its_replicas_moved_away() -> None:
     assert holders(world) == ["n4", "n5", "n6"]
 
 
+@pytest.mark.slow
 def test_a_quiescent_shard_is_moved_and_quiesces_again() -> None:
     """Trap 50: no quiescent replica may miss a change, and the shard must be idle again after the move."""
     world = started()

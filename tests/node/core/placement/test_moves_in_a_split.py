@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from cluster.foundation.session.operations import Kind
 from cluster.ids import NodeId
 from cluster.shard.messages.ready import InviteItem
@@ -35,6 +37,7 @@ def moves(world: World, leader: SimulatedNode, leaving: SimulatedNode) -> bool:
     return False
 
 
+@pytest.mark.slow
 def test_a_voter_that_has_not_applied_a_split_stays_until_the_new_shard_is_safe() -> None:
     """Its log and its copies were erased. Then the documents that left were lost with one node."""
     world, leader, slow, away = split_at_the_leader_alone()

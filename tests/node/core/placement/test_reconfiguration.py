@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from cluster.foundation.session.operations import Kind
 from cluster.ids import NodeId, ReplicaId
 from cluster.node.core.peers.frames import pack_liveness
@@ -37,6 +39,7 @@ def test_commands_queued_at_a_removed_replica_are_rejected_not_dropped() -> None
     assert [failure.applied for failure in answers if failure is not None] == ["unknown", "no"]
 
 
+@pytest.mark.slow
 def test_a_refused_change_does_not_keep_a_quiescent_leader_from_its_learner() -> None:
     """The refused change woke the leader, but the schedule did not know of it, so it never contacted the learner again."""
     world = started()

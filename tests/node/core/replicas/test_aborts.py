@@ -110,6 +110,7 @@ def test_an_abort_without_a_follower_raises_the_epoch_and_overrules_it():
     cluster.settle()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("acknowledged", [False, True])
 def test_only_the_document_waits_for_a_former_leader_that_may_have_acknowledged_the_command(acknowledged):
     cluster = Cluster(compaction=SHORT_LOGS)
@@ -178,6 +179,7 @@ def test_under_older_rules_the_guard_does_not_interrupt_a_command():
     assert set(cluster.runs) == {0.0}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(range(3)))
 def test_no_acknowledged_command_is_aborted_whatever_fails_during_the_decision(seed):
     chance, cluster = random.Random(seed), Cluster(compaction=SHORT_LOGS)

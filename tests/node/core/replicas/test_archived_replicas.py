@@ -73,6 +73,7 @@ def histories(node: SimulatedNode, shard: ShardId) -> set[str]:
     return {history_document_of(name).key for name, _ in HistoryStore(node.engine, shard).scan_all(None, 1 << 20)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restarts", [False, True])
 def test_a_base_deletes_history_in_slices_during_a_handover(restarts: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshot, "ERASED_MAX", 2)

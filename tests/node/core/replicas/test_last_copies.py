@@ -207,6 +207,7 @@ def test_a_later_plan_may_keep_a_lower_index_of_a_child_but_not_of_the_same_log(
             plan_recovery([less], LOST).check_within(agreed)
 
 
+@pytest.mark.slow
 def test_planning_takes_a_number_of_calls_that_is_linear_in_the_shards():
     def calls(shards):
         """Every third shard has a survivor, is in the archive, or has no copy."""
@@ -251,6 +252,7 @@ def test_an_older_archive_does_not_replace_a_survivor_that_cannot_serve():
     assert not world.nodes["n1"].core.context.barred
 
 
+@pytest.mark.slow
 def test_a_complete_archive_replaces_a_survivor_that_has_voted_and_cannot_serve():
     world, store = with_an_unwell_survivor(archived=True)
     recover(world, *LOST, store=store)
@@ -258,6 +260,7 @@ def test_a_complete_archive_replaces_a_survivor_that_has_voted_and_cannot_serve(
     assert sum(json.loads(ask(store, world.client("n1"), Kind.READ, "a").payload)["numbers"]) == 25
 
 
+@pytest.mark.slow
 def test_a_damaged_object_that_hides_newer_entries_stops_the_recovery():
     world, store, _ = started()
     store.run(1_000)
@@ -282,6 +285,7 @@ def test_a_damaged_object_that_hides_newer_entries_stops_the_recovery():
     assert not world.nodes["n1"].core.context.barred
 
 
+@pytest.mark.slow
 def test_unreadable_objects_at_the_end_stop_the_recovery_until_the_operator_skips_them():
     world, store, _ = started()
     store.run(1_000)

@@ -177,6 +177,7 @@ def test_impossible_invitations_are_rejected() -> None:
     assert set(core.replicas) == {0}
 
 
+@pytest.mark.slow
 def test_a_replica_that_missed_its_removal_is_kept_until_its_shard_is_fully_replicated() -> None:
     world = started()
     away, other = followers(world)
@@ -240,6 +241,7 @@ def test_a_new_replica_acknowledges_no_leader_older_than_its_inviter() -> None:
         assert reply.exceptions == excepted
 
 
+@pytest.mark.slow
 def test_a_replica_that_alone_reached_a_later_term_passes_it_to_its_successor() -> None:
     """The node does not vouch for a leader of the earlier term. Such a leader never learned why, and every move to this node
     waited for ever.
@@ -285,6 +287,7 @@ def test_inquiries_from_unknown_replicas_change_nothing() -> None:
     assert holders(world) == ["n1", "n2", "n3"]
 
 
+@pytest.mark.slow
 def test_a_wiped_target_never_becomes_a_voter_and_another_one_takes_its_place() -> None:
     """Traps 11 and 44."""
     world = started(nodes=5)

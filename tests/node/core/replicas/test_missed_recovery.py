@@ -59,6 +59,7 @@ def test_a_node_that_answers_only_during_the_recovery_fences_the_lost_nodes_too(
     assert world.nodes["n4"].core.context.barred == LOST
 
 
+@pytest.mark.slow
 def test_a_node_that_was_not_surveyed_keeps_its_replicas_and_stops() -> None:
     recovered = without_majority()
     recover(recovered, *LOST)

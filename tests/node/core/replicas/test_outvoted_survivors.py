@@ -36,6 +36,7 @@ def outvoted(monkeypatch):
     return world, store, odd, lost, majority
 
 
+@pytest.mark.slow
 def test_a_base_from_after_the_heal_replaces_the_survivor(outvoted):
     world, store, odd, lost, majority = outvoted
     order = recover(world, *lost, store=store).shards[1]
@@ -45,6 +46,7 @@ def test_a_base_from_after_the_heal_replaces_the_survivor(outvoted):
     assert claim(world.client(odd.name), 3, "carol").failure is None
 
 
+@pytest.mark.slow
 def test_without_such_a_base_the_plan_names_the_document(outvoted):
     world, store, _, lost, _ = outvoted
     assert planned(world, *lost).shards[1].caution.startswith("board/a may continue")
@@ -74,6 +76,7 @@ def test_the_plan_names_a_document_whose_heal_the_survivor_has_refused_without_a
     assert planned(world, *lost).shards[1].caution.startswith("board/a may continue")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("archived", "origin", "caution"),
     [(True, Origin.ARCHIVE, "the command history on"), (False, Origin.SURVIVOR, "board/a may continue")],

@@ -37,6 +37,7 @@ def overruled(*, splits):
     return store, strong, [node.name for node in world.others(strong)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("splits", [False, True])
 def test_the_archive_replaces_a_survivor_that_has_run_the_command(splits):
     store, strong, lost = overruled(splits=splits)
@@ -60,6 +61,7 @@ def test_the_plan_names_the_document_if_only_the_log_of_the_survivor_has_the_iso
     assert planned(world, *lost).shards[1].caution.startswith(f"tally/{KEY} may continue")
 
 
+@pytest.mark.slow
 def test_the_restore_of_a_child_obeys_an_isolation_that_its_parent_logged_after_the_split():
     store, _, _ = overruled(splits=True)
     client = restored(store).client()

@@ -15,6 +15,7 @@ from tests.node.core.world import World, tallies
 from tests.seeds import share, tiered
 
 
+@pytest.mark.slow
 def test_a_leader_that_fails_silently_is_replaced_in_all_its_groups() -> None:
     """Trap 50: its connections stay open and no connection attempt is refused. Only its heartbeats are missing."""
     world, _ = sleeping_world(shards=40)
@@ -49,6 +50,7 @@ def test_the_silent_leader_of_an_active_group_is_replaced_after_one_election_tim
     assert world.now_ms - began_ms <= ELECTION_MS + 200
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("gateway_holds_a_replica", [True, False])
 def test_the_first_operation_after_a_silent_failure_is_answered_within_about_an_election(gateway_holds_a_replica: bool) -> None:
     """Trap 50: the operation is on its way to the dead leader, or the failure is not noticed yet. The session repeats it."""
@@ -67,6 +69,7 @@ def test_the_first_operation_after_a_silent_failure_is_answered_within_about_an_
     assert world.now_ms - began_ms <= ELECTION_MS + 600
 
 
+@pytest.mark.slow
 def test_a_refused_connection_triggers_failover_without_a_timeout() -> None:
     world, _ = sleeping_world(shards=40)
     victim = max(world.nodes.values(), key=lambda node: len(led_by(world, node)))
@@ -95,6 +98,7 @@ def test_a_crash_triggers_failover_without_a_timeout_for_a_just_quiesced_followe
     assert world.now_ms - began_ms <= ELECTION_MS / 2
 
 
+@pytest.mark.slow
 def test_active_groups_are_notified_of_a_failure_a_few_per_turn(monkeypatch: pytest.MonkeyPatch) -> None:
     """A node with thousands of them would stand still just when they need other leaders."""
     monkeypatch.setattr(peer_failures, "TOLD_PER_TURN", 2)

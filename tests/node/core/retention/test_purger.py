@@ -195,6 +195,7 @@ def test_a_feed_that_missed_a_purged_document_must_start_over() -> None:
     assert prompt.catch_up() == fresh.catch_up() == fresh.catch_up()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("interrupted", [False, True])
 def test_a_deleted_space_leaves_nothing(interrupted: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(purging, "AT_ONCE", 2)

@@ -61,6 +61,7 @@ class Watch:
                 self.held += index < wanted
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", tiered(share(range(6), 2)))
 def test_the_log_is_never_truncated_beyond_what_a_live_follower_needs(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     compaction = CompactionConfig(every_entries=6, kept_entries=3, lagging_entries=LAGGING)
@@ -92,6 +93,7 @@ def test_the_log_is_never_truncated_beyond_what_a_live_follower_needs(seed: int,
     assert watch.held > 0, "somebody held a log"
 
 
+@pytest.mark.slow
 def test_a_follower_further_behind_than_the_bound_gets_a_snapshot_and_one_within_it_the_log() -> None:
     for lag, by_snapshot in ((LAGGING + 30, True), (LAGGING // 2, False)):
         compaction = CompactionConfig(every_entries=6, kept_entries=3, lagging_entries=LAGGING)

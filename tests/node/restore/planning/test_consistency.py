@@ -42,6 +42,7 @@ def naive_ends(bank, plan, at_ms):
     return {shard: len(log) for shard, log in kept.items()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", tiered(share((1, 2), 1)))
 def test_the_sum_of_all_coins_is_constant_at_every_moment(seed: int) -> None:
     chance, keys = random.Random(seed), list("abcdefgh")
@@ -72,6 +73,7 @@ def test_the_sum_of_all_coins_is_constant_at_every_moment(seed: int) -> None:
     assert (bank.plan().left_out, bank.restored().coins(*keys)) == ([], coins)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("lagging", "latest"), [("a", 10), ("b", -10)])
 def test_a_payment_is_restored_in_both_shards_or_in_neither(lagging: str, latest: int) -> None:
     bank = Bank()
@@ -89,6 +91,7 @@ def test_a_payment_is_restored_in_both_shards_or_in_neither(lagging: str, latest
     assert bank.plan(latest=True).unverified
 
 
+@pytest.mark.slow
 def test_a_lagging_shard_costs_unrelated_shards_nothing() -> None:
     bank = Bank()
     last = bank.open(bank.a, bank.b).archived(bank.a)
@@ -109,6 +112,7 @@ def first_left_out(bank, key, last):
     return {command.kind for command in decode_entry(payload).commands}
 
 
+@pytest.mark.slow
 def test_a_creation_by_a_message_follows_the_send() -> None:
     bank = Bank()
     last = bank.open(bank.a).archived(bank.a)
@@ -123,6 +127,7 @@ def test_a_creation_on_first_use_follows_the_send() -> None:
     assert first_left_out(bank, bank.a, last) == {CommandKind.CREATE}
 
 
+@pytest.mark.slow
 def test_a_link_update_follows_the_change_of_its_source() -> None:
     bank = Bank(bundle=from_source(BELL.replace("ctx.send(Bell.ring, self.near)", "None")).encode())
     bank.open(bank.a, bank.b).ask(Kind.SEND, bank.a, "hang", near=bank.b, asks=False)
@@ -131,6 +136,7 @@ def test_a_link_update_follows_the_change_of_its_source() -> None:
     assert first_left_out(bank, bank.b, last) == {CommandKind.LINK}
 
 
+@pytest.mark.slow
 def test_forgetting_a_sender_follows_its_conclusion() -> None:
     """Otherwise the restored sender would be refunded for an item that its target ran and no longer remembers."""
     bank = Bank(settings=Settings(senders_max=1))
@@ -140,6 +146,7 @@ def test_forgetting_a_sender_follows_its_conclusion() -> None:
     assert first_left_out(bank, bank.a, last + 1) == {CommandKind.FORGET}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("logged", [True, False])
 def test_a_base_with_entries_beyond_the_cut_or_the_log_is_not_used(*, logged: bool) -> None:
     bank = Bank(base_commands=2)
@@ -157,6 +164,7 @@ def test_a_base_with_entries_beyond_the_cut_or_the_log_is_not_used(*, logged: bo
     assert bank.restored().coins(a, b) == [FULL, FULL]
 
 
+@pytest.mark.slow
 def test_a_base_that_was_read_while_commands_ran_needs_their_entries(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.node.core.archiving.bases.READ_BYTES", 1)
     slow = CoreConfig(archive=ArchiveConfig(every_ms=3_600_000, base_bytes_per_second=400))
@@ -176,6 +184,7 @@ def test_a_base_that_was_read_while_commands_ran_needs_their_entries(monkeypatch
         assert "was taken while commands ran" in bank.plan(latest=latest).unverified[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("missing", ["a cause of the parent", "the split"])
 def test_a_split_after_the_cut_is_undone(missing: str) -> None:
     bank = Bank()
@@ -194,6 +203,7 @@ def test_a_split_after_the_cut_is_undone(missing: str) -> None:
     assert bank.restored().coins(a, b) == [FULL, FULL]
 
 
+@pytest.mark.slow
 def test_an_unannounced_shard_of_which_only_a_base_arrived_is_reported() -> None:
     bank = Bank()
     last = bank.open(bank.a, bank.b).archived(bank.b)
@@ -207,6 +217,7 @@ def test_an_unannounced_shard_of_which_only_a_base_arrived_is_reported() -> None
     assert [(row.shard, row.in_latest, row.more_in_base) for row in bank.plan().left_out] == [(child, True, True)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("erased", ["target", "sender"])
 def test_messages_conclude_when_a_document_is_left_out_as_erased(erased: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
@@ -226,6 +237,7 @@ def test_messages_conclude_when_a_document_is_left_out_as_erased(erased: str, mo
     assert len(reported) == (2 if erased == "target" else 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("split", [False, True])
 def test_the_cut_does_not_cost_a_document_whose_history_was_erased(monkeypatch: pytest.MonkeyPatch, *, split: bool) -> None:
     monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
@@ -243,6 +255,7 @@ def test_the_cut_does_not_cost_a_document_whose_history_was_erased(monkeypatch: 
     assert "erasure requires it" in bank.plan().unverified[0]
 
 
+@pytest.mark.slow
 def test_a_base_right_after_a_gap_is_restored_with_a_warning() -> None:
     bank = Bank(base_commands=2)
     a, b, store = bank.a, bank.b, bank.store
@@ -262,6 +275,7 @@ def test_a_base_right_after_a_gap_is_restored_with_a_warning() -> None:
     assert bank.plan().unverified == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("old", ["leaders", "peers"])
 def test_messages_that_an_older_release_handled_are_restored_with_a_warning(old: str, monkeypatch: pytest.MonkeyPatch) -> None:
     bank = Bank()

@@ -117,6 +117,7 @@ def test_entries_that_were_shipped_again_do_not_count_as_a_later_erasure() -> No
     assert a in erased_later(Archive(bucket, CLUSTER), LogLineages(), layout_of(past))
 
 
+@pytest.mark.slow
 def test_an_erasure_that_a_survivor_ships_again_does_not_count_as_later() -> None:
     """It has a note in each line. For a moment between it and the recovery, the second one left the document out."""
     world, store, client = told(ArchiveConfig(every_ms=100))
@@ -166,6 +167,7 @@ def test_the_source_of_a_document_decides_about_an_erasure_that_a_child_ships_ag
     assert (document in erased) == is_left_out
 
 
+@pytest.mark.slow
 def test_a_plan_names_only_the_omitted_documents_that_still_exist() -> None:
     world, store, client = told(ArchiveConfig(every_ms=100))
     for key in "cdefg":
@@ -202,6 +204,7 @@ def test_verify_reads_the_notes_that_only_earlier_moments_need() -> None:
     assert list(verify(Archive(store, "")).problems) == [note]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lost", [ERASED, LOGS])
 def test_the_note_or_the_entry_of_an_erasure_is_enough(lost: str) -> None:
     world, store, client = told(ArchiveConfig(every_ms=100))

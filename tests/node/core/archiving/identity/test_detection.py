@@ -36,6 +36,7 @@ def test_racing_nodes_agree_on_one_id() -> None:
     assert len({each.identity.id for each in archivers}) == 1
 
 
+@pytest.mark.slow
 def test_switching_to_another_archive_and_back_backfills_each() -> None:
     world, first = used()
     for store in (Store(world), first):
@@ -47,6 +48,7 @@ def test_switching_to_another_archive_and_back_backfills_each() -> None:
         assert record(restored(store), "a") == record(world, "a")
 
 
+@pytest.mark.slow
 def test_an_idle_cluster_fills_an_archive_that_was_emptied() -> None:
     world, store = used()
     before = store.names(NODES) + store.names(CODE)
@@ -56,6 +58,7 @@ def test_an_idle_cluster_fills_an_archive_that_was_emptied() -> None:
     assert record(restored(store), "a") == record(world, "a")
 
 
+@pytest.mark.slow
 def test_a_refilled_archive_verifies_without_a_warning() -> None:
     world, store = used()
     emptied(store)
@@ -65,6 +68,7 @@ def test_a_refilled_archive_verifies_without_a_warning() -> None:
     assert (catalog.problems, catalog.gaps, plan.unverified) == ({}, [], [])
 
 
+@pytest.mark.slow
 def test_a_new_leader_distrusts_what_it_learned_about_the_previous_archive() -> None:
     world, store = used()
     leader_of(world, shard_of(world)).crash()
@@ -80,6 +84,7 @@ def test_a_shard_without_a_leader_is_not_confirmed() -> None:
     assert findings(world) == ["the archive may be incomplete: not every shard's leader has confirmed its part"]
 
 
+@pytest.mark.slow
 def test_an_archive_without_an_id_gets_one_and_stays_restorable() -> None:
     world, store = used()
     at_ms, before = world.wall_ms, record(world, "a")
@@ -99,6 +104,7 @@ def test_nodes_with_different_archives_are_reported() -> None:
     assert findings(world)[0] == "the nodes write to different archives, so none of them is complete"
 
 
+@pytest.mark.slow
 def test_a_damaged_id_is_reported_with_its_remedy() -> None:
     world, store = used()
     store.objects[IDENTITY] = b"rotten"

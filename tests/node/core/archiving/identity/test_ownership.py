@@ -37,6 +37,7 @@ def hand_over(store: Store, joined: SimulatedNode) -> None:
     assert joined.core.replicas[shard].serves
 
 
+@pytest.mark.slow
 def test_an_idle_cluster_that_was_rolled_back_is_reported_before_it_commits() -> None:
     world, store = gone_back(10)
     before = objects(store)
@@ -46,6 +47,7 @@ def test_an_idle_cluster_that_was_rolled_back_is_reported_before_it_commits() ->
     assert (owners(world), objects(store)) == ([], before)
 
 
+@pytest.mark.slow
 def test_a_cluster_that_outran_the_archive_during_an_outage_does_not_write_to_it() -> None:
     world, store = gone_back(3)
     before, store.away = objects(store), True
@@ -72,6 +74,7 @@ def test_the_verdict_outlasts_the_log_that_proved_it() -> None:
     assert (owners(world), objects(first)) == ([], before)
 
 
+@pytest.mark.slow
 def test_a_node_that_joins_a_rolled_back_cluster_does_not_write_to_the_archive() -> None:
     world, store = gone_back(10, registry=True)
     before = objects(store)
