@@ -74,7 +74,8 @@ def load(path: Path, files: Iterable[Path] | None = None) -> Project:
         id(value): value
         for module in modules
         for value in vars(module).values()
-        if isinstance(value, Function) and value.__module__ == module.__name__
+        if isinstance(value, Function)
+        and (value.__module__ == module.__name__ or value.__module__.partition(".")[0] in _OWN_NAMES)  # such as the compactor
     }
     check(tuple(functions.values()))
     return Project(tuple(functions.values()), tuple(_spaces(root)))

@@ -400,8 +400,10 @@ def origins(data: bytes, root: Path) -> dict[str, str]:
 
 def has_workers(source: bytes) -> bool:
     """Whether a module defines workers, which run outside the cluster and are not bundled."""
-    names = {f"{package}.workers" for package in ("moot", "cluster")}  # the wheel's build would rename a literal
-    return b"workers" in source and not names.isdisjoint(vendoring.imported(source, "", package=False))
+    # The wheel's build would rename literal names.
+    names = {f"{package}.{name}" for package in ("moot", "cluster") for name in ("workers", "yjs.compactor")}
+    may_match = b"workers" in source or b"compactor" in source
+    return may_match and not names.isdisjoint(vendoring.imported(source, "", package=False))
 
 
 def _read(file: Path, bytes_max: int = FILE_BYTES_MAX) -> bytes:

@@ -1,0 +1,48 @@
+"""Reads and appends to the update log of a `YDocument`, without parsing the updates."""
+
+from __future__ import annotations
+
+from base64 import b64decode, b64encode
+from contextlib import suppress
+from typing import Any, Final
+
+from cluster.client import Answer, Document
+from cluster.errors import PermissionDenied, UnknownBlob
+from cluster.yjs.encoding import EMPTY_UPDATE
+from cluster.yjs.merging import merge
+
+INLINE_BYTES_MAX: Final = 128 * 1024
+
+
+async def updates_after(document: Document, view: Any, seen: int) -> tuple[bytes, list[bytes]]:
+    """Return the snapshot and the updates that follow the number `seen`. The snapshot is empty if it is not needed.
+
+    Raises UnknownBlob if a compaction has outdated the view, and PermissionDenied if the view hides the content.
+    """
+    if "last" not in view:
+        raise PermissionDenied(f"the content of {document.id} is not visible to this principal")
+    snapshot = (await document.blob(view["snapshot"]["hash"])).data if seen < view["through"] else EMPTY_UPDATE
+    updates = []
+    for number in range(max(seen, view["through"]) + 1, view["last"] + 1):
+        row = view["updates"][str(number)]
+        if row["file"]:
+            updates.append((await document.blob(row["file"]["hash"])).data)
+        else:
+            with suppress(ValueError):
+                updates.append(b64decode(row["data"], validate=True))
+    return snapshot, updates
+
+
+async def read_merged(document: Document) -> tuple[Answer, bytes]:
+    """Read a document. Returns the result of the read, and the content as one update."""
+    while True:
+        read = await document.read()
+        with suppress(UnknownBlob):
+            return read, await merge(*await updates_after(document, read.value, 0))
+
+
+async def message_for(document: Document, update: bytes) -> tuple[str, dict[str, Any]]:
+    """Return the channel and the payload that append an update. A large update is uploaded first."""
+    if len(update) > INLINE_BYTES_MAX:
+        return "push_file", {"file": await document.upload(update)}
+    return "push", {"data": b64encode(update).decode()}

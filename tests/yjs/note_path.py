@@ -1,0 +1,5 @@
+"""The location of the document type that the tests of `moot.yjs` use."""
+
+from pathlib import Path
+
+NOTE = Path(__file__).with_name("shared_note.py")
