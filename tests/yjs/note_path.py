@@ -2,4 +2,4 @@
 
 from pathlib import Path
 
-NOTE = Path(__file__).with_name("shared_note.py")
+NOTE = Path(__file__).with_name("backend_note.py")
