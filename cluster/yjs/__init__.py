@@ -7,6 +7,7 @@ websocket.py   `serve_websocket`, the endpoint for y-websocket clients
 log.py         reads and appends to a document's updates
 merging.py     merges updates in child processes
 encoding.py    the binary encoding of Yjs
+js/            the npm entry points `moot-client/yjs` (the provider) and `moot-client/yjs/document` (the base for TypeScript)
 
 The names below are loaded lazily, because they need pycrdt and `YDocument` does not.
 """

@@ -85,6 +85,7 @@ class YDocument(Document):
     through: int = field.visible(sees_content, 0)
     last: int = field.visible(sees_content, 0)
     updates: Table[YUpdate] = field.visible(sees_content, key="number")
+    content_id: str = field.visible(sees_content, "")  # distinguishes a restored document from a new one with the same key
     awareness: Presence[YAwareness] = field.visible(sees_content)
     editable: bool = field.visible(may_edit, True)  # always true: a viewer that sees it may edit
     log_bytes: int = field.private(0)
@@ -140,6 +141,8 @@ class YDocument(Document):
     def append_update(self, ctx: Command, data: str, file: Blob | None) -> None:
         if self.log_bytes >= self.log_bytes_max:
             raise LogFull()
+        if self.last == 0:
+            self.content_id = str(ctx.new_id())
         self.last += 1
         self.log_bytes += stored_bytes(self.updates.put(YUpdate(self.last, data, file)))
         self.edited(ctx)

@@ -41,9 +41,8 @@ DOCUMENT: Final = "document"
 
 def write_package(folder: Path) -> None:
     """Write the package into a directory, and create the directory if necessary. Existing files are overwritten."""
-    folder.mkdir(parents=True, exist_ok=True)
-    (folder / DOCUMENT).mkdir(exist_ok=True)
     for name, content in package_files().items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_bytes(content)
 
 
@@ -56,6 +55,7 @@ def package_files() -> dict[str, bytes]:
         file for file in resources.files("cluster.documents.typescript").iterdir() if file.name.endswith((".js", ".d.ts"))
     )
     files |= {f"{DOCUMENT}/{file.name}": file.read_bytes() for file in library}
+    files |= {f"yjs/{file.name}": file.read_bytes() for file in (resources.files("cluster.yjs") / "js").iterdir()}
     entry = {"types": f"./{DOCUMENT}/client.d.ts", "default": "./moot.js"}
     described = {
         "name": NAME,
@@ -69,11 +69,13 @@ def package_files() -> dict[str, bytes]:
             "./react": _entry("react"),
             "./document": _entry(f"{DOCUMENT}/document"),
             "./test": _entry(f"{DOCUMENT}/test"),
+            "./yjs": _entry("yjs/provider"),
+            "./yjs/document": _entry("yjs/document"),
         },
         "types": entry["types"],
         "files": sorted(files),
         "sideEffects": False,
-        "peerDependenciesMeta": {"react": {"optional": True}},
+        "peerDependenciesMeta": {name: {"optional": True} for name in ("react", "y-protocols", "yjs")},
     }
     return {**files, "package.json": json.dumps(described, indent=2).encode() + b"\n", "README.md": README.encode()}
 

@@ -1,0 +1,64 @@
+// Reads, validates and batches Yjs updates.
+
+import * as Y from "yjs";
+
+/** A larger update is sent as a file. */
+export const MESSAGE_BYTES_MAX = 128 * 1024;
+/** The time that `Y.mergeUpdates` takes grows faster than the number of updates. */
+const BATCH_UPDATES_MAX = 256;
+
+/** Returns what a reader lacks if it has the updates up to the number `applied`, as base64 strings and blob references. */
+export function updatesAfter(view, applied) {
+  const updates = applied < view.through ? [view.snapshot] : [];
+  for (let number = Math.max(applied, view.through) + 1; number <= view.last; number++) {
+    const { data, file } = view.updates[number];
+    updates.push(file ?? data);
+  }
+  return updates;
+}
+
+/** Applies updates, given as bytes or base64, in one transaction. Nodes store whatever an editor sends, so some may be invalid. */
+export function applyValid(doc, updates, origin) {
+  const applyAll = () => {
+    for (const update of updates) {
+      try {
+        const bytes = typeof update === "string" ? bytesOf(update) : update;
+        Y.decodeUpdate(bytes); // `applyUpdate` alone would apply the first half of a truncated update
+        Y.applyUpdate(doc, bytes);
+      } catch (error) {
+        console.warn(`moot: skipped an invalid Yjs update: ${error.message}`);
+      }
+    }
+  };
+  Y.transact(doc, applyAll, origin, false);
+}
+
+/** Returns the updates that `doc` has and `stored` lacks. State vectors would not do, because they omit deletions. */
+export function missingFrom(stored, doc) {
+  if (doc.store.clients.size === 0) return [];
+  const copy = new Y.Doc(), missing = [];
+  applyValid(copy, stored);
+  copy.on("update", (update) => missing.push(update));
+  Y.applyUpdate(copy, Y.encodeStateAsUpdate(doc));
+  copy.destroy();
+  return missing;
+}
+
+/** Removes and returns the first updates of a queue: as many as fit into a message, but at least one. */
+export function takeBatch(queue) {
+  let count = 1, bytes = queue[0].length;
+  while (count < Math.min(queue.length, BATCH_UPDATES_MAX) && (bytes += queue[count].length) <= MESSAGE_BYTES_MAX) count++;
+  return queue.splice(0, count);
+}
+
+export function base64Of(bytes) {
+  let text = "";
+  for (let at = 0; at < bytes.length; at += 8192) text += String.fromCharCode(...bytes.subarray(at, at + 8192));
+  return btoa(text);
+}
+
+function bytesOf(base64) {
+  const text = atob(base64), bytes = new Uint8Array(text.length);
+  for (let at = 0; at < text.length; at++) bytes[at] = text.charCodeAt(at);
+  return bytes;
+}

@@ -1,0 +1,235 @@
+// Tests MootProvider against a real node: `node scenarios.mjs URL SPACE`. The space runs team_note.py or team_note.ts.
+
+import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
+import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { connect } from "moot-client";
+import { MootProvider } from "moot-client/yjs";
+import WebSocket from "ws";
+import * as Y from "yjs";
+
+const [url, space] = process.argv.slice(2);
+const PATIENCE_MS = 60_000;
+console.warn = () => {}; // several scenarios provoke warnings
+
+const network = { isUp: true, sockets: new Set() };
+globalThis.WebSocket = class extends WebSocket {
+  constructor(...given) {
+    if (!network.isUp) throw new Error("the network is down");
+    super(...given);
+    network.sockets.add(this);
+  }
+};
+
+async function until(condition) {
+  for (const deadline = Date.now() + PATIENCE_MS; !condition(); await sleep(5)) assert.ok(Date.now() < deadline, `never ${condition}`);
+}
+
+const base64 = (bytes) => Buffer.from(bytes).toString("base64");
+const textOf = (provider) => provider.doc.getText().toString();
+const type = (provider, text) => provider.doc.getText().insert(provider.doc.getText().length, text);
+const peersOf = (provider) => [...provider.awareness.getStates()].filter(([id]) => id !== provider.awareness.clientID);
+const allShow = (text, ...providers) => until(() => providers.every((each) => each.saved && textOf(each) === text));
+
+/** One document with the editors ann and bob and the reader rita. */
+class Room {
+  name = `${space}/${randomUUID()}`;
+
+  constructor(cleanups) {
+    this.cleanups = cleanups;
+  }
+
+  async create() {
+    const remote = this.remote("ann");
+    await remote.create();
+    await Promise.all(Object.entries({ ann: "editor", bob: "editor", rita: "reader" }).map(([user, role]) => remote.send("share", { user: `${user}@acme`, role })));
+    return this;
+  }
+
+  remote(user) {
+    const client = connect({ url, principal: `${user}@acme` });
+    this.cleanups.push(() => client.close());
+    return client.document(this.name);
+  }
+
+  provider(remote, doc = new Y.Doc()) {
+    this.cleanups.unshift(() => doc.destroy());
+    return new MootProvider(remote, doc);
+  }
+
+  async join(user, doc) {
+    const provider = this.provider(this.remote(user), doc);
+    await until(() => provider.synced);
+    return provider;
+  }
+
+  /** Does what the compactor does, with the content that a new reader sees. */
+  async compact() {
+    const remote = this.remote("merger"), { last } = await remote.read(), { doc } = await this.join("merger");
+    await remote.send("compact", { through: last, snapshot: await remote.upload(new Blob([Y.encodeStateAsUpdate(doc)])) });
+  }
+}
+
+function scenario(name, run) {
+  test(name, async (context) => {
+    const cleanups = [];
+    context.after(() => cleanups.forEach((cleanup) => cleanup()));
+    await run(await new Room(cleanups).create());
+  });
+}
+
+scenario("an edit is saved once the cluster has it, and reaches other viewers", async (room) => {
+  const ann = await room.join("ann"), bob = await room.join("bob"), events = [];
+  ann.on("saved", (saved) => events.push(saved));
+  for (const letter of "hello") type(ann, letter);
+  assert.equal(ann.saved, false);
+  await until(() => ann.saved);
+  assert.deepEqual(events, [false, true]);
+  assert.equal((await room.remote("rita").read()).last, 2, "edits made while one is in flight share a message");
+  await allShow("hello", ann, bob);
+});
+
+scenario("a reader follows, and its edits wait for permission", async (room) => {
+  const ann = await room.join("ann"), rita = await room.join("rita");
+  assert.deepEqual([ann.readOnly, rita.readOnly], [false, true]);
+  type(ann, "a");
+  await allShow("a", ann, rita);
+  type(rita, "r");
+  await room.remote("ann").send("share", { user: "rita@acme", role: "editor" });
+  await allShow("ar", ann, rita);
+  assert.deepEqual([rita.readOnly, rita.error], [false, undefined]);
+});
+
+scenario("a stranger receives the content when it is shared", async (room) => {
+  const ann = await room.join("ann"), sam = room.provider(room.remote("sam"));
+  type(ann, "secret");
+  await until(() => ann.saved && sam.readOnly);
+  assert.deepEqual([sam.synced, textOf(sam)], [false, ""]);
+  await room.remote("ann").send("share", { user: "sam@acme", role: "reader" });
+  await allShow("secret", sam);
+});
+
+scenario("edits made while disconnected are merged", async (room) => {
+  const ann = await room.join("ann"), bob = await room.join("bob");
+  type(ann, "-");
+  await allShow("-", ann, bob);
+  network.isUp = false;
+  for (const socket of network.sockets) socket.terminate();
+  for (let count = 0; count < 600; count++) type(ann, "a");
+  bob.doc.getText().insert(0, "b");
+  network.isUp = true;
+  await allShow(`b-${"a".repeat(600)}`, ann, bob);
+});
+
+scenario("a local copy sends only what the cluster lacks, including deletions", async (room) => {
+  const ann = await room.join("ann");
+  type(ann, "abc");
+  await until(() => ann.saved);
+  const unchanged = new Y.Doc(), changed = new Y.Doc();
+  for (const copy of [unchanged, changed]) Y.applyUpdate(copy, Y.encodeStateAsUpdate(ann.doc));
+  changed.getText().delete(1, 1);
+  await allShow("ac", await room.join("bob", unchanged), await room.join("bob", changed), ann);
+  assert.equal((await room.remote("rita").read()).last, 2);
+});
+
+scenario("invalid updates are skipped entirely", async (room) => {
+  const ann = await room.join("ann"), remote = room.remote("bob"), other = new Y.Doc();
+  other.getText().insert(0, "truncated");
+  for (const data of ["", "not base64!", base64([255, 255, 255]), base64(Y.encodeStateAsUpdate(other).slice(0, -1))]) await remote.send("push", { data });
+  await remote.send("push_file", { file: await remote.upload(new Blob(["not Yjs"])) });
+  const bob = await room.join("bob");
+  type(bob, "valid");
+  await allShow("valid", ann, bob);
+  await room.compact();
+  await allShow("valid", await room.join("rita"));
+});
+
+scenario("an update larger than a message is sent as a file, and survives compaction", async (room) => {
+  const ann = await room.join("ann"), bob = await room.join("bob"), large = "x".repeat(1_100_000);
+  type(ann, large);
+  type(ann, "!");
+  await allShow(`${large}!`, ann, bob);
+  await room.compact();
+  type(bob, "?");
+  await allShow(`${large}!?`, ann, bob, await room.join("rita"));
+});
+
+scenario("edits that a full log refuses are sent after a compaction", async (room) => {
+  const ann = await room.join("ann"), remote = room.remote("bob");
+  for (let count = 0; count < 4; count++) await remote.send("push", { data: "!".repeat(128 * 1024) });
+  type(ann, "kept");
+  await until(() => ann.error);
+  assert.deepEqual([ann.error.name, ann.saved], ["LogFull", false]);
+  type(ann, " too");
+  await room.compact();
+  await allShow("kept too", ann, await room.join("rita"));
+  assert.equal(ann.error, undefined);
+});
+
+scenario("cursors are shared without oversized fields, and leave with their provider", async (room) => {
+  const ann = await room.join("ann"), rita = await room.join("rita");
+  type(ann, "text");
+  const position = Y.createRelativePositionFromTypeIndex(ann.doc.getText(), 2), cursor = { anchor: position, head: position };
+  ann.awareness.setLocalState({ user: { name: "Ann" }, avatar: "é".repeat(1100), cursor });
+  await until(() => peersOf(rita)[0]?.[1].user);
+  assert.deepEqual(peersOf(rita), [[ann.doc.clientID, JSON.parse(JSON.stringify({ user: { name: "Ann" }, cursor }))]]);
+  assert.equal(rita.principalOf(ann.doc.clientID), "ann@acme");
+  await allShow("text", ann, rita);
+  ann.destroy();
+  await until(() => peersOf(rita).length === 0);
+});
+
+scenario("a forged or malformed awareness entry affects no other client's state", async (room) => {
+  const ann = await room.join("ann"), forger = room.remote("rita"), client = ann.doc.clientID;
+  const named = (provider) => peersOf(provider).map(([id, state]) => `${provider.principalOf(id)} ${state.name}`).sort().join();
+  forger.subscribe(() => {});
+  forger.present({ client, clock: 2 ** 40, state: '{"name":"forged","cursor":{"anchor":{}}}' });
+  const bob = await room.join("bob");
+  ann.awareness.setLocalState({ name: "Ann" });
+  await until(() => named(bob) === "ann@acme Ann,rita@acme forged");
+  assert.equal(peersOf(bob).find(([, state]) => state.name === "forged")[1].cursor, null);
+  forger.present({ client, clock: 2 ** 41, state: "not JSON" });
+  await until(() => named(bob) === "ann@acme Ann");
+  assert.deepEqual(ann.awareness.getLocalState(), { name: "Ann" });
+});
+
+scenario("edits that a restore lost are sent again", async (room) => {
+  // A second document stands in for the restored one: it has the same content ID, fewer updates and a later epoch.
+  const backup = await new Room(room.cleanups).create(), remotes = [room.remote("ann"), backup.remote("ann")];
+  let epoch = 0, notify;
+  const ann = room.provider({
+    get view() { return remotes[epoch].view && { ...remotes[epoch].view, content_id: "same" }; },
+    get position() { return { epoch }; },
+    send: (...message) => remotes[epoch].send(...message),
+    present() {},
+    subscribe(listener) {
+      for (const remote of remotes) remote.subscribe((notify = listener));
+      return () => {};
+    },
+  });
+  type(ann, "old");
+  await backup.remote("ann").send("push", { data: base64(Y.encodeStateAsUpdate(ann.doc)) });
+  await until(() => ann.saved);
+  type(ann, " lost");
+  const bob = await backup.join("bob");
+  bob.doc.getText().insert(0, "new ");
+  await until(() => ann.saved && remotes[1].view?.last === 2);
+  epoch = 1;
+  notify();
+  await allShow("new old lost", ann, bob);
+});
+
+scenario("a new document with the same key does not receive the old content", async (room) => {
+  const remote = room.remote("ann"), ann = room.provider(remote), bob = await room.join("bob");
+  type(bob, "old");
+  await allShow("old", ann, bob);
+  await room.remote("bob").delete();
+  await until(() => ann.readOnly);
+  assert.equal(ann.error.reason, "DOCUMENT_DELETED");
+  type(ann, " and unsaved");
+  await room.create();
+  await remote.show();
+  await until(() => ann.error?.name === "DocumentReplaced");
+  assert.deepEqual([textOf(ann), ann.saved, (await remote.read()).last], ["old and unsaved", false, 0]);
+});

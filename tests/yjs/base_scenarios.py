@@ -1,0 +1,181 @@
+"""The scenarios that both Yjs document bases must pass. Each takes a simulation of team_note.py or its TypeScript twin."""
+
+from datetime import timedelta
+
+import pytest
+
+from cluster import Blob, Refused
+from cluster.errors import PermissionDenied
+from cluster.yjs.ydocument import ASK_TIMEOUT, COMPACT_BYTES_MIN, RETRY_DELAY, ROW_BYTES, TRIM_ROWS_MAX
+from tests.counting import count_lines
+
+LOG_BYTES_MAX = 512 * 1024
+SNAPSHOT = Blob(b"snapshot")
+
+
+class Room:
+    """A simulated note with an editor, a reader, a stranger and the compactor."""
+
+    def __init__(self, cls):
+        self.note = cls.simulate(by="ann@acme")
+        self.editor, self.reader, self.stranger, self.compactor = (
+            self.note.visitor(f"{name}@acme") for name in ("ann", "rita", "sam", "merger")
+        )
+        self.editor.share(user="ann@acme", role="editor")
+        self.editor.share(user="rita@acme", role="reader")
+
+    def grow(self, size):
+        """Add one update that takes `size` bytes of the log."""
+        self.editor.push(data="A" * (size - ROW_BYTES))
+
+    def requests(self):
+        return [ask.request["through"] for ask in self.compactor.asks()]
+
+    def compact(self, snapshot=SNAPSHOT):
+        """Do what the compactor does."""
+        (ask,) = self.compactor.asks()
+        self.compactor.compact(through=ask.request["through"], snapshot=snapshot)
+        ask.answer(True)
+
+
+def updates_are_numbered_and_never_parsed(room):
+    file = room.editor.upload(b"x" * 300_000)
+    room.editor.push(data="not base64")
+    room.editor.push_file(file=file)
+    view = room.reader.view()
+    assert view.pop("content_id")
+    reference = {"hash": file.hash, "size": 300_000, "media_type": "application/octet-stream"}
+    updates = {"1": {"number": 1, "data": "not base64", "file": None}, "2": {"number": 2, "data": "", "file": reference}}
+    assert view == {"snapshot": None, "through": 0, "last": 2, "updates": updates, "edits": 2}
+    assert room.reader.blob(file.hash).size == 300_000
+
+
+def each_role_has_only_its_rights(room):
+    room.editor.push(data="AAA=")
+    assert room.editor.view()["editable"] is True
+    assert "editable" not in room.reader.view()
+    assert room.compactor.view()["updates"] == room.editor.view()["updates"] != {}
+    assert {name for name, value in room.stranger.view().items() if value} == {"edits"}
+    for visitor in (room.reader, room.stranger, room.compactor):
+        with pytest.raises(PermissionDenied):
+            visitor.push(data="AAA=")
+        with pytest.raises(PermissionDenied):
+            visitor.push_file(file=SNAPSHOT)
+    with pytest.raises(PermissionDenied):
+        room.editor.compact(through=1, snapshot=SNAPSHOT)
+
+
+def only_readers_see_cursors(room):
+    editor, reader, stranger = room.editor.watch(), room.reader.watch(), room.stranger.watch()
+    cursor = {"client": 7, "clock": 1, "state": "{}"}
+    editor.present(cursor)
+    assert list(reader.view["awareness"].values()) == [cursor]
+    assert stranger.view["awareness"] == {}
+
+
+def a_long_log_is_compacted_and_later_updates_remain(room):
+    room.grow(COMPACT_BYTES_MIN - 1)
+    assert room.requests() == []
+    room.editor.push(data="")
+    room.editor.push(data="AAA=")
+    assert room.requests() == [2]
+    content_id = room.reader.view()["content_id"]
+    room.compact()
+    view = room.reader.view()
+    assert (view["through"], view["last"], list(view["updates"]), view["content_id"]) == (2, 3, ["3"], content_id)
+    assert room.reader.blob(view["snapshot"]["hash"]).data == SNAPSHOT.data
+    assert room.requests() == []
+
+
+def the_threshold_grows_with_the_snapshot(room):
+    room.grow(COMPACT_BYTES_MIN)
+    room.compact(room.compactor.upload(b"x" * 300_000))
+    room.grow(300_000 - 1)
+    assert room.requests() == []
+    room.editor.push(data="")
+    assert room.requests() == [3]
+
+
+def an_outdated_or_impossible_snapshot_is_ignored(room):
+    for _ in range(3):
+        room.editor.push(data="AAA=")
+    room.compactor.compact(through=2, snapshot=SNAPSHOT)
+    before = room.reader.view()
+    for through in (-1, 1, 2, 4):
+        room.compactor.compact(through=through, snapshot=Blob(b"other"))
+    assert room.reader.view() == before
+
+
+def a_full_log_refuses_updates_until_the_compactor_returns(room):
+    for _ in range(LOG_BYTES_MAX // COMPACT_BYTES_MIN):
+        room.grow(COMPACT_BYTES_MIN)
+    with pytest.raises(Refused) as refused:
+        room.editor.push(data="AAA=")
+    assert type(refused.value).__name__ == "LogFull"
+    room.note.advance(2 * (ASK_TIMEOUT + RETRY_DELAY))
+    room.compact()
+    room.editor.push(data="AAA=")
+    assert list(room.reader.view()["updates"]) == ["9"]
+
+
+def a_log_that_grew_during_a_compaction_is_compacted_again(room):
+    room.grow(COMPACT_BYTES_MIN)
+    room.grow(COMPACT_BYTES_MIN)
+    room.compact()
+    assert room.requests() == [2]
+
+
+def a_failed_compaction_is_retried_after_a_delay(room):
+    room.grow(COMPACT_BYTES_MIN)
+    for fail in (lambda ask: ask.refuse("out of memory"), lambda ask: ask.answer(True)):  # the second sends no snapshot
+        fail(*room.compactor.asks())
+        room.editor.push(data="")
+        assert room.requests() == []
+        room.note.advance(RETRY_DELAY)
+        assert room.requests() == [room.reader.view()["last"]]
+
+
+def an_update_costs_the_same_however_long_the_log_is(room):
+    def cost():
+        return count_lines(lambda: room.editor.push(data="AAA="))
+
+    screen = room.reader.watch()
+    cost()
+    short = cost()
+    for _ in range(200):
+        room.editor.push(data="AAA=")
+    assert cost() < short + 200
+    assert len(screen.view["updates"]) == 203
+
+
+def a_very_long_log_is_trimmed_in_several_commands(room):
+    count = 2 * TRIM_ROWS_MAX + 1
+    for _ in range(count + 1):
+        room.editor.push(data="")
+    room.compactor.compact(through=count, snapshot=SNAPSHOT)
+    room.note.advance(timedelta(seconds=1))
+    assert list(room.reader.view()["updates"]) == [str(count + 1)]
+    assert room.note.state["log_bytes"] == ROW_BYTES
+
+
+SCENARIOS = [
+    updates_are_numbered_and_never_parsed,
+    each_role_has_only_its_rights,
+    only_readers_see_cursors,
+    a_long_log_is_compacted_and_later_updates_remain,
+    the_threshold_grows_with_the_snapshot,
+    an_outdated_or_impossible_snapshot_is_ignored,
+    a_full_log_refuses_updates_until_the_compactor_returns,
+    a_log_that_grew_during_a_compaction_is_compacted_again,
+    a_failed_compaction_is_retried_after_a_delay,
+    an_update_costs_the_same_however_long_the_log_is,
+    pytest.param(a_very_long_log_is_trimmed_in_several_commands, marks=[pytest.mark.slow, pytest.mark.extended]),
+]
+
+
+def check(cls, scenario):
+    """Run a scenario, and check that no handler failed and that the history replays."""
+    room = Room(cls)
+    scenario(room)
+    assert room.note.errors == []
+    assert room.note.replay().equal
