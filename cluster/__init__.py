@@ -22,6 +22,7 @@ foundation/       configuration, the session protocol, HTTP/2, security and shar
 
 The other entries are the import paths that users have:
 
+ai/               AI chats whose replies stream through a document
 chaos/            the API for writing chaos tests of documents
 client/           the asyncio Python client
 errors/           the error hierarchy

@@ -56,6 +56,7 @@ def package_files() -> dict[str, bytes]:
     )
     files |= {f"{DOCUMENT}/{file.name}": file.read_bytes() for file in library}
     files |= {f"yjs/{file.name}": file.read_bytes() for file in (resources.files("cluster.yjs") / "js").iterdir()}
+    files |= {f"ai/{file.name}": file.read_bytes() for file in (resources.files("cluster.ai") / "js").iterdir()}
     entry = {"types": f"./{DOCUMENT}/client.d.ts", "default": "./moot.js"}
     described = {
         "name": NAME,
@@ -65,6 +66,10 @@ def package_files() -> dict[str, bytes]:
         "type": "module",
         "exports": {
             ".": entry,
+            "./ai": _entry("ai/transport"),
+            "./ai/document": _entry("ai/document"),
+            "./ai/react": _entry("ai/react"),
+            "./ai/worker": _entry("ai/worker"),
             "./vite": _entry("vite"),
             "./react": _entry("react"),
             "./document": _entry(f"{DOCUMENT}/document"),
@@ -75,7 +80,7 @@ def package_files() -> dict[str, bytes]:
         "types": entry["types"],
         "files": sorted(files),
         "sideEffects": False,
-        "peerDependenciesMeta": {name: {"optional": True} for name in ("react", "y-protocols", "yjs")},
+        "peerDependenciesMeta": {name: {"optional": True} for name in ("@ai-sdk/react", "ai", "react", "y-protocols", "yjs")},
     }
     return {**files, "package.json": json.dumps(described, indent=2).encode() + b"\n", "README.md": README.encode()}
 

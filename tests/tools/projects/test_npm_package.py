@@ -32,7 +32,19 @@ def test_the_package_is_packed_and_imported(tmp_path: Path) -> None:
     told = subprocess.run(["node", "page.mjs"], cwd=tmp_path, capture_output=True, text=True, check=True)
     assert {"connect", "bindText", "newBlob", "Refused"} <= set(json.loads(told.stdout))
     entries = json.loads((tmp_path / "node_modules" / NAME / "package.json").read_text())["exports"]
-    assert entries.keys() == {".", "./vite", "./react", "./document", "./test", "./yjs", "./yjs/document"}
+    assert entries.keys() == {
+        ".",
+        "./vite",
+        "./react",
+        "./document",
+        "./test",
+        "./ai",
+        "./ai/document",
+        "./ai/react",
+        "./ai/worker",
+        "./yjs",
+        "./yjs/document",
+    }
     for file in (file for entry in entries.values() for file in entry.values()):
         assert (tmp_path / "node_modules" / NAME / file).is_file()
 

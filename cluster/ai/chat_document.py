@@ -1,0 +1,268 @@
+"""`ChatDocument`: a base class that stores a conversation with an assistant, and the reply that a worker is streaming.
+
+A reply is a sequence of the AI SDK's UI message chunks, one JSON text per line, which handlers never parse.
+
+The document holds the lease on a reply. An ask only wakes a worker, and may be delivered twice; the first worker to claim the
+attempt writes it. The lease counts the ticks of an alarm rather than time, so it cannot expire while the shard has no leader.
+When it expires, a new attempt begins, and its number fences the previous worker.
+
+This module is document code, and is copied into every bundle that imports it. js/document.js is its equivalent in TypeScript.
+"""
+
+from datetime import timedelta
+from typing import ClassVar, Literal
+
+from cluster import Command, Document, Maybe, Principal, Record, Refused, Table, field, on, read
+
+ASSISTANT = Principal("assistant", "service")
+MESSAGE_BYTES_MAX = 512 * 1024
+MESSAGE_OVERHEAD_BYTES = 512
+ID_LENGTH_MAX = 100
+NOTE_LENGTH_MAX = 1_000
+"""Errors and the reasons for decisions are truncated to this length."""
+TICK = timedelta(seconds=2)
+LEASE_TICKS = 5
+CLAIM_TICKS = 30
+ATTEMPTS_MAX = 3
+ASK_TIMEOUT = timedelta(hours=1)
+
+ChatStatus = Literal["streaming", "done", "stopped", "failed"]
+
+
+class ReplyInProgress(Refused):
+    """The assistant is still replying."""
+
+
+class ConversationFull(Refused):
+    """The conversation has reached its size limit."""
+
+
+class InvalidMessage(Refused):
+    """The message is too long, or its id is invalid."""
+
+
+class NotAuthor(Refused):
+    """Only its author can replace or remove a message."""
+
+
+class UnknownApproval(Refused):
+    """No such tool call is waiting for approval."""
+
+
+class ChatDecision(Record):
+    """A user's response to the approval request `id`."""
+
+    id: str
+    approved: bool
+    reason: str
+    by: Principal
+
+
+class ChatMessage(Record):
+    """A message. `content` is a user's text or the assistant's chunks, and `previous` is the id of the message before it."""
+
+    id: str
+    previous: str
+    role: Literal["user", "assistant"]
+    author: Principal
+    content: str
+    status: ChatStatus
+    error: str
+    decisions: list[ChatDecision]
+
+
+class ChatReply(Record):
+    """The reply that a user's request has started."""
+
+    id: str
+    attempt: int
+
+
+def message_bytes(message: ChatMessage) -> int:
+    """Return the approximate size of a message in the document's state."""
+    notes = [message.error, *(decision.reason for decision in message.decisions)]
+    return len(message.content.encode()) + sum(MESSAGE_OVERHEAD_BYTES + len(note.encode()) for note in notes)
+
+
+class ChatDocument(Document):
+    """A document with a conversation. A subclass overrides `may_chat`, and declares a gate that admits the assistant.
+
+    `reply` is the id of the last message, which is always the assistant's. While it streams, its chunks are its `content`
+    followed by `reply_chunks`. `approvals` lists its tool approval requests that have no decision yet.
+    """
+
+    assistant: ClassVar[Principal] = ASSISTANT
+    chat_bytes_max: ClassVar[int] = 2 * 1024 * 1024
+
+    @read.policy
+    def may_chat(self, who: Principal) -> bool:
+        """Whether a principal may send messages, stop or regenerate replies and approve tool calls. By default, nobody may."""
+        return False
+
+    @read.policy
+    def may_read_chat(self, who: Principal) -> bool:
+        """Whether a principal may see the conversation. By default, those who may chat may."""
+        return self.may_chat(who)
+
+    @read.policy
+    def is_assistant(self, who: Principal) -> bool:
+        return who == self.assistant
+
+    @read.policy
+    def sees_chat(self, who: Principal) -> bool:
+        return self.is_assistant(who) or self.may_read_chat(who)
+
+    messages: Table[ChatMessage] = field.visible(sees_chat, key="id")
+    reply: str = field.visible(sees_chat, "")
+    reply_attempt: int = field.visible(sees_chat, 0)
+    reply_chunks: list[str] = field.visible(sees_chat)  # kept until the next attempt, for viewers that are still reading
+    approvals: list[str] = field.visible(sees_chat)
+    chat_bytes: int = field.private(0)
+    reply_state: Literal["idle", "asked", "claimed"] = field.private("idle")
+    reply_ticks_left: int = field.private(0)
+    reply_attempts_left: int = field.private(0)
+    reply_bytes_left: int = field.private(0)
+
+    @on.message(allow=may_chat)
+    def say(self, ctx: Command, id: str, text: str) -> ChatReply:
+        """Add a message and start a reply. An existing id edits that message, and removes the later ones."""
+        self.require_idle()
+        if not 0 < len(id) <= ID_LENGTH_MAX or len(text.encode()) > MESSAGE_BYTES_MAX:
+            raise InvalidMessage()
+        if self.approvals:  # a new message abandons the tool calls that wait for approval
+            self.messages[self.reply].status = "stopped"
+        if id in self.messages:
+            if self.messages[id].author != ctx.sender:
+                raise NotAuthor()
+            self.rewind_chat(ctx, self.messages[id].previous)
+        self.add_message(ChatMessage(id, self.reply, "user", ctx.sender, text, "done", "", []))
+        return self.add_reply(ctx)
+
+    @on.message(allow=may_chat)
+    def regenerate(self, ctx: Command, after: str) -> ChatReply:
+        """Remove the messages after a user's message, and reply to it again."""
+        self.require_idle()
+        if after not in self.messages or self.messages[after].role != "user":
+            raise InvalidMessage()
+        self.rewind_chat(ctx, after)
+        return self.add_reply(ctx)
+
+    @on.message(allow=may_chat)
+    def decide(self, ctx: Command, approval: str, approved: bool, reason: str = "") -> ChatReply | None:
+        """Approve or deny a tool call. The last outstanding decision continues the reply."""
+        if approval not in self.approvals:
+            raise UnknownApproval()
+        self.approvals.remove(approval)
+        message = self.messages[self.reply]
+        self.chat_bytes -= message_bytes(message)
+        message.decisions.append(ChatDecision(approval, approved, reason[:NOTE_LENGTH_MAX], ctx.sender))
+        self.chat_bytes += message_bytes(message)
+        return None if self.approvals else self.start_reply(ctx)
+
+    @on.message(allow=may_chat)
+    def stop_reply(self, ctx: Command, id: str = "") -> None:
+        """Stop the current reply and keep what has been written. If `id` is given, stop only that reply."""
+        if self.reply_state != "idle" and id in ("", self.reply):
+            self.end_reply(ctx, "stopped")
+
+    @on.message(allow=is_assistant)
+    def claim_reply(self, ctx: Command) -> int:
+        """Take the lease. Returns the attempt's number, or 0 if no reply is waiting for a worker."""
+        if self.reply_state != "asked":
+            return 0
+        self.reply_state, self.reply_ticks_left = "claimed", LEASE_TICKS
+        return self.reply_attempt
+
+    @on.message(allow=is_assistant)
+    def append_reply(self, ctx: Command, attempt: int, chunks: str) -> bool:
+        """Add chunks, if any, and renew the lease. Returns whether the worker should continue."""
+        if not self.holds_lease(attempt):
+            return False
+        self.reply_ticks_left = LEASE_TICKS
+        self.reply_bytes_left -= len(chunks.encode())
+        if self.reply_bytes_left < 0:
+            self.end_reply(ctx, "failed", "The reply is too long.")
+            return False
+        if chunks:
+            self.reply_chunks.append(chunks)
+        return True
+
+    @on.message(allow=is_assistant)
+    def finish_reply(self, ctx: Command, attempt: int, compacted: str, approvals: list[str]) -> bool:
+        """Complete the reply. `compacted` is a shorter equivalent of the attempt's chunks. Returns whether it was stored."""
+        if not self.holds_lease(attempt):
+            return False
+        self.end_reply(ctx, "done", chunks=compacted)
+        self.approvals = approvals
+        return True
+
+    @on.message(allow=is_assistant)
+    def fail_reply(self, ctx: Command, attempt: int, error: str) -> None:
+        """End the reply with an error, which viewers see."""
+        if self.holds_lease(attempt):
+            self.end_reply(ctx, "failed", error[:NOTE_LENGTH_MAX])
+
+    @on.alarm
+    def check_lease(self, ctx: Command) -> None:
+        self.reply_ticks_left -= 1
+        if self.reply_ticks_left > 0:
+            return
+        if self.reply_state == "claimed" and self.reply_attempts_left > 0:
+            self.start_attempt(ctx)
+        else:
+            self.end_reply(ctx, "failed", "The assistant is not responding.")
+
+    @on.answer
+    def worker_returned(self, ctx: Command, finished: Maybe[bool]) -> None:
+        """Ignore the answer, which may come from a worker that never held the lease."""
+
+    def holds_lease(self, attempt: int) -> bool:
+        return self.reply_state == "claimed" and attempt == self.reply_attempt
+
+    def require_idle(self) -> None:
+        if self.reply_state != "idle":
+            raise ReplyInProgress()
+
+    def add_message(self, message: ChatMessage) -> None:
+        self.chat_bytes += message_bytes(message)
+        if self.chat_bytes >= self.chat_bytes_max:
+            raise ConversationFull()
+        self.messages.put(message)
+        self.reply = message.id
+
+    def rewind_chat(self, ctx: Command, last: str) -> None:
+        while self.reply != last:
+            message = self.messages.pop(self.reply)
+            if message.role == "user" and message.author != ctx.sender:
+                raise NotAuthor()
+            self.chat_bytes -= message_bytes(message)
+            self.reply = message.previous
+
+    def add_reply(self, ctx: Command) -> ChatReply:
+        self.add_message(ChatMessage(ctx.new_id().hex, self.reply, "assistant", self.assistant, "", "streaming", "", []))
+        return self.start_reply(ctx)
+
+    def start_reply(self, ctx: Command) -> ChatReply:
+        self.messages[self.reply].status = "streaming"
+        self.approvals, self.reply_attempts_left = [], ATTEMPTS_MAX
+        self.start_attempt(ctx)
+        ctx.every(TICK, self.check_lease, id="check_lease")
+        return ChatReply(self.reply, self.reply_attempt)
+
+    def start_attempt(self, ctx: Command) -> None:
+        self.reply_attempt += 1
+        self.reply_attempts_left -= 1
+        self.reply_state, self.reply_ticks_left, self.reply_chunks = "asked", CLAIM_TICKS, []
+        written = len(self.messages[self.reply].content.encode())
+        self.reply_bytes_left = min(MESSAGE_BYTES_MAX - written, self.chat_bytes_max - self.chat_bytes)
+        ctx.cancel(self.worker_returned)  # at most one ask is open, and it has the full timeout
+        ctx.ask(self.assistant, self.reply, then=self.worker_returned, within=ASK_TIMEOUT)
+
+    def end_reply(self, ctx: Command, status: ChatStatus, error: str = "", chunks: str = "") -> None:
+        message = self.messages[self.reply]
+        self.chat_bytes -= message_bytes(message)
+        message.content += chunks or "".join(self.reply_chunks)
+        message.status, message.error = status, error
+        self.chat_bytes += message_bytes(message)
+        self.reply_state = "idle"
+        ctx.cancel(self.check_lease)

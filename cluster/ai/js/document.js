@@ -1,0 +1,227 @@
+// The chat base for documents in TypeScript: `import { chatHandlers, chatState } from "moot-client/ai/document"`.
+//
+// It is the equivalent of chat_document.py, which explains the design.
+
+import { bool, hours, int, list, literal, maybe, principal, record, refusal, seconds, str, table } from "../document/document.js";
+
+const MESSAGE_BYTES_MAX = 512 * 1024;
+const MESSAGE_OVERHEAD_BYTES = 512;
+const ID_LENGTH_MAX = 100;
+const NOTE_LENGTH_MAX = 1000;
+const TICK_MS = seconds(2);
+const LEASE_TICKS = 5;
+const CLAIM_TICKS = 30;
+const ATTEMPTS_MAX = 3;
+const ASK_TIMEOUT_MS = hours(1);
+
+const ChatDecision = record("ChatDecision", { id: str, approved: bool, reason: str, by: principal });
+const ChatMessage = record("ChatMessage", {
+  id: str,
+  previous: str,
+  role: literal("user", "assistant"),
+  author: principal,
+  content: str,
+  status: literal("streaming", "done", "stopped", "failed"),
+  error: str,
+  decisions: list(ChatDecision),
+});
+const ChatReply = record("ChatReply", { id: str, attempt: int });
+
+export const chatState = {
+  assistant: principal.default("assistant@service"),
+  messages: table(ChatMessage, "id"),
+  reply: str.default(""),
+  reply_attempt: int.default(0),
+  reply_chunks: list(str),
+  approvals: list(str),
+  chat_bytes: int.default(0),
+  reply_state: literal("idle", "asked", "claimed").default("idle"),
+  reply_ticks_left: int.default(0),
+  reply_attempts_left: int.default(0),
+  reply_bytes_left: int.default(0),
+};
+
+export const chatVisible = (policy) => ({ messages: policy, reply: policy, reply_attempt: policy, reply_chunks: policy, approvals: policy });
+
+/** The length of a string in UTF-8. Documents have no TextEncoder, and a loop would cost a step per character. */
+const bytes = (text) => unescape(encodeURIComponent(text)).length;
+const truncated = (note) => Array.from(note.slice(0, 2 * NOTE_LENGTH_MAX)).slice(0, NOTE_LENGTH_MAX).join("");
+const messageBytes = ({ content, error, decisions }) =>
+  [error, ...decisions.map(({ reason }) => reason)].reduce((sum, note) => sum + MESSAGE_OVERHEAD_BYTES + bytes(note), bytes(content));
+const holdsLease = (doc, attempt) => doc.reply_state === "claimed" && attempt === doc.reply_attempt;
+
+export function chatHandlers(chat, { mayChat, bytesMax = 2 * 1024 * 1024 }) {
+  const isAssistant = (doc, who) => who === doc.assistant;
+  const ReplyInProgress = refusal("The assistant is still replying.");
+  const ConversationFull = refusal("The conversation has reached its size limit.");
+  const InvalidMessage = refusal("The message is too long, or its id is invalid.");
+  const NotAuthor = refusal("Only its author can replace or remove a message.");
+  const UnknownApproval = refusal("No such tool call is waiting for approval.");
+
+  const say = chat.message({
+    args: { id: str, text: str },
+    returns: ChatReply,
+    allow: mayChat,
+    run(doc, ctx, { id, text }) {
+      if (doc.reply_state !== "idle") throw new ReplyInProgress();
+      if (id.length === 0 || id.length > ID_LENGTH_MAX || bytes(text) > MESSAGE_BYTES_MAX) throw new InvalidMessage();
+      if (doc.approvals.length > 0) doc.messages.get(doc.reply).status = "stopped";
+      const edited = doc.messages.get(id);
+      if (edited) {
+        if (edited.author !== ctx.sender) throw new NotAuthor();
+        rewind(doc, ctx, edited.previous);
+      }
+      addMessage(doc, { id, role: "user", author: ctx.sender, content: text, status: "done" });
+      return addReply(doc, ctx);
+    },
+  });
+
+  const regenerate = chat.message({
+    args: { after: str },
+    returns: ChatReply,
+    allow: mayChat,
+    run(doc, ctx, { after }) {
+      if (doc.reply_state !== "idle") throw new ReplyInProgress();
+      if (doc.messages.get(after)?.role !== "user") throw new InvalidMessage();
+      rewind(doc, ctx, after);
+      return addReply(doc, ctx);
+    },
+  });
+
+  const decide = chat.message({
+    args: { approval: str, approved: bool, reason: str.default("") },
+    returns: maybe(ChatReply),
+    allow: mayChat,
+    run(doc, ctx, { approval, approved, reason }) {
+      if (!doc.approvals.includes(approval)) throw new UnknownApproval();
+      doc.approvals.splice(doc.approvals.indexOf(approval), 1);
+      const message = doc.messages.get(doc.reply);
+      doc.chat_bytes -= messageBytes(message);
+      message.decisions.push({ id: approval, approved, reason: truncated(reason), by: ctx.sender });
+      doc.chat_bytes += messageBytes(message);
+      return doc.approvals.length > 0 ? null : startReply(doc, ctx);
+    },
+  });
+
+  const stop_reply = chat.message({
+    args: { id: str.default("") },
+    allow: mayChat,
+    run(doc, ctx, { id }) {
+      if (doc.reply_state !== "idle" && (id === "" || id === doc.reply)) endReply(doc, ctx, "stopped");
+    },
+  });
+
+  const claim_reply = chat.message({
+    returns: int,
+    allow: isAssistant,
+    run(doc) {
+      if (doc.reply_state !== "asked") return 0;
+      doc.reply_state = "claimed";
+      doc.reply_ticks_left = LEASE_TICKS;
+      return doc.reply_attempt;
+    },
+  });
+
+  const append_reply = chat.message({
+    args: { attempt: int, chunks: str },
+    returns: bool,
+    allow: isAssistant,
+    run(doc, ctx, { attempt, chunks }) {
+      if (!holdsLease(doc, attempt)) return false;
+      doc.reply_ticks_left = LEASE_TICKS;
+      doc.reply_bytes_left -= bytes(chunks);
+      if (doc.reply_bytes_left < 0) {
+        endReply(doc, ctx, "failed", "The reply is too long.");
+        return false;
+      }
+      if (chunks) doc.reply_chunks.push(chunks);
+      return true;
+    },
+  });
+
+  const finish_reply = chat.message({
+    args: { attempt: int, compacted: str, approvals: list(str) },
+    returns: bool,
+    allow: isAssistant,
+    run(doc, ctx, { attempt, compacted, approvals }) {
+      if (!holdsLease(doc, attempt)) return false;
+      endReply(doc, ctx, "done", "", compacted);
+      doc.approvals = approvals;
+      return true;
+    },
+  });
+
+  const fail_reply = chat.message({
+    args: { attempt: int, error: str },
+    allow: isAssistant,
+    run(doc, ctx, { attempt, error }) {
+      if (holdsLease(doc, attempt)) endReply(doc, ctx, "failed", truncated(error));
+    },
+  });
+
+  const check_lease = chat.alarm({
+    run(doc, ctx) {
+      if (--doc.reply_ticks_left > 0) return;
+      if (doc.reply_state === "claimed" && doc.reply_attempts_left > 0) startAttempt(doc, ctx);
+      else endReply(doc, ctx, "failed", "The assistant is not responding.");
+    },
+  });
+
+  const worker_returned = chat.answer({ value: bool, run() {} });
+
+  function addMessage(doc, fields) {
+    const message = { previous: doc.reply, error: "", decisions: [], ...fields };
+    doc.chat_bytes += messageBytes(message);
+    if (doc.chat_bytes >= bytesMax) throw new ConversationFull();
+    doc.reply = doc.messages.put(message);
+  }
+
+  function rewind(doc, ctx, last) {
+    while (doc.reply !== last) {
+      const message = doc.messages.get(doc.reply);
+      if (message.role === "user" && message.author !== ctx.sender) throw new NotAuthor();
+      doc.chat_bytes -= messageBytes(message);
+      doc.reply = message.previous;
+      doc.messages.delete(message.id);
+    }
+  }
+
+  function addReply(doc, ctx) {
+    addMessage(doc, { id: ctx.newId(), role: "assistant", author: doc.assistant, content: "", status: "streaming" });
+    return startReply(doc, ctx);
+  }
+
+  function startReply(doc, ctx) {
+    doc.messages.get(doc.reply).status = "streaming";
+    doc.approvals = [];
+    doc.reply_attempts_left = ATTEMPTS_MAX;
+    startAttempt(doc, ctx);
+    ctx.every(TICK_MS, check_lease, {}, { id: "check_lease" });
+    return { id: doc.reply, attempt: doc.reply_attempt };
+  }
+
+  function startAttempt(doc, ctx) {
+    doc.reply_attempt++;
+    doc.reply_attempts_left--;
+    doc.reply_state = "asked";
+    doc.reply_ticks_left = CLAIM_TICKS;
+    doc.reply_chunks = [];
+    doc.reply_bytes_left = Math.min(MESSAGE_BYTES_MAX - bytes(doc.messages.get(doc.reply).content), bytesMax - doc.chat_bytes);
+    ctx.cancel(worker_returned);
+    ctx.ask(doc.assistant, doc.reply, worker_returned, ASK_TIMEOUT_MS);
+  }
+
+  function endReply(doc, ctx, status, error = "", chunks = "") {
+    const message = doc.messages.get(doc.reply);
+    doc.chat_bytes -= messageBytes(message);
+    Object.assign(message, { content: message.content + (chunks || doc.reply_chunks.join("")), status, error });
+    doc.chat_bytes += messageBytes(message);
+    doc.reply_state = "idle";
+    ctx.cancel(check_lease);
+  }
+
+  return {
+    say, regenerate, decide, stop_reply, claim_reply, append_reply, finish_reply, fail_reply, check_lease, worker_returned,
+    ReplyInProgress, ConversationFull, InvalidMessage, NotAuthor, UnknownApproval,
+  };
+}

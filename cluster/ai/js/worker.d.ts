@@ -1,0 +1,26 @@
+// Type declarations for "moot-client/ai/worker".
+
+import type { ModelMessage, UIMessageChunk } from "ai";
+import type { ChatHandle, MootMessage } from "./transport.js";
+
+export interface ReplyRequest {
+  /** The conversation, ready for `streamText`. */
+  messages: ModelMessage[];
+  /** The same conversation with each message's author. */
+  uiMessages: MootMessage[];
+  /** Aborted when a user stops the reply, or this worker loses the lease. */
+  abortSignal: AbortSignal;
+}
+
+/** The result of `streamText`, or a stream of UI message chunks. */
+export type ReplyOutput = { toUIMessageStream(): AsyncIterable<UIMessageChunk> } | AsyncIterable<UIMessageChunk>;
+
+/**
+ * Writes the reply that a chat document has asked for, and resolves to whether this call completed it. `generate` is not called if
+ * another worker is writing the reply. An `error` chunk fails the reply with its text. An exception fails the reply with a generic
+ * message, and propagates.
+ */
+export declare function replyWith(
+  ask: { document: ChatHandle; signal: AbortSignal },
+  generate: (request: ReplyRequest) => ReplyOutput | PromiseLike<ReplyOutput>,
+): Promise<boolean>;

@@ -1,0 +1,189 @@
+"""Tests of the chat base in the simulator. Each runs against both the Python and the TypeScript version."""
+
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+
+from cluster import Refused
+from cluster.documents.typescript.building import build
+from cluster.errors import HandlerRefused, PermissionDenied
+from cluster.replay.timeline import steps
+from tests.editors.chat.project import chat_project
+
+LEASE = timedelta(seconds=10)
+
+
+@pytest.fixture(scope="module", params=["python", pytest.param("typescript", marks=pytest.mark.slow)])
+def source(request, tmp_path_factory):
+    if request.param == "python":
+        return Path(__file__).with_name("chats.py")
+    project = chat_project(tmp_path_factory.mktemp("chat"))
+    build(project)
+    return project / "build"
+
+
+@pytest.fixture
+def chat(simulate, source):
+    return simulate(source, by="ann@acme")
+
+
+def visitors(chat):
+    return map(chat.visitor, ("ann@acme", "bob@acme", "assistant@service"))
+
+
+def answer(assistant, content="reply\n", approvals=()):
+    assert assistant.finish_reply(attempt=assistant.claim_reply(), compacted=content, approvals=list(approvals))
+
+
+def rows(visitor, *names):
+    view, found = visitor.view(), []
+    id = view["reply"]
+    while id:
+        found.insert(0, tuple(view["messages"][id][name] for name in names))
+        id = view["messages"][id]["previous"]
+    assert len(found) == len(view["messages"])
+    return found
+
+
+def refusal(send, **parameters):
+    with pytest.raises((Refused, HandlerRefused)) as raised:
+        send(**parameters)
+    return raised.value.details["name"] if isinstance(raised.value, HandlerRefused) else type(raised.value).__name__
+
+
+def test_one_worker_holds_the_lease_for_as_long_as_it_renews_it(chat):
+    ann, bob, assistant = visitors(chat)
+    ann.say(id="1", text="hi")
+    assert (assistant.claim_reply(), assistant.claim_reply()) == (1, 0)
+    assistant.asks()[0].answer(False)
+    for _ in range(5):
+        chat.advance(LEASE / 2)
+        assert assistant.append_reply(attempt=1, chunks="")
+    chat.restart()
+    assert (assistant.claim_reply(), assistant.asks()) == (0, [])
+    assert refusal(bob.say, id="2", text="me too") == refusal(ann.regenerate, after="1") == "ReplyInProgress"
+
+
+def test_an_expired_lease_restarts_the_reply_and_fences_the_worker(chat):
+    ann, _, assistant = visitors(chat)
+    ann.say(id="1", text="hi")
+    assistant.append_reply(attempt=assistant.claim_reply(), chunks="old\n")
+    chat.advance(LEASE)
+    assert (len(assistant.asks()), assistant.claim_reply()) == (1, 2)
+    assert not assistant.append_reply(attempt=1, chunks="old\n")
+    assert not assistant.finish_reply(attempt=1, compacted="old\n", approvals=[])
+    assistant.fail_reply(attempt=1, error="old")
+    assert assistant.append_reply(attempt=2, chunks="new\n")
+    ann.stop_reply(id="an earlier reply")
+    assert assistant.append_reply(attempt=2, chunks="more\n")
+    ann.stop_reply()
+    assert not assistant.append_reply(attempt=2, chunks="late\n")
+    assert rows(ann, "content", "status") == [("hi", "done"), ("new\nmore\n", "stopped")]
+    assert chat.replay().equal
+
+
+@pytest.mark.parametrize(("claims", "wait"), [(0, timedelta(minutes=1)), (3, timedelta())])
+def test_a_reply_fails_without_a_worker_that_survives(chat, claims, wait):
+    ann, _, assistant = visitors(chat)
+    ann.say(id="1", text="hi")
+    for _ in range(claims):
+        assert assistant.claim_reply()
+        chat.advance(LEASE)
+    chat.advance(wait)
+    assert rows(ann, "status", "error")[-1] == ("failed", "The assistant is not responding.")
+    assert assistant.claim_reply() == 0
+
+
+@pytest.mark.parametrize(
+    ("who", "channel", "parameters"),
+    [
+        ("ann@acme", "claim_reply", {}),
+        ("ann@acme", "append_reply", {"attempt": 1, "chunks": "x"}),
+        ("ann@acme", "finish_reply", {"attempt": 1, "compacted": "x", "approvals": ["x"]}),
+        ("ann@acme", "fail_reply", {"attempt": 1, "error": "x"}),
+        ("reader@acme", "say", {"id": "x", "text": "x"}),
+        ("reader@acme", "regenerate", {"after": "x"}),
+        ("reader@acme", "stop_reply", {}),
+        ("assistant@service", "decide", {"approval": "x", "approved": True}),
+    ],
+)
+def test_each_message_needs_its_role(chat, who, channel, parameters):
+    with pytest.raises(PermissionDenied):
+        chat.visitor(who).send(channel, parameters)
+
+
+def test_only_readers_see_the_conversation(chat):
+    ann, _, assistant = visitors(chat)
+    reader, other = chat.visitor("reader@acme").watch(), chat.visitor("eve@acme").watch()
+    ann.say(id="secret", text="secret")
+    assistant.append_reply(attempt=assistant.claim_reply(), chunks="secret")
+    assistant.finish_reply(attempt=1, compacted="secret", approvals=["secret"])
+    assert reader.view == ann.view()
+    assert not any(b"secret" in received for received in other.received)
+
+
+def test_users_edit_and_remove_only_their_own_messages(chat):
+    ann, bob, assistant = visitors(chat)
+    reply = ann.say(id="1", text="first")["id"]
+    answer(assistant)
+    bob.say(id="2", text="second")
+    answer(assistant)
+    for visitor, id in [(bob, "1"), (bob, reply), (ann, "1")]:
+        assert refusal(visitor.say, id=id, text="changed") == "NotAuthor"
+    assert refusal(ann.regenerate, after="1") == "NotAuthor"
+    assert refusal(ann.regenerate, after=reply) == refusal(ann.regenerate, after="3") == "InvalidMessage"
+    bob.say(id="2", text="edited")
+    answer(assistant)
+    ann.regenerate(after="2")
+    answer(assistant, "better\n")
+    assert rows(ann, "author", "content") == [
+        ("ann@acme", "first"),
+        ("assistant@service", "reply\n"),
+        ("bob@acme", "edited"),
+        ("assistant@service", "better\n"),
+    ]
+
+
+def test_each_open_approval_is_decided_once(chat):
+    ann, bob, assistant = visitors(chat)
+    reply = ann.say(id="1", text="pay")["id"]
+    answer(assistant, "calls\n", ["a", "b"])
+    assert ann.decide(approval="a", approved=True) is None
+    for approval in ("a", "invented"):
+        assert refusal(bob.decide, approval=approval, approved=False) == "UnknownApproval"
+    assert bob.decide(approval="b", approved=False, reason="no") == {"id": reply, "attempt": 2}
+    answer(assistant, "results\n", ["c"])
+    content, decisions = rows(ann, "content", "decisions")[-1]
+    assert content == "calls\nresults\n"
+    assert [(each["id"], each["approved"], each["by"]) for each in decisions] == [("a", True, ann.who), ("b", False, bob.who)]
+    ann.say(id="2", text="never mind")
+    assert refusal(ann.decide, approval="c", approved=True) == "UnknownApproval"
+
+
+def test_the_conversation_is_bounded_in_bytes(chat):
+    ann, _, assistant = visitors(chat)
+    for id, text in [("", "x"), ("x" * 101, "x"), ("1", "x" * 600_000)]:
+        assert refusal(ann.say, id=id, text=text) == "InvalidMessage"
+    for _ in range(3):  # an edit frees the space of what it removes
+        ann.say(id="1", text="é" * 30_000)
+        answer(assistant, "x" * 20_000)
+    assert refusal(ann.say, id="2", text="é" * 10_000) == "ConversationFull"
+    ann.say(id="2", text="short")
+    assert not assistant.append_reply(attempt=assistant.claim_reply(), chunks="é" * 10_000)
+    assert rows(ann, "status", "error")[-1] == ("failed", "The reply is too long.")
+
+
+@pytest.mark.slow
+def test_a_chunk_costs_the_same_in_a_long_conversation(chat):
+    ann, _, assistant = visitors(chat)
+    screen, sizes = ann.watch(), []
+    for number in range(20):
+        ann.say(id=str(number), text="hello")
+        assistant.append_reply(attempt=assistant.claim_reply(), chunks="chunk\n")
+        sizes.append(len(screen.received[-1]))
+        ann.stop_reply()
+    costs = [step.outcome.steps for step in steps(chat.history()) if step.row.get("channel") == "append_reply"]
+    assert len(costs) == 20
+    assert 0 < costs[-1] <= costs[0] + 5, "only the attempt's number has more digits"
+    assert sizes[-1] <= sizes[0] + 4, "only the position has more digits"

@@ -1,0 +1,172 @@
+"""Tests of `moot.ai.reply`, which run Python workers against a simulated chat document."""
+
+import asyncio
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+
+from cluster import ai
+from cluster.ai.messages import conversation, encode
+from cluster.workers import worker
+
+CALL = {"toolCallId": "call", "toolName": "pay", "input": {"cents": 5}}
+REQUEST = [
+    {"type": "tool-input-available", **CALL},
+    {"type": "tool-approval-request", "toolCallId": "call", "approvalId": "approval"},
+]
+
+
+@pytest.fixture
+def chat(simulate):
+    return simulate(Path(__file__).with_name("chats.py"), by="ann@acme")
+
+
+def serve(chat, generate):
+    @worker("assistant@service")
+    async def assistant(request: str, ask) -> bool:
+        return await ai.reply(ask, generate)
+
+    chat.workers(assistant)
+    return chat.visitor("ann@acme")
+
+
+def last(visitor):
+    view = visitor.view()
+    row = view["messages"][view["reply"]]
+    return row["status"], row["error"], ai.text_of(conversation(view)[-1])
+
+
+def test_a_reply_streams_in_batches_and_is_stored_compactly(chat):
+    prompts = []
+
+    async def generate(messages):
+        prompts.append([(each["role"], each["metadata"]["author"], ai.text_of(each)) for each in messages])
+        for word in range(50):
+            await asyncio.sleep(0.01)
+            yield f"{word}\u2028\n"
+
+    ann, text = serve(chat, generate), "".join(f"{word}\u2028\n" for word in range(50))
+    screen = chat.visitor("bob@acme").watch()
+    ann.say(id="1", text="count")
+    assert last(ann) == ("done", "", text)
+    assert 5 < len(screen.view["reply_chunks"]) < 20
+    assert screen.view["messages"][screen.view["reply"]]["content"].count("text-delta") == 1
+    ann.say(id="2", text="again")
+    assert prompts[1] == [
+        ("user", "ann@acme", "count"),
+        ("assistant", "assistant@service", text),
+        ("user", "ann@acme", "again"),
+    ]
+    assert chat.replay().equal
+
+
+def test_a_silent_model_keeps_the_lease(chat):
+    async def generate(messages):
+        await asyncio.sleep(25)
+        yield "at last"
+
+    ann = serve(chat, generate)
+    ann.say(id="1", text="think")
+    assert (last(ann), ann.view()["reply_attempt"]) == (("done", "", "at last"), 1)
+
+
+def test_a_stop_cancels_the_model_and_keeps_the_partial_reply(chat):
+    ended = []
+
+    async def generate(messages):
+        yield "so far"
+        await asyncio.sleep(0.5)
+        chat.visitor("bob@acme").stop_reply()
+        try:
+            await asyncio.sleep(5)
+        except asyncio.CancelledError:
+            ended.append("cancelled")
+            raise
+
+    ann = serve(chat, generate)
+    ann.say(id="1", text="go")
+    assert (last(ann), ended) == (("stopped", "", "so far"), ["cancelled"])
+
+
+@pytest.mark.parametrize(
+    ("failure", "shown"),
+    [
+        (RuntimeError("the key sk-1 is invalid"), "An error occurred."),
+        ({"type": "data-number", "data": float("nan")}, "An error occurred."),
+        ({"type": "error", "errorText": "No credit."}, "No credit."),
+        ("x" * 100_000, "The reply is too long."),
+    ],
+    ids=["exception", "not JSON", "chunk", "too long"],
+)
+def test_a_failure_reaches_the_viewers_and_is_not_retried(chat, failure, shown):
+    calls = []
+
+    async def generate(messages):
+        calls.append(messages)
+        yield "so far"
+        await asyncio.sleep(0.5)
+        if isinstance(failure, Exception):
+            raise failure
+        yield failure
+
+    ann = serve(chat, generate)
+    ann.say(id="1", text="go")
+    chat.advance(timedelta(minutes=2))
+    assert (last(ann), len(calls)) == (("failed", shown, "so far"), 1)
+
+
+def test_a_second_delivery_of_the_ask_does_not_call_the_model(chat):
+    chat.visitor("ann@acme").say(id="1", text="go")
+    chat.visitor("assistant@service").claim_reply()
+    calls = []
+    ann = serve(chat, calls.append)
+    chat.advance(timedelta(seconds=1))
+    assert (calls, chat.visitor("assistant@service").asks(), last(ann)[0]) == ([], [], "streaming")
+
+
+@pytest.mark.parametrize(("approved", "state"), [(True, "output-available"), (False, "output-denied")])
+def test_a_decision_continues_the_reply(chat, approved, state):
+    async def generate(messages):
+        if messages[-1]["role"] == "user":
+            for item in ("May I? ", *REQUEST):
+                yield item
+        else:
+            part = messages[-1]["parts"][-1]
+            assert (part["type"], part["state"], part["input"]) == ("tool-pay", "approval-responded", {"cents": 5})
+            outcome = {"type": "tool-output-available", "output": 1} if part["approval"]["approved"] else {}
+            yield {"type": "tool-output-denied", "toolCallId": "call", **outcome}
+            yield part["approval"]["reason"]
+
+    ann = serve(chat, generate)
+    ann.say(id="1", text="pay")
+    ann.decide(approval="approval", approved=approved, reason="Because.")
+    assert last(ann) == ("done", "", "May I? Because.")
+    assert [part["state"] for part in conversation(ann.view())[1]["parts"] if "state" in part] == [state]
+
+
+def test_an_abandoned_tool_call_is_reported_to_the_model_as_interrupted(chat):
+    states = []
+
+    async def generate(messages):
+        states.extend(part["state"] for each in messages for part in each["parts"] if "state" in part)
+        for chunk in REQUEST:
+            yield chunk
+
+    ann = serve(chat, generate)
+    ann.say(id="1", text="pay")
+    ann.say(id="2", text="never mind")
+    assert states == ["output-error"]
+
+
+def test_only_deltas_of_the_same_part_are_merged():
+    deltas = [("text", "a", "1"), ("text", "a", "2"), ("text", "b", "3"), ("reasoning", "b", "4")]
+    chunks = [{"type": f"{kind}-delta", "id": id, "delta": delta} for kind, id, delta in deltas]
+    assert encode([*chunks, {"type": "start-step"}, {"type": "start-step"}]).split("\n") == [
+        '{"type":"text-delta","id":"a","delta":"12"}',
+        '{"type":"text-delta","id":"b","delta":"3"}',
+        '{"type":"reasoning-delta","id":"b","delta":"4"}',
+        '{"type":"start-step"}',
+        '{"type":"start-step"}',
+        "",
+    ]
