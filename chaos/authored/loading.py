@@ -21,7 +21,7 @@ class NoSuchTest(Exception):
 
 @cache
 def load_test(place: str) -> Declaration:
-    """Load the test at `FILE::CLASS`. The class may be omitted if the file has only one test.
+    """Load the test at `FILE::CLASS`, which the file defines or imports. The class may be omitted if the file defines only one.
 
     Raises NoSuchTest, even if the cause is an import error, and the errors of `read_declaration`.
     """
@@ -36,7 +36,7 @@ def load_test(place: str) -> Declaration:
     tests = {
         name: value
         for name, value in vars(module).items()
-        if isinstance(value, type) and issubclass(value, Chaos) and value.__module__ == module.__name__
+        if isinstance(value, type) and issubclass(value, Chaos) and (value.__module__ == module.__name__ or name == wanted)
     }
     if not wanted and len(tests) == 1:
         (wanted,) = tests

@@ -29,7 +29,11 @@ from typer.main import get_command
 
 from cluster.cli import app
 from cluster.errors import ConfigurationInvalid
-from cluster.foundation import config
+
+try:
+    from cluster.foundation import config
+except ModuleNotFoundError:  # the code of a release before 0.5
+    from cluster import config
 
 MODULES: Final = ("", ".chaos", ".client", ".errors", ".pytest_plugin", ".simulate", ".sync", ".workers")
 """The public modules, relative to `cluster`, which is also named `moot`. Without `__all__`, all definitions count."""

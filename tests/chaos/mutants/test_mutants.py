@@ -170,7 +170,7 @@ def test_every_mutant_has_a_name_a_layer_and_a_description() -> None:
 def test_the_intended_checkers_exist() -> None:
     """Otherwise a renamed checker would count as one that only stumbles."""
     source = "\n".join(path.read_text() for path in (Path(__file__).parents[3] / "chaos").rglob("*.py"))
-    known = set(re.findall(r'(?:Violation\(\s*|CHECKER: Final = |Orders\(world, .*)"([a-z_ ]+)"', source))
+    known = set(re.findall(r'(?:Violation\(\s*|CHECKER: Final = |OperatorClient\(world, .*)"([a-z_ ]+)"', source))
     assert {checker for checkers in MEANT.values() for checker in checkers} <= known
 
 

@@ -34,8 +34,12 @@ from cluster.documents.deploy import allowed_modules
 from cluster.documents.meter import METER, SEMANTICS, Exhausted, Fault
 from cluster.documents.sandbox import author_builtins
 from cluster.documents.sandbox.author_types import PREFIX, TYPES_BY_GUARD
-from cluster.documents.sandbox.rewrite.instrument import instrument
 from cluster.documents.source import parsed
+
+try:
+    from cluster.documents.sandbox.rewrite.instrument import instrument
+except ModuleNotFoundError:  # the code of a release before 0.5
+    from cluster.documents.sandbox.instrument import instrument
 
 STEPS = 20_000
 MEMORY_MAX = 1 << 29
