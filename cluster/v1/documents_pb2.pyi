@@ -1735,19 +1735,31 @@ class Answer(_message.Message):
 
     ASK_FIELD_NUMBER: _builtins.int
     VALUE_FIELD_NUMBER: _builtins.int
+    IDEMPOTENCY_KEY_FIELD_NUMBER: _builtins.int
+    REFUSED_FIELD_NUMBER: _builtins.int
     ask: _builtins.str
     """The ID of the ask."""
     value: _builtins.bytes
     """The answer, as JSON of the type that the ask's handler accepts."""
+    idempotency_key: _builtins.bytes
+    """An optional idempotency key, as in `AnswerRequest`. An answer with a key has no `sequence`, and is not ordered with the
+    session's other writes. Gateways before 0.5 reject it with INVALID_REQUEST.
+    """
+    refused: _builtins.str
+    """If not empty, the ask is closed without an answer, and this is the reason, as in `RefuseRequest`. Requires
+    `idempotency_key`.
+    """
     def __init__(
         self,
         *,
         ask: _builtins.str = ...,
         value: _builtins.bytes = ...,
+        idempotency_key: _builtins.bytes = ...,
+        refused: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["ask", b"ask", "value", b"value"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ask", b"ask", "idempotency_key", b"idempotency_key", "refused", b"refused", "value", b"value"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2131,6 +2143,7 @@ class Opened(_message.Message):
     PRINCIPAL_FIELD_NUMBER: _builtins.int
     TOKEN_EXPIRES_MS_FIELD_NUMBER: _builtins.int
     TAKES_USERS_FIELD_NUMBER: _builtins.int
+    TAKES_WORK_FIELD_NUMBER: _builtins.int
     frame_bytes_max: _builtins.int
     """The maximum size of a request frame, in bytes."""
     operations_max: _builtins.int
@@ -2155,6 +2168,8 @@ class Opened(_message.Message):
     """
     takes_users: _builtins.bool
     """Whether the gateway supports `Sessions`."""
+    takes_work: _builtins.bool
+    """Whether the connection can also carry a `Work` stream, in frames with the member `work`. Set only on WebSockets."""
     @_builtins.property
     def gateways(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The gateways of other nodes, as `host:port`, to which the client can fail over if this gateway and all of the client's
@@ -2176,10 +2191,11 @@ class Opened(_message.Message):
         principal: _builtins.str = ...,
         token_expires_ms: _builtins.int = ...,
         takes_users: _builtins.bool = ...,
+        takes_work: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "frame_bytes_max", b"frame_bytes_max", "gateways", b"gateways", "open_operations_max", b"open_operations_max", "operations_max", b"operations_max", "payload_bytes_max", b"payload_bytes_max", "principal", b"principal", "takes_runs", b"takes_runs", "takes_users", b"takes_users", "time_ms", b"time_ms", "token_expires_ms", b"token_expires_ms", "watches_max", b"watches_max"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "frame_bytes_max", b"frame_bytes_max", "gateways", b"gateways", "open_operations_max", b"open_operations_max", "operations_max", b"operations_max", "payload_bytes_max", b"payload_bytes_max", "principal", b"principal", "takes_runs", b"takes_runs", "takes_users", b"takes_users", "takes_work", b"takes_work", "time_ms", b"time_ms", "token_expires_ms", b"token_expires_ms", "watches_max", b"watches_max"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -13,13 +13,12 @@ from __future__ import annotations
 import asyncio
 import json
 from collections import OrderedDict
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import msgspec
 
 from cluster.documents.runtime import UNDO_PREFIX
 from cluster.errors import InvalidRequest, PermissionDenied, TooLarge, Unavailable
-from cluster.foundation.http2.server.call import Call
 from cluster.foundation.session.operations import Delta, Kind, Operation, Reply
 from cluster.ids import check_key, check_space
 from cluster.router.auth.identity import Caller
@@ -67,10 +66,26 @@ class _LeaseReply(msgspec.Struct):
 _decode = msgspec.json.Decoder(_LeaseReply).decode
 
 
-class Worker:
-    """The gateway's side of one worker's gRPC stream. It leases asks from all shards and forwards them to the worker."""
+class WorkStream(Protocol):
+    """The transport of a `Work` stream: a gRPC call, or frames on a WebSocket."""
 
-    def __init__(self, backend: Backend, caller: Caller, call: Call, proof: StreamToken | None = None) -> None:
+    def peer(self) -> str:
+        """The worker's address."""
+        ...
+
+    async def read(self) -> Any:
+        """Return the next `WorkRequest`, or None at the end of the stream."""
+        ...
+
+    async def write(self, message: wire.WorkResponse, /) -> None:
+        """Send a message to the worker."""
+        ...
+
+
+class Worker:
+    """The gateway's side of one worker's stream. It leases asks from all shards and forwards them to the worker."""
+
+    def __init__(self, backend: Backend, caller: Caller, call: WorkStream, proof: StreamToken | None = None) -> None:
         self._proof = proof
         self._backend = backend
         self._caller = caller

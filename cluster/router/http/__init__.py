@@ -15,6 +15,7 @@ fast_parser.py         a fast parser for complete, common HTTP/1.1 requests
 fast_path.py           the fast path for common requests, without a task or ASGI
 date.py                the Date header
 websocket_sessions.py  browser sessions over WebSockets, which survive a reconnect
+websocket_work.py      leases asks to a worker over its WebSocket session
 websocket_protocol.py  the sans-I/O server side of the WebSocket protocol
 client_files.py        serves the JavaScript client for browsers
 login_path.py          `/-/login`: login discovery for web pages

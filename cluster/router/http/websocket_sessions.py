@@ -49,6 +49,7 @@ from cluster.router.calls import Identity, has_account
 from cluster.router.grpc_errors import internal_failure
 from cluster.router.http import websocket_protocol
 from cluster.router.http.guard import Headers, Site, dialed_address, note_refusal, too_many_incomplete_requests
+from cluster.router.http.websocket_work import WebSocketWork, failure_frame
 from cluster.router.limits import Limits
 from cluster.router.sessions import frames
 from cluster.router.sessions.anonymous_throttle import AnonymousSessionThrottle
@@ -263,6 +264,7 @@ class WebSocketConnection:
         self._throttle: AnonymousSessionThrottle | None = None
         """Created when a client without an account opens a session."""
         self._session: Session | None = None
+        self._work: WebSocketWork | None = None
         self._caller: Caller | None = None
         """The caller that opened the session."""
         self._name = b""
@@ -412,6 +414,9 @@ class WebSocketConnection:
         taker = self._throttle or self._session
         if taker is not None and (send := frames.decode_send(text)) is not None and taker.take_send(send):
             return
+        if self._caller is not None and (work := frames.decode_work(text)) is not None:
+            self._take_work(self._caller, work)
+            return
         request, metadata = frames.decode_request(text)
         if self._session is None:
             self._open(request, metadata)
@@ -426,6 +431,14 @@ class WebSocketConnection:
             self._throttle.put(request)
         elif self._session is not None:
             self._session.take(request)
+
+    def _take_work(self, caller: Caller, request: wire.WorkRequest) -> None:
+        send = partial(self._write, Opcode.TEXT)
+        if self._stranger is not None:
+            send(failure_frame(failure_of(PermissionDenied("a guest or an anonymous visitor cannot be a worker", by="guests"))))
+        elif not self._over:
+            self._work = self._work or WebSocketWork(self._sessions.backend, caller, self.peer, send)
+            self._work.take(request)
 
     def _open(self, first: wire.SessionRequest, metadata: dict[str, str]) -> None:
         caller, sessions = self._prove(metadata), self._sessions
@@ -469,6 +482,7 @@ class WebSocketConnection:
 
     def _greet(self, opened: wire.SessionResponse) -> None:
         opened.opened.takes_runs = opened.opened.takes_users = False
+        opened.opened.takes_work = True
         self._write(Opcode.TEXT, frames.encode_message(opened))
 
     def _arrived(self) -> None:
@@ -593,6 +607,8 @@ class WebSocketConnection:
         """Stop all reading and writing. With `returning`, a resumable session stays open."""
         self._over = True
         self._throttle = None
+        if self._work is not None:
+            self._work.take(None)
         if self._proof is not None:
             self._proof.close()
         if self._session is None:

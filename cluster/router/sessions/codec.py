@@ -168,6 +168,8 @@ def session_operation(request: wire.Operation, kind: str, principal: str, sessio
         operation = add_operation(space, key, request.add.tally, request.add.amount or 1, principal)
         operation.id, operation.pin = request.id, _checked_pin(request.epoch)
         return operation
+    elif kind == "answer" and (request.answer.idempotency_key or request.answer.refused):
+        return _keyed_answer(request, principal, payload_bytes_max)
     elif kind == "answer":
         channel = ""
         payload = answer_payload(request.answer.ask, request.answer.value)
@@ -188,6 +190,18 @@ def session_operation(request: wire.Operation, kind: str, principal: str, sessio
         request.id, _WRITES[kind], space, key, principal, channel, payload, session, sequence, acked_through, epoch=pin
     )
     return _pinned_exactly(operation) if kind == "send" and send.exact_epoch else operation
+
+
+def _keyed_answer(request: wire.Operation, principal: str, payload_bytes_max: int) -> Operation:
+    """Convert an answer or a refusal that has an idempotency key instead of a sequence number."""
+    answer = request.answer
+    if request.sequence or not answer.idempotency_key:
+        raise InvalidRequest("an answer with `idempotency_key` or `refused` must have the key, and no `sequence`")
+    payload = refusal_payload(answer.ask, answer.refused) if answer.refused else answer_payload(answer.ask, answer.value)
+    limits = Limits(payload_bytes_max=payload_bytes_max)
+    operation = write_operation(Kind.ANSWER, request.document, "", payload, answer.idempotency_key, principal, limits)
+    operation.id = request.id
+    return operation
 
 
 def json_send_operation(request: Send, principal: str, session: bytes, payload_bytes_max: int) -> Operation:

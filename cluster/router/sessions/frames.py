@@ -19,6 +19,13 @@ seconds. The client reopens the same session, and reopens its watches under thei
 get new IDs. Close code 4001 means that the client will reconnect, and any other code ends the session immediately. Another
 principal that tries to resume the session gets PERMISSION_DENIED.
 
+If `opened` has `takes_work`, the connection can also carry one `Work` stream, which leases asks to a worker. Each of its
+messages is a frame of its own, in both directions. The leases end with the connection, even if the session is resumed.
+
+    {"work": {"open": {"space": "shop", "take": 8}}}, {"work": {"finished": [...]}}                        `WorkRequest`
+    {"work": {"asks": [...]}}                                                                              `WorkResponse`
+    {"work": {"error": {...}}}      the reason why the stream ends; the session continues
+
 Names and nesting follow documents.proto. Fields with default values may be omitted, and unknown members are ignored. Fields of
 type `bytes` contain JSON, which is embedded directly; only the session ID is hexadecimal. Enum values are words, such as "no"
 for `applied`. Protobuf's own JSON mapping would wrap every payload in base64, and is thirty times slower.
@@ -28,7 +35,8 @@ Invariant: malformed input raises InvalidRequest, however deeply it is nested.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any, Final
 
 import msgspec
@@ -93,7 +101,12 @@ class _SendFrame(Struct, forbid_unknown_fields=True, gc=False):
     operations: tuple[Send]
 
 
+class _WorkFrame(Struct, forbid_unknown_fields=True, gc=False):
+    work: Raw
+
+
 _send_frame = msgspec.json.Decoder(_SendFrame).decode
+_work_frame = msgspec.json.Decoder(_WorkFrame).decode
 
 
 def decode_send(text: bytes) -> Send | None:
@@ -104,20 +117,38 @@ def decode_send(text: bytes) -> Send | None:
         return None
 
 
+def decode_work(text: bytes) -> wire.WorkRequest | None:
+    """Decode a message of the `Work` stream, or return None for any other frame. Raises like `decode_request`."""
+    try:
+        message = _work_frame(text).work
+    except (msgspec.MsgspecError, ValueError, RecursionError):
+        return None
+    request = wire.WorkRequest()
+    with _decoding():
+        fill(request, message)
+    return request
+
+
 def decode_request(text: bytes) -> tuple[wire.SessionRequest, dict[str, str]]:
     """Decode a client's frame and its metadata. Raises InvalidRequest, or TooLarge if a list is too long."""
     request = wire.SessionRequest()
-    try:
+    with _decoding():
         members = _members(text)
         if RUNS in members:
             raise InvalidRequest("`sends` is not supported over WebSockets: use `operations`")
         metadata = _metadata(members.pop(METADATA, HELLO))
         _fill_members(request, members)
+    return request, metadata
+
+
+@contextmanager
+def _decoding() -> Iterator[None]:
+    try:
+        yield
     except RecursionError:
         raise InvalidRequest("the frame is nested too deeply") from None
     except (msgspec.MsgspecError, ValueError, TypeError) as error:  # ValueError includes invalid UTF-8
         raise InvalidRequest(f"cannot decode the frame: {error}") from None
-    return request, metadata
 
 
 def fill(message: Message, text: bytes | Raw) -> None:

@@ -5,6 +5,7 @@ Errors from the author's code include their traceback in the `frames` detail. A 
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Sequence
 from typing import Any
 
@@ -13,6 +14,7 @@ import msgspec
 from cluster.errors import InvalidRequest
 from cluster.foundation.session.failures import error_of
 from cluster.foundation.session.operations import Delta, Operation, Reply
+from cluster.ids import SYSTEM_SHARD, ShardId
 from cluster.router.backend import Deliver, Follow
 from cluster.simulate.node import SimulatedNode
 from cluster.tools.devserver.development_node import DevelopmentNode
@@ -25,11 +27,15 @@ class DevelopmentBackend:
     """
 
     ready = True
-    parts: Sequence[int] = ()
 
     def __init__(self, node: DevelopmentNode, changed: Callable[[], None]) -> None:
         self.node = node
         self.changed = changed
+
+    @property
+    def parts(self) -> Sequence[int]:
+        """See `cluster.router.backend.Backend`."""
+        return [each.shard for each in self.node.simulated.core.router.map.shards if each.shard != SYSTEM_SHARD]
 
     def open(self, deliver: Deliver, principal: str = "") -> DevelopmentStream:
         """See `cluster.router.backend.Backend`."""
@@ -53,6 +59,7 @@ class DevelopmentStream:
         self._backend = backend
         self._simulated = simulated
         self._deliver = deliver
+        self._is_worker = False
         self._number = simulated.open_stream(self._explained)
 
     def submit(self, operations: list[Operation]) -> None:
@@ -60,8 +67,11 @@ class DevelopmentStream:
         self._run(operations, [])
 
     def submit_to(self, part: int, operation: Operation) -> None:
-        """Never called, because this backend has no `parts` to scatter a query to."""
-        raise AssertionError(f"there is no part {part}")
+        """Run a worker's request for the asks of a shard."""
+        self._is_worker = True
+        operation.space = self._backend.node.space(operation.space)
+        self._simulated.submit_to(self._number, ShardId(part), operation)
+        self._run([], [])
 
     def grant(self, watch: int, credit_bytes: int) -> None:
         """Grant flow-control credit to a watch."""
@@ -80,7 +90,10 @@ class DevelopmentStream:
         for event in events:
             if event.failure is not None and (frames := self._simulated.frames_of(error_of(event.failure))):
                 event.failure = msgspec.structs.replace(event.failure, details={**event.failure.details, "frames": frames})
-        self._deliver(events)
+        if self._is_worker:  # it submits again as soon as it has a reply, and the node is not reentrant
+            asyncio.get_running_loop().call_soon(self._deliver, events)
+        else:
+            self._deliver(events)
 
     def _run(self, operations: list[Operation], grants: list[tuple[int, int]]) -> None:
         if self._backend.node.simulated is self._simulated:
