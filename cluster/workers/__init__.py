@@ -9,6 +9,7 @@ undo_asks.py     calls `undo` for an answer that a document accepted and then dr
 ledger.py        a worker process's in-memory record of the asks in progress
 task_backend.py  the interface to the source of asks
 in_memory.py     backends for a node in the same process
+js/              the same for Node.js: the npm entry point `moot-client/worker`
 loading.py       discovers a project's worker functions
 
 The asks come from a cluster (`cluster.client.worker_runner`), `moot dev`, or a test (`cluster.simulate`).

@@ -49,7 +49,7 @@ def write_package(folder: Path) -> None:
 def package_files() -> dict[str, bytes]:
     """The contents of the package, by file name."""
     static = resources.files("cluster.router") / "static"
-    modules = [*(static / "moot").iterdir(), *(static / name for name in (*PLUGIN, *HOOKS))]
+    modules = [*(static / "moot").iterdir(), *(static / name for name in ("node.js", *PLUGIN, *HOOKS))]
     files = {file.name: file.read_bytes() for file in modules if file.is_file()}
     library = (
         file for file in resources.files("cluster.documents.typescript").iterdir() if file.name.endswith((".js", ".d.ts"))
@@ -57,7 +57,8 @@ def package_files() -> dict[str, bytes]:
     files |= {f"{DOCUMENT}/{file.name}": file.read_bytes() for file in library}
     files |= {f"yjs/{file.name}": file.read_bytes() for file in (resources.files("cluster.yjs") / "js").iterdir()}
     files |= {f"ai/{file.name}": file.read_bytes() for file in (resources.files("cluster.ai") / "js").iterdir()}
-    entry = {"types": f"./{DOCUMENT}/client.d.ts", "default": "./moot.js"}
+    files |= {f"worker/{file.name}": file.read_bytes() for file in (resources.files("cluster.workers") / "js").iterdir()}
+    entry = {"types": f"./{DOCUMENT}/client.d.ts", "node": "./node.js", "default": "./moot.js"}
     described = {
         "name": NAME,
         "version": semantic(cluster.__version__),
@@ -74,13 +75,16 @@ def package_files() -> dict[str, bytes]:
             "./react": _entry("react"),
             "./document": _entry(f"{DOCUMENT}/document"),
             "./test": _entry(f"{DOCUMENT}/test"),
+            "./worker": _entry("worker/worker"),
             "./yjs": _entry("yjs/provider"),
             "./yjs/document": _entry("yjs/document"),
         },
         "types": entry["types"],
         "files": sorted(files),
         "sideEffects": False,
-        "peerDependenciesMeta": {name: {"optional": True} for name in ("@ai-sdk/react", "ai", "react", "y-protocols", "yjs")},
+        "peerDependenciesMeta": {
+            name: {"optional": True} for name in ("@ai-sdk/react", "ai", "react", "ws", "y-protocols", "yjs")
+        },
     }
     return {**files, "package.json": json.dumps(described, indent=2).encode() + b"\n", "README.md": README.encode()}
 

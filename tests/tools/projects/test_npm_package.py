@@ -38,6 +38,7 @@ def test_the_package_is_packed_and_imported(tmp_path: Path) -> None:
         "./react",
         "./document",
         "./test",
+        "./worker",
         "./ai",
         "./ai/document",
         "./ai/react",

@@ -38,7 +38,7 @@ const isActive = (client) => visible() || client.promises.size || client.watches
 
 /** A frame as text. Half a character, as `slice` leaves it of an emoji, becomes U+FFFD as in all that browsers send: JSON would
  * escape it, and no gateway reads that. */
-const encode = (frame) => JSON.stringify(frame).replace(/\\(ud...|.)/g, (escape) => (escape[2] ? "\ufffd" : escape));
+export const encode = (frame) => JSON.stringify(frame).replace(/\\(ud...|.)/g, (escape) => (escape[2] ? "\ufffd" : escape));
 
 /** The document whose page this is, from its address: /space/key/... */
 const ownName = () => (globalThis.location?.pathname ?? "").split("/").slice(1, 3).map(decodeURIComponent).join("/");
@@ -68,11 +68,12 @@ const isKnown = () => isInTab(LOGIN) || (globalThis.document && told("moot-user"
  * endsLogin: a callback that login.js sets.
  */
 export class Client {
-  constructor({ url = globalThis.location?.origin, principal, token, guest, warnUnsent = true, offline = false, traceparent }) {
+  constructor({ url = globalThis.location?.origin, principal, token, guest, warnUnsent = true, offline = false, traceparent, WebSocket = globalThis.WebSocket }) {
     const given = [url].flat().map((each) => new URL(PATH, each.replace(/^http/, "ws")).href);
     this.gateways = new Gateways(given, Math.random);
     this.as = principal ?? new URLSearchParams(globalThis.location?.search).get("as") ?? "";
     this.traceparent = traceparent;
+    this.Socket = WebSocket;
     this.guest = guest && told("moot-user") === undefined;
     this.token = token ?? (!this.as && (guest || isKnown()) ? this.identify : undefined);
     this.status = "connecting";
@@ -330,10 +331,10 @@ export class Client {
       clearTimeout(link.timer);
       const rounds = this.failures / this.gateways.order.length;
       link.timer = setTimeout(lost, OPEN_MS * Math.min(1 + rounds, OPEN_MAX));
-      link.socket = new WebSocket(url, SUBPROTOCOL);
+      link.socket = new this.Socket(url, SUBPROTOCOL);
     } catch (error) {
       fail(error); // there is no token at the moment, or the page's policy forbids the address
-      return globalThis.WebSocket || this.end({ reason: "UNAVAILABLE", message: "WebSocket is not defined", applied: "no" });
+      return this.Socket || this.end({ reason: "UNAVAILABLE", message: "WebSocket is not defined", applied: "no" });
     }
     link.socket.onopen = () => this.begin(link);
     link.socket.onmessage = ({ data }) => this.take(link, data);

@@ -1,0 +1,93 @@
+// The connection on which a worker leases the asks of one space and answers them. It is a session of its own, because leases end
+// with their connection. Reconnection, failover and token renewal are those of every client.
+
+import { encode } from "../client.js";
+import { NodeClient } from "../node.js";
+import { bytesOf } from "../session.js";
+
+const FIRST_ID = 2 ** 50; // above the IDs that the session assigns
+const REPLY_MS = 30_000;
+const REOPEN_MS = 1000;
+const LOST = { reason: "UNAVAILABLE", message: "the connection was lost", applied: "unknown", retryable: true };
+
+/**
+ * A second connection of a client, which closes with it.
+ *
+ * work: the `WorkOpen` of the stream, or undefined to send answers only.
+ * receive: called with each `LeasedAsk`.
+ */
+export class WorkConnection extends NodeClient {
+  calls = new Map();
+  lastCall = FIRST_ID;
+
+  constructor(client, work, receive) {
+    const { gateways, as: principal, token, actingAs, Socket: WebSocket } = client;
+    super({ url: gateways.given, principal, token, actingAs, WebSocket });
+    Object.assign(this, { work, receive });
+    if (client.isOver) this.end(client.error);
+    else client.over.signal.addEventListener("abort", () => this.end(client.error), { signal: this.over.signal });
+  }
+
+  /** Sends a session operation once, as soon as there is a connection. Resolves to the reply, which may have an `error`. */
+  call(operation) {
+    const excess = this.session.excess(bytesOf(operation.answer));
+    if (excess) return Promise.resolve({ error: excess });
+    const id = ++this.lastCall;
+    return new Promise((resolve) => {
+      const timer = setTimeout(() => settle({ error: LOST }), REPLY_MS);
+      const settle = (reply) => {
+        clearTimeout(timer);
+        this.calls.delete(id);
+        resolve(reply);
+      };
+      this.calls.set(id, { settle, frame: encode({ operations: [{ id, ...operation }] }) });
+      this.sendCalls();
+    });
+  }
+
+  sendCalls() {
+    for (const call of this.link?.isOpen ? this.calls.values() : []) {
+      if (!call.link) (call.link = this.link).socket.send(call.frame);
+    }
+  }
+
+  /** Ends a lease. The gateway ignores one that it does not hold. */
+  release({ document, ask }, afterMs) {
+    if (this.link?.isWorking) this.link.socket.send(encode({ work: { finished: [{ document, ask, after_ms: Math.round(afterMs) }] } }));
+  }
+
+  opened(link, told) {
+    super.opened(link, told);
+    if (link.isOver) return;
+    if (!told.takes_work) {
+      const message = `${link.url} runs a release before 0.5, which has no asks over WebSockets: upgrade it`;
+      return this.end({ reason: "INVALID_REQUEST", message, applied: "no" });
+    }
+    if (this.work && !link.isWorking) link.socket.send(encode({ work: { open: this.work } }));
+    link.isWorking = true;
+    this.sendCalls();
+  }
+
+  take(link, data) {
+    if (link !== this.link) return;
+    super.take(link, data);
+    const { work: { asks = [], error } = {}, events = [] } = JSON.parse(data);
+    for (const ask of asks) this.receive(ask);
+    if (error?.retryable) setTimeout(() => this.lost(link), REOPEN_MS).unref();
+    else if (error) this.end(error);
+    for (const { reply } of events) {
+      this.calls.get(reply.id)?.settle(reply);
+      if (reply.error?.reason === "LEADER_OUT_OF_REACH") this.move(reply.error);
+    }
+  }
+
+  drop(link, code) {
+    super.drop(link, code);
+    for (const call of this.calls?.values() ?? []) if (call.link === link) call.settle({ error: LOST });
+  }
+
+  end(error) {
+    super.end(error);
+    for (const { settle } of this.calls?.values() ?? []) settle({ error: { ...error, message: error.message, applied: "no" } });
+  }
+}
