@@ -1,14 +1,18 @@
 """Tests of `moot.ai.reply`, which run Python workers against a simulated chat document."""
 
 import asyncio
+import re
 from datetime import timedelta
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from cluster import ai
 from cluster.ai.messages import conversation, encode
 from cluster.workers import worker
+
+pytestmark = pytest.mark.slow
 
 CALL = {"toolCallId": "call", "toolName": "pay", "input": {"cents": 5}}
 REQUEST = [
@@ -170,3 +174,19 @@ def test_only_deltas_of_the_same_part_are_merged():
         '{"type":"start-step"}',
         "",
     ]
+
+
+def test_the_examples_of_the_manual_work_together(simulate, tmp_path):
+    page = (Path(__file__).parents[2] / "docs" / "authoring" / "ai-chat.md").read_text()
+    files = dict(re.findall(r"```python\n# (\w+\.py)\n(.*?)```", page, re.DOTALL))
+
+    async def stream(prompt):
+        yield prompt[-1]["content"].upper()
+
+    (tmp_path / "chats.py").write_text(files["chats.py"])
+    chat = simulate(tmp_path / "chats.py", by="ann@acme", guests=["bob@acme"])
+    names = {"__name__": __name__, "model": SimpleNamespace(stream=stream)}
+    exec(files["workers.py"], names)
+    chat.workers(names["assistant"])
+    chat.visitor("bob@acme").say(id="1", text="hello")
+    assert last(chat.visitor("ann@acme")) == ("done", "", "HELLO")

@@ -102,14 +102,19 @@ class MootTransport {
     };
     const update = (controller, view) => {
       const enqueue = (stored) => decode(stored).forEach((chunk) => controller.enqueue(chunk));
+      const row = view?.messages?.[id];
       const end = (errorText) => {
+        if (row && batches !== undefined) {
+          // If a continuation ends before its tool's result, `sendAutomaticallyWhen` must not find the decisions in the last step again.
+          if (known > 0 && row.status !== "done") controller.enqueue({ type: "start-step" });
+          controller.enqueue({ type: "message-metadata", messageMetadata: metadataOf(row) });
+        }
         if (errorText) controller.enqueue({ type: "error", errorText }); // `controller.error` would discard the queued chunks
         controller.close();
         leave();
       };
       if (document.error && document.error !== earlierError) return end(document.error.message);
       if (!view || view.reply_attempt < attempt) return;
-      const row = view.messages?.[id];
       if (!row) return end();
       const isStreaming = row.status === "streaming";
       if (batches === undefined) {
@@ -123,7 +128,6 @@ class MootTransport {
       if (view.reply_attempt !== attempt) return end(this.#followers > 0 ? "" : "The reply was restarted. Resume the stream.");
       while (batches < view.reply_chunks.length) enqueue(view.reply_chunks[batches++]);
       if (isStreaming) return;
-      controller.enqueue({ type: "message-metadata", messageMetadata: metadataOf(row) });
       this.#reported = attempt;
       end(row.error);
     };

@@ -1,0 +1,23 @@
+// A worker process that replies with `streamText`: node assistant.mjs MODEL_URL NODE_URL...
+
+import { once } from "node:events";
+
+import { createOpenAICompatible } from "@ai-sdk/openai-compatible";
+import { streamText, tool } from "ai";
+import { connect } from "moot-client";
+import { replyWith } from "moot-client/ai/worker";
+import { serve, worker } from "moot-client/worker";
+import { z } from "zod";
+
+const [baseURL, ...url] = process.argv.slice(2), principal = "assistant@service";
+const model = createOpenAICompatible({ name: "mock", baseURL })("mock");
+const pay = tool({
+  inputSchema: z.object({ cents: z.number() }),
+  needsApproval: true,
+  execute: ({ cents }, { abortSignal }) => (cents > 0 ? `paid ${cents}` : once(abortSignal, "abort")),
+});
+const reply = worker(principal, (request, ask) =>
+  replyWith(ask, ({ messages, abortSignal }) => streamText({ model, messages, abortSignal, tools: { pay }, onError() {} })));
+
+serve(connect({ url, principal }), "chats", [reply]);
+process.on("disconnect", () => process.exit());
