@@ -31,7 +31,7 @@ export class NodeClient extends Client {
 
   constructor({ url, ca, serverName, actingAs, WebSocket = (!ca && globalThis.WebSocket) || socketOfWs(ca, serverName), ...options }) {
     if (!url && !globalThis.location) throw new TypeError('connect needs a `url` outside a browser, such as "http://127.0.0.1:7400"');
-    super({ ...options, url, WebSocket: WebSocket ?? null });
+    super({ ...options, url, WebSocket });
     this.actingAs = actingAs;
   }
 

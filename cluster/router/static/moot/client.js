@@ -68,7 +68,7 @@ const isKnown = () => isInTab(LOGIN) || (globalThis.document && told("moot-user"
  * endsLogin: a callback that login.js sets.
  */
 export class Client {
-  constructor({ url = globalThis.location?.origin, principal, token, guest, warnUnsent = true, offline = false, traceparent, WebSocket = globalThis.WebSocket }) {
+  constructor({ url = globalThis.location?.origin, principal, token, guest, warnUnsent = true, offline = false, traceparent, WebSocket }) {
     const given = [url].flat().map((each) => new URL(PATH, each.replace(/^http/, "ws")).href);
     this.gateways = new Gateways(given, Math.random);
     this.as = principal ?? new URLSearchParams(globalThis.location?.search).get("as") ?? "";
@@ -331,10 +331,10 @@ export class Client {
       clearTimeout(link.timer);
       const rounds = this.failures / this.gateways.order.length;
       link.timer = setTimeout(lost, OPEN_MS * Math.min(1 + rounds, OPEN_MAX));
-      link.socket = new this.Socket(url, SUBPROTOCOL);
+      link.socket = new (this.Socket ?? WebSocket)(url, SUBPROTOCOL);
     } catch (error) {
       fail(error); // there is no token at the moment, or the page's policy forbids the address
-      return this.Socket || this.end({ reason: "UNAVAILABLE", message: "WebSocket is not defined", applied: "no" });
+      return this.Socket || globalThis.WebSocket || this.end({ reason: "UNAVAILABLE", message: "WebSocket is not defined", applied: "no" });
     }
     link.socket.onopen = () => this.begin(link);
     link.socket.onmessage = ({ data }) => this.take(link, data);
