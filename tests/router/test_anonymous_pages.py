@@ -44,6 +44,8 @@ async def test_an_unauthenticated_page_can_use_open_spaces(metadata: dict[str, s
         assert (await page.reply(1))["payload"] == {"count": 0}
         page.send({"operations": [{"id": 2, "document": {"space": "other", "key": "a"}, "read": {}}]})
         assert (await page.reply(2))["error"]["details"]["spaces"] == "pages"
+        page.send({"work": {"open": {"space": "pages"}}})
+        assert (await page.message())["work"]["error"]["reason"] == "PERMISSION_DENIED", "it cannot be a worker"
 
 
 async def test_discovering_that_login_is_required_is_not_an_authentication_failure(caplog: pytest.LogCaptureFixture) -> None:

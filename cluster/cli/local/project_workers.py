@@ -12,20 +12,23 @@ from pathlib import Path
 from typing import Final
 
 from cluster.cli.project.worker import GRACE_S
+from cluster.documents.typescript.building import is_typescript
 from cluster.foundation.import_alias import PACKAGE
 from cluster.foundation.text_files import toml_of
 from cluster.tools.local.local_cluster import LocalCluster, environment_of_children
+from cluster.tools.projects.node_workers import typescript_workers
 from cluster.workers.loading import worker_files
 
 END_S: Final = GRACE_S + 5
 
 
 def has_workers(folder: Path) -> bool:
-    """Whether a directory is a Moot project with @worker functions.
+    """Whether a directory is a Moot project with worker functions.
 
     Other directories are not searched, as they may be large.
     """
-    return is_python_project(folder) and bool(worker_files(folder))
+    is_project = is_python_project(folder) or is_typescript(folder)
+    return is_project and bool(typescript_workers(folder) or worker_files(folder))
 
 
 def is_python_project(folder: Path) -> bool:

@@ -44,7 +44,7 @@ def dev(
 
     The page is reachable only from this machine. Its URL selects the principals and the document:
     ?as=alice&as=ben&as=eve&key=lobby. Submit the first form on the page to create the document. Handler output appears in the
-    terminal, and @worker functions in the directory answer asks. Documents are kept in memory, and are lost on exit (Ctrl-C) or
+    terminal, and the directory's worker functions answer asks. Documents are kept in memory, and are lost on exit (Ctrl-C) or
     when the server restarts because a handler does not return.
 
     Exit codes: 0 normal exit, or the code is valid (--check). 2 the file cannot be read, or the port is in use. 4 the code is

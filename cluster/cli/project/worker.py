@@ -7,8 +7,9 @@ import contextlib
 import os
 import signal
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -19,13 +20,16 @@ from cluster.cli.output import command, err, failure_of, print_line, report, say
 from cluster.cli.project.worker_processes import LOOK_S, Supervisor
 from cluster.cli.standard_streams import outlive_hangups
 from cluster.client import Client
-from cluster.client.credentials import claims_of
+from cluster.client.credentials import Credentials, claims_of
 from cluster.client.worker_runner import WorkerPool
+from cluster.documents.deploy.project_spaces import space_paths
+from cluster.documents.typescript.building import is_typescript
 from cluster.errors import ClusterError, InvalidName, UnknownSpace
 from cluster.foundation import queued_output
 from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.ids import check_space
 from cluster.tools.local.connections import NamedCluster
+from cluster.tools.projects.node_workers import NodeWorkers, typescript_workers
 from cluster.workers.calls import traceback_of
 from cluster.workers.functions import Function
 from cluster.workers.loading import Project, load, worker_files
@@ -56,7 +60,7 @@ class _WorkerConfig:
 @command
 def worker(
     cluster: Cluster,
-    path: Annotated[Path, typer.Argument(help="Python file or directory with worker functions.")],
+    path: Annotated[Path, typer.Argument(help="Python file, TypeScript file or directory with worker functions.")],
     spaces: Annotated[
         list[str] | None,
         typer.Option(
@@ -69,7 +73,7 @@ def worker(
     concurrency: Annotated[
         int, typer.Option("--concurrency", help="Maximum number of concurrent calls per process.", min=1, max=CONCURRENCY_MAX)
     ] = CONCURRENCY,
-    reload: Annotated[bool, typer.Option("--reload", help="Restart when a Python file in the directory changes.")] = False,
+    reload: Annotated[bool, typer.Option("--reload", help="Restart when a source file in the directory changes.")] = False,
     until_stdin_closes: Annotated[
         bool,
         typer.Option("--until-stdin-closes", help="Stop when stdin closes, for example when the parent process exits."),
@@ -81,6 +85,9 @@ def worker(
     one created by `moot up`, a function can act as any principal. In other clusters, your token must belong to that principal
     or to a user with the `delegate` role.
 
+    If the directory has a file workers.ts, Node.js runs the worker functions that it exports, with a concurrency limit of their
+    own.
+
     The command prints a line for each function, and the traceback of each failure. On SIGTERM or Ctrl-C, it stops accepting
     asks, gives running functions 25 seconds to finish, and releases the remaining asks to other workers.
 
@@ -90,9 +97,9 @@ def worker(
     """
     if not path.exists():
         raise WrongUsage(f"there is no {path}", state="nothing was started")
-    if path.is_file() and path.suffix.lower() != ".py":
-        raise WrongUsage(f"{path} is not a .py file", state="nothing was started")
-    if not worker_files(path):
+    if path.is_file() and path.suffix.lower() != ".py" and not typescript_workers(path):
+        raise WrongUsage(f"{path} is not a .py file or a .ts file", state="nothing was started")
+    if not typescript_workers(path) and not worker_files(path):
         raise WrongUsage(f"{path} has no functions with @worker", next_step="from moot.workers import worker")
     for space in spaces or ():
         try:
@@ -143,13 +150,24 @@ async def _work(order: _WorkerConfig) -> None:
             client = await stack.enter_async_context(_client_of(order.way, principal))
             for space in spaces:
                 working.serve(client, space, functions)
+        node = None
+        if file := typescript_workers(order.path):
+            if not principals:
+                client = await stack.enter_async_context(reached(order.way))
+            listed = partial(_tell_typescript, spaces) if order.first else lambda _: None
+            node_workers = NodeWorkers(file, spaces, order.concurrency, partial(_access, order.way), listed, told)
+            node = asyncio.ensure_future(node_workers.run(stop))
+            node.add_done_callback(lambda _: stop.set())
         if order.first:
             _tell(project, spaces)
             stack.callback(asyncio.ensure_future(_tell_missing(client, spaces, told)).cancel)
         while not stop.is_set() and order.parent in (0, os.getppid()):
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(stop.wait(), LOOK_S)
+        stop.set()
         await working.stop(GRACE_S)
+        if node is not None:
+            await node
 
 
 def _stop(stop: asyncio.Event, number: int) -> None:
@@ -160,13 +178,16 @@ def _stop(stop: asyncio.Event, number: int) -> None:
 
 
 def _loaded(order: _WorkerConfig) -> tuple[Project, tuple[str, ...]]:
+    typescript = typescript_workers(order.path)
     try:
-        project = load(order.path)
+        project = Project((), ()) if typescript == order.path else load(order.path)
     except Exception as error:
         told = str(error) if type(error) is ValueError else traceback_of(error)
         raise WrongUsage(told, state="no function runs") from None
     spaces = order.spaces or project.spaces
-    if not project.functions:
+    if not spaces and (typescript or is_typescript(order.path)):
+        spaces = _declared_spaces(typescript.parent if typescript else order.path)
+    if not project.functions and not typescript:
         raise WrongUsage(f"{order.path} has no functions with @worker", next_step="from moot.workers import worker")
     if not spaces:
         raise WrongUsage(
@@ -175,13 +196,34 @@ def _loaded(order: _WorkerConfig) -> tuple[Project, tuple[str, ...]]:
     return project, spaces
 
 
+def _declared_spaces(project: Path) -> tuple[str, ...]:
+    """Return the spaces to which `moot deploy` deploys a project. Raises WrongUsage."""
+    from cluster.cli.space.deploy import read_bundle
+    from cluster.cli.space.deploy_edition import load as load_document
+    from cluster.simulate.importing import each_class
+
+    try:
+        classes = [each for path in space_paths(project) for each in each_class(read_bundle(path), load_document)]
+    except (ClusterError, CommandFailed) as error:
+        raise WrongUsage(f"cannot determine the space to serve: {error}", next_step="name it: --space shop") from None
+    return tuple(each.program.declaration.cls._moot_space for each in classes)
+
+
+def _tell_typescript(spaces: tuple[str, ...], functions: Mapping[str, str]) -> None:
+    for name, principal in functions.items():
+        _tell_function(name, principal, "requests", spaces)
+
+
 def _tell(project: Project, spaces: tuple[str, ...]) -> None:
     for function in project.functions:
-        if wants_json():
-            row = {"function": function.name, "principal": function.principal, "takes": function.takes.name}
-            print_line({**row, "spaces": list(spaces)})
-        else:
-            say(f"{function.name} answers {function.takes.name} for {function.principal} in {', '.join(spaces)}")
+        _tell_function(function.name, function.principal, function.takes.name, spaces)
+
+
+def _tell_function(name: str, principal: str, takes: str, spaces: tuple[str, ...]) -> None:
+    if wants_json():
+        print_line({"function": name, "principal": principal, "takes": takes, "spaces": list(spaces)})
+    else:
+        say(f"{name} answers {takes} for {principal} in {', '.join(spaces)}")
     sys.stdout.flush()
 
 
@@ -210,6 +252,23 @@ async def _client_of(way: NamedCluster, principal: str) -> AsyncIterator[Client]
     else:
         async with reached(way, principal) as client:
             yield client
+
+
+async def _access(way: NamedCluster, principal: str) -> dict[str, Any]:
+    """Return the options with which the JavaScript client acts as a principal, like `_client_of`. Raises ClusterError."""
+    try:
+        credentials, may_delegate = Credentials(**way.proof(principal)), False
+    except WrongUsage:
+        credentials, may_delegate = Credentials(**way.proof("")), True
+    token = dict(await credentials.metadata()).get("authorization", "").removeprefix("Bearer ")
+    options = {
+        "url": [f"{'https' if credentials.secure else 'http'}://{address}" for address in way.addresses],
+        "token": token,
+        "ca": credentials.ca,
+        "serverName": credentials.server_name,
+        "actingAs": may_delegate and await _subject(token) not in ("", principal) and principal,
+    }
+    return {name: value for name, value in options.items() if value}
 
 
 async def _subject(token: Any) -> str:

@@ -17,6 +17,7 @@ from typing import Final
 
 from cluster.documents.deploy.project_files import saved_files
 from cluster.foundation import queued_output
+from cluster.tools.projects.node_workers import SOURCES, typescript_workers
 
 LOOK_S: Final = 0.4
 AGAIN_S: Final = 1.0
@@ -105,7 +106,8 @@ class Supervisor:
         self._running = {}
 
     def _files(self) -> dict[Path, int]:
-        """Return the modification times of the project's Python files."""
+        """Return the modification times of the source files that workers may import."""
         if self._watched is None:
             return {}
-        return saved_files(self._watched if self._watched.is_dir() else self._watched.parent, ".py")
+        suffixes = (".py", *(SOURCES if typescript_workers(self._watched) else ()))
+        return saved_files(self._watched if self._watched.is_dir() else self._watched.parent, suffixes)

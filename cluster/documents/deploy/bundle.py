@@ -277,7 +277,7 @@ def _files(folder: Path, place: PurePosixPath) -> dict[str, bytes]:
             if not file.is_file() or (file.is_symlink() and not of_links) or (is_served and _is_misnamed(path)):
                 continue
             content = _read(file)
-            if not (path.endswith(".py") and has_workers(content)):
+            if not (path.endswith(".py") and has_workers(content)) and not _has_typescript_workers(path, content):
                 found[path] = content
     return found
 
@@ -404,6 +404,11 @@ def has_workers(source: bytes) -> bool:
     names = {f"{package}.{name}" for package in ("moot", "cluster") for name in ("workers", "yjs.compactor")}
     may_match = b"workers" in source or b"compactor" in source
     return may_match and not names.isdisjoint(vendoring.imported(source, "", package=False))
+
+
+def _has_typescript_workers(path: str, source: bytes) -> bool:
+    """Like `has_workers`, for a file of a Python package that may be in TypeScript."""
+    return path.endswith(".ts") and b"moot-client/worker" in source
 
 
 def _read(file: Path, bytes_max: int = FILE_BYTES_MAX) -> bytes:

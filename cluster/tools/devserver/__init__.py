@@ -5,6 +5,7 @@ saved_code.py        turns each save of the author's files into a deployment
 live_backend.py      the gateway backend through which the browser client uses the node
 viewer.py            one principal's subscription, for the JSON API
 workers.py           runs the project's worker functions
+node_workers.py      runs those in TypeScript
 server.py            serves the UI, the documents and the JSON API
 static/              the UI's HTML, CSS and JavaScript
 

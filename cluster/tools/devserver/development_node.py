@@ -283,6 +283,11 @@ class DevelopmentNode:
         check_key(key)
         return DocumentId(space, key)
 
+    @property
+    def spaces(self) -> list[str]:
+        """The spaces of the deployed document classes."""
+        return list(self._spaces)
+
     def space(self, name: str) -> str:
         """Resolve a space name. Both SPACE and the new name of a renamed class refer to the first space."""
         if name in self._spaces or not self._spaces:

@@ -75,6 +75,7 @@ from cluster.router.limits import Limits
 from cluster.router.sessions.session import STOPPING, Dependencies
 from cluster.tools.devserver.development_node import SPACE, DevelopmentNode, principal_of
 from cluster.tools.devserver.live_backend import DevelopmentBackend
+from cluster.tools.devserver.node_workers import DevelopmentNodeWorkers
 from cluster.tools.devserver.viewer import Viewer, error_body
 from cluster.tools.devserver.workers import DevelopmentWorkers
 from cluster.tools.web_pages import PAGE_RULES, PageServer, broken, event, one, refused
@@ -204,6 +205,7 @@ class DevelopmentServer:
     ) -> None:
         self._node = node
         self._workers = None if printed is None else DevelopmentWorkers(node, printed, self._notify)
+        self._node_workers: DevelopmentNodeWorkers | None = None
         self._told = told
         self._webhooks = webhooks
         self._look_at_files = look_at_files or node.look_at_files
@@ -255,6 +257,8 @@ class DevelopmentServer:
         config = settings_of(either, live=self._sessions)
         config.timeout_graceful_shutdown = STOP_TIMEOUT_S
         server = self._server = PageServer(config)
+        if self._workers is not None:
+            self._node_workers = DevelopmentNodeWorkers(self._node, f"http://{host}:{port}", self._workers.told)
         ticking = asyncio.create_task(self._tick(server))
         try:
             await server.serve(sockets=[listening])
@@ -262,6 +266,8 @@ class DevelopmentServer:
             self._sessions.leave(STOPPING)
             watches.leave()
             ticking.cancel()
+            if self._node_workers is not None:
+                await self._node_workers.close()
         if ticking.done() and not ticking.cancelled():
             ticking.result()
 
@@ -286,6 +292,8 @@ class DevelopmentServer:
                     passed_ms = 0
                     if self._workers is not None:
                         self._workers.look_at_files()
+                    if self._node_workers is not None:
+                        self._node_workers.look_at_files()
                     if self._look_at_files():
                         self._code_revision += 1
                         self._told(self._node.code())

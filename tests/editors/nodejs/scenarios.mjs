@@ -10,7 +10,7 @@ import { WebSocketServer } from "ws";
 
 const PAYMENTS = "payments@acme";
 const [name, given] = process.argv.slice(2);
-const { url, ca, tokens, space } = JSON.parse(given);
+const { url, ca, tokens, space, key, cents, expected } = JSON.parse(given);
 const clients = [];
 const retry = { firstMs: 10, mostMs: 20 };
 
@@ -131,6 +131,13 @@ const scenarios = {
     await shop.send("buy", { cents: 2 });
     assert.deepEqual([[...(await logOf(shop, 2))].sort(), calls], [["1", "2"], [1, 2]]);
     await pool.stop();
+  },
+
+  /** Another process answers. */
+  async purchase() {
+    const shop = await shopOf(key);
+    await shop.send("buy", { cents });
+    assert.deepEqual(await logOf(shop, 1), [expected]);
   },
 
   async denied() {

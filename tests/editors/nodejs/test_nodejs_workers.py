@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import json
 import shutil
+import signal
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -13,9 +15,11 @@ from pathlib import Path
 import pytest
 
 from chaos.live.processes import LiveCluster
+from cluster.cli.local.project_workers import has_workers
+from cluster.documents.deploy.bundle import from_path
 from cluster.tools.local.cluster_secrets import LocalClusterSecrets
 from cluster.tools.projects.npm_package import NAME, write_package
-from tests.cli.terminal import called
+from tests.cli.terminal import called, environment
 from tests.end_to_end.clusters import kept_running
 from tests.foreign.packages import install
 from tests.workers import parcels
@@ -25,6 +29,19 @@ pytestmark = pytest.mark.slow
 HERE = Path(__file__).parent
 SHOP = Path(parcels.__file__)
 PAYMENTS = "payments@acme"
+WORKERS = """
+import { worker } from "moot-client/worker";
+import { prefix } from "./prefix";
+
+export const charge = worker("payments@acme", async ({ cents }: { cents: number }, ask) => {
+  if (cents === 13 && ask.attempt === 1) process.exit(7);
+  if (cents === 15) {
+    console.log("running");
+    while (!(await ask.client.document("shop/signal").read().catch(() => false)));
+  }
+  return { number: prefix + cents };
+});
+"""
 
 
 @pytest.fixture(scope="module")
@@ -106,3 +123,83 @@ async def test_a_function_runs_once_behind_a_router_while_the_leader_is_killed(p
             assert await asyncio.to_thread(process.stdout.readline) == "running\n"
             await live.kill(await live.leader_of("shop", "failover"))
             succeeds(process)
+
+
+@pytest.fixture
+def shop(project: Path, request: pytest.FixtureRequest) -> Path:
+    """A Python document with a workers.ts."""
+    folder = project / request.node.originalname
+    folder.mkdir()
+    shutil.copy(SHOP, folder / "shop.py")
+    (folder / "pyproject.toml").write_text('[tool.moot]\ndocument = "shop.py"\n')
+    (folder / "workers.ts").write_text(WORKERS)
+    (folder / "prefix.ts").write_text('export const prefix: string = "a";')
+    return folder
+
+
+def moot(folder: Path, *arguments: str):
+    return running(sys.executable, "-m", "cluster", *arguments, cwd=folder, env=environment())
+
+
+def line_with(text: str, process: subprocess.Popen[str]) -> str:
+    lines = []
+    for line in process.stdout:
+        if text in line:
+            return line
+        lines.append(line)
+    pytest.fail("".join(lines))
+
+
+def test_moot_up_finds_a_workers_file_and_a_deployment_omits_it(shop: Path) -> None:
+    assert has_workers(shop)
+    (shop / "pyproject.toml").unlink()
+    (shop / "shop.py").rename(shop / "__init__.py")
+    assert [Path(name).name for name, _ in from_path(shop).files] == ["__init__.py", "prefix.ts"]
+
+
+@pytest.mark.extended
+def test_the_workers_file_has_valid_types(shop: Path) -> None:
+    with (shop / "workers.ts").open("a") as file:
+        file.write("""
+            declare const process: { exit(code: number): never };
+            // @ts-expect-error: undo may receive no answer
+            worker("a@b", (cents: number) => ({ cents }), { undo: (receipt) => receipt.cents });
+        """)
+    compiler = HERE.parent / "node_modules" / ".bin" / "tsc"
+    options = "--noEmit --strict --target es2022 --module preserve --moduleResolution bundler workers.ts"
+    with running(compiler, *options.split(), cwd=shop) as process:
+        succeeds(process)
+
+
+@pytest.mark.extended
+async def test_moot_worker_replaces_a_crashed_process_and_finishes_started_work(secure: LiveCluster, shop: Path) -> None:
+    settings = await access(secure)
+    with moot(shop, "worker", ".", "--data", str(secure.local.folder)) as process:
+        assert line_with("answers", process) == f"charge answers requests for {PAYMENTS} in shop\n"
+        with scenario(shop.parent, "purchase", key="crash", cents=13, expected="a13", **settings) as buyer:
+            succeeds(buyer)
+        line_with("exit code 7", process)
+        async with secure.client() as client:
+            document = client.document("shop", "stop")
+            await document.create()
+            await document.send("buy", {"cents": 15})
+            line_with("running", process)
+            process.send_signal(signal.SIGTERM)
+            await client.document("shop", "signal").create()
+            succeeds(process)
+            assert (await document.read()).value["log"] == ["a15"]
+
+
+@pytest.mark.extended
+def test_moot_dev_runs_the_file_again_after_each_save(shop: Path) -> None:
+    with moot(shop, "dev", ".", "--port", "0", "--json") as process:
+        url = json.loads(line_with('"url"', process))["url"].partition("/?")[0]
+        for prefix in "ab":
+            line_with(f"charge answers for {PAYMENTS}", process)
+            with scenario(shop.parent, "purchase", url=url, key=prefix, cents=1, expected=f"{prefix}1") as buyer:
+                succeeds(buyer)
+            (shop / "prefix.ts").write_text("export const prefix = ;")
+            assert "prefix.ts:1" in line_with("cannot load the worker functions", process)
+            (shop / "prefix.ts").write_text('export const prefix = "b";')
+        process.send_signal(signal.SIGINT)
+        succeeds(process)

@@ -57,6 +57,19 @@ async def test_a_page_creates_sends_and_watches() -> None:
         assert await page.message() == {}, "the answer to: are you there?"
 
 
+@pytest.mark.parametrize(
+    "members",
+    [
+        {"answer": {"ask": "a", "refused": "no"}},
+        {"answer": {"ask": "a", "idempotency_key": "k"}, "sequence": 1},
+    ],
+)
+async def test_a_keyed_answer_has_a_key_and_no_sequence(caller: Caller, members: dict[str, Any]) -> None:
+    async with session(caller.port) as page:
+        page.send(asked(1, **members))
+        assert "must have the key" in (await page.reply(1))["error"]["message"]
+
+
 async def test_a_closed_tab_leaves_nothing_behind(caller: Caller) -> None:
     async with session(caller.port) as page:
         page.send(asked(1, sequence=1, create={}))
@@ -78,6 +91,8 @@ async def test_a_closed_tab_leaves_nothing_behind(caller: Caller) -> None:
         (b'{"operations":' + b"[" * TOO_DEEP + b"]" * TOO_DEEP + b"}", "too deep"),
         (b'{"x":' + b"[" * TOO_DEEP + b"]" * TOO_DEEP + b"}", "too deep"),
         (b'{"operations":{}}', "cannot decode"),
+        (b'{"work":7}', "cannot decode"),
+        (b'{"work":{"open":{"take":-1}}}', "cannot decode"),
         (b'{"operations":[{"id":-1}]}', "cannot decode"),
         (b'{"operations":[{"id":1,"read":{"consistency":"whatever"}}]}', "cannot decode"),
         (b'{"metadata":{"moot-principal":["bob@acme"]}}', "cannot decode"),
