@@ -17,7 +17,8 @@ ROW_BYTES = 128
 INLINE_FILE_BYTES_MAX = 256 * 1024
 """Larger files are stored outside the document's state."""
 COMPACT_BYTES_MIN = 64 * 1024
-COMPACT_BYTES_MAX = 512 * 1024
+COMPACT_BYTES_MAX = 256 * 1024
+"""Clients copy `updates` for each new view, so the log stays short even if the snapshot is large."""
 TRIM_ROWS_MAX = 1_000
 ASK_TIMEOUT = timedelta(days=1)
 RETRY_DELAY = timedelta(minutes=1)

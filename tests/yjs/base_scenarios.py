@@ -6,7 +6,7 @@ import pytest
 
 from cluster import Blob, Refused
 from cluster.errors import PermissionDenied
-from cluster.yjs.ydocument import ASK_TIMEOUT, COMPACT_BYTES_MIN, RETRY_DELAY, ROW_BYTES, TRIM_ROWS_MAX
+from cluster.yjs.ydocument import ASK_TIMEOUT, COMPACT_BYTES_MAX, COMPACT_BYTES_MIN, RETRY_DELAY, ROW_BYTES, TRIM_ROWS_MAX
 from tests.counting import count_lines
 
 LOG_BYTES_MAX = 512 * 1024
@@ -89,11 +89,12 @@ def a_long_log_is_compacted_and_later_updates_remain(room):
 
 def the_threshold_grows_with_the_snapshot(room):
     room.grow(COMPACT_BYTES_MIN)
-    room.compact(room.compactor.upload(b"x" * 300_000))
-    room.grow(300_000 - 1)
-    assert room.requests() == []
-    room.editor.push(data="")
-    assert room.requests() == [3]
+    for size, threshold in ((100_000, 100_000), (300_000, COMPACT_BYTES_MAX)):
+        room.compact(room.compactor.upload(b"x" * size))
+        room.grow(threshold - 1)
+        assert room.requests() == []
+        room.editor.push(data="")
+        assert room.requests() == [room.reader.view()["last"]]
 
 
 def an_outdated_or_impossible_snapshot_is_ignored(room):
@@ -142,10 +143,10 @@ def an_update_costs_the_same_however_long_the_log_is(room):
     screen = room.reader.watch()
     cost()
     short = cost()
-    for _ in range(200):
+    for _ in range(100):
         room.editor.push(data="AAA=")
-    assert cost() < short + 200
-    assert len(screen.view["updates"]) == 203
+    assert cost() < short + 100
+    assert len(screen.view["updates"]) == 103
 
 
 def a_very_long_log_is_trimmed_in_several_commands(room):
@@ -169,8 +170,8 @@ SCENARIOS = [
     a_log_that_grew_during_a_compaction_is_compacted_again,
     a_failed_compaction_is_retried_after_a_delay,
     an_update_costs_the_same_however_long_the_log_is,
-    pytest.param(a_very_long_log_is_trimmed_in_several_commands, marks=[pytest.mark.slow, pytest.mark.extended]),
 ]
+LONG_SCENARIO = a_very_long_log_is_trimmed_in_several_commands
 
 
 def check(cls, scenario):

@@ -1,4 +1,4 @@
-"""Tests the Python base for Yjs documents, and that a bundle contains it. One scenario has `mark.slow`."""
+"""Tests the Python base for Yjs documents, and that a bundle contains it."""
 
 from pathlib import Path
 
@@ -8,12 +8,12 @@ from cluster.documents.deploy.bundle import from_path, from_source
 from cluster.simulate import load
 from cluster.simulate.importing import BundleFinder
 from cluster.yjs import ydocument
-from tests.yjs.base_scenarios import SCENARIOS, check
+from tests.yjs.base_scenarios import LONG_SCENARIO, SCENARIOS, check
 
 NOTE = Path(__file__).with_name("team_note.py")
 
 
-@pytest.mark.parametrize("scenario", SCENARIOS)
+@pytest.mark.parametrize("scenario", [*SCENARIOS, pytest.param(LONG_SCENARIO, marks=[pytest.mark.slow, pytest.mark.extended])])
 def test_the_python_base(scenario):
     check(load(NOTE), scenario)
 

@@ -6,7 +6,7 @@ import { anyone, blob, bool, days, int, maybe, minutes, principal, record, refus
 const ROW_BYTES = 128;
 const INLINE_FILE_BYTES_MAX = 256 * 1024;
 const COMPACT_BYTES_MIN = 64 * 1024;
-const COMPACT_BYTES_MAX = 512 * 1024;
+const COMPACT_BYTES_MAX = 256 * 1024;
 const LOG_BYTES_MAX = 4 * 1024 * 1024;
 const TRIM_ROWS_MAX = 1000;
 const ASK_TIMEOUT_MS = days(1);

@@ -1,5 +1,6 @@
-"""Tests the TypeScript base for Yjs documents, and the provider against a real node with a space for each language."""
+"""Tests the TypeScript base for Yjs documents, and the provider in Node.js and Chromium against a real node."""
 
+import asyncio
 import json
 import shutil
 import subprocess
@@ -12,14 +13,26 @@ from cluster.documents.typescript.building import build
 from cluster.simulate import load
 from cluster.tools.projects.npm_package import NAME, write_package
 from tests.documents.typescript.project import needs_node
-from tests.end_to_end.clusters import kept_running
+from tests.end_to_end.clusters import kept_running, run_moot
 from tests.foreign import packages
-from tests.yjs.base_scenarios import SCENARIOS, check
+from tests.project.code_blocks import ROOT, blocks
+from tests.tools.devserver.browser import CHROMIUM, browsing
+from tests.yjs.base_scenarios import LONG_SCENARIO, SCENARIOS, check
 
 pytestmark = needs_node
 
 HERE = Path(__file__).parent
 TIMEOUT_S = 300
+MANUAL = ROOT / "docs" / "authoring" / "yjs.md"
+SAMPLES = {block.split()[1]: block for block in blocks(MANUAL, "ts") if block.startswith("// ")}
+PAGE = """<!doctype html><meta charset="utf-8"><main></main><output></output><script type="module" src="page.js"></script>"""
+SWITCH = "if (sessionStorage.offline) WebSocket = function () { throw new Error('the network is down'); };"
+INDEXEDDB_FLUSHED = """new Promise((done) => {
+  indexedDB.open("notes/plan").onsuccess = ({ target }) => {
+    target.result.transaction("updates").objectStore("updates").count().onsuccess = () => done();
+  };
+})"""
+"""A read waits for the writes that were started before it."""
 
 
 def run(project, *command):
@@ -54,7 +67,7 @@ def cluster(project, tmp_path_factory):
     yield from kept_running(LiveCluster(tmp_path_factory.mktemp("cluster") / "data", 1, shards=1, http=True), spaces)
 
 
-@pytest.mark.parametrize("scenario", SCENARIOS)
+@pytest.mark.parametrize("scenario", [*SCENARIOS, pytest.param(LONG_SCENARIO, marks=pytest.mark.extended)])
 def test_the_typescript_base(typescript_note, scenario):
     check(typescript_note, scenario)
 
@@ -64,4 +77,58 @@ def test_the_provider(project, cluster, space):
     report = run(
         project, "node", "--test-reporter=tap", "scenarios.mjs", f"http://127.0.0.1:{cluster.nodes[0].http_port}", space
     )
-    assert f"# pass {(HERE / 'scenarios.mjs').read_text().count(chr(10) + 'scenario(')}\n" in report
+    count = (HERE / "scenarios.mjs").read_text().count("\nscenario(")
+    assert f"# pass {count}\n" in report
+
+
+@pytest.mark.extended
+def test_the_typescript_examples_type_check_and_build(project):
+    folder = project / "manual"
+    folder.mkdir()
+    for name, source in SAMPLES.items():
+        (folder / name).write_text(source)
+    (folder / "package.json").write_text(json.dumps({"type": "module", "moot": {"document": "note.ts"}}))
+    options = ["--noEmit", "--strict", "--skipLibCheck", "--target", "es2023", "--module", "preserve"]
+    run(folder, "node", "../node_modules/typescript/bin/tsc", *options, *SAMPLES, "../team_note.ts")
+    (folder / "node_modules").symlink_to(project / "node_modules")
+    note = load(folder).simulate(by="ann@acme")
+    assert [note.visitor(who).view().get("editable") for who in ("ann@acme", "bob@acme")] == [True, None]
+
+
+@pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
+async def test_codemirror_shows_remote_cursors_and_keeps_offline_edits_across_a_reload(project, cluster, tmp_path):
+    static = tmp_path / "notes" / "static"
+    static.mkdir(parents=True)
+    (static.parent / "__init__.py").write_text(blocks(MANUAL, "python")[0])
+    (static / "index.html").write_text(PAGE)
+    (project / "page.ts").write_text(SAMPLES["codemirror.ts"] + "Object.assign(window, { editor, provider });")
+    bundling = ["page.ts", "--bundle", "--minify", "--format=esm", f"--outfile={static / 'page.js'}"]
+    await asyncio.to_thread(run, project, "node_modules/.bin/esbuild", *bundling)
+    await cluster.deploy("notes", static.parent)
+    await run_moot(cluster, "space", "settings", "notes", "--set", "page_policy=style-src 'unsafe-inline'")
+    url = f"http://127.0.0.1:{cluster.nodes[0].http_port}/notes/plan/static/?as="
+    saved = "document.querySelector('output').value === 'Saved'"
+
+    async def enter(tab, text):
+        await tab.run("editor.focus()")
+        await tab.call("Input.insertText", text=text)
+
+    async with browsing(f"{url}ann@acme", tmp_path, saved) as ann:
+        bob = await ann.another(f"{url}bob@acme")
+        await bob.until(f"{saved} && editor.state.readOnly")
+        await enter(ann, "hello")
+        await bob.until("editor.state.doc.toString() === 'hello'")
+        await bob.until("editor.posAtDOM(document.querySelector('.cm-ySelectionCaret')) === 5")
+        assert await bob.run("document.querySelector('.cm-ySelectionInfo').textContent") == "ann@acme"
+        assert await bob.run("getComputedStyle(document.querySelector('.cm-ySelectionCaret')).position") == "relative"
+
+        await ann.until(saved)
+        await ann.call("Page.addScriptToEvaluateOnNewDocument", source=SWITCH)
+        await ann.run("sessionStorage.offline = true; delete window.editor; location.reload()")
+        await ann.until("editor.state.doc.toString() === 'hello'")
+        await enter(ann, "offline ")
+        await ann.until("provider.doc.getText('default').length === 13 && !provider.saved")
+        await ann.run(INDEXEDDB_FLUSHED)
+        await ann.run("delete sessionStorage.offline; location.reload()")
+        await bob.until("editor.state.doc.toString() === 'offline hello'")
+        assert ann.complaints == bob.complaints == []
