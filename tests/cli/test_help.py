@@ -191,10 +191,10 @@ print(json.dumps(sorted(sys.modules)))
             ],
         ),
         (["node", "start", "--node-id", "n1"], ["cluster.client", "cluster.replay", "cluster.cli.status.report"]),
-        (["doc", "read", "nokey"], ["rocksdict", "cluster.node", "cluster.replay", "cluster.documents.deploy.loader"]),
+        (["doc", "read", "nokey"], ["rocksdict", "cluster.node.node", "cluster.replay", "cluster.documents.deploy.loader"]),
         (
             ["status", "--address", "nowhere"],
-            ["rocksdict", "cluster.node", "cluster.replay", "cluster.documents.deploy.loader"],
+            ["rocksdict", "cluster.node.node", "cluster.replay", "cluster.documents.deploy.loader"],
         ),
     ],
     ids=lambda value: value[0],

@@ -21,7 +21,7 @@ pytestmark = pytest.mark.slow
 BEGINS = """
 import os, sys
 from dataclasses import replace
-from cluster.cli import node_process
+from cluster.cli.node import process as node_process
 from cluster.foundation.config import NodeConfig
 from cluster.foundation.security.invitation import Invitation
 
@@ -84,7 +84,7 @@ def test_a_program_of_the_user_with_the_same_name_is_not_started(tmp_path: Path)
     program = tmp_path / "bin" / "moot"
     program.parent.mkdir()
     program.write_text(
-        "import os, sys\nfrom cluster.cli import node_process\n"
+        "import os, sys\nfrom cluster.cli.node import process as node_process\n"
         "print(sys.argv[1:], flush=True)\n"
         "os.environ.pop('FIRST', None) and node_process._begin_again()\n"
     )

@@ -19,7 +19,7 @@ pytestmark = pytest.mark.slow
 
 UNSUPPORTED = """
 import sys
-from cluster import python_support
+from cluster.foundation import python_support
 python_support.VERSIONS = ((3, 1), (3, 2))
 sys.modules["rocksdict"] = sys.modules["zstandard"] = None
 """

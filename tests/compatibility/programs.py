@@ -32,7 +32,10 @@ ARCHIVES: Final = Path(__file__).with_name("released_programs")
 PROJECT: Final = "my_thing"
 """The name of every project in `templates/`."""
 LIST_TEMPLATES: Final = """
-from cluster.cli import new
+try:
+    from cluster.cli.project import new
+except ModuleNotFoundError:  # a release before 0.5
+    from cluster.cli import new
 for template in new.Template:
     for language in getattr(new, "Language", ["python"]):
         print(template, language)

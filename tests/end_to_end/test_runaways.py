@@ -125,10 +125,11 @@ async def test_the_cluster_recovers_from_a_call_that_is_stuck_in_c(folder):
 
 DEV_WITHOUT_CHARGES = """
 from cluster.cli import app
-from cluster.node import guard, meter_hook
+from cluster.node import meter_hook
+from cluster.node.watchdogs import runaway_guard as guard
 meter_hook.switch_off_charges()
-original = guard.Guard
-guard.Guard = lambda time_ms, memory_bytes, stuck_ms: original(time_ms, memory_bytes, 1_000)
+original = guard.RunawayGuard
+guard.RunawayGuard = lambda time_ms, memory_bytes, stuck_ms: original(time_ms, memory_bytes, 1_000)
 app.main()
 """
 

@@ -95,9 +95,9 @@ STUCK = """
 import sys
 from cluster.documents.meter import METER
 from cluster.documents.runaways import Interrupt
-from cluster.node.watchdogs.runaway_guard import Guard
+from cluster.node.watchdogs.runaway_guard import RunawayGuard
 
-guard = Guard(100, 1 << 30, 300)
+guard = RunawayGuard(100, 1 << 30, 300)
 guard.install(2)
 guard.begin_step()
 METER.begin(10, 10)
