@@ -32,6 +32,8 @@ class Kiosks(WorkloadChecker):
         """Kiosks with open asks. A function that reruns can keep an ask open indefinitely, so that violation is raised here."""
         if repeated := self.world.cashiers.provider.repeated:
             raise Violation("kiosks", f"a function ran again for {min(repeated)}, because its answer was not delivered")
+        if overlapping := self.world.cashiers.provider.overlapping:
+            raise Violation("kiosks", f"a process called a function for {min(overlapping)} while it was still running")
         return [
             f"{'/'.join(name)} has open asks"
             for node in self.world.running()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from datetime import timedelta
 from typing import Any
 
@@ -101,3 +102,8 @@ def worker_forgets_its_delivery(patch: Patch) -> None:
         return entry
 
     original = patch.set(Ledger, "acquire", acquire)
+
+
+@mutant("a worker calls a function again for an ask that it is still running", KIOSKS, checker="kiosks")
+def running_ask_runs_again(patch: Patch) -> None:
+    patch.set(Entry, "call", lambda entry: nullcontext())

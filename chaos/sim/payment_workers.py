@@ -61,6 +61,7 @@ class PaymentProvider:
     was killed, the ask expired before the next attempt, or the document no longer knows whether it accepted an answer.
     repeated: the asks for which a process wrongly ran the worker function. Either the process still held an undelivered receipt
     for the ask, or the ask was an undo ask (a request to compensate for an earlier answer).
+    overlapping: the asks for which a process called the worker function while it was still running.
     """
 
     def __init__(self) -> None:
@@ -68,6 +69,7 @@ class PaymentProvider:
         self.refunded: set[str] = set()
         self.lost: set[str] = set()
         self.repeated: set[str] = set()
+        self.overlapping: set[str] = set()
         self.receipts: list[dict[str, object]] = []
         """For each process: the receipts that it has returned and not passed to `undo`, by ask."""
 
@@ -134,6 +136,7 @@ class _Process:
         self._source = cashiers.source
         self.loop = world.new_loop()
         self._taken: set[str] = set()
+        self._running: set[str] = set()
         self._receipts: dict[str, object] = {}
         cashiers.provider.receipts.append(self._receipts)
         self._client = _Client(cashiers)
@@ -177,6 +180,15 @@ class _Process:
 
         @worker(PRINCIPAL, retry=Backoff(first=0.05, most=1.0), timeout=timedelta(seconds=2))
         async def charge(number: int, ask: Ask) -> object:
+            if ask.id in self._running:
+                provider.overlapping.add(ask.id)
+            self._running.add(ask.id)
+            try:
+                return await pay(number, ask)
+            finally:
+                self._running.discard(ask.id)
+
+        async def pay(number: int, ask: Ask) -> object:
             waits = self._world.true_wall_ms < ask.deadline.timestamp() * 1000
             if ask.id.startswith(UNDO_PREFIX) or (waits and ask.id in self._receipts and ask.id not in self._client.closed):
                 provider.repeated.add(ask.id)

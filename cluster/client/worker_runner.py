@@ -143,8 +143,10 @@ class _TaskBackend:
 
     async def _work(self, leased: LeasedAsk, begins_before: datetime) -> None:
         ask = _shown(leased)
-        self.ledger.acquire(ask)  # an earlier attempt may close the ask while this one waits for a slot
+        entry = self.ledger.acquire(ask)  # an earlier attempt may close the ask while this one waits for a slot
         try:
+            if entry.running:
+                return  # waiting for a slot could end in releasing the lease, which the running attempt needs
             async with self._working.slots:
                 if self._working.stopping or self.now() > begins_before:
                     self.give_back(ask, timedelta())

@@ -65,10 +65,13 @@ async def attempt(functions: Sequence[Function[..., Any]], question: DispatchedA
         return
     entry = backend.ledger.acquire(ask)
     try:
+        if entry.running:
+            return
         if entry.closed:
             backend.finish(ask)
         elif is_undo:
-            await undo_dropped(Job(*found, ask, entry, backend), question.request["value"])
+            with entry.call():
+                await undo_dropped(Job(*found, ask, entry, backend), question.request["value"])
         elif not entry.deliveries:  # otherwise this is a duplicate dispatch, and the delivery in progress releases the ask
             await _attempt(Job(*found, ask, entry, backend), question.age)
     finally:
@@ -78,7 +81,8 @@ async def attempt(functions: Sequence[Function[..., Any]], question: DispatchedA
 async def _attempt(job: Job, age: timedelta) -> None:
     began = job.backend.now()
     try:
-        value = await _run(job, min(job.function.timeout, (job.ask.deadline - began) * SHARE))
+        with job.entry.call():
+            value = await _run(job, min(job.function.timeout, (job.ask.deadline - began) * SHARE))
     except End as end:
         await give_up(job, str(end) or "there is no answer", undoes=False)
     except Exception as error:

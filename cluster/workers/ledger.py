@@ -6,6 +6,8 @@ An entry exists as long as an attempt, a delivery, an `undo` or an abandoned thr
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 
 from cluster.workers.functions import Ask
@@ -16,6 +18,7 @@ class Entry:
     """The state of one ask that a worker process is handling.
 
     users: the reference count.
+    running: whether an attempt is in progress. Another dispatch of the ask, as after a change of leader, then joins it.
     deliveries: the number of results being delivered. While this number is nonzero, the worker function is not run again.
     closed: whether this process has closed the ask.
     consumed: the answer with which this process closed the ask, if any.
@@ -23,9 +26,19 @@ class Entry:
 
     ask: Ask
     users: int = 0
+    running: bool = False
     deliveries: int = 0
     closed: bool = False
     consumed: bytes | None = None
+
+    @contextmanager
+    def call(self) -> Iterator[None]:
+        """Mark the ask as running within the block. Its caller must then release the ask's newest lease."""
+        self.running = True
+        try:
+            yield
+        finally:
+            self.running = False
 
 
 class Ledger:

@@ -162,3 +162,32 @@ async def test_a_function_with_too_many_hung_threads_gets_no_more_asks(monkeypat
     go_on.set()
     await cluster.working.stop(60)
     assert cluster.events == ['answer "r17"'] * 2
+
+
+@pytest.mark.parametrize("slots", [1, 2])
+@pytest.mark.parametrize("again_after", [0, 1])
+@pytest.mark.parametrize(("fails", "events"), [(False, ["run", 'answer "r17"']), (True, ["run"])])
+def test_a_second_dispatch_joins_the_running_call(slots, again_after, fails, events):
+    cluster = Cluster()
+    cluster.working.slots = asyncio.Semaphore(slots)
+
+    @worker("payments@acme")
+    async def charge(cents: int) -> str:
+        cluster.events.append("run")
+        await asyncio.sleep(100)
+        assert cluster.released == [], "the process keeps the new lease"
+        if fails:
+            raise ConnectionError
+        return "r17"
+
+    async def scenario():
+        cluster.serve(charge)
+        cluster.hand_out()
+        await asyncio.sleep(again_after)
+        cluster.hand_out()
+        await asyncio.sleep(250)
+        await cluster.working.stop(0)
+
+    run_to_end(scenario(), lambda: DocumentTimeLoop(lambda: cluster.now, cluster._advance))
+    assert cluster.events == events
+    assert [delay > 0 for delay in cluster.released] == [fails]
