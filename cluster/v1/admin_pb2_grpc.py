@@ -886,7 +886,9 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def CreateToken(self, request, context):
-        """Issues a signed token with which a user authenticates.
+        """Issues a signed token with which a user authenticates. A delegate can issue tokens to the users for whom it may act. Such a
+        token requires `spaces`, lasts at most one hour, and is valid only while the delegate's own token and role are. The response
+        to a delegate has no addresses or certificate.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -148,6 +148,10 @@ def test_fastapi_acts_for_the_logged_in_user(shop: Path, client: Client) -> None
         status, shown = asked(private, "ann", "tea")
         assert (status, shown["title"], "messages" in shown) == (200, "Private", False)
         assert asked(f"{server}/rooms/none", "ann", "tea")[0] == 404
+        assert asked(f"{server}/token", "ann", "cake", "POST")[0] == 401
+        page = client.acting_as(token=asked(f"{server}/token", "ann", "tea", "POST")[1])
+        page.send("chat", "lobby", "say", {"text": "from the page"})
+        assert said(client, "lobby")[-1] == ("17@acme", "from the page")
 
 
 def test_django_opens_a_client_in_each_forked_worker(shop: Path, client: Client) -> None:

@@ -7,6 +7,7 @@ A token is a JWT (RFC 7519), signed with the Ed25519 key that all nodes of the c
     authority    `staff`
     iat, exp     the validity period, in Unix seconds
     spaces       the spaces to which the token is restricted; omitted if it is valid for all spaces and for administration
+    act          the delegate that issued the token, as `sub`, and the `iat` of its own token (RFC 8693); otherwise omitted
 
 `cluster.router` checks whether the authority exists, whether the token was revoked, and what the principal may do. Tokens from
 external issuers also arrive here, and are passed to `issuers.py`.
@@ -53,6 +54,8 @@ FAILED_SIGNATURES_PER_SECOND: Final = 50
 
 _RENEW: Final = "get a new one with `moot token create`"
 _SCHEME: Final = "moot://"
+_DELEGATED: Final = "/delegated"
+"""The audience suffix of a token with `act`. Releases before 0.5 would ignore that claim, so they must reject the token."""
 OPAQUE_DOTS: Final = (0, 4)
 """The number of dots in an opaque token and in an encrypted one (JWE)."""
 
@@ -63,6 +66,7 @@ class Token(msgspec.Struct, frozen=True, gc=False):
     expires_s, issued_s: times in Unix seconds.
     spaces: the spaces to which it is restricted, or empty if it is valid for the whole cluster.
     key: the ID of the signing key, which belongs to the cluster or an external issuer.
+    delegate: if a delegate issued the token, that delegate's credentials, on which the token depends.
     """
 
     principal: Principal
@@ -70,6 +74,7 @@ class Token(msgspec.Struct, frozen=True, gc=False):
     issued_s: int
     spaces: frozenset[str] = frozenset()
     key: str = ""
+    delegate: Token | None = None
 
     @property
     def refused_from_s(self) -> int:
@@ -87,6 +92,13 @@ class _IssuerClaim(msgspec.Struct):
     iss: str = ""
 
 
+class _Actor(msgspec.Struct):
+    """The claim that names the delegate that issued a token."""
+
+    sub: str
+    iat: _Seconds
+
+
 class _Claims(msgspec.Struct):
     """The claims of a token that the cluster has signed."""
 
@@ -97,6 +109,7 @@ class _Claims(msgspec.Struct):
     iat: _Seconds
     exp: _Seconds
     spaces: frozenset[str] = frozenset()
+    act: _Actor | None = None
 
 
 class TokenSigner:
@@ -111,9 +124,12 @@ class TokenSigner:
         self._key = key
         self._key_id = _key_id(key.public_key())
 
-    def create(self, principal: str, ttl_s: int, now_s: int, spaces: Collection[str] = ()) -> str:
+    def create(
+        self, principal: str, ttl_s: int, now_s: int, spaces: Collection[str] = (), delegate: Token | None = None
+    ) -> str:
         """Issue a token for `agent@authority` that lasts `ttl_s` seconds.
 
+        delegate: the token of the delegate that requests it, if any.
         Raises InvalidName, or TooLarge for too many spaces.
         """
         who = Principal.parse(principal)
@@ -127,6 +143,9 @@ class TokenSigner:
         }
         if spaces:
             claims["spaces"] = sorted(set(spaces))
+        if delegate is not None:
+            claims["aud"] += _DELEGATED
+            claims["act"] = {"sub": str(delegate.principal), "iat": delegate.issued_s}
         token = jwt.encode(claims, self._key, ALGORITHM, {"kid": self._key_id})
         if len(token) > SIGNED_BYTES_MAX:
             raise TooLarge(f"a token for {len(spaces)} spaces would be too long", limit="token_bytes_max")
@@ -227,7 +246,10 @@ class TokenVerifier:
             refuse("signature", f"this token is not signed with the cluster's current key; {_RENEW}")
         self._signatures.check(token, key, ALGORITHM, address, now_s)
         expires_s = int(min(claims.exp, until_s))
-        valid = Token(principal_of(claims.sub, claims.authority), expires_s, claims.iat, claims.spaces, key_id)
+        delegate = (
+            None if claims.act is None else Token(Principal.parse(claims.act.sub), expires_s, claims.act.iat, claims.spaces)
+        )
+        valid = Token(principal_of(claims.sub, claims.authority), expires_s, claims.iat, claims.spaces, key_id, delegate)
         if token not in self._known and len(self._known) >= REMEMBERED_MAX:
             del self._known[next(iter(self._known))]
         self._known[token] = valid
@@ -243,7 +265,8 @@ class TokenVerifier:
         return self._signatures.read(token) or _refuse_strange()
 
     def _check_claims(self, claims: _Claims, now_s: float) -> None:
-        if claims.iss != _issuer(self._cluster_id) or claims.aud != self._cluster_id:
+        audience = self._cluster_id if claims.act is None else self._cluster_id + _DELEGATED
+        if claims.iss != _issuer(self._cluster_id) or claims.aud != audience:
             refuse("other_cluster", f"this token is for another cluster (this one is {self._cluster_id}); {_RENEW}")
         check_times(claims.iat, claims.exp, now_s, _RENEW)
 

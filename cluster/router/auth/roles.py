@@ -1,7 +1,8 @@
 """The role that each AdminService method requires in a secure cluster.
 
 Operators may call every method. Observers can see the cluster's status, but not the contents of documents. Owners can deploy
-the code of their space, and inspect and repair its documents. A method that is not listed requires an operator.
+the code of their space, and inspect and repair its documents. Delegates can issue restricted tokens to their users. A method
+that is not listed requires an operator.
 
 The system document checks the role again for each change, because this gateway may be partitioned and have stale roles.
 """
@@ -100,6 +101,11 @@ NEEDS: Final = {
     "RotateSecrets": RequiredRole.OPERATOR,
     "DistrustNode": RequiredRole.OPERATOR,
 }
+
+
+def calls_as_delegate(access: Access, caller: str, method: str) -> bool:
+    """Whether a call is a delegate's request for a token, which `TokenIdentity.delegated_token` authorizes and answers."""
+    return method == "CreateToken" and caller in access.delegates and not access.allows(Principal.parse(caller), Role.OPERATOR)
 
 
 def check_role(access: Access, caller: str, method: str, request: dict[str, Any]) -> None:

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
 
-from cluster.errors import PermissionDenied, Unauthenticated
+from cluster.errors import InvalidRequest, PermissionDenied, Unauthenticated
 from cluster.foundation.access import ANYONE, NODE_AUTHORITY, REVOKED_AHEAD_S, Access
 from cluster.foundation.guests import GUEST_AUTHORITY, GUEST_TOKEN, guest_of, is_guest
-from cluster.ids import Principal
+from cluster.ids import Principal, check_space
 from cluster.router.auth import audit
 from cluster.router.auth.guest_admission import GuestAdmission
 from cluster.router.auth.identity import PRINCIPAL_METADATA, Caller, client_principal, host_of
@@ -30,7 +30,7 @@ SCHEME: Final = "bearer"
 MISSING: Final = "missing"
 """The `cause` of an authentication error when the caller presented no credentials."""
 PAGE_TOKEN_S: Final = 3_600
-"""The maximum lifetime of a token that a node issues to a page."""
+"""The maximum lifetime of a token that a node or a delegate issues to a page."""
 VISIT_S: Final = 30 * 86_400
 """How long an anonymous page can stay connected before it must reconnect."""
 
@@ -125,6 +125,24 @@ class TokenIdentity:
         expires_s = min(proven.expires_s, int(self._clock_s()) + PAGE_TOKEN_S)
         issued_s = proven.issued_s  # so that a revocation covers both, even if this node learns of it late
         return self._signer.create(caller.principal, expires_s - issued_s, issued_s, (space,))
+
+    def delegated_token(
+        self, peer: str, metadata: Metadata, user: str, life_s: int, spaces: Collection[str]
+    ) -> tuple[str, int]:
+        """Issue a token for a user for whom the caller may act, and return it with its expiry in Unix seconds.
+
+        The token is valid only while the caller's own token is, and the caller may act for the user.
+        Raises Unauthenticated, PermissionDenied, InvalidName or InvalidRequest.
+        """
+        caller, (proven, _) = self.examine(peer, [*metadata, (PRINCIPAL_METADATA, str(Principal.parse(user)))])
+        if not spaces or not 1 <= life_s <= PAGE_TOKEN_S:
+            raise InvalidRequest("a token from a delegate must be restricted to `spaces`, and last between 1 s and 1 hour")
+        for space in spaces:
+            check_space(space)
+            caller.check(space)
+        now_s = int(self._clock_s())
+        issued_s, expires_s = max(now_s, self._revoked.get(user, 0) + 1), min(now_s + life_s, proven.expires_s)
+        return self._signer.create(user, expires_s - issued_s, issued_s, spaces, proven), expires_s
 
     def visitor_proof(self) -> list[tuple[str, str]]:
         """Credentials for an anonymous page: a token of `anyone` for all spaces with anonymous access.
@@ -253,6 +271,12 @@ class TokenIdentity:
             if proven.issued_s > until_s - REVOKED_AHEAD_S:
                 _refuse("revoked_lately", f"the tokens of {proven.principal} were just revoked: get a new one in a few seconds")
             _refuse("revoked", f"the tokens of {proven.principal} were revoked: log in again, or ask an operator for a new one")
+        if proven.delegate is not None:
+            if user:
+                _refuse_header()
+            if str(proven.delegate.principal) not in self._delegates:
+                _refuse("revoked", f"{proven.delegate.principal}, which issued this token, is no longer a delegate")
+            return self.caller_of(VerifiedCredentials(proven.delegate, str(proven.principal)))
         caller = Caller(str(proven.principal), self._heard(authority, proven.spaces))
         return self._acting_for(user, caller) if user else caller
 

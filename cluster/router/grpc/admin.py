@@ -20,7 +20,7 @@ from cluster.foundation.http2.server.call import Call, Method
 from cluster.ids import check_key, check_space
 from cluster.router.auth import audit
 from cluster.router.auth.identity import Caller, host_of
-from cluster.router.auth.roles import check_role
+from cluster.router.auth.roles import calls_as_delegate, check_role
 from cluster.router.auth.token_identity import TokenIdentity
 from cluster.router.backend import Backend
 from cluster.router.calls import Identity, caller_of, decoded, serialize, single
@@ -52,26 +52,31 @@ def _method(method: MethodDescriptor, backend: Backend, identity: Identity, acce
         named = {"node": node} if node else {}
         return await _from_large_dict(response_type, await backend.admin(method.name, request, principal, **named))
 
-    async def answer_in_secure_cluster(caller: Caller, request: dict[str, Any], node: str, address: str) -> Message:
+    async def answer_in_secure_cluster(caller: Caller, request: dict[str, Any], node: str, call: Call) -> Message:
         outcome, principal = "CANCELLED", caller.principal
         try:
-            caller.check("")
-            check_role(access(), principal, method.name, request)
-            response = await answer(principal, request, node)
+            if isinstance(identity, TokenIdentity) and calls_as_delegate(access(), principal, method.name):
+                wanted = request["principal"], request["duration_ms"] // 1000, request["spaces"]
+                token, expires_s = identity.delegated_token(call.peer(), call.metadata, *wanted)
+                response = response_type(token=token, expires_at_ms=expires_s * 1000)
+            else:
+                caller.check("")
+                check_role(access(), principal, method.name, request)
+                response = await answer(principal, request, node)
             outcome = "ok"
             return response
         except Exception as error:
             outcome = error.reason if isinstance(error, ClusterError) else ClusterError.reason
             raise
         finally:
-            audit.admin_call(principal, address, method.name, request, outcome)
+            audit.admin_call(principal, host_of(call.peer()), method.name, request, outcome)
 
     async def respond(data: bytes, call: Call) -> None:
         caller = caller_of(identity, call)
         request = to_dict(decoded(request_type, data))
         node = _named_node(call)
         if by_token or access().secure:
-            response = await answer_in_secure_cluster(caller, request, node, host_of(call.peer()))
+            response = await answer_in_secure_cluster(caller, request, node, call)
         else:
             response = await answer(caller.principal, request, node)
         call.answer(serialize(response))

@@ -6,14 +6,17 @@ import json
 import logging
 import time
 
+import jwt
 import pytest
 from msgspec.structs import replace
 
-from cluster.errors import ClusterError, PermissionDenied, Unauthenticated
-from cluster.foundation.access import Access, Authority, Grant, Issuer, Role
+from cluster.errors import ClusterError, InvalidName, InvalidRequest, PermissionDenied, Unauthenticated
+from cluster.foundation.access import Access, Authority, Grant, Issuer, Revocation, Role
 from cluster.router.auth.identity import Caller
 from cluster.router.auth.stream_token import StreamToken
-from tests.router.secure import SIGNER, identity, token_of
+from cluster.v1 import admin_pb2
+from tests.router.secure import SIGNER, identity, serving_securely, token_of
+from tests.router.serving import ADMIN
 
 PEER = "ipv4:10.0.0.8:4711"
 ACCESS = Access(
@@ -35,6 +38,15 @@ class Node:
 
     def caller(self, who: str, user: str, **token: object) -> Caller:
         return self.identity.authenticate(PEER, shown(who, user, **token))
+
+    def issue(self, user="ann@acme", life_s=30, spaces=("chat",), *, by=None):
+        """Return the metadata with which a page presents a token from the delegate."""
+        token, _ = self.identity.delegated_token(PEER, by or bearer(token_of("shop@acme")), user, life_s, spaces)
+        return bearer(token)
+
+
+def bearer(token):
+    return [("authorization", f"Bearer {token}")]
 
 
 def shown(who: str, user: str, *, spaces: tuple[str, ...] = ()) -> list[tuple[str, str]]:
@@ -116,3 +128,97 @@ async def test_a_stream_lives_as_long_as_the_role_and_is_renewed_for_the_same_us
         assert [type(why) for why in ended] == [Unauthenticated]
     finally:
         stream.close()
+
+
+def test_a_delegate_issues_a_token_that_is_limited_to_its_spaces_and_its_own_lifetime():
+    node, now_s = Node(), int(time.time())
+    own = bearer(SIGNER.create("shop@acme", 60, now_s, ("chat", "text")))
+    token, expires_s = node.identity.delegated_token(PEER, own, "ann@acme", 3_600, ["chat"])
+    caller, proof = node.identity.examine(PEER, bearer(token))
+    assert caller == Caller("ann@acme", frozenset({"chat"}), delegate="shop@acme")
+    assert proof.token.expires_s == expires_s == now_s + 60
+    with pytest.raises(PermissionDenied, match="not for the space 'cards'"):
+        node.issue(spaces=("chat", "cards"), by=own)
+
+
+@pytest.mark.parametrize(
+    ("wanted", "error", "told"),
+    [
+        ({"user": "ben@beta"}, PermissionDenied, "may not act for"),
+        ({"user": "olga@staff"}, PermissionDenied, "may not act for"),
+        ({"user": "n1@node"}, PermissionDenied, "may not act for"),
+        ({"user": "boss@acme"}, PermissionDenied, "has a role"),
+        ({"user": "shop@acme"}, PermissionDenied, "has a role"),
+        ({"user": ""}, InvalidName, "agent@authority"),
+        ({"spaces": ()}, InvalidRequest, "restricted to `spaces`"),
+        ({"spaces": ("",)}, InvalidName, "space"),
+        ({"life_s": 0}, InvalidRequest, "1 hour"),
+        ({"life_s": 3_601}, InvalidRequest, "1 hour"),
+    ],
+)
+def test_a_delegate_cannot_issue_other_tokens(wanted, error, told):
+    with pytest.raises(error, match=told):
+        Node().issue(**wanted)
+
+
+def test_a_delegated_token_cannot_issue_tokens_or_name_another_user():
+    node = Node()
+    page = node.issue()
+    with pytest.raises(Unauthenticated, match="only delegates"):
+        node.issue("ben@acme", by=page)
+    with pytest.raises(Unauthenticated, match="only delegates"):
+        node.identity.authenticate(PEER, [*page, ("moot-principal", "ben@acme")])
+    with pytest.raises(PermissionDenied, match="cannot get a token"):
+        node.identity.page_token(PEER, page, "chat")
+
+
+@pytest.mark.parametrize(
+    ("change", "told"),
+    [
+        ({"grants": ()}, "no longer a delegate"),
+        ({"grants": (Grant("shop@acme", Role.DELEGATE, "beta"),)}, "may not act for"),
+        ({"grants": (*ACCESS.grants, Grant("ann@acme", Role.OPERATOR))}, "has a role"),
+        ({"revocations": (Revocation("ann@acme", 2**40),)}, "ann@acme were revoked"),
+        ({"revocations": (Revocation("shop@acme", 2_000),)}, "shop@acme were revoked"),  # before the page's token was issued
+        ({"authorities": ACCESS.authorities[:1]}, "no authority 'acme'"),
+    ],
+)
+async def test_a_delegated_token_and_its_streams_end_with_the_right_to_act(change, told):
+    node, ended = Node(), []
+    page = node.issue(by=bearer(SIGNER.create("shop@acme", 2**40, 1_000)))
+    stream = StreamToken(node.identity, PEER, page, ended.append)
+    try:
+        node.access = replace(ACCESS, **change)
+        with pytest.raises((Unauthenticated, PermissionDenied), match=told):
+            node.identity.authenticate(PEER, page)
+        node.identity.revalidate_streams()
+        assert [told in why.message for why in ended] == [True]
+    finally:
+        stream.close()
+
+
+def test_a_user_whose_tokens_were_revoked_gets_a_new_one():
+    node = Node()
+    node.access = replace(ACCESS, revocations=(Revocation("ann@acme", int(time.time()) + 5),))
+    assert node.identity.authenticate(PEER, node.issue()).principal == "ann@acme"
+
+
+def test_releases_that_ignore_the_delegate_claim_see_a_foreign_audience():
+    ((_, delegated),) = Node().issue()
+    audiences = [jwt.decode(token, options={"verify_signature": False})["aud"] for token in (delegated[7:], token_of("a@acme"))]
+    assert audiences[0] != audiences[1]
+
+
+async def test_create_token_serves_delegates_and_is_audited(caplog):
+    async with serving_securely(identity=Node().identity, access=lambda: ACCESS) as caller:
+        request = admin_pb2.CreateTokenRequest(principal="ann@acme", duration_ms=30_000, spaces=["chat"])
+        with caplog.at_level(logging.INFO, "cluster.audit"):
+            made = await caller.unary(
+                "CreateToken", request, admin_pb2.CreateTokenResponse, metadata=bearer(token_of("shop@acme")), service=ADMIN
+            )
+        line = json.loads(caplog.records[-1].getMessage())
+        assert (line["who"], line["method"], line["target"]) == ("shop@acme", "CreateToken", "ann@acme chat")
+        for metadata in (bearer(made.token), bearer(token_of("ann@acme")), shown("shop@acme", "ann@acme")):
+            error = await caller.refusal("CreateToken", request, metadata=metadata, service=ADMIN)
+            assert error.code().name == "PERMISSION_DENIED"
+        assert caller.backend.admin_calls == []
