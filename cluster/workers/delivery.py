@@ -36,6 +36,7 @@ from cluster.errors import (
     TooLarge,
     UnknownDocument,
     UnknownSpace,
+    UploadLost,
 )
 from cluster.workers.calls import call, traceback_of
 from cluster.workers.functions import REASON_CHARACTERS_MAX, Ask, Backoff, Function, ask_for
@@ -72,7 +73,7 @@ def verdict_of(error: ClusterError | None) -> Verdict:
         return Verdict.CLOSED
     if isinstance(error, OutcomeUnknown):
         return Verdict.FORGOTTEN
-    if isinstance(error, InvalidPayload | TooLarge | HandlerRefused | Poisoned):
+    if isinstance(error, InvalidPayload | TooLarge | HandlerRefused | Poisoned | UploadLost):
         return Verdict.REJECTED
     if isinstance(error, BudgetExceeded) and error.details.get("limit") in BudgetExceeded.ABORTS:
         return Verdict.REJECTED

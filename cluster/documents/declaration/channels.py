@@ -7,7 +7,7 @@ are in the order of the handler's parameters.
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -16,6 +16,7 @@ from cluster.documents.api.document import Document, anyone
 from cluster.documents.api.newer_values import Defaults, without_unknown
 from cluster.documents.api.safe_integers import safe_integers_of, unsafe_integer
 from cluster.documents.handlers.context import NOTHING, Command, Maybe
+from cluster.documents.handlers.outbox import MADE_ID
 from cluster.documents.meter import METER, charge, charge_since
 from cluster.documents.runtime import CONSTRUCT_CHANNEL
 from cluster.documents.state import FieldSpec, StateType, Tally
@@ -23,7 +24,7 @@ from cluster.documents.state.blob_store import sent_form
 from cluster.documents.state.json_coercion import respelled
 from cluster.documents.state.record_redaction import public_form, redactor_of
 from cluster.documents.state.types import NoneType
-from cluster.documents.state.values.blob import naming_uploads
+from cluster.documents.state.values.blob import naming_uploads, uploads_in
 from cluster.errors import InvalidArguments, InvalidName, InvalidPayload
 
 ADDING_STEPS: Final = 4
@@ -181,6 +182,11 @@ def _paid(payload: bytes) -> dict[str, Any]:
     return given
 
 
+def _uploads(value: object) -> set[tuple[str, int, str]]:
+    """Return the uploads that the leader finds in a JSON value, and has therefore verified."""
+    return set(uploads_in(canonical_json.encode(value)))
+
+
 class AnswerChannel(Channel):
     """An @on.answer handler. Its only parameter is a Maybe that holds the answer to an ask, or is empty if no answer
     arrived.
@@ -188,11 +194,19 @@ class AnswerChannel(Channel):
 
     __slots__ = ()
 
+    def _reading(self, given: dict[str, Any]) -> AbstractContextManager[None]:
+        """Return the context for decoding a value. The leader verifies uploads in answers, but not in `ctx.send` results."""
+        return naming_uploads() if self.takes_files and not given["ask"].startswith(MADE_ID) else NO_CONTEXT
+
     def check(self, given: dict[str, object]) -> None:
         """Raise InvalidPayload if `value` is present and does not match the handler's type."""
+        parameter = self.parameters[0]
         try:
             if "value" in given:
-                self.parameters[0].type.from_json(given["value"])
+                with self._reading(given):
+                    value = parameter.type.from_json(given["value"])
+                if self.takes_files and not _uploads(self._sent[parameter.name](value)) <= _uploads(given):
+                    raise ValueError("an uploaded file must be sent as the unmodified object that its upload returned")
         except (TypeError, ValueError, InvalidName) as error:
             raise InvalidPayload(f"invalid answer for {self.name}: {error}") from None
         if why := unsafe_integer(self._safe_integers, given):
@@ -205,7 +219,8 @@ class AnswerChannel(Channel):
         if "value" not in given:
             return {parameter.name: NOTHING}
         try:
-            value = parameter.type.from_json(given["value"])
+            with self._reading(given):
+                value = parameter.type.from_json(given["value"])
         except ValueError:
             if METER.semantics < 3:
                 raise

@@ -39,7 +39,7 @@ from cluster.documents.declaration.stateless_gate import StatelessGate
 from cluster.documents.handlers.alarms import hidden_fields
 from cluster.documents.handlers.connections import connection_fields, do_nothing
 from cluster.documents.handlers.context import Command, Maybe
-from cluster.documents.handlers.flows.runtime import flow_fields, flows_of, with_answer
+from cluster.documents.handlers.flows.runtime import flow_fields, flows_of, resumes_flow, with_answer
 from cluster.documents.handlers.links import link_fields
 from cluster.documents.handlers.outbox import outbox_field
 from cluster.documents.http.webhooks import delivery_fields
@@ -555,7 +555,11 @@ class _ClassReader:
             )
             return
         channel = self._channel(name, function, mark, {**hints, parameters[0]: get_args(annotation)[0]})
-        self.declaration.answers[name] = AnswerChannel(name, function, channel.parameters, channel.result)
+        # A flow may retain an answer as JSON for longer than the shard keeps its upload.
+        takes_files = channel.takes_files and self.declaration.semantics >= 5 and not resumes_flow(function)
+        self.declaration.answers[name] = AnswerChannel(
+            name, function, channel.parameters, channel.result, takes_files=takes_files
+        )
 
     def _channel(self, name: str, function: Callable[..., Any], mark: Mark, hints: dict[str, Any] | None = None) -> Channel:
         parameters = list(inspect.signature(function).parameters.values())

@@ -1015,7 +1015,9 @@ class DocumentInstance:
         """See runtime.Blobs."""
         declaration = self._program.declaration
         constructs = declaration.construct is not None and declaration.construct.takes_files
-        return constructs or any(channel.takes_files for channel in declaration.channels.values())
+        return constructs or any(
+            channel.takes_files for channel in (*declaration.channels.values(), *declaration.answers.values())
+        )
 
     @property
     def files(self) -> Mapping[str, int]:

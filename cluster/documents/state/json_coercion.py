@@ -28,7 +28,7 @@ from typing import Any, Final
 
 from cluster.documents.canonical_json import encode
 from cluster.documents.state.types import MembersType, OptionalType, StateType, located
-from cluster.documents.state.values.blob import BlobType
+from cluster.documents.state.values.blob import UPLOAD_MEMBERS, BlobType
 from cluster.documents.state.values.dicts import DictType
 from cluster.documents.state.values.lists import ListType
 from cluster.documents.state.values.media_types import normalized
@@ -82,6 +82,8 @@ def respelled(kind: StateType | None, value: Any) -> Any:
         members = {_key(key, name): _member(kind, name, each) for name, each in value.items()}
         if len(members) != len(value):
             raise ValueError("the dictionary has a duplicate key")
+        if isinstance(kind, BlobType) and members.keys() == set(UPLOAD_MEMBERS):
+            return {name: members[name] for name in UPLOAD_MEMBERS}
         return members
     if isinstance(value, list):
         return [_inside(f"[{place}]", item_type(kind, place), each) for place, each in enumerate(value)]

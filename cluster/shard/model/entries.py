@@ -198,6 +198,10 @@ TIME_PRINCIPAL = "system:time@moot"
 """The principal that sends a leader's timed commands, for alarms, expired asks and idle documents. Clients cannot use it."""
 
 
+NAMES_FILES = frozenset((CommandKind.SEND, CommandKind.CREATE, CommandKind.ANSWER))
+"""The kinds of command whose payload may refer to uploaded files."""
+
+
 class LogCommand(Struct, array_like=True, frozen=True, gc=False):
     """One command for one document, as stored in the Raft log.
 

@@ -68,6 +68,7 @@ from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import (
     COMMANDS_MAX,
     ENTRY_BYTES_MAX,
+    NAMES_FILES,
     RULES,
     UPGRADER,
     CommandKind,
@@ -112,7 +113,6 @@ _URGENT = _FREE | {CommandKind.UPGRADE, CommandKind.DELETE}
 """The kinds that can end a document's slow views, and therefore do not wait for them."""
 _GATED = frozenset((CommandKind.SEND, CommandKind.DELETE, CommandKind.DELIVER))
 """The requested kinds that a document's gate and policies decide on."""
-_NAMES_FILES = frozenset((CommandKind.SEND, CommandKind.CREATE))
 _COPIES = frozenset((CommandKind.FORK, CommandKind.REPAIR))
 """The kinds that can carry a copied state. They support dry runs."""
 _OF_STATE = (PermissionDenied, AskClosed)
@@ -686,10 +686,11 @@ class Batcher:
             self.cache.get_freshness().check(live, prefixes)
 
     def _check_files(self, command: LogCommand) -> None:
-        """Validate the files that a message, fork, restore or import references. Propagates errors from `UploadedFiles`."""
+        """Validate the files that a command references. Propagates errors from `UploadedFiles`."""
         name = (command.space, command.key)
-        if command.kind in _NAMES_FILES and (named := uploads_in(command.payload)):
-            self._files.check(name, named, self._now_ms)
+        if command.kind in NAMES_FILES and (named := uploads_in(command.payload)):
+            if command.kind != CommandKind.ANSWER or self.programs.get(command.code_hash).semantics >= 5:
+                self._files.check(name, named, self._now_ms)
         elif command.kind in _COPIES and (copied := files_of(copied_state(command.kind, command.payload))):
             self._files.copy(name, command.principal, copied, self._now_ms)
         elif command.kind == CommandKind.IMPORT and (named := imports.uploads_of(command.payload)):

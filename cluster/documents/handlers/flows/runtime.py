@@ -735,6 +735,11 @@ def flows_of(cls: type) -> dict[str, FlowDeclaration]:
     return {name.removesuffix(MACHINE): function._moot_flow for name, function in functions.items()}
 
 
+def resumes_flow(function: object) -> bool:
+    """Whether an answer handler was generated for a flow."""
+    return hasattr(function, "_moot_answered")
+
+
 def with_answer(function: Any, hints: dict[str, Any]) -> dict[str, Any]:
     """Complete the type hints of a generated answer handler, because a flow names only the answer's type or the message.
 

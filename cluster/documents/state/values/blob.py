@@ -308,6 +308,8 @@ class BlobType(StateType):
 BLOB: Final = BlobType("Blob")
 
 
+UPLOAD_MEMBERS: Final = ("hash", "size", "media_type", "upload")
+"""The members of a reference to an upload, in the order that `uploads_in` requires."""
 _UPLOAD_MARK: Final = b'"upload"'
 _AS_SENT: Final = re.compile(
     rb'\{"hash":"([0-9a-f]{%d})","size":([0-9]+),"media_type":"([^"]*)","upload":"([0-9a-f]{%d})"\}'

@@ -13,7 +13,7 @@ from cluster.raft.messages import Run
 from cluster.shard.apply import imports
 from cluster.shard.apply.erasures import order_of
 from cluster.shard.apply.kinds import copied_state
-from cluster.shard.model.entries import SPLIT_MARK, CommandKind, decode_entry
+from cluster.shard.model.entries import NAMES_FILES, SPLIT_MARK, CommandKind, decode_entry
 
 _HEAL_MARK = HEAL_CHANNEL.encode()
 _ERASE_MARK = ERASE_CHANNEL.encode()
@@ -66,7 +66,7 @@ def files_in(run: Run) -> Iterator[str]:
     for payload in run.payloads:
         if payload and payload[0] != SPLIT_MARK:
             for command in decode_entry(payload).commands:
-                if command.kind in (CommandKind.SEND, CommandKind.CREATE):
+                if command.kind in NAMES_FILES:
                     yield from [hash for hash, _, _ in uploads_in(command.payload)]
                 elif command.kind == CommandKind.IMPORT:
                     yield from files_of(imports.order_of(command.payload).state)
