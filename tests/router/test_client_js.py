@@ -70,6 +70,7 @@ FAILURES = [
 ENDINGS = [
     *FAILURES[2:5],
     *(Failure(reason, "", False, "no") for reason in ("POSITION_REWOUND", "INVALID_ARGUMENTS", "UNKNOWN_SPACE")),
+    Failure("TOO_LARGE", "", False, "no", 0, {"limit": "presence_bytes_max"}),
 ]
 
 

@@ -456,6 +456,9 @@ class ClientSession:
         elif failure.reason == InvalidArguments.reason and len(watch.arguments) > 1:
             self._effects.happened.append(ArgumentsRefused(watch.watch, watch.version, failure))
             watch.refuse(watch.version)
+        elif failure.details.get("limit") == "presence_bytes_max":  # gateways of older releases have a lower limit
+            self._effects.happened.append(ArgumentsRefused(watch.watch, 0, failure))
+            watch.refuse(0)
         elif after is WatchEndAction.END:
             del self._watches[watch.watch]
             watch.document.watches -= 1

@@ -172,6 +172,16 @@ def test_a_watch_that_is_not_wanted_any_more_is_ended_and_shows_nothing() -> Non
     assert shown(bench.step(Received([delta(operation, 5, 6), Reply(operation.id)]))) == []
 
 
+def test_a_watch_continues_without_a_presence_value_that_its_new_gateway_finds_too_large() -> None:
+    bench, _ = watching()
+    bench.step(PresenceChanged(1, b'{"at":3}'))
+    (reopened,) = bench.reconnect()
+    too_large = Failure("TOO_LARGE", "", False, "no", 0, {"limit": "presence_bytes_max"})
+    assert bench.step(Received([Reply(reopened.id, failure=too_large)])).happened == [ArgumentsRefused(1, 0, too_large)]
+    (again,) = sent(bench.after(1_000))
+    assert (again.kind, again.presence) == (Kind.WATCH, "")
+
+
 def test_presence_survives_the_rejection_of_a_watch_that_had_already_ended() -> None:
     """The gateway ended the watch, and then knew no such watch: the client forgot its cursor and showed nothing any more."""
     bench, operation = watching()
