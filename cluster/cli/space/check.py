@@ -26,7 +26,7 @@ from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Program
 from cluster.errors import ClusterError, HistoryGap, InvalidRequest, PermissionDenied, UnknownSpace
-from cluster.foundation.command_errors import Exit
+from cluster.foundation.command_errors import Exit, Unreachable
 from cluster.foundation.humanize import counted
 from cluster.ids import DocumentId, Principal
 from cluster.replay.file import abort_of_row, limits_of
@@ -111,7 +111,7 @@ def say_doubts(name: str, bundle: bytes, cluster: Cluster) -> None:
     They cover code that can never work, views whose caller chooses a principal, and broken links and messages between spaces.
     The last are skipped if the caller cannot read the code of other spaces.
     """
-    with suppress(ClusterError):  # the deployment has succeeded even if these checks fail
+    with suppress(ClusterError, Unreachable):  # the deployment has succeeded even if these checks fail
         program = BundleLoader().load(bundle)
         say_warnings(_warnings(program))
         _say_chosen(chosen_viewers(program))

@@ -5,17 +5,18 @@ from __future__ import annotations
 import json
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from cluster.cli.output import failure_of
 from cluster.cli.space import deploy as space_deploy
-from cluster.cli.space.check import print_differences
+from cluster.cli.space.check import print_differences, say_doubts
 from cluster.cli.space.deploy import plan_of
 from cluster.documents.deploy.bundle import code_hash, from_path, from_source
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import InvalidBundle, OutcomeUnknown, PermissionDenied, UnknownSpace
-from cluster.foundation.command_errors import CommandFailed, Exit
+from cluster.foundation.command_errors import CommandFailed, Exit, Unreachable
 from cluster.replay.shadow import ShadowResult
 from tests.cli.scripted import ScriptedNode, typed
 from tests.cli.terminal import called
@@ -300,3 +301,10 @@ async def test_a_deployment_with_a_lost_response_is_retried_unless_superseded(
     deployed = await typed(node, tmp_path, "space", "deploy", "person", "person.py", "--json")
     assert deployed.code == (Exit.UNKNOWN if replaced else Exit.DONE), deployed.err
     assert len(node.asked("DeploySpace")) == (2 if replaced else 3)
+
+
+def test_a_deployment_has_succeeded_even_if_no_node_answers_afterwards() -> None:
+    cluster = Mock(**{"call.side_effect": Unreachable("no node answered", "start one")})
+    source = "from moot import Document, anyone\nclass Note(Document):\n    gate = anyone\n"
+    say_doubts("note", from_source(source).encode(), cluster)
+    assert cluster.call.called
