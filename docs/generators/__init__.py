@@ -2,6 +2,7 @@
 
 settings.py   prints docs/settings.md
 client.py     prints docs/authoring/python-client.md
+workers.py    prints docs/authoring/python-workers.md
 commands.py   prints docs/cli.md
 authoring.py  prints docs/authoring/reference.md
 """

@@ -24,7 +24,7 @@ from docs.generators.authoring import cell, described
 
 _FIRST: Final = ("connect", "Client", "Document", "Answer", "PendingAnswer", "Watch", "Change", "Asks", "Ask", "TextEditor")
 """The names that come first, in reading order. The rest follow alphabetically."""
-_MADE: Final = ("Blob", "Settings")
+_MADE: Final = ("Backoff", "Blob", "Settings")
 """Classes that applications instantiate. The client instantiates all others."""
 _INTERNAL: Final = ("additions", "begin_adding", "issue_checked")
 _SAME: Final = re.compile(r"See (\w+)\.(\w+)\.")
@@ -47,9 +47,13 @@ def page() -> str:
     first = [name for name in _FIRST if name in exported]
     lines = [_HEAD]
     for name in (*first, *(name for name in exported if name not in first and not _is_with_errors(exported[name]))):
-        lines += [f"## {name}", "", *_called(name, exported[name]), *described(exported[name]), ""]
-        lines += _table(name, exported[name])
+        lines += section(name, exported[name])
     return "\n".join(lines).rstrip("\n") + "\n"
+
+
+def section(name: str, value: Any) -> list[str]:
+    """Return the lines that describe one exported function or class."""
+    return [f"## {name}", "", *_called(name, value), *described(value), "", *_table(name, value)]
 
 
 def _is_with_errors(value: Any) -> bool:
