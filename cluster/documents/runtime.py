@@ -987,6 +987,11 @@ class Program(Protocol):
         ...
 
     @property
+    def semantics(self) -> int:
+        """The bundle format of the code, or 0 for built-in code."""
+        ...
+
+    @property
     def admits_guests(self) -> bool:
         """Whether the class has the option `guests`."""
         ...

@@ -206,6 +206,11 @@ class SystemProgram:
     answers = AnswerRedactor()
 
     @property
+    def semantics(self) -> int:
+        """See runtime.Program."""
+        return 0
+
+    @property
     def admits_guests(self) -> bool:
         return False
 
