@@ -190,7 +190,7 @@ export class LiveDocument {
     this.client.watches.set(this.watch, this);
     const { space, key, query, version } = this;
     this.client.step({ type: "watched", watch: this.watch, space, key, query, arguments: this.arguments, version });
-    if (this.presence !== undefined) this.tellPresence();
+    if (this.presence) this.tellPresence();
     this.client.again();
   }
 

@@ -119,7 +119,7 @@ class Writes {
   renumber(makeSession) {
     let givenUp = [];
     if (this.expected <= this.consumed) this.expected = this.consumed + 1; // another write has used this number since it was told
-    const moves = this.expected !== undefined && this.sent.length > 0 && (this.reused || this.expected < this.sent[0].sequence);
+    const moves = this.expected !== undefined && this.sent.length && (this.reused || this.expected < this.sent[0].sequence);
     if (this.forgotten || (moves && (this.tainted || this.sent.some((pending) => pending.ambiguous)))) {
       if (this.forgotten || this.tainted) {
         givenUp = this.sent.filter((pending) => pending.ambiguous);

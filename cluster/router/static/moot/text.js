@@ -175,7 +175,7 @@ export class LocalText {
     const moved = [];
     while (this.arrived.length && (!this.inFlight || this.answeredAt !== undefined)) {
       const [index, text, splices] = this.arrived.shift();
-      if (this.answeredAt !== undefined && index >= this.answeredAt) {
+      if (index >= this.answeredAt) {
         moved.push(...this.withOwn(text, splices));
         this.answeredAt = undefined;
         this.sent = [];
