@@ -38,7 +38,7 @@ SEEDS = {
     "file_catch_up_never_confirmed": 162,
     "throttled_cursor_never_sent": 24,
     "cluster_time_follows_clocks_back": 83,
-    "worker_forgets_its_delivery": 10,
+    "worker_forgets_its_delivery": 4,
     "running_ask_runs_again": 4,
     "not_created_on_first_use": 15,
     "answers_pass_a_broken_lane": 4,
