@@ -14,7 +14,7 @@ from tests.foreign import packages
 
 HERE = Path(__file__).parent
 DOCUMENTS = HERE / "documents"
-LIBRARY = HERE.parents[1] / "cluster" / "documents" / "typescript"
+LIBRARY = HERE.parents[2] / "cluster" / "documents" / "typescript"
 BUILD_TIMEOUT_S = 60
 
 needs_node = pytest.mark.skipif(

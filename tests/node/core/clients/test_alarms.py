@@ -231,6 +231,7 @@ def test_a_duplicate_leader_proposed_command_changes_nothing(monkeypatch: pytest
         return [made]
 
     monkeypatch.setattr(alarms.Alarms, "take", take)
+    monkeypatch.setattr(alarms.Alarms, "at_rest", False)
     make(client, "b")
     for number in range(9):
         send(client, "a", "disarm", name=str(number))
