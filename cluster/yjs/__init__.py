@@ -20,10 +20,10 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from cluster.yjs.compaction import compact, compactor
     from cluster.yjs.content import edit, load, read_text, restore
-    from cluster.yjs.websocket import serve_websocket
+    from cluster.yjs.websocket import deny_websocket, serve_websocket
 
-__all__ = ["compact", "compactor", "edit", "load", "read_text", "restore", "serve_websocket"]
-_MODULES = {"compact": "compaction", "compactor": "compaction", "serve_websocket": "websocket"}
+__all__ = ["compact", "compactor", "deny_websocket", "edit", "load", "read_text", "restore", "serve_websocket"]
+_MODULES = {"compact": "compaction", "compactor": "compaction", "deny_websocket": "websocket", "serve_websocket": "websocket"}
 
 
 def __getattr__(name: str) -> object:

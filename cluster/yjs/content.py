@@ -61,7 +61,7 @@ async def restore(document: Document, version: bytes) -> None:
         past: Doc[Any] = Doc()
         past.apply_update(version)
         # Undoing all later changes leaves the unchanged parts alone, so cursors and concurrent edits keep their places.
-        undo = UndoManager(scopes=[past.get(name, type=Text) for name in {*doc, *past}])
+        undo = UndoManager(scopes=[past.get(name, type=Text) for name in {*doc.keys(), *past.keys()}])
         past.apply_update(doc.get_update())
         undo.undo()
         doc.apply_update(past.get_update(doc.get_state()))

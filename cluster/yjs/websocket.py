@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Final
@@ -22,12 +23,13 @@ STEP_1, STEP_2, UPDATE, AWARENESS, DENIED = b"\0\0", b"\0\1", b"\0\2", b"\1", b"
 PENDING_MAX: Final = 32
 """A socket is not read while this many of its updates await their commit."""
 AWARENESS_BYTES_MAX: Final = 64 * 1024
+KEYSTROKE_BYTES_MAX: Final = 1024
 SEND_TIMEOUT_S: Final = 30.0
 LOG_FULL_ATTEMPTS: Final = 120
 LOG_FULL_DELAY_S: Final = 0.25
 TRY_AGAIN: Final = 1013
-DENIALS: Final = {errors.Unauthenticated: 4401, errors.PermissionDenied: 4403}
-"""The close codes of denied users. y-websocket does not reconnect after a code from 4400 to 4499."""
+DENIALS: Final[Mapping[type, int]] = {errors.Unauthenticated: 4401, errors.PermissionDenied: 4403, errors.UnknownDocument: 4403}
+"""The close codes of denials, including a gate's. y-websocket does not reconnect after a code from 4400 to 4499."""
 
 
 class _Close(Exception):
@@ -36,21 +38,36 @@ class _Close(Exception):
 
 async def serve_websocket(socket: WebSocket, document: Document) -> None:
     """Accept a Starlette or FastAPI WebSocket, and serve it until it closes. `document` must act as the socket's user."""
+    await _accept(socket)
+    try:
+        await _Connection(socket, document).serve()
+    except errors.ClusterError as error:
+        await _close(socket, *_close_frame(error))
+    except _Close as close:
+        await _close(socket, *close.args)
+
+
+async def deny_websocket(socket: WebSocket) -> None:
+    """Turn away a client that has no valid login, so that it does not reconnect."""
+    await _accept(socket)
+    await _close(socket, DENIALS[errors.Unauthenticated], errors.Unauthenticated.reason)
+
+
+async def _accept(socket: WebSocket) -> None:
     if socket.application_state is WebSocketState.CONNECTING:
         await socket.accept()
-    connection = _Connection(socket, document)
-    try:
-        await connection.serve()
-    except (errors.ClusterError, _Close) as error:
-        code, reason = _close_frame(error) if isinstance(error, errors.ClusterError) else error.args
-        if code in DENIALS.values():
-            await connection.send(DENIED, reason.encode())
-        with suppress(WebSocketDisconnect, RuntimeError, TimeoutError):
-            await asyncio.wait_for(socket.close(code, reason), SEND_TIMEOUT_S)
+
+
+async def _close(socket: WebSocket, code: int, reason: str) -> None:
+    with suppress(WebSocketDisconnect, RuntimeError, TimeoutError):
+        async with asyncio.timeout(SEND_TIMEOUT_S):
+            if code in DENIALS.values():
+                await socket.send_bytes(DENIED + write_message(reason.encode()))
+            await socket.close(code, reason)
 
 
 def _close_frame(error: errors.ClusterError) -> tuple[int, str]:
-    is_transient = isinstance(error, errors.PositionRewound | errors.UploadLost) or error.details.get("cause") in errors.PASSING
+    is_transient = isinstance(error, errors.PositionRewound | errors.UploadLost)
     is_final = isinstance(error, errors.RejectedError | errors.AnsweredError) and not is_transient
     return DENIALS.get(type(error), 4400) if is_final else TRY_AGAIN, error.reason
 
@@ -64,6 +81,7 @@ class _Connection:
         self._socket, self._document = socket, document
         self._pending: asyncio.Queue[tuple[PendingAnswer, str, Any] | None] = asyncio.Queue(PENDING_MAX)
         self._stored: bytes | None = None  # the content at the start, until the client has sent what it adds to it
+        self._keystrokes: deque[bytes] = deque(maxlen=PENDING_MAX)  # the client's latest small updates, which need no echo
         self._editable = False
         self._discarded = False
         self._stalled = False
@@ -83,7 +101,7 @@ class _Connection:
             except ExceptionGroup as group:
                 raise group.exceptions[0] from None
 
-    async def send(self, prefix: bytes, data: bytes) -> None:
+    async def _send(self, prefix: bytes, data: bytes) -> None:
         """Send a message. A closed socket is not an error, because updates that it received may still be unread."""
         try:
             if not self._stalled:
@@ -101,8 +119,8 @@ class _Connection:
         view, doc = read.value, Doc[Any]()
         self._editable = "editable" in view
         doc.apply_update(self._stored)
-        await self.send(STEP_2, self._stored)
-        await self.send(STEP_1, doc.get_state())
+        await self._send(STEP_2, self._stored)
+        await self._send(STEP_1, doc.get_state())
         return read.position.epoch, view["last"]
 
     async def _receive(self, watch: Watch) -> None:
@@ -114,7 +132,7 @@ class _Connection:
                 elif frame.startswith((STEP_2, UPDATE)):
                     await self._store(Reader(frame[2:]).chunk(), is_reply=frame.startswith(STEP_2))
                 elif frame.startswith(STEP_1):
-                    await self.send(STEP_2, EMPTY_UPDATE)  # the client is sent everything without asking
+                    await self._send(STEP_2, EMPTY_UPDATE)  # the client is sent everything without asking
             except ValueError:
                 raise _Close(4400, "a message is malformed") from None
 
@@ -127,11 +145,13 @@ class _Connection:
         if update == EMPTY_UPDATE:
             return
         if self._editable:
-            message = await message_for(self._document, update)
-            await self._pending.put((self._document.send_nowait(*message), *message))
+            if len(update) <= KEYSTROKE_BYTES_MAX:
+                self._keystrokes.append(update)
+            request = await message_for(self._document, update)
+            await self._pending.put((self._document.send_nowait(*request), *request))
         elif not self._discarded:
             self._discarded = True
-            await self.send(DENIED, b"the document is read-only")
+            await self._send(DENIED, b"the document is read-only")
 
     async def _confirm(self) -> None:
         while pending := await self._pending.get():
@@ -171,12 +191,14 @@ class _Connection:
                 snapshot, updates = await updates_after(self._document, change.view, seen)
                 seen = max(seen, change.view["last"])
                 for update in (snapshot, *updates):
-                    if update != EMPTY_UPDATE:
-                        await self.send(UPDATE, update)
+                    if update != EMPTY_UPDATE and update not in self._keystrokes:
+                        await self._send(UPDATE, update)
                 await self._show(change.view["awareness"])
 
     async def _show(self, awareness: Mapping[str, Any]) -> None:
         peers = {each["client"]: (each["clock"], each["state"]) for each in awareness.values()}
+        if peers == self._peers:
+            return
         changed = {client: (clock, "null") for client, (clock, _) in self._peers.items() if client not in peers}
         changed |= {client: peer for client, peer in peers.items() if self._peers.get(client) != peer}
         self._peers, entries = peers, []
@@ -186,4 +208,4 @@ class _Connection:
                 if min(client, clock) >= 0:
                     entries.append(write_var_uint(client) + write_var_uint(clock) + write_message(state.encode()))
         if entries:
-            await self.send(AWARENESS, write_var_uint(len(entries)) + b"".join(entries))
+            await self._send(AWARENESS, write_var_uint(len(entries)) + b"".join(entries))

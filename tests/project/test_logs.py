@@ -16,7 +16,7 @@ from cluster.foundation.logs import log_event
 
 CLUSTER = Path(logs.__file__).parents[1]
 LINE = re.compile(r"(_log|logger)\.(debug|info|warning|error|exception|critical|log)\Z")
-LIBRARIES = ("client", "v1")
+LIBRARIES = ("client", "v1", "yjs")
 """These run in the processes of others, who have logs of their own."""
 
 

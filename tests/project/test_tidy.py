@@ -117,7 +117,7 @@ def test_pure_layers_make_no_os_calls() -> None:
 
 
 def test_coroutines_live_only_at_the_edges() -> None:
-    edges = ("ai/", "cli/", "client/", "foundation/http2/", "node/", "router/", "tools/", "workers/")
+    edges = ("ai/", "cli/", "client/", "foundation/http2/", "node/", "router/", "tools/", "workers/", "yjs/")
     edges += ("simulate/client.py",)  # a subclass of the asyncio client
     edges += ("examples/",)  # flows of documents look like coroutines, and are none
     found = [
