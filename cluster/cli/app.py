@@ -161,6 +161,7 @@ COMMANDS: Final[dict[str, LazyCommand | Group]] = {
             ".bench.peers": "peers",
             ".bench.transfer": "transfer",
             ".bench.rooms": "rooms",
+            ".bench.editors": "editors",
             ".bench.scale": "scale",
         },
     ),

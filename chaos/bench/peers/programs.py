@@ -30,9 +30,13 @@ def default_folder() -> Path:
 
 
 class Programs:
-    """A locator for third-party executables, which installs missing ones under `folder`. `say` reports each installation."""
+    """A locator for third-party executables, which installs missing ones under `folder`. `say` reports each installation.
 
-    def __init__(self, folder: Path, say: ProgressCallback) -> None:
+    locks: the directory with the lock files.
+    """
+
+    def __init__(self, folder: Path, say: ProgressCallback, locks: Path = HERE) -> None:
+        self._locks = locks
         self._folder = folder
         self._say = say
 
@@ -48,10 +52,14 @@ class Programs:
             (os.environ.get("PATH", os.defpath), f"{self._folder}/conda/bin", f"{self._folder}/debian/usr/sbin")
         )
 
+    async def npm_packages(self) -> Path:
+        """Return `node_modules`, with the locked packages. Raises ToolMissing."""
+        await self._install("package-lock.json", self._npm)
+        return self.npm_folder / "node_modules"
+
     async def from_npm(self, name: str) -> str:
         """Return the path of an executable from a platform-specific npm package. Raises ToolMissing."""
-        await self._install("package-lock.json", self._npm)
-        found = next((self.npm_folder / "node_modules").glob(f"@*/{name}-*/bin/{name}"), None)
+        found = next((await self.npm_packages()).glob(f"@*/{name}-*/bin/{name}"), None)
         if found is None:
             raise ToolMissing(f"npm has no {name} for this kind of machine")
         return str(found)
@@ -70,7 +78,7 @@ class Programs:
 
     async def _install(self, lock: str, install: Callable[[], Awaitable[None]]) -> None:
         """Install the packages of a lock file, unless they are already installed."""
-        wanted, done = (HERE / lock).read_bytes(), self._folder / lock
+        wanted, done = (self._locks / lock).read_bytes(), self._folder / lock
         if not done.exists() or done.read_bytes() != wanted:
             await install()
             done.write_bytes(wanted)
@@ -78,12 +86,12 @@ class Programs:
     async def _npm(self) -> None:
         self.npm_folder.mkdir(parents=True, exist_ok=True)
         for name in ("package.json", "package-lock.json"):
-            shutil.copyfile(HERE / name, self.npm_folder / name)
+            shutil.copyfile(self._locks / name, self.npm_folder / name)
         await self._run(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"], self.npm_folder)
 
     async def _conda(self) -> None:
         command = ["micromamba", "create", "--yes", "--prefix", str(self._folder / "conda"), "--override-channels"]
-        await self._run([*command, "--channel", "conda-forge", "--file", str(HERE / "conda.lock")], self._folder)
+        await self._run([*command, "--channel", "conda-forge", "--file", str(self._locks / "conda.lock")], self._folder)
 
     async def _debian(self, package: str) -> None:
         await self._run(["apt-get", "download", package], self._folder)

@@ -8,7 +8,8 @@ summary.py    computes medians, ranges, sustained rates, peaks and ratios, and f
 room.py       the room as a Moot document; workerd.js (with workerd.capnp) is the same room as a Durable Object
 
 The load generator runs in Node.js and needs no packages:
-load.mjs       the main program, which schedules messages
+load.mjs       the main program
+schedule.mjs   runs commands and schedules messages, also for `moot bench editors`
 players.mjs    the workload, and the check of every value
 clients.mjs    the protocols of the two systems
 websocket.mjs  a minimal WebSocket client

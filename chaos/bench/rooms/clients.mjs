@@ -1,7 +1,7 @@
 // Connects a player to its room, in the protocol of Moot or of workerd.js.
 import { randomBytes } from "node:crypto";
 
-import { totals } from "./players.mjs";
+import { totals } from "./schedule.mjs";
 import { WebSocket } from "./websocket.mjs";
 
 // The browser client's location is an argument, because it differs between a checkout and a wheel.

@@ -121,9 +121,9 @@ class LoadGenerator:
 
 
 @asynccontextmanager
-async def load_generator(node: str) -> AsyncIterator[LoadGenerator]:
+async def load_generator(node: str, program: Path = PROGRAM) -> AsyncIterator[LoadGenerator]:
     """Run the load generator for the duration of an `async with` block. `node` is the Node.js executable."""
-    command = node, PROGRAM, BROWSER_CLIENT.as_uri()
+    command = node, program, BROWSER_CLIENT.as_uri()
     # It gets its own session like the servers, because Linux divides CPU time between sessions.
     process = await asyncio.create_subprocess_exec(
         *command, stdin=PIPE, stdout=PIPE, stderr=PIPE, limit=REPORT_BYTES_MAX, start_new_session=True

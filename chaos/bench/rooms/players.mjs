@@ -1,10 +1,8 @@
 // The workload and its checker. A position is a function of the player and the move's number, so every row can be verified.
+import { totals } from "./schedule.mjs";
 
 const xOf = (player, move) => (player.number * 7919 + move * 104_729) % 100_003;
 const yOf = (player, move) => (player.number * 613 + move * 7907) % 100_019;
-
-/** The counts of all players. A message is delivered once every member of its room has seen it. */
-export const totals = { joined: 0, sent: 0, delivered: 0, unanswered: 0, redirects: 0 };
 
 /** A member of a room, which is a `key` and a map of `players` by name. */
 export class Player {

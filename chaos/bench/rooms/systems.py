@@ -65,12 +65,14 @@ class Moot:
 
     shards: None for the default of `moot up`.
     python: the interpreter of another build, or None for this build.
+    document: the document type to deploy.
     """
 
     protocol: ClassVar[str] = "moot"
     nodes: int
     shards: int | None = None
     python: Path | None = None
+    document: Path = HERE / "room.py"
 
     async def version(self, folder: Path, _programs: Programs) -> str:
         """Return the version, and for another build also its interpreter. Raises ToolMissing."""
@@ -87,7 +89,7 @@ class Moot:
         shards = [f"--shards={self.shards}"] if self.shards else []
         try:
             started = json.loads(self._run(folder, "up", data, f"--nodes={self.nodes}", *shards, "--detach", "--json"))
-            self._run(folder, "space", "deploy", data, SPACE, str(HERE / "room.py"))
+            self._run(folder, "space", "deploy", data, SPACE, str(self.document))
             yield [Server(node["node_id"], node["address"], node["pid"]) for node in started["nodes"]]
         finally:
             with suppress(RunFailed):  # no cluster was created, or a node had to be killed

@@ -4,5 +4,6 @@ commands.py  `moot bench`
 peers.py     `moot bench peers`
 transfer.py  `moot bench transfer`
 rooms.py     `moot bench rooms`
+editors.py   `moot bench editors`
 scale.py     `moot bench scale`
 """
