@@ -101,14 +101,14 @@ export default function moot({ source = ".", types = "web/document.ts", atRoot =
       });
     },
 
-    buildStart() {
-      if (!node) written = writeTypes();
+    async buildStart() {
+      if (!node) await writeTypes(); // it reads the document's static/, which the build is about to empty
     },
 
     async closeBundle() {
       node?.kill();
       nodes.delete(node);
-      await written; // a build has no other use for them
+      await written;
     },
   };
 }
