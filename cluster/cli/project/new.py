@@ -33,7 +33,11 @@ IGNORED: Final = "__pycache__/\n.venv/\n.moot/\n"
 PAGE_IGNORED: Final = "node_modules/\n**/static/*\n!**/static/index.html\n"
 """Additional entries for a project with a built page. A document with `page=` needs index.html to exist."""
 TYPESCRIPT_IGNORED: Final = "node_modules/\nbuild/\n"
-TEMPLATE_IGNORED: Final = {Template.WEB: PAGE_IGNORED, Template.PARTY: f"{TYPESCRIPT_IGNORED}/static/\n"}
+TEMPLATE_IGNORED: Final = {
+    Template.WEB: PAGE_IGNORED,
+    Template.NOTES: PAGE_IGNORED,
+    Template.PARTY: f"{TYPESCRIPT_IGNORED}/static/\n",
+}
 
 
 @command
@@ -53,7 +57,8 @@ def new(
 
     The new directory contains the code, passing tests and a README. TypeScript projects also include a web page. The web
     template pairs a Python document with a TypeScript page that Vite serves and builds. The party template is a game for
-    guests in rooms, with a TypeScript document, React, Vite and Vitest.
+    guests in rooms, with a TypeScript document, React, Vite and Vitest. The notes template is a shared rich-text editor
+    with an AI assistant. It needs `moot[yjs]`, and all languages except Python need `moot[wasm]`.
 
     Exit codes: 0 created. 2 invalid name, or a non-empty directory with this name exists; nothing changed.
 
@@ -89,7 +94,9 @@ def new(
     if_json({"folder": name, "template": str(template), "lang": str(lang), "files": sorted(files)})
     library = f"{npm_package.NAME}/"
     say(f"made {name}: {', '.join(sorted({library if file.startswith(library) else file for file in files}))}")
-    if template in (Template.WEB, Template.PARTY):
+    if extra := template.extra if lang is Language.PYTHON else "wasm":
+        say(f"needs    moot[{extra}]: pip install 'moot[{extra}]'")
+    if template.uses_vite:
         steps = ["npm install", "npm run dev"]
     elif lang is Language.TYPESCRIPT:
         steps = ["npm install", "npm test", "moot dev ."]
@@ -121,7 +128,7 @@ def _check(name: str, template: Template) -> None:
     taken = name in sys.stdlib_module_names or name in ("moot", "cluster", "chaos", "tests", "pytest", SYSTEM_SPACE)
     if taken or keyword.iskeyword(name) or keyword.iskeyword(cls):
         raise _refused(f"the name {name} is reserved by Python or Moot", "choose another name")
-    if cls != "Template" and re.search(rf"class {cls}\(|const {cls} = ", template_text(template.document)):
+    if cls != "Template" and re.search(rf"class {cls}\(|(const |\n){cls} = ", template_text(template.document)):
         raise _refused(f"the template {template} already has a class {cls}", "choose another name")
 
 

@@ -28,6 +28,7 @@ class Template(StrEnum):
     GAME = "game"
     WEB = "web"
     PARTY = "party"
+    NOTES = "notes"
 
     @property
     def languages(self) -> tuple[Language, ...]:
@@ -39,7 +40,19 @@ class Template(StrEnum):
     @property
     def document(self) -> str:
         """The template file of the document's code."""
-        return {Template.WEB: "web/document.txt", Template.PARTY: "party/document.ts"}.get(self, f"{self}.txt")
+        if self is Template.PARTY:
+            return "party/document.ts"
+        return f"{self}/document.txt" if self.uses_vite else f"{self}.txt"
+
+    @property
+    def uses_vite(self) -> bool:
+        """Whether the template has a page that Vite serves and builds."""
+        return self in (Template.WEB, Template.PARTY, Template.NOTES)
+
+    @property
+    def extra(self) -> str:
+        """The extra of the `moot` package that the template needs in Python, if any."""
+        return "yjs" if self is Template.NOTES else ""
 
 
 class Language(StrEnum):
@@ -88,7 +101,12 @@ GUESTS: Final = {
 def project_files(name: str, template: Template) -> dict[str, bytes]:
     """Return the files of a Python project, by relative path. The first one is the document type."""
     if template is Template.WEB:
-        return _page_files(name)
+        return _page_files(name, template, ("index.html", "main.ts")) | {
+            "tests/page.test.js": _written(name, "web/page.test.js")
+        }
+    if template is Template.NOTES:
+        pages = ("index.html", "main.tsx", "Library.tsx", "Note.tsx", "Editor.tsx", "Assistant.tsx", "client.ts", "style.css")
+        return _page_files(name, template, pages) | {f"{name}/workers.py": _written(name, "notes/workers.txt")}
     return {
         f"{name}.py": _written(name, template.document),
         f"tests/test_{name}.py": _written(name, f"{template}_test.txt"),
@@ -97,19 +115,19 @@ def project_files(name: str, template: Template) -> dict[str, bytes]:
     }
 
 
-def _page_files(name: str) -> dict[str, bytes]:
-    """Return the files of a project with a Vite page. The document is a package so that it can contain `static/`."""
-    project = _written(name, "pyproject.txt").replace(REQUIREMENT, requirement().encode())
+def _page_files(name: str, template: Template, pages: tuple[str, ...]) -> dict[str, bytes]:
+    """Return the files of a Python project with a Vite page. The document is a package so that it can contain `static/`."""
+    project = _written(name, "pyproject.txt").replace(REQUIREMENT, requirement(template.extra).encode())
     return {
-        f"{name}/__init__.py": _written(name, Template.WEB.document),
+        f"{name}/__init__.py": _written(name, template.document),
         f"{name}/static/index.html": UNBUILT,
-        f"tests/test_{name}.py": _written(name, "web/test.txt"),
-        "tests/page.test.js": _written(name, "web/page.test.js"),
-        **{f"web/{file}": _written(name, f"web/{file}") for file in ("index.html", "main.ts")},
-        **{file: _written(name, f"web/{file}") for file in ("package.json", "tsconfig.json", "vite.config.js")},
+        f"tests/test_{name}.py": _written(name, f"{template}/test.txt"),
+        **{f"web/{file}": _written(name, f"{template}/{file}") for file in pages},
+        **{file: _written(name, f"{template}/{file}") for file in ("package.json", "vite.config.js")},
+        "tsconfig.json": _written(name, "web/tsconfig.json"),
         **_client_files(),
         "pyproject.toml": project.replace(f'"{name}.py"'.encode(), f'"{name}"'.encode()),
-        "README.md": _written(name, "web/readme.txt"),
+        "README.md": _written(name, f"{template}/readme.txt"),
     }
 
 

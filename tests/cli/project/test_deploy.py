@@ -5,17 +5,15 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Callable, Iterator
-from contextlib import closing
 from functools import partial
-from http.client import HTTPConnection
 from pathlib import Path
-from urllib.parse import urlsplit
 
 import pytest
 
 from cluster.tools.local.local_cluster import LocalCluster
 from cluster.tools.local.routers import wait_for_router
 from tests.cli.project.npm import npm_in
+from tests.cli.project.pages import click, wait_for_page
 from tests.cli.terminal import Finished, called, until
 from tests.documents.typescript.project import needs_node
 from tests.seeds import at_both_sizes
@@ -67,18 +65,6 @@ def test_every_deployment_reports_the_url_at_the_router(local: LocalCluster, dep
     for options in (("--host", "Site.localhost"), ()):
         assert deploy(*options, cwd=tmp_path).json["urls"] == [f"http://site.localhost:{port}/"]
     wait_for_page(f"http://site.localhost:{port}/")
-
-
-def wait_for_page(url: str) -> None:
-    """Deployments do not wait for routers."""
-    address = urlsplit(url)
-
-    def status() -> int:
-        with closing(HTTPConnection("127.0.0.1", address.port, timeout=30)) as connection:
-            connection.request("GET", "/", headers={"Host": address.netloc})
-            return connection.getresponse().status
-
-    until(status, lambda found: found == 200)
 
 
 @needs_node
@@ -146,11 +132,6 @@ def test_the_party_template_passes_its_tests(in_full: bool, deploy: Deploy, tmp_
         assert done.code == 0, done.out + done.err
         wait_for_page(done.json["urls"][0])
         asyncio.run(play(done.json["urls"][0], tmp_path))
-
-
-async def click(tab: Tab, label: str) -> None:
-    button = f"[...document.querySelectorAll('button:enabled')].find((each) => each.textContent.includes('{label}'))"
-    await tab.until(f"({button}.click(), true)")
 
 
 async def play(url: str, folder: Path) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import json
+import re
 import shutil
 import signal
 import subprocess
@@ -60,7 +61,16 @@ def test_a_new_directory_passes_its_own_tests_and_can_be_deployed(tmp_path: Path
     assert "emplate" not in written
 
 
-@pytest.mark.parametrize("template", [each for each in Template if each not in (Template.WEB, Template.PARTY)])
+@pytest.mark.parametrize(
+    ("options", "extras"),
+    [("--template web", []), ("--template notes", ["yjs"]), ("--template party", ["wasm"]), ("--lang rust", ["wasm"])],
+)
+def test_the_command_names_the_extra_that_a_project_needs(tmp_path: Path, options: str, extras: list[str]) -> None:
+    done = called("new", "my_thing", *options.split(), cwd=tmp_path)
+    assert re.findall(r"pip install 'moot\[(\w+)]'", done.out) == extras
+
+
+@pytest.mark.parametrize("template", [each for each in Template if not each.uses_vite])
 def test_a_document_can_be_created_without_parameters_as_the_readme_says(tmp_path: Path, template: Template) -> None:
     project = made(tmp_path, "my_thing", template)
     assert "moot doc create my_thing/first --as alice@local\n" in (project / "README.md").read_text()
@@ -200,7 +210,8 @@ def test_names_that_cannot_be_a_module_and_a_space_are_refused(
 
 
 @pytest.mark.parametrize(
-    ("name", "template"), [("message", "chat"), ("hand", "game"), ("player", "party"), ("too_much", "counter")]
+    ("name", "template"),
+    [("message", "chat"), ("hand", "game"), ("player", "party"), ("too_much", "counter"), ("role", "notes")],
 )
 def test_names_of_other_classes_in_the_template_are_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, template: str

@@ -1,0 +1,21 @@
+import { MootProvider } from "moot-client/yjs";
+import { StrictMode } from "react";
+import { createRoot } from "react-dom/client";
+import { Doc } from "yjs";
+
+import { noteOf } from "./client";
+import { Library } from "./Library";
+import { Note } from "./Note";
+
+// Every route is served this page: / is the home page, /KEY is a note, and /KEY#CODE is a link to join it.
+const key = location.pathname.split("/")[1];
+const note = key ? noteOf(key) : undefined;
+const provider = note && new MootProvider(note, new Doc());
+addEventListener("hashchange", () => location.reload());
+
+createRoot(document.querySelector("#app")!).render(
+  <StrictMode>
+    <Library current={key} />
+    {provider ? <Note note={note} provider={provider} /> : <p className="notice">Create a note, and share its link to write together.</p>}
+  </StrictMode>,
+);

@@ -1,0 +1,251 @@
+"""Tests for the notes template in Chromium: from `moot new` to a shared note, with a mock model on loopback."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+import pytest
+
+from cluster.tools.local.local_cluster import LocalCluster
+from cluster.tools.local.routers import wait_for_router
+from tests.cli.project.npm import npm_in
+from tests.cli.project.pages import click, wait_for_page
+from tests.cli.terminal import called, environment, moot, until
+from tests.documents.typescript.project import needs_node
+from tests.tools.devserver.browser import CHROMIUM, TIMEOUT_S, Tab, browsing
+
+pytestmark = [pytest.mark.slow, needs_node, pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")]
+
+EDITOR = "document.querySelector('.tiptap').editor"
+LINES = f"{EDITOR}.getText({{ blockSeparator: '|' }})"
+STATUS = "document.querySelector('[role=status]').textContent"
+REPLY = "document.querySelector('li.assistant').textContent"
+CARET = "document.querySelector('.collaboration-carets__label').textContent"
+IS_REPLYING = "document.querySelector('[role=log]').ariaBusy === 'true'"
+
+
+@pytest.fixture(scope="module")
+def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder = tmp_path_factory.mktemp("notes")
+    assert called("new", "my_notes", "--template", "notes", cwd=folder).code == 0
+    npm_in(folder / "my_notes")("install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline")
+    return folder / "my_notes"
+
+
+@pytest.fixture
+def local(tmp_path: Path) -> Iterator[LocalCluster]:
+    local = LocalCluster.create(tmp_path / "cluster", 3, shards=1, http=True, secure=True, tied=True)
+    try:
+        local.scale_routers(1)
+        for server in local.servers:
+            local.start(server)
+        until(lambda: called("status", cwd=tmp_path, MOOT_CLUSTER=str(local.folder)), lambda done: done.code == 0)
+        asyncio.run(wait_for_router(local, local.routers[0], 60))
+        yield local
+    finally:
+        local.kill_all()
+
+
+@pytest.fixture
+def url(project: Path, local: LocalCluster) -> str:
+    """The address of the deployed project at the router."""
+    variables = {"MOOT_CLUSTER": str(local.folder), "MOOT": str(project.with_name("moot"))}
+    done = called("deploy", "--host", "notes.localhost", "--json", cwd=project, **variables)
+    assert done.code == 0, done.out + done.err
+    (url,) = done.json["urls"]
+    assert urlsplit(url).port == local.routers[0].http_port
+    assert called("authority", "add", "service", "--cluster", cwd=project, **variables).code == 0
+    wait_for_page(url)
+    return url
+
+
+class Model:
+    """An OpenAI-compatible server that counts aloud until `finished` is set."""
+
+    def __init__(self) -> None:
+        self.requests: list[Any] = []
+        self.words: list[str] = []
+        self.finished = asyncio.Event()
+
+    async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        try:
+            head = (await reader.readuntil(b"\r\n\r\n")).lower()
+            self.requests.append(json.loads(await reader.readexactly(int(head.split(b"content-length:")[1].split()[0]))))
+            writer.write(b"HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\nconnection: close\r\n\r\n")
+            while not self.finished.is_set() and not writer.is_closing():
+                self.words.append(f"w{len(self.words)} ")
+                writer.write(f"data: {json.dumps({'choices': [{'delta': {'content': self.words[-1]}}]})}\n\n".encode())
+                await asyncio.sleep(0.25)
+            writer.write(b"data: [DONE]\n\n")
+        finally:
+            writer.close()
+
+    async def reaches(self, *tabs: Tab) -> None:
+        """Wait until the tabs show a word that has not been generated yet."""
+        word = f"w{len(self.words)} "
+        for tab in tabs:
+            await tab.until(f"{REPLY}.includes('{word}') && {IS_REPLYING}")
+
+
+@asynccontextmanager
+async def assistant(project: Path, local: LocalCluster) -> AsyncIterator[Model]:
+    """Run the project's workers against a mock model."""
+    model = Model()
+    async with await asyncio.start_server(model.serve, "127.0.0.1", 0) as server:
+        variables = environment(
+            MOOT_CLUSTER=str(local.folder),
+            OPENAI_MODEL="counter",
+            OPENAI_API_KEY="unused",
+            OPENAI_BASE_URL=f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/v1",
+            no_proxy="127.0.0.1",
+        )
+        worker = await asyncio.create_subprocess_exec(
+            sys.executable, "-m", "cluster", "worker", ".", cwd=project, env=variables
+        )
+        try:
+            yield model
+        finally:
+            model.finished.set()
+            with suppress(ProcessLookupError):
+                worker.kill()
+            await worker.wait()
+
+
+class Typist:
+    """A user who types numbered words at the end of one paragraph."""
+
+    def __init__(self, tab: Tab, paragraph: int) -> None:
+        self.tab, self.paragraph, self.typed = tab, paragraph, ""
+
+    async def focus(self) -> None:
+        end = f"{EDITOR}.$doc.children[{self.paragraph}].to - 1"
+        await self.tab.until(f"{LINES}.includes('|') && {EDITOR}.commands.focus({end})")
+        await self.tab.until(f"{EDITOR}.isFocused")
+
+    async def type_word(self) -> None:
+        for character in f"{'ab'[self.paragraph]}{len(self.typed)},":
+            await self.tab.call("Input.insertText", text=character)
+            self.typed += character
+            await asyncio.sleep(0.1)
+
+    async def type_during(self, event: asyncio.Future[None]) -> None:
+        while not event.done():
+            await self.type_word()
+        await event
+        await self.type_word()
+
+
+async def shared_link(tab: Tab, label: str) -> str:
+    await tab.run("navigator.clipboard.writeText = async (text) => { window.copied = text; }; window.copied = ''")
+    await click(tab, label)
+    return await tab.until("window.copied")
+
+
+async def new_note(tab: Tab, html: str) -> None:
+    await click(tab, "New note")
+    await tab.until(f"{EDITOR}.commands.setContent('{html}')")
+    await tab.until(f"{STATUS} === 'Saved'")
+
+
+async def ask(tab: Tab, question: str) -> None:
+    await tab.until(f"document.querySelector('[name=text]').value = '{question}'")
+    await click(tab, "Ask")
+
+
+async def reload(tab: Tab) -> None:
+    await tab.until(f"{STATUS} === 'Saved' && (window.isOld = true)")
+    await tab.call("Page.reload")
+    await tab.until(f"!window.isOld && {EDITOR}.isEditable")
+
+
+async def test_typing_and_a_reply_survive_a_killed_leader_and_a_reload(
+    project: Path, local: LocalCluster, url: str, tmp_path: Path
+) -> None:
+    async with assistant(project, local) as model, browsing(url, tmp_path / "ann", ready="true") as first:
+        await new_note(first, "<p>Ann:</p><p>Ben:</p>")
+        link = await shared_link(first, "Share to edit")
+        where = partial(moot, "where", f"my_notes{urlsplit(link).path}", "--json", cwd=project, MOOT_CLUSTER=str(local.folder))
+        async with browsing(link, tmp_path / "ben", ready=f"{EDITOR}.isEditable") as second:
+            await ask(first, "Count, please")
+            ann, ben = Typist(first, 0), Typist(second, 1)
+            for typist in (ann, ben):
+                await typist.focus()
+            await model.reaches(first, second)
+
+            async def kill_leader() -> None:
+                assert local.kill(local.find((await asyncio.to_thread(where)).json["leader"]))
+
+            killed = asyncio.ensure_future(kill_leader())
+            await asyncio.gather(ann.type_during(killed), ben.type_during(killed))
+            await model.reaches(first, second)
+
+            reloaded = asyncio.ensure_future(reload(first))  # by the user who asked
+            await ben.type_during(reloaded)
+            await ann.focus()
+            await asyncio.gather(ann.type_word(), ben.type_word())
+            await model.reaches(first, second)
+
+            model.finished.set()
+            for tab in (first, second):
+                await tab.until(f"!({IS_REPLYING}) && {STATUS} === 'Saved'")
+                assert await tab.run(REPLY) == "".join(model.words)
+            text = f"Ann:{ann.typed}|Ben:{ben.typed}"
+            for tab in (first, second):
+                await tab.until(f"{LINES}.length >= {len(text)} && {CARET}")
+                assert await tab.run(LINES) == text
+                assert tab.complaints == []
+    (request,) = model.requests
+    instructions, question = request["messages"]
+    assert "Ann:\nBen:" in instructions["content"]
+    assert question == {"role": "user", "content": "Count, please"}
+
+
+@pytest.fixture
+def dev_url(project: Path) -> Iterator[str]:
+    """The address of the project in `npm run dev`."""
+    variables = environment(MOOT=str(project.with_name("moot")), OPENAI_MODEL="")
+    command = ["node", "node_modules/.bin/vite", "--host", "127.0.0.1", "--port", "0"]
+    with subprocess.Popen(command, cwd=project, env=variables, stdout=subprocess.PIPE, text=True) as vite:
+        try:
+            yield next(line.split()[-1] for line in vite.stdout if "Local:" in line)
+        finally:
+            vite.terminate()
+            vite.wait(TIMEOUT_S)
+
+
+@pytest.mark.extended
+async def test_a_reader_follows_a_note_and_the_stand_in_during_development(dev_url: str, tmp_path: Path) -> None:
+    async with browsing(dev_url, tmp_path / "ann", ready="true") as ann:
+        await new_note(ann, "<p>Bring tea</p>")
+        reading, editing = [await shared_link(ann, f"Share to {access}") for access in ("read", "edit")]
+        async with browsing(reading.partition("#")[0], tmp_path / "ben", ready="true") as ben:
+            await ben.until("document.querySelector('.notice').textContent.includes('Ask for a link')")
+            await ben.call("Page.navigate", url=reading)
+            await ben.until(f"{LINES} === 'Bring tea' && {STATUS} === 'Read only' && !{EDITOR}.isEditable")
+
+            await ann.run(
+                "title = document.querySelector('[aria-label=Title]'); title.focus(); title.value = 'Picnic'; title.blur()"
+            )
+            await ben.until("document.querySelector('nav [aria-current=page]').textContent.includes('Picnic')")
+            await ask(ann, "What is this?")
+            await ben.until(f"{REPLY}.includes('2 words, and begins with “Bring tea”')")
+
+            await ben.call("Page.navigate", url=editing)
+            await ben.until(
+                f"{LINES} === 'Bring tea' && {EDITOR}.isEditable && {EDITOR}.commands.insertContentAt(10, ' and cake')"
+            )
+            await ann.until(f"{LINES} === 'Bring tea and cake'")
+
+            await ann.run("window.confirm = () => true")
+            await click(ann, "Delete")
+            await ben.until("document.querySelector('.notice').textContent.includes('does not exist')")
+            assert ann.complaints + ben.complaints == []
