@@ -56,7 +56,7 @@ EXCEPTIONS = {
     "log entries or rows that the checkpoints replace": {"LostLogs.mend", "Salvage._cut_histories"},
     "checkpoints under a complete snapshot": {"ShardReplica.install"},
     "history that an isolation or a heal replaces": {"StoredShard.replace_history", "take_over"},
-    "history older than `history_days`": {"HistoryRetention._cut_next", "OldHistory._begin"},
+    "history older than `history_days`": {"HistoryRetention._cut_next", "HistoryTruncator._begin"},
     "erased and purged documents": {
         *("Applier._remember", "StoredShard.write_history", "put"),
         *("DocumentCache.purge", "Sweeper._free", "drop_purged"),

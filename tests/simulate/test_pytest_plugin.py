@@ -297,7 +297,7 @@ import cluster.pytest_plugin
 
 def test_nothing_of_the_runtime_is_loaded():
     loaded = sorted(name for name in sys.modules if name.split(".")[0] in ("cluster", "grpc", "msgspec", "rocksdict"))
-    assert loaded == ["cluster", "cluster.foundation.import_alias", "cluster.pytest_plugin"]
+    assert loaded == ["cluster", "cluster.foundation", "cluster.foundation.import_alias", "cluster.pytest_plugin"]
     assert not any(type(finder).__name__ == "BundleFinder" for finder in sys.meta_path)
 """
 
