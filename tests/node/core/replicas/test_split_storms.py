@@ -24,7 +24,7 @@ from tests.seeds import seeds, share
 
 pytestmark = pytest.mark.slow
 
-NODES = 5
+NODES, COPIES = 5, 3
 KEYS = [f"k{number}" for number in range(24)]
 BUSY = KEYS[:4]
 STORM_STEPS = 4_000
@@ -85,13 +85,6 @@ def strangers(world: World) -> list[tuple[str, int, str]]:
     return found
 
 
-def is_equal_on_all_voters(world: World, key: str) -> bool:
-    """A shard that split off in the middle of a move keeps the voters of that moment, which may be two."""
-    shard, records = world.shard_of(key), world.records(key)
-    voters = {len(node.core.replicas[shard].raft.configuration.voters) for node in world.holders(shard)}
-    return len(set(records)) == 1 and voters == {len(records)}
-
-
 @pytest.mark.parametrize("seed", seeds([*share(range(SEEDS), 2), *FOUND]))
 def test_acknowledged_writes_survive_split_storms(seed: int) -> None:
     world, client = tallies(*KEYS, nodes=NODES, shards=1, seed=seed, compaction=SHORT_LOGS, checkpoints=seed % 5 != 4)
@@ -107,8 +100,13 @@ def test_acknowledged_writes_survive_split_storms(seed: int) -> None:
     settle(world, actors, lambda: all(writer.done for writer in writers) and all(mover.done for mover in movers))
     world.run_until(lambda: not planned(world))
     assert len(client.node.core.router.map.shards) > 2
+    # A shard that split off in the middle of a move keeps the voters of that moment, which may be two.
+    movers = [Mover(world, each.shard, tidies=True) for each in client.node.core.router.map.shards[1:]]
+    for mover in movers:
+        mover.ends = True
+    settle(world, [*movers], lambda: all(mover.done for mover in movers))
     check_survived(world, actors, writers, watchers)
     for key in KEYS:
-        world.run_until(lambda key=key: is_equal_on_all_voters(world, key))
+        world.run_until(lambda key=key: len(set(world.records(key))) == 1 and len(world.records(key)) == COPIES)
     check_healthy(world)
     world.run_until(lambda: not strangers(world), 60_000)
