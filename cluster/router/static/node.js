@@ -27,10 +27,9 @@ function socketOfWs(ca, servername) {
 
 /** A client that stops when it has no WebSocket implementation, or trusts the certificate of none of its addresses. */
 export class NodeClient extends Client {
-  untrusted = new Set();
-
   constructor({ url, ca, serverName, actingAs, WebSocket = (!ca && globalThis.WebSocket) || socketOfWs(ca, serverName), ...options }) {
     if (!url && !globalThis.location) throw new TypeError('connect needs a `url` outside a browser, such as "http://127.0.0.1:7400"');
+    if (options.token && typeof options.token !== "function") throw new TypeError("`token` must be a function, such as `() => token`");
     super({ ...options, url, WebSocket });
     this.actingAs = actingAs;
   }
@@ -48,6 +47,7 @@ export class NodeClient extends Client {
 
   lost(link, hangs) {
     const { code, message } = link.socket?.failure ?? {};
+    this.untrusted ??= new Set(); // not a field: the first dial can fail inside the base constructor
     if (UNTRUSTED.test(code)) this.untrusted.add(link.url);
     else this.untrusted.delete(link.url);
     if (!this.gateways.given.every((url) => this.untrusted.has(url))) return super.lost(link, hangs);

@@ -114,6 +114,22 @@ def test_a_client_without_a_websocket_names_the_missing_package(tmp_path: Path) 
         assert "npm install ws" in process.communicate(timeout=60)[0]
 
 
+@pytest.mark.parametrize(("token", "output"), [('"text"', "must be a function"), ("() => { throw Error('none') }", "closed")])
+def test_an_unusable_token_does_not_crash_the_client(tmp_path: Path, token: str, output: str) -> None:
+    write_package(tmp_path / "node_modules" / NAME)
+    script = f"""
+        import {{ connect }} from "{NAME}";
+        try {{
+          connect({{ url: "http://127.0.0.1:9", token: {token}, WebSocket: class {{}} }}).close();
+          setImmediate(() => console.log("closed"));
+        }} catch (error) {{
+          console.log(error.message);
+        }}
+    """
+    with running("node", "--input-type=module", "--eval", script, cwd=tmp_path) as process:
+        assert output in process.communicate(timeout=60)[0]
+
+
 @pytest.mark.extended
 async def test_a_function_runs_once_behind_a_router_while_the_leader_is_killed(project: Path, tmp_path: Path) -> None:
     async with LiveCluster(tmp_path / "cluster", shards=1) as live:
