@@ -39,6 +39,15 @@ jobs:
       - name: Run the gate
         if: github.event_name != 'schedule'
         run: .ci/run
+      - name: Download the editing traces (by Joseph Gentle and contributors, CC BY 4.0)
+        if: github.event_name == 'schedule'
+        run: |
+          cd "$RUNNER_TEMP"
+          get() { curl --fail --silent --show-error --output "$1.json.gz" "https://raw.githubusercontent.com/josephg/editing-traces/$2.json.gz"; }
+          get sveltecomponent 8e86012588fafb23eb4af0a0b9daeb25425a1a02/sequential_traces/sveltecomponent
+          get friendsforever_flat 91dd5efa54472a4f7c6ccb8a89e4378156076640/sequential_traces/ascii_only/friendsforever_flat
+          get friendsforever.concurrent 29a884ab01550448ea9fef63367482259dc469ea/concurrent_traces/friendsforever
+          echo "EDITING_TRACES=$PWD" >> "$GITHUB_ENV"
       - name: Run all tests with fresh seeds
         if: github.event_name == 'schedule'
         run: .ci/run make test-all SEED="$(shuf -i 1-4294967295 -n 1)" ARGS=-rfEs

@@ -35,7 +35,7 @@ from tests.yjs.note_path import NOTE
 pytestmark = pytest.mark.slow
 
 HERE = Path(__file__).parent
-DATA = Path(os.environ.get("EDITING_TRACES") or HERE.parents[3] / "shared" / "data")
+DATA = Path(os.environ.get("EDITING_TRACES", "editing-traces"))
 TRACES = ("sveltecomponent", "friendsforever_flat", "friendsforever.concurrent")
 USERS = ("ann@acme", "viewer@acme", "outsider@acme", "stranger@acme", "compactor@service")
 TIMEOUT_S = 240
