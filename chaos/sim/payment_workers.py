@@ -341,7 +341,7 @@ class _WorkStream(Stream):
         self._requests: deque[Any] = deque()
         self._news: asyncio.Event | None = None
         self._loop = world.new_loop(self._inside)
-        worker: Any = Worker(_WorkBackend(node, self._loop), Caller(PRINCIPAL), self)  # type: ignore[arg-type]
+        worker: Any = Worker(_WorkBackend(node, self._loop), Caller(PRINCIPAL), self)
         self._inside(partial(self._loop.begin, self._serve(worker)))
 
     def _inside(self, action: Callable[[], Any]) -> None:

@@ -174,8 +174,8 @@ def test_an_installed_moot_works_beside_the_package_that_is_called_cluster(insta
 
 
 def test_packages_import_only_what_the_wheel_depends_on() -> None:
-    """Development tools are not there when a wheel is installed. Only pytest loads the plugin, only archives their client, and
-    only traces OpenTelemetry.
+    """Development tools are not there when a wheel is installed. Only pytest loads the plugin, only archives their client,
+    only traces OpenTelemetry, and only `moot.yjs` pycrdt.
     """
     shown = "moot"  # in an example: what documents in sandboxed Python import
     allowed = {*sys.stdlib_module_names, *PACKAGES, *RUNTIME_MODULES, shown}
@@ -187,7 +187,8 @@ def test_packages_import_only_what_the_wheel_depends_on() -> None:
     store = "cluster/node/archive/object_store.py: obstore"
     traces = {each for each in strangers if ": opentelemetry" in each}
     assert {each.partition(":")[0] for each in traces} == {"cluster/client/traces.py", "cluster/node/telemetry/span_export.py"}
-    assert strangers - traces == {"cluster/pytest_plugin.py: pytest", f"{store}.exceptions", f"{store}.store"}
+    yjs = {each for each in strangers if each.startswith("cluster/yjs/") and each.endswith(": pycrdt")}
+    assert strangers - traces - yjs == {"cluster/pytest_plugin.py: pytest", f"{store}.exceptions", f"{store}.store"}
 
 
 def test_wheel_names_its_command_license_and_oldest_python(wheel: Path) -> None:

@@ -5,9 +5,10 @@ If a function differs, either the sandbox must support it or deployment must rej
 
 from __future__ import annotations
 
+import csv
 import json
 import re
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,8 @@ from tests.documents.corpus.running import REFERENCE, Outcome, files, functions,
 from tests.documents.sandbox.interpreters import outcomes, worded_alike
 from tests.pythons import OTHERS, interpreter
 from tests.seeds import share
+
+CSV_FIELD_SIZE_DEFAULT = 131_072
 
 pytestmark = pytest.mark.slow
 
@@ -29,7 +32,9 @@ def in_documents(folder: str) -> dict[Path, dict[str, Outcome]]:
 
 
 @pytest.mark.parametrize("folder", ["idioms", "programs"])
-def test_handlers_do_what_cpython_does(folder: str) -> None:
+def test_handlers_do_what_cpython_does(folder: str, request: pytest.FixtureRequest) -> None:
+    # CPython's limit is global, and a test of `moot space import` may have raised it.
+    request.addfinalizer(partial(csv.field_size_limit, csv.field_size_limit(CSV_FIELD_SIZE_DEFAULT)))
     different = []
     for file, found in in_documents(folder).items():
         expected = in_cpython(file)
