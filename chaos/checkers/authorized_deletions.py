@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 
 ANSWER_MS = 3_000.0
 """How long a node still counts after it has stopped, because a deletion may rely on its last response."""
+CLOCK_DRIFT_MS = 20
+"""A node extrapolates the wall clock from its monotonic clock, which may run 5% fast."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +87,7 @@ class AuthorizedDeletions:
         if world.now_ms - run.at_ms >= world.scenario.history_ms:
             return True
         newest_ms = max(world.injector.jumped_from_ms, *(each.wall_ms for each in world.nodes.values()))
-        return command.time_ms <= newest_ms - world.scenario.history_ms
+        return command.time_ms <= newest_ms + CLOCK_DRIFT_MS - world.scenario.history_ms
 
     def is_planned(self, node: NodeId, document: DocumentId, command: Command, run: Run) -> bool:
         """Whether a confirmed plan names this loss on its source. Every other node must retire its data."""

@@ -104,8 +104,8 @@ class Files(Checker):
         return found
 
     def _awaits_witness(self, node: SimulatedNode) -> bool:
-        """Whether a node may keep its files, because it has a retired copy while another node stays down."""
-        return bool(node.core.replica_set.custody.copies()) and not all(each.up for each in self.world.nodes.values())
+        """Whether a node may keep its files, because it has a retired copy while another node has a lasting fault."""
+        return bool(node.core.replica_set.custody.copies()) and len(self.world.running()) < len(self.world.nodes)
 
     def _promises(self) -> list[str]:
         """The holds that must still expire. A hold granted while clocks were far ahead lasts until that time, and is exempt."""

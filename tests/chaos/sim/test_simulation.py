@@ -196,6 +196,8 @@ FOUND_BUGS = {
     9400265: "the last purges of a deleted space arrived during a sweep, so an idle replica kept their history",
     7700599: "the copies checker counted log entries and checkpoints that a replica had received for a range that had moved",
     7700319: "the simulator expected a node to release files while its retired copy waited for a lost witness",
+    9400224: "a checker ignored clock drift, and reported history that had expired a millisecond early",
+    9400218: "a checker expected a retired copy's files to be deleted, although a witness had a lasting fault",
 }
 """Seeds that failed once, and the bug that each found. Add new ones at the end."""
 
