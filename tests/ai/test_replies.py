@@ -178,15 +178,15 @@ def test_only_deltas_of_the_same_part_are_merged():
 
 def test_the_examples_of_the_manual_work_together(simulate, tmp_path):
     page = (Path(__file__).parents[2] / "docs" / "authoring" / "ai-chat.md").read_text()
-    files = dict(re.findall(r"```python\n# (\w+\.py)\n(.*?)```", page, re.DOTALL))
+    document, workers, *_ = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
 
     async def stream(prompt):
         yield prompt[-1]["content"].upper()
 
-    (tmp_path / "chats.py").write_text(files["chats.py"])
+    (tmp_path / "chats.py").write_text(document)
     chat = simulate(tmp_path / "chats.py", by="ann@acme", guests=["bob@acme"])
     names = {"__name__": __name__, "model": SimpleNamespace(stream=stream)}
-    exec(files["workers.py"], names)
+    exec(workers, names)
     chat.workers(names["assistant"])
     chat.visitor("bob@acme").say(id="1", text="hello")
     assert last(chat.visitor("ann@acme")) == ("done", "", "HELLO")
