@@ -42,7 +42,7 @@ import math
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from cluster.errors import NotLeader, StorageDamaged
+from cluster.errors import NotLeader, StorageDamaged, Transferring
 from cluster.foundation.empty import NO_ITEMS
 from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.raft import election, follower, lease, membership, quiescence, reads, replication, roles, transfer
@@ -543,6 +543,11 @@ class Raft:
     def transferring_to(self) -> ReplicaId | None:
         """The target of the leadership transfer in progress, or None."""
         return self._state.transfer_to
+
+    @property
+    def transfer_refusal(self) -> Transferring | None:
+        """The error with which proposals are rejected during a leadership transfer, or None if none is in progress."""
+        return None if self._state.transfer_to is None else transfer.transferring(self._state)
 
     @property
     def uncommitted_bytes(self) -> int:

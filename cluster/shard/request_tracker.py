@@ -203,7 +203,7 @@ class RequestTracker:
         due_ms = self.leader_tasks.alarms.due_ms
         if self._asks is not None:
             due_ms = min(due_ms, self._asks.due_ms)
-        return math.inf if due_ms == math.inf or self._entries_in_flight else due_ms
+        return math.inf if due_ms == math.inf or self._entries_in_flight or not self._may_propose else due_ms
 
     @property
     def deadline_ms(self) -> float:
@@ -216,8 +216,7 @@ class RequestTracker:
             deadline_ms = min(deadline_ms, self.leader_tasks.deadline_ms)
         if self._admission is not None:
             deadline_ms = min(deadline_ms, self._admission.deadline_ms)
-        replica = self._replica
-        if deadline_ms == math.inf or self._entries_in_flight or not (replica.serves and replica.health.may_propose):
+        if deadline_ms != math.inf and (self._entries_in_flight or not self._may_propose):
             deadline_ms = math.inf
         guard = self._get_link_guard()
         return deadline_ms if guard is None else min(deadline_ms, guard.deadline_ms)
@@ -245,19 +244,17 @@ class RequestTracker:
     @property
     def has_connection_news(self) -> bool:
         """Whether documents must be notified of connection changes now."""
-        urgent = self._reader.connections is not None and self._reader.connections.urgent
-        return urgent and self._replica.serves and self.led_term is not None and self._replica.health.may_propose
+        return self._reader.connections is not None and self._reader.connections.urgent and self._may_propose
 
     @property
     def _has_news(self) -> bool:
         """Whether a leader task must exchange updates with other documents now."""
-        urgent = self.leader_tasks is not None and self.leader_tasks.urgent
-        return urgent and self._replica.serves and self._replica.health.may_propose
+        return self.leader_tasks is not None and self.leader_tasks.urgent and self._may_propose
 
     @property
     def _cold_storage_waits(self) -> bool:
         """Whether commands that offload or reload cold documents can be proposed now."""
-        return self.cold_storage is not None and bool(self.cold_storage.commands) and self._refusal() is None
+        return self.cold_storage is not None and bool(self.cold_storage.commands) and self._may_propose
 
     @property
     def reads_wait(self) -> bool:
@@ -271,8 +268,7 @@ class RequestTracker:
     @property
     def _index_unread(self) -> bool:
         """Whether the leader has yet to read the index of due alarms."""
-        tasks = self.leader_tasks
-        return tasks is not None and tasks.alarms.unread and self._replica.serves and self._replica.health.may_propose
+        return self.leader_tasks is not None and self.leader_tasks.alarms.unread and self._may_propose
 
     @property
     def _admission(self) -> Admission | None:
@@ -286,12 +282,13 @@ class RequestTracker:
 
     @property
     def _upgrades_wait(self) -> bool:
-        """Whether documents must be checked for newer code.
+        """Whether documents must be checked for newer code."""
+        return bool(self._batcher.cache.touched) and self._may_propose
 
-        False during a leadership transfer, when Raft accepts no entries.
-        """
-        touched = bool(self._batcher.cache.touched)
-        return touched and self._replica.serves and self._replica.raft.transferring_to is None and self._refusal() is None
+    @property
+    def _may_propose(self) -> bool:
+        """Whether this replica accepts proposals. Otherwise it rejects clients' commands, and makes none of its own."""
+        return self._refusal() is None
 
     @property
     def _entries_in_flight(self) -> bool:
@@ -299,7 +296,7 @@ class RequestTracker:
         replica = self._replica
         # A blocked apply does not count, because it may be waiting for a later entry.
         lags = replica.raft.commit_index - replica.applied >= UNAPPLIED_MAX and replica.apply_waits
-        if (lags or replica.applied < self._moved_at) and self._refusal() is None:
+        if (lags or replica.applied < self._moved_at) and self._may_propose:
             return True
         uncommitted = replica.raft.commit_index < replica.raft.last_index
         # A leader whose Raft has stopped never learns of a commit, so it must reject commands instead of queueing them.
@@ -715,7 +712,7 @@ class RequestTracker:
             return StorageFull(replica.health.no_room, retry_after_ms=1000)
         if self._proposals.full:
             return Overloaded("too many commands are queued", retry_after_ms=50, bound="commands_waiting_max")
-        return None
+        return replica.raft.transfer_refusal
 
     def _not_leader(self) -> ClusterError:
         replica = self._replica
@@ -891,7 +888,7 @@ class RequestTracker:
 
     def propose_time(self, now_ms: float, wall_ms: float, turn: ReadyBuilder) -> None:
         """Propose an empty entry to advance the shard's time. Once it is applied, no later command has an earlier timestamp."""
-        if self._refusal() is not None or self._entries_in_flight:
+        if not self._may_propose or self._entries_in_flight:
             return  # the entries in flight or the next attempt will advance it
         payload, origins, commands = self._batcher.entry_of([], self.clock.keep(now_ms, wall_ms))
         ticket = self._replica.handle(Propose([payload]), now_ms, turn).ticket
@@ -903,7 +900,7 @@ class RequestTracker:
 
         Return the entry's index, or None if nothing can be proposed now.
         """
-        if self._refusal() is not None or self.splitting:
+        if not self._may_propose or self.splitting:
             return None
         payload, origins, commands = self._batcher.entry_of(commands, self.time_ms)
         ticket = self._replica.handle(Propose([payload]), now_ms, turn).ticket

@@ -69,6 +69,7 @@ PROCESSES = 1 if "PYTEST_XDIST_WORKER" in os.environ else 2
 """With several pytest workers, other tests use the other cores."""
 
 FOUND_BUGS = {
+    9400292: "during a leadership transfer, due alarms filled every batch, so that commands were never rejected: a busy loop",
     24035852: "a watch ended because it had been opened again with arguments that were refused a moment later",
     51002065: "simulated connections to a dead process never broke if its host came back and the process could not start",
     24033150: "the simulator lost a survivor that had given up log before it had written its base behind the gap",
