@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import math
+
 import pytest
 
 from cluster.documents.deploy.bundle import from_source
 from cluster.foundation.session.operations import Kind
-from cluster.ids import DocumentId
+from cluster.ids import SYSTEM_SHARD, DocumentId
+from cluster.raft.events import Transfer
 from cluster.shard.apply.upgrades import Upgrades
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind, LogCommand
@@ -29,6 +32,24 @@ def test_an_alarm_fires_once_at_its_time_and_not_before() -> None:
     world.run(1_000)
     assert view(client, "a")["rung"] == ["x"]
     assert len(set(world.records("a", "clock"))) == 1
+
+
+def test_a_due_alarm_waits_for_a_leadership_transfer_to_end() -> None:
+    world, client = with_clock()
+    leader, shard = leader_of(world, "a"), client.node.core.router.shard_of("clock", "a")
+    replica = leader.core.replicas[shard]
+    heir = next(node for node in world.others(leader) if node is not world.leader_of(SYSTEM_SHARD))
+    client = world.client(leader.name)
+    send(client, "a", "arm", name="x", after_ms=50)
+    heir.crash()
+    replica.handle(Transfer(heir.core.replicas[shard].replica), world.now_ms, leader.core._turn)
+    assert replica.due_ms == math.inf, "the leader would propose the alarm in every turn, and Raft would reject it"
+    world.run(100)
+    assert replica.raft.transferring_to is not None
+    assert client.call(Kind.SEND, "a", "disarm", {"name": "x"}, space="clock").failure.reason == "TRANSFERRING"
+    world.run_until(lambda: replica.raft.transferring_to is None)
+    world.run(50)
+    assert view(client, "a")["rung"] == ["x"]
 
 
 def test_an_alarm_that_is_due_after_a_restart_waits_for_the_upgrade() -> None:
