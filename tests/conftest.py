@@ -9,7 +9,6 @@ import sys
 from collections import defaultdict
 from collections.abc import Iterator
 from itertools import chain, zip_longest
-from pathlib import PurePosixPath
 
 import pytest
 from hypothesis.strategies import text
@@ -92,7 +91,7 @@ def pytest_make_collect_report(collector: pytest.Collector) -> Iterator[None]:
 
 def suite_of(node: str) -> str:
     """The layer that a test belongs to, from its node id."""
-    return "/".join(PurePosixPath(node.partition("::")[0]).parts[:2])
+    return "/".join(node.partition("::")[0].split("/")[:2])
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

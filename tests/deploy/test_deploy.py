@@ -6,6 +6,8 @@ import configparser
 import re
 import shutil
 import subprocess
+from copy import deepcopy
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -53,11 +55,15 @@ def instructions(name: str) -> list[str]:
     return [match.strip() for match in re.findall(rf"^{name}\s+(.*)$", text, flags=re.MULTILINE)]
 
 
+@cache
+def objects() -> list[dict[str, Any]]:
+    return list(yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text()))
+
+
 def manifest(kind: str, name: str = "moot") -> dict[str, Any]:
     """An object of the Kubernetes manifest."""
-    objects = yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text())
-    (found,) = [each for each in objects if (each["kind"], each["metadata"]["name"]) == (kind, name)]
-    return dict(found)
+    (found,) = [each for each in objects() if (each["kind"], each["metadata"]["name"]) == (kind, name)]
+    return deepcopy(found)
 
 
 def pod() -> dict[str, Any]:

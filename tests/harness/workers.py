@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import cached_property
+
 import pytest
 from xdist.remote import Producer
 from xdist.scheduler import LoadFileScheduling
@@ -14,10 +16,25 @@ _SLOTS = pytest.StashKey[dict[str, int]]()
 
 
 class FileScheduler(LoadFileScheduling):
-    """The scheduler of `--dist loadfile`, corrected for workers that die.
+    """The scheduler of `--dist loadfile`, corrected for workers that die, and with a constant cost per test.
 
     The original gives the fatal test to each replacement worker, until pytest-xdist gives up and drops the remaining tests.
+    It also scans the collection and all finished tests once per test.
     """
+
+    @cached_property
+    def _positions(self) -> dict[str, int]:
+        """The position of each test in the collection, which is the same in all workers."""
+        return {test: position for position, test in enumerate(self.collection)}
+
+    def _assign_work_unit(self, node: WorkerController) -> None:
+        file, tests = self.workqueue.popitem(last=False)
+        self.assigned_work.setdefault(node, {})[file] = tests
+        node.send_runtest_some([self._positions[test] for test, done in tests.items() if not done])
+
+    def mark_test_complete(self, node: WorkerController, item_index: int, duration: float = 0) -> None:
+        super().mark_test_complete(node, item_index, duration)
+        self.assigned_work[node] = {file: tests for file, tests in self.assigned_work[node].items() if not all(tests.values())}
 
     def remove_node(self, node: WorkerController) -> str | None:
         """Requeue the tests that a worker had not started. Returns the test that it was running, if any."""

@@ -41,8 +41,9 @@ def ours() -> list[type[ClusterError]]:
 def attached_details() -> dict[str, set[str]]:
     """Class name -> names of the details that the code gives to errors of that class."""
     found: dict[str, set[str]] = {cls.__name__: set() for cls in ours()}
-    called = re.compile(rf"(?:{'|'.join(found)})\(")  # parsing every file would be slow
-    for source in filter(called.search, (path.read_text() for path in SOURCE.rglob("*.py"))):
+    for source in (path.read_text() for path in SOURCE.rglob("*.py")):
+        if found.keys().isdisjoint(re.findall(r"\b([A-Z]\w+)\(", source)):
+            continue  # parsing every file would be slow
         for node in ast.walk(ast.parse(source)):
             if isinstance(node, ast.Call) and node.keywords:
                 name = getattr(node.func, "attr", "") or getattr(node.func, "id", "")

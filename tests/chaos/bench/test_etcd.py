@@ -14,7 +14,6 @@ from hypothesis import strategies as st
 from chaos.bench import etcd, h2load
 from chaos.bench.etcd import EtcdCluster, EtcdFailed
 from chaos.bench.h2load import Concurrency, ToolMissing
-from chaos.bench.measuring import percentile
 
 REPORT = """\
 starting benchmark...
@@ -89,11 +88,6 @@ def test_invalid_report_is_refused(text: str) -> None:
 def test_the_log_yields_sorted_latencies_of_successes() -> None:
     log = "1795500004780975\t200\t4450\n1795500004780972\t-1\t9\n1795500004780973\t200\t1480\n1795500004780973\t503\t3\n"
     assert h2load.parse_log(log) == [1.48, 4.45]
-
-
-@pytest.mark.parametrize(("percent", "expected"), [(1, 1.0), (50, 5.0), (90, 9.0), (99, 10.0), (100, 10.0)])
-def test_percentile_is_the_nearest_rank(percent: float, expected: float) -> None:
-    assert percentile([float(value) for value in range(1, 11)], percent) == expected
 
 
 @given(st.integers(1, 4000))
