@@ -52,6 +52,7 @@ def refusal(send, **parameters):
     return raised.value.details["name"] if isinstance(raised.value, HandlerRefused) else type(raised.value).__name__
 
 
+@pytest.mark.slow
 def test_one_worker_holds_the_lease_for_as_long_as_it_renews_it(chat):
     ann, bob, assistant = visitors(chat)
     ann.say(id="1", text="hi")

@@ -120,6 +120,7 @@ def test_a_local_cluster_in_the_working_directory_overrides_the_current_context(
     assert found() == "test.example"
 
 
+@pytest.mark.slow
 async def test_a_rejection_is_not_reported_as_unreachable(tmp_path: Path) -> None:
     async with cluster() as gateway:
         expired = context_file(gateway, tmp_path, ttl_s=-60)

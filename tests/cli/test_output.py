@@ -237,6 +237,7 @@ async def test_an_unanswered_change_explains_how_to_check_its_outcome(node: Scri
     assert granted.json["error"]["next"] == "check before you retry: moot access list"
 
 
+@pytest.mark.slow
 def test_suggested_verification_commands_use_only_the_changes_parameters() -> None:
     checked = 0
     for path in (ROOT / "cluster" / "cli").rglob("*.py"):

@@ -186,6 +186,7 @@ async def test_a_slow_consumer_gets_fewer_and_larger_updates() -> None:
             assert watch.view == {"count": 501, "last": 2}
 
 
+@pytest.mark.slow
 async def test_a_watch_continues_if_it_requests_more_credit_than_gateways_grant() -> None:
     """It collected half of what it had asked for before it gave any back, and so much never came."""
     settings = Settings(watch_credit_bytes=16 * 1024 * 1024)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from cluster.chaos import Actor, Chaos, Run, eventually, rule
 from cluster.examples.dice import SIDES, Dice
 from cluster.pytest_plugin import RunChaos
@@ -22,6 +24,7 @@ class Rollers(Chaos[Dice]):
             assert sixes <= sum(call.applied for call in run.calls("roll") if call.who == who)
 
 
+@pytest.mark.slow
 def test_no_player_has_more_sixes_than_rolls(chaos: RunChaos) -> None:
     chaos(Rollers)
 

@@ -282,6 +282,7 @@ def test_a_malformed_stream_is_closed() -> None:
     assert core.asked(1, Ping(4, node(0), 9)) == [core.gossip.own]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reserved", [0, 200])
 def test_no_datagram_exceeds_a_packet_even_with_a_thousand_updates(reserved: int) -> None:
     """Trap 15: compound packets that grew beyond their format were corrupt."""

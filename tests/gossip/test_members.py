@@ -343,6 +343,7 @@ opinions = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(heard=st.lists(st.tuples(opinions, st.integers(0, 900)), max_size=60))
 def test_identities_only_rise_and_suspicions_belong_to_suspects(heard: list[tuple[StateUpdate, int]]) -> None:
     held = table(3)

@@ -103,6 +103,7 @@ async def test_an_oversized_frame_is_dropped_and_the_node_continues() -> None:
     assert [call.args[:2] for call in core.network.on_frame_lost.call_args_list] == [(NodeId("n2"), Lane.BULK)]
 
 
+@pytest.mark.slow
 async def test_a_node_that_stops_waits_for_a_store_that_stalls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     client, peer, gossip = choose_ports(1, 3)[0]
     ports = {"client_port": client, "peer_port": peer, "gossip_port": gossip}

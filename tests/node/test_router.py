@@ -103,6 +103,7 @@ async def test_a_router_serves_documents_and_leaves_no_trace(tmp_path: Path) -> 
         assert (holder_of(node, {router.node}), node.core.metadata.current.nodes) == ("", nodes)
 
 
+@pytest.mark.slow
 async def test_a_router_catches_up_as_it_attaches_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The first heartbeat reopens its watches, so it must already know which tokens were revoked in its absence."""
     async with (

@@ -34,6 +34,7 @@ CODE = [{"path": "payee.py", "content": Path(payee.__file__).read_bytes()}]
 PATH = "/payee/main/-webhook/payments"
 
 
+@pytest.mark.slow
 async def test_deliveries_run_once_and_the_secret_is_stored_nowhere(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG, "cluster")
     file = write_secrets(tmp_path, "stripe", OLD)

@@ -289,6 +289,7 @@ def test_channels_that_cost_much_more_are_reported(lived: Lived) -> None:
     assert [(row[1], row[2]) for row in found] == [("steps", "pay")]
 
 
+@pytest.mark.slow
 def test_a_difference_in_every_command_hides_no_other_one() -> None:
     lived = Lived(BUSY)
     for _ in range(DIFFERENCES_MAX + 20):

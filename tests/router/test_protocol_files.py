@@ -88,6 +88,7 @@ def test_session_messages_keep_one_byte_field_numbers_free(described: dict[str, 
         assert messages[name].reserved_range, f"{name} reserves no room"
 
 
+@pytest.mark.slow
 def test_the_committed_code_matches_the_compiler_output() -> None:
     run = subprocess.run([*GENERATE, "--check"], capture_output=True, text=True, timeout=60, check=False)
     assert (run.returncode, run.stderr) == (0, "")

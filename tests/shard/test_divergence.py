@@ -44,6 +44,7 @@ def test_a_learner_does_not_count_for_a_majority() -> None:
     assert majority_chain(chains, [one, other]) is None
 
 
+@pytest.mark.slow
 @given(words=CHAINS, silent=st.integers(0, 4), mute=st.integers(0, 4), data=st.data())
 def test_a_majority_is_possible_exactly_while_missing_answers_could_make_one(
     words: dict[ReplicaId, bytes], silent: int, mute: int, data: st.DataObject
@@ -70,6 +71,7 @@ def test_a_copied_state_counts_only_for_commands_after_the_copy() -> None:
     assert first_hand_chains(chains, copied, LogIndex(0)) == {own: b"a"}, "it is not known where they part"
 
 
+@pytest.mark.slow
 @given(chains=CHAINS)
 def test_every_node_is_on_one_side_and_the_largest_comes_first(chains: dict[ReplicaId, bytes]) -> None:
     sides = sides_of(chains, {replica: NodeId(f"n{replica}") for replica in chains})

@@ -28,6 +28,7 @@ def heard(ear: Simulation) -> list[str]:
     return found
 
 
+@pytest.mark.slow
 def test_one_command_sends_to_many_documents() -> None:
     made, ear = crier()
     made.visitor("eve@acme").cry(text=WORD, times=600, ears=60)

@@ -252,6 +252,7 @@ def test_time_moves_only_when_the_test_moves_it(guestbook: ModuleType) -> None:
         book.advance_to(datetime(2040, 1, 1))
 
 
+@pytest.mark.slow
 def test_alarms_fire_on_time_in_order_and_survive_a_node_restart(define: Define) -> None:
     source = (
         "from datetime import timedelta\n\nfrom cluster import Command, Document, anyone, field, on\n\n\n"

@@ -173,6 +173,7 @@ def next_release(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
+@pytest.mark.slow
 def test_the_next_release_can_be_recorded(next_release: Path) -> None:
     recorded = json.loads((next_release / "samples.json").read_text())
     for each in FORMATS:

@@ -98,6 +98,7 @@ async def test_deleted_text_leaves_the_snapshot():
     assert b"secret" not in await merge(snapshot, updates[2:])
 
 
+@pytest.mark.slow
 async def test_an_unreadable_snapshot_is_never_replaced():
     with pytest.raises(ChildProcessError, match="snapshot"):
         await merge(b"not Yjs", typed("a")[1])

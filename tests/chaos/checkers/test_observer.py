@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+
 from chaos.checkers.observer import Observer, by_event
 from chaos.sim.scenario import draw
 from chaos.sim.world import World
 
 
+@pytest.mark.slow
 def test_the_world_lists_each_of_its_observers_once() -> None:
     """One that is not listed would check nothing, and nobody would notice."""
     world = World(draw(1))

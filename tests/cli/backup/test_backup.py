@@ -365,6 +365,7 @@ def test_with_two_clusters_the_operator_must_choose_one(archive: Path, tmp_path:
     assert moot("restore", archive, tmp_path / "n1", "--cluster", CLUSTER).exit_code == 0
 
 
+@pytest.mark.slow
 def test_an_encrypted_archive_is_restored_with_its_key_file_alone(written: Path, tmp_path: Path) -> None:
     key_file, target = tmp_path / "archive.key", tmp_path / "n1"
     key_file.write_text(b64encode(b"1" * 32).decode())

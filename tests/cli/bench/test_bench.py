@@ -59,6 +59,7 @@ def test_text_and_json_name_the_interpreter(tmp_path: Path, monkeypatch: pytest.
     assert (listed.json, listed.err.strip()) == ([], interpreter)
 
 
+@pytest.mark.slow
 def test_a_folder_that_does_not_exist_is_refused(tmp_path: Path) -> None:
     refused = called("bench", "recover", "--folder", "nowhere", cwd=tmp_path)
     assert (refused.code, "nowhere" in refused.err) == (Exit.USAGE, True)

@@ -40,6 +40,7 @@ def home_with_a_history(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return home
 
 
+@pytest.mark.slow
 def test_show_prints_the_view_of_a_principal_or_the_whole_state(home: Path) -> None:
     seen = called("doc", "show", "table.json", "--at", "3", "--as", "ben@acme", "--json", cwd=home)
     assert seen.code == Exit.DONE, seen.err

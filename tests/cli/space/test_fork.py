@@ -123,6 +123,7 @@ async def test_a_fork_copies_all_documents_with_their_code_and_a_rerun_only_miss
         assert present.forks.keys() == {"before/p3"}
 
 
+@pytest.mark.slow
 async def test_nothing_is_copied_into_a_space_whose_code_would_run_on_the_copies(tmp_path: Path) -> None:
     record, code, _ = poll(2)
     newer = b"newer" * 6

@@ -35,6 +35,7 @@ async def say(client: Client, user: int) -> int:
     return (await client.acting_as(f"u{user}@acme").send("text", "a", "echo", b"%d" % user)).position.index
 
 
+@pytest.mark.slow
 async def test_users_share_one_connection_but_keep_their_identities() -> None:
     async with shop() as (cluster, relay, client):
         assert sorted(await asyncio.gather(*(say(client, user) for user in range(200)))) == list(range(2, 202))
@@ -46,6 +47,7 @@ async def test_users_share_one_connection_but_keep_their_identities() -> None:
         assert [operation.principal for operation in cluster.backend.seen] == ["u7@acme", SHOP]
 
 
+@pytest.mark.slow
 async def test_a_users_operations_stay_ordered_even_if_its_client_is_unreferenced() -> None:
     async with shop() as (_, _, client):
         gc.disable()

@@ -28,6 +28,7 @@ class _Untouchable:
         raise AssertionError(f"the analysis changes {name} of the meter")
 
 
+@pytest.mark.slow
 def test_an_analysis_shares_no_state_with_running_handlers(monkeypatch: pytest.MonkeyPatch) -> None:
     codes = [bundle.from_path(path).encode() for path in EXAMPLES]
     for name, module in sys.modules.copy().items():

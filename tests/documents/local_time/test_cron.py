@@ -147,6 +147,7 @@ def test_an_alarm_fires_once_a_day_across_restarts(shop_class, start, note, expe
     assert shop.replay().equal
 
 
+@pytest.mark.slow
 def test_flow_variables_keep_their_zone_and_fold(shop_class):
     shop = shop_class().simulate(now=utc("2030-10-27 01:30"))
     shop.visitor("ann@acme").begin()
@@ -157,6 +158,7 @@ def test_flow_variables_keep_their_zone_and_fold(shop_class):
     assert shop.state["seen"] == ["2030-10-27 02:30:00+01:00", "2030-10-26 02:30:00+02:00", "True"]
 
 
+@pytest.mark.slow
 def test_rules_can_be_dropped_only_when_no_alarm_needs_them(shop_class):
     shop = shop_class().simulate()
     ann = shop.visitor("ann@acme")
@@ -169,6 +171,7 @@ def test_rules_can_be_dropped_only_when_no_alarm_needs_them(shop_class):
     assert (shop.state["seen"], ann.stop()) == (["at 02 09:00"], 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("like", "expected"), [("Europe/London", ["at 03 09:00", "at 04 09:00"]), ("Europe/Athens", ["at 03 08:00", "at 04 07:00"])]
 )

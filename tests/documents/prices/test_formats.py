@@ -91,6 +91,7 @@ def test_an_operation_that_had_a_price_keeps_it(statement):
     assert second(statement, 4).steps == second(statement, 3).steps > 50
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "statement",
     [

@@ -326,6 +326,7 @@ OPERATIONS = st.fixed_dictionaries(
 )
 
 
+@pytest.mark.slow
 @given(
     patch=st.lists(OPERATIONS | st.fixed_dictionaries({"op": st.just("replace"), "path": PATHS, "value": VALUES}), max_size=4)
 )

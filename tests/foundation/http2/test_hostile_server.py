@@ -154,6 +154,7 @@ def test_server_text_is_truncated_and_has_no_control_characters() -> None:
     assert client.farewell == "?[31m" + "x" * 195
 
 
+@pytest.mark.slow
 @given(st.lists(FRAMES, max_size=40), st.integers(1, 50), st.integers(0, 3))
 def test_random_frames_cost_a_bounded_amount_however_they_are_split(sent: list[bytes], cut: int, room: int) -> None:
     """Whole, and in pieces. Each call ends once, or is still under way."""

@@ -334,6 +334,7 @@ def play(seeds: range | list[int]) -> None:
             raise
 
 
+@pytest.mark.slow
 def test_every_write_runs_at_most_once_and_gets_its_true_outcome() -> None:
     play(range(first_seed(), first_seed() + 150))
 

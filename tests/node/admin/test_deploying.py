@@ -135,6 +135,7 @@ async def test_a_deployment_whose_code_takes_long_to_compile_can_be_repeated(
             assert (await client.admin("DeploySpace", space="late", files=files)).changed
 
 
+@pytest.mark.slow
 async def test_other_documents_are_served_while_code_is_analysed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Compiling an app of 25 kB took a fifth of a second, in which nobody else was answered."""
     async with (

@@ -179,6 +179,7 @@ AHEAD_MS = 7_200_000
 """All clocks are two hours ahead, and then they are set right."""
 
 
+@pytest.mark.slow
 def test_alarms_fire_on_time_after_all_clocks_were_ahead() -> None:
     world, client = clocks(shards=1)
     world.set_clocks(AHEAD_MS)

@@ -118,6 +118,7 @@ def answered_at_once(leased: Leased) -> bool:
     return leased.shown(number) == [0, 1]
 
 
+@pytest.mark.slow
 def test_a_lease_read_needs_no_other_node() -> None:
     """Thesis 6.4.1. A leader that is cut off answers until its lease has expired, and not longer."""
     leased = Leased()

@@ -158,6 +158,7 @@ def test_an_idle_cluster_leaves_its_shards_alone() -> None:
     assert all(not replica.cache.unsaved for node in world.nodes.values() for replica in node.core.replicas.values())
 
 
+@pytest.mark.slow
 def test_documents_that_fall_idle_together_are_written_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     """There can be thousands each second, which would hold up the node if they were all written in one step."""
     world = World(shards=2, core=CoreConfig(apply_slice_ms=0.0))

@@ -114,6 +114,7 @@ def test_an_unhealthy_leader_tries_the_next_voter_if_the_first_is_unhealthy_too(
     assert world.client(sick.name).insist(Kind.SEND, "a", "add", {"amount": 4}).failure is None
 
 
+@pytest.mark.slow
 def test_corruption_found_while_sending_a_snapshot_aborts_it_and_the_next_leader_resumes() -> None:
     small = CoreConfig(snapshot_chunk_bytes=100)
     world = started(compaction=CompactionConfig(every_entries=10, kept_entries=4, lagging_entries=6), core=small)

@@ -50,6 +50,7 @@ def test_a_wildcard_is_no_address_to_advertise() -> None:
         NodeConfig(node_id="n1", data_dir="d", advertise="0.0.0.0")
 
 
+@pytest.mark.slow
 async def test_peers_learn_the_ports_that_a_node_advertises(tmp_path: Path) -> None:
     async with a_cluster(tmp_path) as (n1, address):
         ports = {"advertise_peer_port": 17401, "advertise_gossip_port": 17402}

@@ -94,6 +94,7 @@ async def test_a_store_whose_compaction_meets_damage_is_replaced_at_the_next_sta
     assert await begins_blank(config)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("copies", [3, 1])
 async def test_a_store_with_the_only_copy_of_a_shard_stays(tmp_path: Path, copies: int) -> None:
     """So it is with one replica for each shard, and for a while after a recovery or a restore."""

@@ -81,6 +81,7 @@ def test_a_damaged_store_is_set_aside_and_the_node_begins_blank_under_its_name_i
     assert boot(path) == (name, generation + 1, True)
 
 
+@pytest.mark.slow
 def test_a_second_corrupt_store_needs_an_operator(tmp_path: Path) -> None:
     """Each store that is set aside takes room, and a disk that does it twice should not be trusted a third time."""
     path = tmp_path / "d"

@@ -37,6 +37,7 @@ def catch_up(store: Store, survivor: NodeId, lost: list[NodeId]) -> dict[ShardId
     return {each.shard: each.archived.last_index - each.commit_index for each in plan.shards if each.archived}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("had", ["been cut off", "led, and tells what nobody else had heard", "been started again"])
 def test_a_survivor_that_missed_much_gets_it_from_the_archive(had: str) -> None:
     world, store, _ = started()

@@ -41,6 +41,7 @@ async def test_a_stopping_gateway_tells_http_clients_not_to_reuse_their_connecti
         assert await asyncio.to_thread(connection_header) == "close"
 
 
+@pytest.mark.slow
 async def test_the_check_is_a_program_with_an_exit_code() -> None:
     command = [sys.executable, "-m", "cluster.health"]
     async with serving() as caller:

@@ -57,6 +57,7 @@ async def ended(stream: Stream) -> None:
     await eventually(lambda: stream.closed, 20_000)
 
 
+@pytest.mark.slow
 async def test_requests_with_pending_bodies_do_not_take_slots_from_others() -> None:
     async with with_open_pages() as port:
         strangers = [await stranger_at(port) for _ in range(2)]

@@ -50,6 +50,7 @@ async def browser(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatc
         yield SecureBrowser(caller.port)
 
 
+@pytest.mark.slow
 async def test_routes_get_the_page_and_missing_files_do_not(browser: SecureBrowser) -> None:
     browser.who = ""
     for path in ("/", "/room/AB/", "/quiz", "/quiz/AB", "/users/ann.lee", "/?as=ann&x=%ff", "//x", "/%ff"):

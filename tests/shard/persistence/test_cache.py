@@ -167,6 +167,7 @@ def test_the_memory_use_of_all_documents_is_always_known() -> None:
     assert taken() == 0
 
 
+@pytest.mark.slow
 def test_a_small_document_takes_about_as_much_memory_as_it_is_counted_for() -> None:
     """Otherwise the bound of the cache would not hold: the objects of a document take many times the size of its record."""
     program = BundleLoader(Settings()).load(from_path(example("counter")).encode())

@@ -492,6 +492,7 @@ def test_a_learner_that_no_move_needs_is_removed() -> None:
     assert "e" not in shard.nodes
 
 
+@pytest.mark.slow
 def test_a_new_controller_continues_the_moves_of_its_predecessor() -> None:
     cluster = three_of_four()
     cluster.change("a", standing=MembershipState.DECOMMISSIONING)
@@ -577,6 +578,7 @@ def test_shards_with_the_same_placement_are_compared_once() -> None:
     assert 0 < compared.call_count < 50
 
 
+@pytest.mark.slow
 def test_many_leaderships_leave_a_node_at_a_time_and_each_goes_to_one_successor() -> None:
     """The shards have different voters, so the least busy one is not the same for every successor."""
     placements = {number: ["a", *("cd", "bc")[number % 2]] for number in range(1, 101)}

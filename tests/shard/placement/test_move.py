@@ -172,6 +172,7 @@ def test_nothing_is_begun_on_a_configuration_that_may_be_rolled_back() -> None:
     assert next_step(status, B, D).action is Action.WAIT
 
 
+@pytest.mark.slow
 @given(st.data())
 def test_a_move_ends_the_same_wherever_another_driver_left_off(data: st.DataObject) -> None:
     """Drivers die, and leadership wanders: only the configuration says how far a move is."""

@@ -50,6 +50,7 @@ def test_the_patch_from_any_revision_leads_to_the_present_values(steps: list[tup
         held.append((shown.revision, {"cursors": dict(model)}))
 
 
+@pytest.mark.slow
 @given(STEPS, st.data())
 @settings(max_examples=100)
 def test_a_patch_can_be_applied_even_if_the_last_one_was_lost(steps: list[tuple[str, int | None]], data: st.DataObject) -> None:

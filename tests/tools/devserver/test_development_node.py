@@ -11,6 +11,7 @@ from cluster.tools.devserver.development_node import DevelopmentNode
 from tests.tools.devserver.projects import HEAD, add, document, save
 
 
+@pytest.mark.slow
 def test_classes_keep_their_documents_while_others_come_and_go(tmp_path: Path) -> None:
     path = tmp_path / "game.py"
     node = DevelopmentNode(path, lambda: 1_800_000_000_000, seed=1)

@@ -252,6 +252,7 @@ async def test_saving_upgrades_the_document_in_place_whatever_its_version_says(n
         assert [told["saves"] for told in page.told] == [2, 3]
 
 
+@pytest.mark.slow
 async def test_code_that_cannot_be_deployed_is_reported_and_changes_nothing(notes: Path) -> None:
     async with serving(notes) as page, live(page, "alice") as alice:
         await page.send("alice", "")

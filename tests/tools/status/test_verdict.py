@@ -47,6 +47,7 @@ def advice(status):
     return " ".join(each["next"] for each in status["findings"])
 
 
+@pytest.mark.slow
 def test_the_verdict_the_table_and_the_remedies_agree_in_every_combination_of_faults():
     for faults in product(FAULTS, repeat=3):
         status = status_of(faults, archive=ARCHIVE)

@@ -154,6 +154,7 @@ def test_typescript_clients_pass_strict_type_checking(tmp_path: Path) -> None:
     assert done.returncode == 0, done.stdout
 
 
+@pytest.mark.slow
 def test_equal_code_gives_equal_files() -> None:
     for path in SOURCES.values():
         one, other = schema_of(path), schema_of(path)

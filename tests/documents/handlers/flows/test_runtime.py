@@ -58,6 +58,7 @@ class Stage:
         assert self.document.replay().equal
 
 
+@pytest.mark.slow
 def test_values_are_the_same_after_any_wait() -> None:
     stage = Stage("values")
     stage.wait(6 * HOUR)
@@ -178,6 +179,7 @@ def test_a_failed_segment_keeps_the_first_result_and_retries_with_backoff() -> N
     stage.ended()
 
 
+@pytest.mark.slow
 def test_a_later_result_does_not_overtake_a_failed_segment() -> None:
     stage = Stage("overtaken")
     stage.wait(3 * HOUR)
@@ -225,6 +227,7 @@ def test_a_flow_that_cancels_itself_is_interrupted_at_its_next_await() -> None:
     stage.ended()
 
 
+@pytest.mark.slow
 def test_a_flow_receives_the_outcome_of_its_message() -> None:
     document = Errands.simulate(by=ANN)
     document.beside(Ear, key="x", by=ANN)

@@ -72,6 +72,7 @@ class Undone(Exception):
     pass
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(st.lists(st.tuples(st.lists(writes, max_size=8), st.booleans()), max_size=8))
 def test_an_index_matches_a_scan_after_any_writes_and_rollbacks(

@@ -171,6 +171,7 @@ def test_a_text_moved_by_a_failed_command_still_accepts_the_same_edits(make_desk
 edits = st.tuples(st.integers(0, 12), st.integers(0, 12), st.sampled_from(["", "X", "YZ", "é😀"]))
 
 
+@pytest.mark.slow
 @given(st.lists(edits, min_size=1, max_size=5))
 def test_every_character_an_author_saw_and_deleted_is_gone_and_no_other(concurrent: list[tuple[int, int, str]]) -> None:
     """Edits made at one position, applied in log order: each character lives unless some edit that saw it deleted it, all

@@ -44,6 +44,7 @@ async def test_history_of_an_impossible_position_is_refused(epoch: int, index: i
         await documents.read_history(context_of(world.leader("a")), request(epoch, index))
 
 
+@pytest.mark.slow
 async def test_a_page_of_history_reads_only_what_it_shows(monkeypatch: pytest.MonkeyPatch) -> None:
     """Clients read a history page by page. If each page read on to the end, that would cost the square of its length."""
     world = World(shards=1)

@@ -73,6 +73,7 @@ def test_a_restart_does_not_hide_a_rollback_that_later_objects_follow() -> None:
     assert record(restored(store), "a") == record(world, "a")
 
 
+@pytest.mark.slow
 def test_a_shard_tracks_a_bounded_number_of_log_objects(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(audit, "SHARDS_PER_ROUND", 0)
     monkeypatch.setattr(audit, "LOGS_MAX", 5)

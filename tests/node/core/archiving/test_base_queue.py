@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
+import pytest
+
 from cluster.ids import LogIndex, ShardId
 from cluster.node.core.archiving.base_queue import BaseQueue
 from cluster.node.core.clocks import Clocks
@@ -94,6 +96,7 @@ def test_a_postponed_shard_waits() -> None:
     assert shards.take(NOW_MS + 501) == 1
 
 
+@pytest.mark.slow
 def test_thousands_of_shards_that_lost_leadership_are_dropped_in_slices() -> None:
     shards = Shards()
     for shard in range(16_384):

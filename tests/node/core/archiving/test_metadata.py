@@ -37,6 +37,7 @@ def test_an_archive_without_the_first_shard_map_is_incomplete():
     until_complete(store)
 
 
+@pytest.mark.slow
 def test_an_archive_without_a_deployment_is_incomplete(monkeypatch):
     world, store = used()
     with monkeypatch.context() as patch:

@@ -30,6 +30,7 @@ def _pages_are_small(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(totals, "SLICE_BYTES", 1)
 
 
+@pytest.mark.slow
 def test_a_feed_delivers_every_document_once_and_then_its_changes() -> None:
     _, client = started()
     assert client.insist(Kind.CREATE, "idle", "", {"name": "idle"}, **SCORE).failure is None
@@ -62,6 +63,7 @@ def test_documents_may_change_leave_and_return_between_pages() -> None:
     assert follower.catch_up() == expected
 
 
+@pytest.mark.slow
 def test_changes_that_arrive_during_a_scan_are_not_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(totals, "CHANGED_AT_ONCE", 3)
     monkeypatch.setattr(totals, "SLICE_BYTES", 10_000)
@@ -108,6 +110,7 @@ def test_a_token_is_valid_after_a_split_with_other_leaders_and_after_a_restart()
         assert follower.catch_up() == expected
 
 
+@pytest.mark.slow
 def test_a_shard_that_lost_what_a_consumer_has_seen_is_delivered_again() -> None:
     world, _ = started(shards=1, registry=True)
     survivor = world.nodes[NodeId("n1")]
@@ -165,6 +168,7 @@ def test_time_sliced_housekeeping_counts_as_one_run(monkeypatch: pytest.MonkeyPa
     assert all(later - earlier > 500 for earlier, later in pairwise(at_ms))
 
 
+@pytest.mark.slow
 def test_many_shards_are_queried_a_few_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(feeds, "SHARDS_AT_ONCE", 2)
     _, client = started(shards=5)
@@ -198,6 +202,7 @@ def page_of(after: str, shards: list[Shard], part: ChangePage) -> str:
     return token
 
 
+@pytest.mark.slow
 def test_an_invalid_feed_token_is_rejected_with_the_reason() -> None:
     _, client = started()
     follower = Follower(client)

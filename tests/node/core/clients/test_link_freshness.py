@@ -34,6 +34,7 @@ def test_the_first_use_of_an_evicted_document_waits_for_its_sources(length: int,
     assert office.outcome(DI, kind, **more) == ""
 
 
+@pytest.mark.slow
 def test_commands_that_wait_for_a_source_keep_their_order() -> None:
     office = Office(cache_bytes_max=1)
     office.evict()
@@ -62,6 +63,7 @@ def test_access_fails_closed_while_the_source_is_unreachable_and_a_watch_resumes
     assert all(delta.failure is None for delta in office.client.deltas)
 
 
+@pytest.mark.slow
 def test_documents_whose_gates_and_exports_read_each_other_do_not_wait_for_each_other() -> None:
     office = Office()
     office.send(office.org, "join", parent=office.ticket)
@@ -72,6 +74,7 @@ def test_documents_whose_gates_and_exports_read_each_other_do_not_wait_for_each_
     assert office.client.insist(Kind.READ, office.ticket, space=SPACE, principal=AL).failure is None
 
 
+@pytest.mark.slow
 def test_a_full_document_stores_a_revocation_that_makes_it_larger() -> None:
     office = Office(settings=Settings(state_bytes_max=4_000))
     for size in (500, 50, 1):

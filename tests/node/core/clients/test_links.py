@@ -67,6 +67,7 @@ def test_a_link_is_empty_after_a_deletion_and_follows_the_recreated_document() -
     comes_to_see(world, client, "a", 0)
 
 
+@pytest.mark.slow
 def test_a_link_that_missed_an_erasure_loses_its_value_after_the_purge(monkeypatch: pytest.MonkeyPatch) -> None:
     world, client = mirrors("a", "b", core=CoreConfig(tombstones_kept_ms=500))
     ask(client, Kind.SEND, "b", "put", number=7)
@@ -140,6 +141,7 @@ def test_an_evicted_document_is_up_to_date_soon_after_its_next_use() -> None:
     comes_to_see(world, client, "a", 3)
 
 
+@pytest.mark.slow
 def test_a_watch_brings_a_document_up_to_date_while_the_queue_of_used_documents_is_full(monkeypatch) -> None:
     world, client = mirrors("a", "b", cache_bytes_max=1)
     ask(client, Kind.SEND, "a", "look", keys=["b"])
@@ -153,6 +155,7 @@ def test_a_watch_brings_a_document_up_to_date_while_the_queue_of_used_documents_
     assert seen(client, "a") == 1
 
 
+@pytest.mark.slow
 def test_a_repeated_message_brings_a_document_up_to_date_too() -> None:
     """It changes nothing, but it brings the document back into memory."""
     world, client = mirrors("a", "b", cache_bytes_max=1)
@@ -257,6 +260,7 @@ def badges(*later: str, **options: Any) -> tuple[World, Client]:
     return world, client
 
 
+@pytest.mark.slow
 def test_an_idle_document_is_notified_once_new_code_adds_a_link_handler() -> None:
     """The leader went on taking it for one that needs no news when it has left memory."""
     world, client = badges(LINKED + TOLD, cache_bytes_max=1)
@@ -270,6 +274,7 @@ def test_an_idle_document_is_notified_once_new_code_adds_a_link_handler() -> Non
     assert msgspec.msgpack.decode(decode_record(stored).state)["heard"] == 3
 
 
+@pytest.mark.slow
 def test_a_link_that_one_version_drops_and_the_next_has_again_gets_its_value() -> None:
     """Both upgrades are in one entry. The leader saw no change, and the source did not send again what it had sent."""
     world, client = badges("", LINKED)
@@ -289,6 +294,7 @@ LOOKS_AWAY = """
 """
 
 
+@pytest.mark.slow
 def test_an_update_is_resent_if_its_link_was_briefly_removed_within_its_entry() -> None:
     """The document did not take it. The leader saw the same links as before, and the source did not send it again."""
     source = "from datetime import timedelta" + BADGE.format(version=1) + LINKED + LOOKS_AWAY
@@ -305,6 +311,7 @@ def test_an_update_is_resent_if_its_link_was_briefly_removed_within_its_entry() 
     assert ask(client, Kind.READ, "a", space="badge")["seen"] == 2
 
 
+@pytest.mark.slow
 def test_a_space_with_owners_exports_to_spaces_that_share_an_owner() -> None:
     world, client = echoes("a", near="m", shards=1)
 
@@ -329,6 +336,7 @@ def test_a_space_with_owners_exports_to_spaces_that_share_an_owner() -> None:
     assert heard(3) == 3
 
 
+@pytest.mark.slow
 def test_a_link_follows_a_change_of_owners_although_its_source_does_not_change() -> None:
     """Owners were looked at only when the source had changed."""
     world, client = echoes("a", near="m", shards=1)
@@ -341,6 +349,7 @@ def test_a_link_follows_a_change_of_owners_although_its_source_does_not_change()
         assert heard(world, "a") == value
 
 
+@pytest.mark.slow
 def test_idle_documents_take_turns_too(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(links, "FOLLOWS_MAX", 2)
     world, client = echoes("a", "b", "c", "d", "e", near="m", shards=1)

@@ -167,6 +167,7 @@ def test_sends_continue_after_a_leader_could_not_confirm_that_it_leads(
     assert asked
 
 
+@pytest.mark.slow
 def test_sends_continue_after_a_split() -> None:
     purses = Purses("a", "b", "c", "d", shards=1)
     for one, other in ("ab", "bc", "cd", "da"):

@@ -151,6 +151,7 @@ def test_an_unauthorized_increment_is_rejected_and_the_others_count() -> None:
     assert failure_of(alone).reason == PermissionDenied.reason
 
 
+@pytest.mark.slow
 def test_nodes_whose_sessions_a_document_forgets_continue_with_new_ones() -> None:
     songs = Songs(Settings(sessions_max=1))
     sent: dict[int, list[int]] = {client.number: [] for client in songs.clients}
@@ -163,6 +164,7 @@ def test_nodes_whose_sessions_a_document_forgets_continue_with_new_ones() -> Non
     assert songs.view()["plays"] == 60
 
 
+@pytest.mark.slow
 def test_an_expensive_gate_makes_batches_smaller() -> None:
     """A message has one budget, however many it asks about."""
     songs = Songs(Settings(steps_max=40))

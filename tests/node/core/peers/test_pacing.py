@@ -125,6 +125,7 @@ def test_reads_send_one_round_to_their_group(world: Counting) -> None:
     assert world.beats[leader, SPARE] <= 2
 
 
+@pytest.mark.slow
 def test_metadata_and_new_leaders_do_not_wait_for_a_pause(world: Counting) -> None:
     core = world.nodes[SPARE].core
     world.tell_system("access", {"do": "invite", "secret": "ab" * 32, "expires_ms": world.wall_ms + 60_000})
@@ -133,6 +134,7 @@ def test_metadata_and_new_leaders_do_not_wait_for_a_pause(world: Counting) -> No
     world.run_until(lambda: core.clients.routes.leader(moving.SHARD) == world.leader("a").name, ROUND_MS)
 
 
+@pytest.mark.slow
 def test_a_write_to_a_hung_leader_fails_over_without_a_redirect(world: Counting) -> None:
     world.leader("a").paused_until_ms = float("inf")
     client = world.client(SPARE)
@@ -142,6 +144,7 @@ def test_a_write_to_a_hung_leader_fails_over_without_a_redirect(world: Counting)
     assert all(not reply.failure or reply.failure.reason != LeaderOutOfReach.reason for (reply,) in client.replies.values())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("others", [("n1", "n2", "n3"), ()], ids=["from the replicas", "from all"])
 def test_a_partitioned_gateway_redirects_its_clients(world: Counting, others: tuple[str, ...]) -> None:
     world.cut_off(SPARE, *others)
@@ -185,6 +188,7 @@ def test_only_neighbors_exchange_compilations(world: Counting) -> None:
     assert {peer for peer in core.peers if compilations.has(peer, code)} == {"n2", "n3", OTHER, SPARE}
 
 
+@pytest.mark.slow
 def test_few_peers_are_asked_about_a_leaderless_shard(world: Counting, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(unreachable_leaders, "NAMED_MAX", 1)
     for name in ("n1", "n2", "n3"):

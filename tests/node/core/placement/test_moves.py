@@ -37,6 +37,7 @@ def load(world: World) -> tuple[list[Writer], list[Actor]]:
     return writers, [*writers, Watcher(world, KEY), ReaderOf(world, KEY, writers)]
 
 
+@pytest.mark.slow
 def test_a_voter_is_replaced_through_a_learner_while_writes_continue() -> None:
     world = started()
     writers, actors = load(world)
@@ -48,6 +49,7 @@ def test_a_voter_is_replaced_through_a_learner_while_writes_continue() -> None:
     assert holders(world) == sorted({"n1", "n2", "n3", "n4"} - {leaving})
 
 
+@pytest.mark.slow
 def test_the_leaders_own_replica_can_be_moved() -> None:
     """Trap 45: it hands over first, and clients hardly notice."""
     world = started()

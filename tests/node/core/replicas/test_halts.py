@@ -290,6 +290,7 @@ def test_a_replica_that_passed_the_document_on_in_a_split_is_rebuilt():
     assert strong.core.replicas[CHILD].cache.get("tally", key).epoch > 1
 
 
+@pytest.mark.slow
 def test_a_restore_obeys_an_isolation_although_the_command_was_archived_before():
     world, _ = tallies("a", "b", shards=1, core=CoreConfig(archive=ArchiveConfig(every_ms=100)))
     store = Store(world)
@@ -318,6 +319,7 @@ def abandoned_base(told=True):
     return world, store
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("told", [True, False], ids=["shipped once", "shipped twice"])
 def test_a_restore_uses_no_base_of_the_abandoned_run(told):
     world, store = abandoned_base(told)
@@ -327,6 +329,7 @@ def test_a_restore_uses_no_base_of_the_abandoned_run(told):
     assert b"7" not in assert_isolated(world).payload
 
 
+@pytest.mark.slow
 def test_a_base_of_the_abandoned_run_is_replaced():
     world, store = abandoned_base()
     abandoned = store.bases()[-1][0]

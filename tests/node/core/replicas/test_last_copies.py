@@ -245,6 +245,7 @@ def with_an_unwell_survivor(*, archived):
     return world, store
 
 
+@pytest.mark.slow
 def test_an_older_archive_does_not_replace_a_survivor_that_cannot_serve():
     world, store = with_an_unwell_survivor(archived=False)
     with pytest.raises(NothingSurvives, match="n1 has more of shard"):

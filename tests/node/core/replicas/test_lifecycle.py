@@ -85,6 +85,7 @@ def test_a_replica_that_returns_to_a_node_has_a_new_id() -> None:
     world.run_until(lambda: len(set(world.records(KEY))) == 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restarts", [False, True])
 def test_a_replica_that_missed_its_removal_inquires_once_the_map_omits_it(restarts: bool) -> None:
     world = started()

@@ -421,6 +421,7 @@ def test_voters_that_have_yet_to_apply_a_split_can_still_elect_a_leader():
         plan_without_lost(2, n1=[replace(parent, end=HASH_SPACE // 2), lost_log(2, 121, THREE)], n2=[parent], n3=[parent])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("damaged", ["record", "record beside a lost log", "unapplied entry"])
 def test_the_plan_avoids_a_survivor_with_latent_corruption(damaged, monkeypatch):
     monkeypatch.setattr(survivors, "READ_BYTES", 1)  # the damage is not in the first part

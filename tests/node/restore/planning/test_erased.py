@@ -66,6 +66,7 @@ def total(world: World, key: str) -> object:
     return reply.payload if reply.failure is None else reply.failure.reason
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("base_commands", [5, 1_000_000])
 def test_an_earlier_time_is_restored_without_data_erased_since(base_commands: int) -> None:
     world, store, client = told(ArchiveConfig(every_ms=100, base_commands=base_commands))
