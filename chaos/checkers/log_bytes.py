@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
-from cluster.ids import NodeId
+from cluster.ids import LogIndex, NodeId
 from cluster.node.core.retention.log_budget import RETRY_MS
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.replica import ShardReplica
@@ -56,7 +56,7 @@ class LogBytes(Checker):
 
 
 def _truncatable_bytes(node: SimulatedNode, replica: ShardReplica) -> int:
-    """The size of the entries that a replica has applied and that nothing entitles it to keep."""
+    """The size of the entries that a replica has applied and that nothing entitles it to keep, except for configurations."""
     last = min(replica.settled, replica.raft.persisted_index)  # Raft truncates only what a slow disk has synced
     if replica.archive is not None:
         last = replica.archive.floor(last)
@@ -65,5 +65,7 @@ def _truncatable_bytes(node: SimulatedNode, replica: ShardReplica) -> int:
         return 0
     if not replica.raft.configuration_at(last).voters:
         return 0  # Raft cannot describe a snapshot before a new replica's first configuration
-    size = sum(len(node.disk.peek(Family.LOG, keys.log_entry(replica.id, index)) or b"") for index in range(first, last + 1))
+    at = replica.raft.configuration_at
+    counted = [index for index in range(first, last + 1) if at(LogIndex(index)) == at(LogIndex(index - 1))]
+    size = sum(len(node.disk.peek(Family.LOG, keys.log_entry(replica.id, index)) or b"") for index in counted)
     return max(0, size - replica.log_size.allowance_bytes)

@@ -14,6 +14,7 @@ class LogSize:
 
     A size is exact at a mark, and otherwise too large by less than a segment. Nothing is stored, because a restart replays the
     log. If a snapshot lets apply skip entries that are in the log, they are not counted, and the next truncation removes them.
+    Raft does not pass configurations to apply, so each counts as an empty entry.
 
     allowance_bytes: the size of the largest snapshot after which a follower is still catching up. Replaying that much of the
     log costs no more than another snapshot, so the log may exceed its share of the node's budget by this amount.

@@ -69,7 +69,6 @@ PROCESSES = 1 if "PYTEST_XDIST_WORKER" in os.environ else 2
 """With several pytest workers, other tests use the other cores."""
 
 FOUND_BUGS = {
-    9400292: "during a leadership transfer, due alarms filled every batch, so that commands were never rejected: a busy loop",
     24035852: "a watch ended because it had been opened again with arguments that were refused a moment later",
     51002065: "simulated connections to a dead process never broke if its host came back and the process could not start",
     24033150: "the simulator lost a survivor that had given up log before it had written its base behind the gap",
@@ -199,6 +198,8 @@ FOUND_BUGS = {
     7700319: "the simulator expected a node to release files while its retired copy waited for a lost witness",
     9400224: "a checker ignored clock drift, and reported history that had expired a millisecond early",
     9400218: "a checker expected a retired copy's files to be deleted, although a witness had a lasting fault",
+    9400292: "during a leadership transfer, due alarms filled every batch, so that commands were never rejected: a busy loop",
+    9500070: "the checker of log sizes counted configurations, which the budget counts as empty entries",
 }
 """Seeds that failed once, and the bug that each found. Add new ones at the end."""
 
