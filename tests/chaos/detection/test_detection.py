@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 import threading
 from dataclasses import replace
 from pathlib import Path
@@ -66,6 +67,15 @@ def test_a_sample_is_complete_and_omits_only_what_exists(draw):
     assert len(undos) == SAMPLE_SIZE
     for name in {name for undo in undos for name in undo.without} - set(SCRIPTED):
         assert (ROOT / name.partition("::")[0]).exists() or callable(resolve_name(name))
+
+
+@pytest.mark.slow
+@pytest.mark.extended
+@pytest.mark.parametrize("draw", DRAWS)
+def test_every_undo_applies_to_the_current_code(draw):
+    for undo in sample(candidates(read_catalog(), draw)).values():
+        if not undo.obsolete:
+            subprocess.run(["git", "apply", "--check", undo.path], cwd=ROOT, check=True)
 
 
 def test_only_an_obsolete_bug_is_replaced_by_the_next(tmp_path):
