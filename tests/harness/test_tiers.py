@@ -18,7 +18,6 @@ def test_plain(): pass
 @pytest.mark.slow
 def test_marked(): pass
 
-@pytest.mark.slow
 @pytest.mark.extended
 def test_extended(): pass
 

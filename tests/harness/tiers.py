@@ -22,7 +22,7 @@ SLOW_DIRECTORIES = (
 """Every test in these directories is slow. The fast tier does not even import them."""
 _MARKS_ALL_SLOW = re.compile(r"^pytestmark = (?:\[[^\]]*)?pytest\.mark\.slow\b", re.MULTILINE)
 """The source of a file whose tests are all slow. The fast tier does not import it either."""
-_MAY_MARK_SLOW = re.compile(r"mark\.slow|tests\.seeds")
+_MAY_MARK_SLOW = re.compile(r"mark\.(?:slow|extended)|tests\.seeds")
 """What the source of any other file with slow tests contains. The slow tier does not import the remaining files."""
 _HIDDEN = pytest.StashKey[bool]()
 """Set on a slow test in one of those remaining files. It fails, also in the fast tier, instead of running in neither."""
@@ -68,7 +68,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     hiding_files = {path for path in marked_files if _looks_fast(path, config)}
     tiers: dict[str, list[pytest.Item]] = {tier: [] for tier in TIERS}
     for item in items:
-        if item.path in slow_files:
+        if item.path in slow_files or item.get_closest_marker("extended"):
             item.add_marker("slow")
         slow = item.get_closest_marker("slow") is not None
         item.stash[_HIDDEN] = hidden = slow and item.path in hiding_files
