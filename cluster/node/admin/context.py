@@ -121,7 +121,7 @@ class AdminContext:
     leaders: calls the leader of a shard.
     handler_failures: the recent failures on this node, oldest first.
     peer_refusals: returns the peers for which either side rejects the connection, with the reasons.
-    versions: returns the protocol version of each connected peer.
+    versions, router_versions: return the protocol version of each connected member, and of each connected router.
     node_metrics: see `cluster.node.telemetry.metrics`.
     times: the latency of client calls.
     packets: the TCP packet counts for each peer.
@@ -153,6 +153,7 @@ class AdminContext:
     ask_batch: Callable[[list[Operation], float], Awaitable[list[Reply]]] = no_replies
     peer_refusals: Callable[[], Mapping[NodeId, str]] = dict
     versions: Callable[[], Mapping[NodeId, int]] = dict
+    router_versions: Callable[[], Mapping[NodeId, int]] = dict
     node_metrics: Callable[[], Awaitable[Mapping[str, float]]] = no_metrics
     times: LatencyHistogram = field(default_factory=LatencyHistogram)
     packets: PeerPackets = field(default_factory=lambda: PeerPackets(dict))

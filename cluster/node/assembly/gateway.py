@@ -186,6 +186,7 @@ def build_gateway(
         handler_failures=core.handler_failures.recent,
         peer_refusals=lambda: network.transport.refusals,
         versions=lambda: network.transport.versions,
+        router_versions=lambda: network.transport.router_versions,
         node_metrics=node_metrics.read,
         times=times,
         packets=network.packets,

@@ -75,8 +75,13 @@ class TcpPeerTransport:
 
     @property
     def versions(self) -> Mapping[NodeId, int]:
-        """The highest protocol version that each connected peer supports."""
+        """The highest protocol version that each connected member supports."""
         return {node: link.peer_version for node, link in self._member_links() if link.peer_version}
+
+    @property
+    def router_versions(self) -> Mapping[NodeId, int]:
+        """The highest protocol version that each connected router supports."""
+        return {node: link.peer_version for node, link in self._links.items() if is_router(node) and link.peer_version}
 
     def version_of(self, node: NodeId) -> int:
         """Return the highest protocol version that a peer supports, or 0 while it is not connected."""
@@ -192,7 +197,7 @@ class TcpPeerTransport:
         return taken
 
     def _member_links(self) -> list[tuple[NodeId, Link]]:
-        """Return the links to members. Routers do not count toward the cluster's versions, health or metrics."""
+        """Return the links to members. Routers do not count toward the cluster's health or metrics."""
         return [(node, link) for node, link in self._links.items() if not is_router(node)]
 
     def _on_admitted(self, node: NodeId, lane: Lane, newer: bool) -> None:

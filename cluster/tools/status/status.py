@@ -166,7 +166,7 @@ async def overview_data(
         "placement": placement,
         "recent_work": [row for row in map(slowness_row, [answer for answer, _ in heard]) if row is not None],
         "nodes": rows,
-        "routers": [row_of(each) for each in listing.routers],
+        "routers": [row_of(each) | {"version": release_heard(each.version)} for each in listing.routers],
     }
     return diagnose(data, speaker.way.wall_ms(), whole=bool(status.healthy) and status.nodes_alive == status.nodes_total)
 

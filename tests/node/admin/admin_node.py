@@ -57,6 +57,7 @@ class Node:
                 ),
                 nodes=lambda: nodes,
                 versions=dict,
+                router_versions=dict,
                 system_document=self,
                 security=Security(signer, FINGERPRINT, "PEM") if secure else None,
             ),

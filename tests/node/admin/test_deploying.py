@@ -27,11 +27,15 @@ FIRST = "from cluster import Document, anyone\n\nclass Note(Document, version=1)
 NEW, OLD = CODE.encode(), replace(CODE, format=1).encode()
 
 
-def test_new_rules_wait_until_every_node_has_them() -> None:
-    mixed: Any = SimpleNamespace(versions=lambda: {"n2": 2, "n3": PROTOCOL_VERSION_MAX})
+def test_new_rules_wait_until_every_node_and_router_has_them() -> None:
+    mixed: Any = SimpleNamespace(versions=lambda: {"n2": 2, "n3": PROTOCOL_VERSION_MAX}, router_versions=dict)
     deployments._check_releases(mixed, OLD)
-    deployments._check_releases(SimpleNamespace(versions=lambda: {"n2": PROTOCOL_VERSION_MAX}), NEW)  # type: ignore[arg-type]
     with pytest.raises(InvalidBundle, match="release: n2 cannot run"):
+        deployments._check_releases(mixed, NEW)
+    mixed.versions = lambda: {"n2": PROTOCOL_VERSION_MAX}
+    deployments._check_releases(mixed, NEW)
+    mixed.router_versions = lambda: {"r1+0a": 4}
+    with pytest.raises(InvalidBundle, match="release: r1 cannot run"):
         deployments._check_releases(mixed, NEW)
 
 

@@ -13,17 +13,22 @@ from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from tests.node.core.world import tallies
 
 
-async def test_an_upgrade_is_finished_only_when_no_older_node_is_connected():
+async def test_an_upgrade_is_finished_only_when_no_older_node_or_router_is_connected():
     _, client = tallies(nodes=1, shards=1)
-    versions = {"n2": 3}
+    versions, routers = {"n2": 3}, {"r1+0a": 4, "r2+0b": PROTOCOL_VERSION_MAX}
 
     async def decide(channel, payload):
         return msgspec.json.decode(client.decide(channel, **payload).payload)
 
-    context = SimpleNamespace(versions=lambda: versions, system_document=SimpleNamespace(decide=decide))
+    context = SimpleNamespace(
+        versions=lambda: versions, router_versions=lambda: routers, system_document=SimpleNamespace(decide=decide)
+    )
     with pytest.raises(InvalidRequest, match="older release is running on n2"):
         await finish_upgrade(context, {})
-    assert client.node.core.metadata.semantics == 1
     versions["n2"] = PROTOCOL_VERSION_MAX
+    with pytest.raises(InvalidRequest, match="older release is running on r1;"):
+        await finish_upgrade(context, {})
+    assert client.node.core.metadata.semantics == 1
+    del routers["r1+0a"]
     assert [await finish_upgrade(context, {}) for _ in range(2)] == [{"changed": True}, {"changed": False}]
     assert client.node.core.metadata.semantics == 5

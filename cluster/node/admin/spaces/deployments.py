@@ -47,9 +47,9 @@ from cluster.node.admin.leader_messages import (
     FindPendingResponse,
 )
 from cluster.node.admin.spaces import hosts
+from cluster.node.admin.upgrade import peers_below
 from cluster.node.core.node_core import NodeCore
 from cluster.node.membership.join_server import BUNDLE_PROTOCOL_VERSIONS
-from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from cluster.shard.model.code.deployments import Deployment, Plan, Space
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.settings import given_settings
@@ -113,8 +113,7 @@ async def deploy_space(context: AdminContext, request: Row) -> Row:
 
 async def _in_edition(context: AdminContext, files: Bundle, deployed: bytes | None) -> bytes:
     """Encode the files of a request in the edition that they get in this cluster. An encoded bundle has its edition already."""
-    oldest_peer = min(context.versions().values(), default=PROTOCOL_VERSION_MAX)
-    newest = max(format for format, needed in BUNDLE_PROTOCOL_VERSIONS.items() if needed <= oldest_peer)
+    newest = max(format for format, needed in BUNDLE_PROTOCOL_VERSIONS.items() if not peers_below(context, needed))
     current = None if deployed is None else format_of(deployed)
     rejections: dict[int, InvalidBundle] = {}
 
@@ -147,12 +146,10 @@ async def _propose(context: AdminContext, message: Row, bundle: bytes) -> Row:
 
 
 def _check_releases(context: AdminContext, bundle: bytes) -> None:
-    """Raise InvalidBundle if a connected node's release is too old to run the code."""
-    needed = BUNDLE_PROTOCOL_VERSIONS[format_of(bundle)]
-    old = sorted(node for node, version in context.versions().items() if version < needed)
-    if old:
+    """Raise InvalidBundle if the release of a connected node or router is too old to run the code."""
+    if old := peers_below(context, BUNDLE_PROTOCOL_VERSIONS[format_of(bundle)]):
         raise InvalidBundle(
-            f"release: {', '.join(old)} cannot run edition {EDITIONS[format_of(bundle)]}; upgrade all nodes first",
+            f"release: {', '.join(old)} cannot run edition {EDITIONS[format_of(bundle)]}; upgrade all nodes and routers first",
             findings=1,
             first="release",
         )
