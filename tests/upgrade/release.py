@@ -51,9 +51,9 @@ def packed() -> list[Release]:
     return [Release(*path.name.removesuffix(".tar.bz2").rsplit("-", 1), path) for path in archives]
 
 
-def released(commit: str) -> bytes:
+def released(commit: str, omitted: Sequence[str] = NOT_NEEDED) -> bytes:
     """The files of a commit as a tar archive. Raises CalledProcessError if this checkout does not have it."""
-    without = [f":!cluster/{path}" for path in NOT_NEEDED]
+    without = [f":!cluster/{path}" for path in omitted]
     command = ["git", "archive", "--format=tar", commit, "cluster", *without]
     return subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout
 
