@@ -14,7 +14,7 @@ from chaos.plans.operations import ScheduledOperation
 from chaos.sim.clients import SessionClient
 from cluster.foundation.session import spreading
 from cluster.foundation.session.operations import Kind
-from cluster.ids import NodeId
+from cluster.ids import NodeId, is_router
 
 if TYPE_CHECKING:
     from chaos.sim.world import World
@@ -70,7 +70,7 @@ def _spread(world: World, clients: list[SessionClient], names: list[NodeId]) -> 
     since_ms = dict.fromkeys(clients, world.now_ms)
     known = served = _served(clients, names)
     ends_ms, asked_ms, looks = world.now_ms + SPREAD_MS, world.now_ms, 0
-    while world.now_ms - asked_ms < REST_MS or not _is_even(served, len(clients)):
+    while world.now_ms - asked_ms < REST_MS or not _is_even(served, clients):
         if world.now_ms >= ends_ms:
             counts = {name: len(each) for name, each in served.items()}
             raise Violation("spreading", f"after {SPREAD_MS:.0f} ms, clients are unbalanced or still moving: {counts}")
@@ -89,7 +89,11 @@ def _spread(world: World, clients: list[SessionClient], names: list[NodeId]) -> 
         known, served = served, _served(clients, names)
 
 
-def _is_even(served: dict[NodeId, list[SessionClient]], clients: int) -> bool:
-    """Whether all clients are served, and no gateway has clearly more than its share."""
-    counts, share = [len(each) for each in served.values()], clients / len(served)
-    return sum(counts) == clients and max(counts) - share <= max(RULES.surplus_min, share * RULES.surplus_share)
+def _is_even(served: dict[NodeId, list[SessionClient]], clients: list[SessionClient]) -> bool:
+    """Whether all clients are served, and no gateway has clearly more than its share.
+
+    A client that has failed over to a router stays there, because routers do not take part in the rebalancing.
+    """
+    direct = sum(client.stream is None or not is_router(client.stream.node.name) for client in clients)
+    counts, share = [len(each) for each in served.values()], direct / len(served)
+    return sum(counts) == direct and max(counts) - share <= max(RULES.surplus_min, share * RULES.surplus_share)

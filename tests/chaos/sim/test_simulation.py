@@ -200,6 +200,7 @@ FOUND_BUGS = {
     9400218: "a checker expected a retired copy's files to be deleted, although a witness had a lasting fault",
     9400292: "during a leadership transfer, due alarms filled every batch, so that commands were never rejected: a busy loop",
     9500070: "the checker of log sizes counted configurations, which the budget counts as empty entries",
+    9500231: "the simulator expected gateways to rebalance clients that had failed over to a router",
 }
 """Seeds that failed once, and the bug that each found. Add new ones at the end."""
 
