@@ -106,10 +106,9 @@ class Replicas:
         expected, _ = execute(self.reloaded(), invocation)
         if is_message and expected.code is not Code.OK:
             require_equal("rollback", f"{channel} failed, but had an effect", (expected.state, expected.events), (before, []))
-        if is_message and expected.code is not Code.BUDGET and expected.steps > 2:
-            for _ in range(self._chance.randrange(3)):
-                self._interrupt(invocation, self._chance.randrange(1, expected.steps - 1), before)
-        result, changes = execute(self.leader, invocation)
+        interrupts = is_message and expected.code is not Code.BUDGET and expected.steps > 2
+        budgets = [self._chance.randrange(1, expected.steps - 1) for _ in range(self._chance.randrange(3) if interrupts else 0)]
+        result, changes = self._run_on_leader(invocation, budgets, before)
         _require_same("reload", channel, result, expected)
         _check_output(channel, self._program.answers.redact(channel, payload, result.code, result.answer), *result.events)
         if ADDRESS.search(result.printed):
@@ -146,13 +145,17 @@ class Replicas:
             sys.settrace(outer)
         return list(errors)
 
-    def _interrupt(self, invocation: Invocation, steps: int, before: bytes) -> None:
-        result, _ = execute(self.leader, msgspec.structs.replace(invocation, limits=Limits(steps_max=steps)))
-        what = f"{invocation.channel} with only {steps} steps"
-        if result.code is not Code.OK:
+    def _run_on_leader(self, invocation: Invocation, budgets: list[int], before: bytes) -> tuple[Result, Any]:
+        """Attempt a command with each of these budgets, and then with the usual one, until it succeeds."""
+        for steps in budgets:
+            result, changes = execute(self.leader, msgspec.structs.replace(invocation, limits=Limits(steps_max=steps)))
+            what = f"{invocation.channel} with only {steps} steps"
+            if result.code is Code.OK:
+                if not steps < result.steps <= (1 + ALLOWANCE_PER_STEP) * steps:  # only the allowance makes up the difference
+                    raise Violation("budget", f"{what} succeeded in {result.steps}")
+                return result, changes
             require_equal("rollback", f"{what} changed the state", result.state, before)
-        elif not steps < result.steps <= (1 + ALLOWANCE_PER_STEP) * steps:  # only the allowance can make up the difference
-            raise Violation("budget", f"{what} succeeded in {result.steps}")
+        return execute(self.leader, invocation)
 
     def _check_upgrade(self, successor: DocumentProgram, state: bytes, invocation: Invocation, expected: Result) -> None:
         upgrade = msgspec.structs.replace(invocation, channel=UPGRADE_CHANNEL, payload=b"{}")
