@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 _TERM_BYTES = 8
 _STORAGE_BYTES = 4
 _GENERATION_BYTES = 4
+_FIRST_ASIDE = keys.aside(ShardId(0)).to_bytes(_STORAGE_BYTES)
 
 
 class Command(NamedTuple):
@@ -113,7 +114,9 @@ class DiskContents:
                 row = decode_row(body[keys.HISTORY_COUNT_BYTES :])
                 found.history.add(Command(row.log_index, row.now_ms, row.seed))
                 stored_under.add(key[:_STORAGE_BYTES])
-        found.log = {command for storage, command in entries if storage in stored_under or self._counts_moved}
+        # A retired copy may have been set aside before it applied the entry that creates the document.
+        stored_under |= {storage for storage, _ in entries if self._counts_moved or storage >= _FIRST_ASIDE}
+        found.log = {command for storage, command in entries if storage in stored_under}
         return found
 
     def checkpoints_of(self, shard: ShardId) -> list[tuple[DocumentId, bytes]]:
