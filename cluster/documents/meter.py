@@ -19,6 +19,7 @@ an operation is underpriced, the node's guard (a watchdog) interrupts the code; 
 from __future__ import annotations
 
 import decimal
+import math
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -276,8 +277,20 @@ def uncounted() -> Iterator[None]:
         METER.steps_left, METER.allowance_left = left
 
 
+def _as_integer(steps: object) -> int:
+    """Round up a charge that was computed from an argument of the wrong type. Raises TypeError unless it is a number.
+
+    The meter holds only integers. With NaN in it, for example from `"a".ljust(math.inf)`, it would never be exhausted.
+    """
+    if not isinstance(steps, int | float | decimal.Decimal) or steps != steps:
+        raise TypeError("expected an integer")
+    return math.ceil(max(0, min(steps, _UNMETERED)))
+
+
 def charge(steps: int) -> None:
     """Charge `steps` before doing the work. Raises Exhausted."""
+    if steps.__class__ is not int:
+        steps = _as_integer(steps)
     METER.steps_left = steps_left = METER.steps_left - steps
     if steps_left < 0:
         METER.exhausted()
@@ -285,6 +298,8 @@ def charge(steps: int) -> None:
 
 def charge_items(count: int) -> None:
     """Charge for copying `count` characters or elements. Raises Exhausted."""
+    if count.__class__ is not int:
+        count = _as_integer(count // ITEMS_PER_STEP) * ITEMS_PER_STEP
     METER.steps_left = steps_left = METER.steps_left - (count // ITEMS_PER_STEP)
     if steps_left < 0:
         METER.exhausted()
@@ -293,6 +308,8 @@ def charge_items(count: int) -> None:
 def charge_since(semantics: int, steps: int) -> None:
     """Charge for work that is free before bundle format `semantics`: first to the allowance, then to the budget."""
     if METER.semantics >= semantics:
+        if steps.__class__ is not int:
+            steps = _as_integer(steps)
         covered = steps if steps < METER.allowance_left else METER.allowance_left
         METER.allowance_left -= covered
         METER.steps_allowed += covered

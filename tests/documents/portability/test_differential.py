@@ -26,10 +26,15 @@ PROBES = Path(__file__).with_name("probes.py")
 RELEASED_FORMAT = 3
 NEVER_STABLE = re.compile(r"__members__, .*(keys|items)\(\)|( |%20)at( |%20)0x")
 """Outcomes of released formats that differ from process to process: a set in hash order, or an address."""
+NOT_WHOLE = re.compile(r" in (?!\d+$)\S+$")
+"""Steps that are no integer, which releases before 0.5 counted for arguments of the wrong type."""
 NOT_EMULATED = re.compile(
     r"""<(builtin_function_or_method|function|method)>   # the text of a method that Moot replaces
-    | \ with\ .*(typing\.|\ \|\ ) | \bmro\b               # annotations as values, and the bases of a class
-    | Decimal.*(double|lambda|str\.upper|dict\.keys) | (double|lambda|str\.upper|dict\.keys).*Decimal  # steps of a TypeError
+    | \ with\ .*(typing\.|\ \|\ ) | ^program:.*typing\.     # annotations as values
+    | \bmro\b                                             # the bases of a class
+    | Decimal.*(double|lambda|list|str\.upper|dict\.keys).*TypeError  # the steps of an operation on a decimal and a function
+    | (double|lambda|list|str\.upper|dict\.keys).*Decimal.*TypeError
+    | ^format.*(\\[uU]|\.0\d).*Decimal                    # unusual format specifications for a decimal
     | \\U00010d40                                         # a digit of Unicode 16
     | \.(pop|move_to_end)\(Pair                           # a named tuple as the argument of a KeyError
     """,
@@ -68,7 +73,9 @@ def outcomes(request):
 
 def differences(ours, theirs, *ignored):
     """The first probes that both runs have, with different outcomes."""
-    found = (f"{probe}: {ours[probe]} | {theirs[probe]}" for probe in ours if theirs.get(probe, ours[probe]) != ours[probe])
+    found = (
+        f"{probe}: {ours[probe]} versus {theirs[probe]}" for probe in ours if theirs.get(probe, ours[probe]) != ours[probe]
+    )
     return [line for line in found if not any(pattern.search(line) for pattern in ignored)][:20]
 
 
@@ -76,6 +83,7 @@ def differences(ours, theirs, *ignored):
 def test_new_code_has_the_same_outcomes_under_another_python(outcomes, version):
     ours, theirs = (outcomes(each, FORMAT, first_seed()) for each in (OWN, version))
     assert differences(ours, theirs) == []
+    assert [probe for probe, outcome in ours.items() if NOT_WHOLE.search(outcome)][:20] == []
     assert sorted(ours.keys() ^ theirs.keys())[:20] == []
 
 
@@ -84,7 +92,7 @@ def test_released_code_has_the_outcomes_of_its_release(outcomes, request):
     code = unpacked(release, Path(request.config.cache.mkdir("releases")))
     version = OWN if sys.version_info < (3, 14) else "3.13"
     today, then = outcomes(version, RELEASED_FORMAT, 1), outcomes(version, RELEASED_FORMAT, 1, code=code)
-    assert differences(today, then, NEVER_STABLE) == []
+    assert differences(today, then, NEVER_STABLE, NOT_WHOLE) == []
 
 
 @pytest.mark.extended

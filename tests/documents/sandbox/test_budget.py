@@ -39,6 +39,15 @@ def test_unbounded_work_exhausts_the_steps_and_is_rolled_back(
     assert resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024 - memory < MEMORY_MAX
 
 
+@pytest.mark.parametrize("number", ["math.nan", "math.inf", "2.5", "decimal.Decimal(2)"])
+@pytest.mark.parametrize("call", ["'a'.ljust({})", "math.factorial({})", "deque([1]) * {}", "textwrap.wrap('a b', {})"])
+def test_a_size_that_is_no_integer_is_charged_in_whole_steps(handler: Handler, call: str, number: str) -> None:
+    """NaN steps would never exhaust the budget."""
+    top = "import decimal, math, textwrap\nfrom collections import deque"
+    outcome = handler(f"try:\n    {call.format(number)}\nexcept TypeError:\n    pass", top=top)
+    assert type(outcome.steps) is int
+
+
 def test_formats_of_dates_are_short(handler: Handler) -> None:
     """A node keeps what it has understood of them."""
     outcome = handler("datetime.strptime('x', 'x' * 257)", top="from datetime import datetime")
