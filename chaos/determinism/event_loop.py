@@ -59,7 +59,7 @@ class SimulatedLoop:
         return task
 
     def _done(self, handled: tuple[type[Exception], ...], task: asyncio.Task[Any]) -> None:
-        del self._tasks[task]
+        self._tasks.pop(task, None)
         error = None if task.cancelled() else task.exception()
         if error is not None and not isinstance(error, handled):
             raise error
@@ -85,8 +85,9 @@ class SimulatedLoop:
             task.cancel()
         while self._ending:
             self._run(self._ending.popleft())
-        for task in self._tasks:  # these tasks never started
+        for task in self._tasks:  # these tasks never started, or wait again while they handle the cancellation
             task.get_coro().close()
+        self._tasks.clear()
 
     # -- the interface that asyncio uses -----------------------------------------------------------------------------
 

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+from types import SimpleNamespace
 
 import pytest
 
+from chaos.determinism.event_loop import SimulatedLoop
 from chaos.sim import run as running
 from chaos.sim.days import MembershipScenario
 from chaos.sim.days_batch import scenario_of
@@ -27,3 +29,20 @@ def test_no_task_outlives_its_run(lasts_ms, monkeypatch):
     monkeypatch.setattr(running, "_run_phases", boot)
     assert not running.run(scenario_of(MembershipScenario.ROLL, 31, with_faults=False)).failed
     assert {inspect.getcoroutinestate(each) for each in coroutines} == {inspect.CORO_CLOSED}
+
+
+def test_a_loop_can_end_twice_while_a_task_handles_its_cancellation():
+    async def work():
+        try:
+            await asyncio.sleep(1)
+        finally:
+            await asyncio.sleep(1)
+
+    due = []
+    loop = SimulatedLoop(SimpleNamespace(now_ms=0.0, after=lambda delay_ms, kind, *call: due.append(call)))
+    loop.begin(work())
+    action, *arguments = due.pop()
+    action(*arguments)
+    loop.end_now()
+    loop.end_now()
+    assert not loop.busy
