@@ -78,8 +78,10 @@ def class_assumed_on_resume(patch: Patch) -> None:
 @mutant("a viewer keeps its class when a command changes its rights", TWO_WORLDS)
 def class_outlives_its_rights(patch: Patch) -> None:
     def classify(watched: WatchedDocument) -> None:
-        watched._classified = (watched.live.epoch, watched.live.index)
+        kept = [(each, each.sight) for each in watched.viewers.values() if watched.instance is watched.live.instance]
         original(watched)
+        for viewer, sight in kept:
+            viewer.sight = sight
 
     original = patch.set(WatchedDocument, "classify", classify)
 
