@@ -131,9 +131,10 @@ async def grandchild_behind_recovered_parent(stage: EpisodeContext) -> None:
     await stage.demote_followers(child)
     stage.lose_log(PARENT, N1)  # a halted only voter would still count as a quorum
     await until(lambda: PARENT not in nodes[N1].core.replicas)
+    await stage.move(SYSTEM_SHARD, N2, N1)  # so that it has a quorum without N4
     stage.partition(N4)
     grandchild = await stage.split(child, upper)  # learners get no replica of it
-    await until(lambda: nodes[N5].core.replicas[child].cache.interval[1] == upper)
+    await until(lambda: child in nodes[N5].core.replicas and nodes[N5].core.replicas[child].cache.interval[1] == upper)
     RetiredCopies(stage.world).give_up_on(nodes[N5], child)  # the copy from before it dropped the grandchild's range
     stage.destroy(N6)
     try:

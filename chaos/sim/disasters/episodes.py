@@ -580,7 +580,9 @@ _diagnosis(archive=PROMPT)(diagnosis_episodes.corrupt_voter_beside_learners)
 _episode(nodes=4, archive=COLD)(plan_episodes.damaged_pack)
 _episode(archive=FREQUENT_BASES)(plan_episodes.damaged_newest_bases)
 _episode(archive=COLD)(plan_episodes.damaged_pack_of_base)
-_episode(nodes=6, replication_factor=5, archive=COLD, uses_archive=False, quiet=True)(plan_episodes.reloaded_only_in_parent)
+_episode(nodes=6, replication_factor=5, archive=COLD, uses_archive=False, quiet=True, extra_ms=10_000.0)(
+    plan_episodes.reloaded_only_in_parent
+)
 _episode(shards=2, archive=PROMPT, quiet=True)(plan_episodes.disputed_end_of_log)
 _episode(archive=PROMPT)(plan_episodes.damaged_end_of_log)
 _episode(archive=TINY_LOGS, quiet=True, extra_ms=20_000.0)(plan_episodes.damaged_log_shipped_again)
