@@ -65,7 +65,7 @@ MUTANTS, mutant = collector()
 # -- halts -------------------------------------------------------------------------------------------------------------------
 
 
-@mutant("an isolation assumes that a silent replica has not applied the command", _in("applied-on-lost-node"), checker="losses")
+@mutant("an isolation assumes that a silent replica has not applied the command", _in("applied-on-lost-node"), checker="meanings")
 def isolation_overrules_a_replica(patch: Patch) -> None:
     def survey(halt: halts._Halt, now_ms: float) -> dict[ReplicaId, Progress]:
         return {member: Progress.PROMISED if known is None else known for member, known in before(halt, now_ms).items()}
@@ -468,7 +468,7 @@ def unconfirmed_base_loaded(patch: Patch) -> None:
     patch.set(ShardRecovery, "deletes_history_of", lambda order, other: False)
 
 
-@mutant("a stopped replica is not compared with the archive", _in("foreign-archive-lost-log"), checker="copies")
+@mutant("a stopped replica is not compared with the archive", _in("foreign-archive-lost-log"), checker="losses")
 def evidence_of_stopped_replica_ignored(patch: Patch) -> None:
     patch.set(Survivors, "salvages", lambda survivors: {})
 
@@ -634,7 +634,7 @@ def split_guessed(patch: Patch) -> None:
     patch.set(ShardRecovery, "may_create", lambda parent, child: any(each.creates for each in parent.cessions))
 
 
-@mutant("the learner of an only voter counts as loaded from the archive", _in("learner-of-only-voter"), checker="repairs")
+@mutant("the learner of an only voter counts as loaded from the archive", _in("learner-of-only-voter"), checker="safety_copies")
 def learner_taken_for_loaded(patch: Patch) -> None:
     def surveyed(survivors: Survivors) -> Any:
         return tuple([dataclasses.replace(each, loaded=len(each.voters) == 1) for each in before(survivors)])

@@ -59,7 +59,7 @@ def test_a_gap_in_one_history_is_detected_and_shrunk_to_its_trigger() -> None:
     needed = Trigger("received_history_pull", Action.CRASH, lasts_ms=100.0)
     with MUTANTS["broken_history_transfer_counts_as_complete"].planted():
         shrunk = Shrinker(moving(needed, Trigger("uploaded_base", Action.PAUSE)), runs_max=4).shrink()
-    assert (shrunk.outcome.checker, shrunk.scenario.aimed.triggers) == ("equal histories", (needed,))
+    assert (shrunk.outcome.checker, shrunk.scenario.aimed.triggers) == ("copies", (needed,))
 
 
 @pytest.mark.slow
