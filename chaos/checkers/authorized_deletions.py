@@ -46,6 +46,7 @@ class AuthorizedDeletions:
         self._erased: dict[DocumentId, int] = {}
         """The index of the latest entry that erases or purges each document."""
         self._offloaded: dict[DocumentId, int] = {}
+        self._thawed: dict[DocumentId, int] = {}
         self._isolated: dict[DocumentId, list[range]] = defaultdict(list)
         """The entries from each isolated command to its isolation, which run again."""
         self._orders: list[tuple[float, ShardRecovery]] = []
@@ -53,10 +54,15 @@ class AuthorizedDeletions:
         self._kept: list[_Decision] = []
 
     def logged(self, index: int, entry: Entry) -> None:
-        """Record the erasures, purges, offloads and isolations in a log entry."""
+        """Record the erasures, purges, offloads, thaws and isolations in a log entry."""
+        by_kind: dict[int, dict[DocumentId, int]] = {
+            CommandKind.ERASE: self._erased,
+            CommandKind.PURGE: self._erased,
+            CommandKind.SHELVE: self._offloaded,
+            CommandKind.THAW: self._thawed,
+        }
         for each in entry.commands:
-            if each.kind in (CommandKind.ERASE, CommandKind.PURGE, CommandKind.SHELVE):
-                latest = self._offloaded if each.kind == CommandKind.SHELVE else self._erased
+            if (latest := by_kind.get(each.kind)) is not None:
                 document = DocumentId(each.space, each.key)
                 latest[document] = max(index, latest.get(document, 0))
         for isolation in entry.isolations if isinstance(entry, ExtendedEntry) else ():
@@ -78,6 +84,10 @@ class AuthorizedDeletions:
         """Whether a later entry erases a command, or makes it run again."""
         is_isolated = any(command.log_index in each for each in self._isolated.get(document, ()))
         return is_isolated or command.log_index < self._erased.get(document, 0)
+
+    def is_overruled(self, document: DocumentId, command: Command) -> bool:
+        """Whether a later thaw selects one replica's state, and thereby gives up the diverged states of the others."""
+        return command.log_index < self._thawed.get(document, 0)
 
     def is_old(self, document: DocumentId, command: Command, run: Run) -> bool:
         """Whether a command's history is in cold storage, or past its retention by true time or by any node's clock."""

@@ -102,7 +102,7 @@ class Deletions(Checker):
         applied, excuses = self._applied[document], self.excuses
         had, has = deletion.before.of(document, applied), deletion.after.of(document, applied)
         states = ((had.state | had.replayable) & applied.runs.keys()) - has.state - has.log
-        states = {each for each in states if not excuses.is_erased(document, each)}
+        states = {each for each in states if not (excuses.is_erased(document, each) or excuses.is_overruled(document, each))}
         rows = {each for each in had.history - has.history - has.log if not excuses.is_erased(document, each)}
         rows = {each for each in rows if not excuses.is_old(document, each, applied.runs[each])}
         # A node deletes a file in which it has found a corrupt chunk, and fetches it again.

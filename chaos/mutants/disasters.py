@@ -65,7 +65,9 @@ MUTANTS, mutant = collector()
 # -- halts -------------------------------------------------------------------------------------------------------------------
 
 
-@mutant("an isolation assumes that a silent replica has not applied the command", _in("applied-on-lost-node"), checker="meanings")
+@mutant(
+    "an isolation assumes that a silent replica has not applied the command", _in("applied-on-lost-node"), checker="meanings"
+)
 def isolation_overrules_a_replica(patch: Patch) -> None:
     def survey(halt: halts._Halt, now_ms: float) -> dict[ReplicaId, Progress]:
         return {member: Progress.PROMISED if known is None else known for member, known in before(halt, now_ms).items()}
