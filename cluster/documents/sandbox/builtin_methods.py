@@ -172,6 +172,8 @@ def _guarded_since_4(value: Any, name: str) -> Any:
         return lambda numbers, item, /: _searched_range(getattr(range, name).__get__(numbers), item)
     if name == "move_to_end" and isinstance(value, OrderedDict):
         return lambda key, last=True: value.move_to_end(charge_hash(key), last)
+    if name == "move_to_end" and METER.semantics >= 5 and isinstance(value, type) and issubclass(value, OrderedDict):
+        return lambda items, /, key, last=True: value.move_to_end(items, with_allowance(charge_hash, key), last)
     if name == "_make" and issubclass(value if isinstance(value, type) else value.__class__, tuple):
         make = value._make
         return lambda iterable: make(list_of(iterable))

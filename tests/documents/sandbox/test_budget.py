@@ -48,6 +48,13 @@ def test_a_size_that_is_no_integer_is_charged_in_whole_steps(handler: Handler, c
     assert type(outcome.steps) is int
 
 
+def test_a_key_is_charged_if_its_method_is_called_through_the_class(handler: Handler) -> None:
+    body = "key = tuple(range(4000))\nitems = OrderedDict({key: 1})\n"
+    calls = ("items.move_to_end(key)", "OrderedDict.move_to_end(items, key)")
+    bound, unbound = (handler(body + call, top="from collections import OrderedDict").steps for call in calls)
+    assert unbound >= bound
+
+
 def test_formats_of_dates_are_short(handler: Handler) -> None:
     """A node keeps what it has understood of them."""
     outcome = handler("datetime.strptime('x', 'x' * 257)", top="from datetime import datetime")
