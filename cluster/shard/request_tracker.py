@@ -288,7 +288,7 @@ class RequestTracker:
     @property
     def _may_propose(self) -> bool:
         """Whether this replica accepts proposals. Otherwise it rejects clients' commands, and makes none of its own."""
-        return self._refusal() is None
+        return self._replica.serves and self._refusal() is None  # a follower builds no error
 
     @property
     def _entries_in_flight(self) -> bool:
