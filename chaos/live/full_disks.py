@@ -105,7 +105,7 @@ class Clients(LiveWorkload):
         super().__init__(live)
         self._report = report
         self._writers: list[asyncio.Task[None]] = []
-        self._padding = random.Random(1).randbytes(PADDING_BYTES // 2).hex()
+        self._random = random.Random(1)
         self._written: list[tuple[str, str]] = []
         """The finished documents, each with its writer."""
         self._taken_s = 0.0
@@ -136,7 +136,8 @@ class Clients(LiveWorkload):
                 await self.writing.wait()
                 if self.stopping:
                     break
-                pending.append(client.send_nowait(SPACE, key, "count", {"number": number, "padding": self._padding}))
+                padding = self._random.randbytes(PADDING_BYTES // 2).hex()  # a repeated one would be compressed on disk
+                pending.append(client.send_nowait(SPACE, key, "count", {"number": number, "padding": padding}))
                 while len(pending) >= IN_FLIGHT:
                     await self._answered(pending)
             while pending:
