@@ -58,7 +58,9 @@ class ClusterModel:
         starved = Tolerance(self.voters.items(), self.alive - self.full).stopped
         self.without_space = {*starved, *data.get("shards_led_without_space", ())} - self.without_quorum
         self.blocked = dict(blocked_remedies(data, self.archive_options))
-        self.leaderless = set(data["shards_leaderless"]) - self.without_quorum - self.blocked.keys()
+        # A leader adds its shard to the shard map, so a shard that the map lacks has none.
+        unmapped = {row["shard"] for row in data["halted"]} - self.voters.keys() if self.voters else set()
+        self.leaderless = unmapped.union(data["shards_leaderless"]) - self.without_quorum - self.blocked.keys()
         replaying = [row["shard"] for row in data.get("replicas_replaying", ()) if row["leads"]]
         halted = [row for row in data["halted"] if row.get("kind") not in _RUNNING_KINDS]
         faulty = _by_shard((row["shard"], row["node_id"]) for row in (*halted, *data["replicas_lagging"]))

@@ -70,6 +70,12 @@ def test_a_full_disk_is_one_finding_for_all_nodes_of_its_machine():
     assert (found["text"], "drain" in found["next"]) == ("n3, n4: the disk is full", False)
 
 
+def test_a_shard_that_the_map_lacks_is_recovered_if_it_has_lost_a_log():
+    lost = {"node_id": "n2", "shard": 2, "kind": "lost", "raft_index": 0, "cause": "LOG_LOST"}
+    assert "moot shards recover --shard 2" in advice(status_of(["", "", ""], halted=[lost]))
+    assert "recover" not in advice(status_of(["", "", ""], halted=[lost | {"shard": 1}]))
+
+
 def test_a_lost_host_is_one_cause_and_is_removed_as_a_whole():
     found = status_of(["", "", "dead", "dead", ""], "abccd", shards_under_replicated=[0, 1])["findings"]
     assert [(each["about"], each["consequence"]) for each in found] == [("node", False), ("replicas", True)]
