@@ -49,7 +49,8 @@ KEY = "key"
 DAY_MS = 24 * 3600 * 1000
 _LOG = re.compile(r"log/(\d{4}-\d\d-\d\d)/([^/]+)-(\d{8,})-(\d{10,})")
 _PACK = re.compile(r"cold/\d{4}-\d\d-\d\d/[^/]+?-\d{8,}-\d{10,}(?:-([0-9a-f]{32}))?")
-_BASE = re.compile(r"base/(\d{5,})-(\d{4,})/(\d{12,})-([^/]+)-(\d{8,})-(\d{6,})/")
+_TIMELINE = re.compile(r"base/(\d{5,})-(\d{4,})/")
+_BASE = re.compile(_TIMELINE.pattern + r"(\d{12,})-([^/]+)-(\d{8,})-(\d{6,})/")
 
 
 class LogName(NamedTuple):
@@ -120,6 +121,12 @@ def parse_base_name(name: str) -> BaseName | None:
         return None
     shard, line, point, node, boot, number = found.groups()
     return BaseName(ShardId(int(shard)), int(line), LogIndex(int(point)), NodeId(node), int(boot), int(number))
+
+
+def parse_timeline_folder(name: str) -> tuple[ShardId, int] | None:
+    """Return the shard and timeline of a directory of bases, or None if the name is not one."""
+    found = _TIMELINE.fullmatch(name)
+    return None if found is None else (ShardId(int(found[1])), int(found[2]))
 
 
 def pack_name(at_ms: int, node: NodeId, boot: int, number: int, digest: str) -> str:

@@ -68,7 +68,7 @@ class OwnershipCheck:
         self._log_ends: dict[ShardId, LogIndex] = {}
         """The last index of each of those shards when it was first examined after the survey."""
         self._newest: dict[ShardId, tuple[int, LogIndex]] = {}
-        """The timeline and index of each shard's newest sample."""
+        """See `Survey.ends`."""
         self._unknown: dict[ShardId, str] = {}
         """The sampled shards that this node's metadata does not account for, each with the day of its sample."""
         self._versions = (0, 0)
@@ -107,7 +107,7 @@ class OwnershipCheck:
         return OTHER_HISTORY if lacks_sample or (self._unknown and self._has_newest_map()) else ""
 
     def ends_before_log(self, replica: ShardReplica) -> bool:
-        """Whether the survey found entries of a shard, and the replica may have truncated the ones that follow them."""
+        """Whether the archive has a shard, and the replica may have truncated entries that follow the archived ones."""
         newest, cut = self._newest.get(replica.id), replica.raft.snapshot.index
         return newest is not None and cut > 0 and newest < (replica.raft.configuration.lineage.line, cut)
 
@@ -131,7 +131,7 @@ class OwnershipCheck:
             self._uploads.end(EARLIER_CLUSTER)
             return
         self._keep_unknown(survey.days)
-        self._newest = dict(sorted((each.shard, (each.lineage.line, each.entry)) for each in survey.samples))
+        self._newest = survey.ends
         for sample in survey.samples:
             self._open.setdefault(sample.shard, []).append(sample)
         for replica in list(self._context.replicas.values()):

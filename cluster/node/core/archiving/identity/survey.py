@@ -13,7 +13,7 @@ from cluster.errors import ArchiveDamaged, StorageDamaged
 from cluster.ids import LogIndex, NodeId, ShardId, Term
 from cluster.raft.lineage import Lineage
 from cluster.shard.archive.logs import Piece, decode_log
-from cluster.shard.archive.names import IDENTITY, LOGS, NODES, parse_log_name
+from cluster.shard.archive.names import BASES, IDENTITY, LOGS, NODES, parse_log_name, parse_timeline_folder
 from cluster.shard.archive.objects import Store, unseal
 from cluster.shard.model.entries import SPLIT_MARK, entry_time_ms
 
@@ -55,12 +55,20 @@ class Survey(NamedTuple):
     directories: the data directory id of each node that has registered in the archive.
     writers: the nodes that uploaded the sampled entries.
     days: for each shard, the upload day of its newest sampled entry.
+    timelines: the shards that have bases, each with its timelines. The samples may miss some of these shards.
     """
 
     directories: dict[NodeId, bytes]
     writers: set[NodeId]
     samples: list[Sample]
     days: dict[ShardId, str]
+    timelines: list[tuple[ShardId, int]]
+
+    @property
+    def ends(self) -> dict[ShardId, tuple[int, LogIndex]]:
+        """For each archived shard, the timeline and index that its archived log is known to reach."""
+        sampled = [(each.shard, (each.lineage.line, each.entry)) for each in self.samples]
+        return dict(sorted([*sampled, *[(shard, (line, LogIndex(0))) for shard, line in self.timelines]]))
 
 
 def fingerprint_of(term: Term, payload: bytes) -> Fingerprint:
@@ -69,13 +77,13 @@ def fingerprint_of(term: Term, payload: bytes) -> Fingerprint:
 
 
 def take_survey(cluster: str, today: str, store: Store) -> Survey:
-    """Read the node registrations, and each node's first and last log objects of the newest day that has commands.
+    """List the bases, and read the registrations and each node's first and last log objects of the newest day with commands.
 
     today: the current date. A later day comes from a wrong clock and may hide newer objects, so the search continues past it.
 
     Raises Unavailable. A corrupt object proves nothing and is skipped.
     """
-    survey = Survey({}, set(), [], {})
+    survey = Survey({}, set(), [], {}, list(filter(None, map(parse_timeline_folder, store.folders(BASES)))))
     for name in store.names(NODES):
         if name != IDENTITY:
             with suppress(ArchiveDamaged):

@@ -151,6 +151,14 @@ def test_a_survey_samples_shards_that_were_idle_on_the_newest_day() -> None:
     assert applied <= {(each.shard, each.entry) for each in survey.samples}
 
 
+def test_a_survey_knows_a_shard_that_has_a_base_but_no_sampled_entry() -> None:
+    world, store, _ = started()
+    until_complete(store)
+    for name in store.names(LOGS):
+        del store.objects[name]
+    assert take_survey("", "9999", store).ends[shard_of(world)] == (0, 0)
+
+
 @pytest.mark.parametrize("folder", [NODES, LOGS])
 def test_a_node_does_not_own_an_archive_that_it_cannot_read(folder: str) -> None:
     world, store, _ = started()
