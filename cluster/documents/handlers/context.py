@@ -204,7 +204,7 @@ class Random:
 def _in_order(items: Collection[T]) -> Sequence[T]:
     """Return the items as a sequence. Tables and ordered sets are ordered, but cannot be indexed by position."""
     if isinstance(items, Table | OrderedSet) and METER.semantics >= 2:
-        charge(len(items))
+        charge_since(2, len(items))
         return list(items)
     return items  # type: ignore[return-value]  # without positions it fails as in Python
 

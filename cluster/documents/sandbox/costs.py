@@ -17,7 +17,7 @@ from types import MappingProxyType, NoneType
 from typing import Any, Final, TypeVar, get_args
 
 from cluster.documents.local_time.zones import ZoneInfo
-from cluster.documents.meter import CHECKED_PER_STEP, METER, charge, charge_checked
+from cluster.documents.meter import CHECKED_PER_STEP, METER, charge, charge_checked, with_allowance
 from cluster.documents.state import Dict, List, Record, Table
 from cluster.documents.state.large_values import TYPE_EXPRESSIONS
 from cluster.documents.state.values.scalars import DECIMAL_DIGITS_MAX, SCALARS
@@ -89,7 +89,7 @@ def is_small(key: Any) -> bool:
             if len(part) >= CHECKED_PER_STEP:
                 return False
         elif kind not in SCALAR_TYPES:
-            below = part if kind is tuple or isinstance(part, (list, List, Set)) else _parts(part)
+            below = part if kind is tuple or isinstance(part, (list, List, Set)) else with_allowance(_parts, part)
             if len(parts) - 1 + len(below) > SMALL_PARTS_MAX:
                 return False
             parts.extend(below)

@@ -152,7 +152,7 @@ def is_same(left: Any, right: Any, /) -> bool:
         is_guard = left.__class__ is FunctionType or right.__class__ is FunctionType
         return bool(left == right) if is_guard else _is_one_value(left, right)
     if isinstance(left, str | bytes | tuple) or left.__class__ in TIME_TYPES or _frozen_members(left.__class__) is not None:
-        charge_compare(left)
+        with_allowance(charge_compare, left)
     return _is_one_value(left, right)
 
 
@@ -244,7 +244,7 @@ def _combined(native: Callable[[Any, Any], Any], left: Any, right: Any) -> Any:
             own = None  # it would delegate to the view
         if own is not None and (found := own(right)) is not NotImplemented:
             return found
-    return native(PlainSet(list_of(left)), PlainSet(list_of(right)))
+    return with_allowance(lambda: native(PlainSet(list_of(left)), PlainSet(list_of(right))))
 
 
 def sub(left: Any, right: Any, /) -> Any:
@@ -309,8 +309,8 @@ def pow_(base: Any, exp: Any, mod: Any = None) -> Any:
         _charge_decimals(base, exp)
         if METER.semantics < 2 and not isinstance(exp, int):
             raise TypeError("a Decimal can only be raised to an integer power")
-    if isinstance(exp, Decimal) and METER.semantics >= 2:
-        charge(2 * FUNCTION_STEPS)
+    if isinstance(exp, Decimal):
+        charge_since(2, 2 * FUNCTION_STEPS)
     if mod is not None and METER.semantics >= 4:  # the operands are expanded to integers
         charge_since(4, sum(abs(each.adjusted()) for each in (base, exp, mod) if isinstance(each, Decimal)) // ITEMS_PER_STEP)
     if isinstance(mod, Decimal) and METER.semantics >= 2 and not hasattr(base, "__pow__") and not isinstance(exp, Decimal):

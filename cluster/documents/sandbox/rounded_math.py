@@ -14,7 +14,7 @@ from collections.abc import Callable
 from decimal import Decimal
 from typing import Any, Final
 
-from cluster.documents.meter import charge
+from cluster.documents.meter import charge, with_allowance
 from cluster.documents.sandbox.costs import FUNCTION_STEPS
 
 _POWER_BITS: Final = 256
@@ -76,7 +76,7 @@ def _is_special(base: float, exponent: float) -> bool:
 
 def _whole_power(base: float, exponent: int) -> float:
     left = min(abs(exponent), 1 << 64)  # beyond this, every result underflows or overflows
-    charge(left.bit_length())
+    with_allowance(charge, left.bit_length())
     mantissa, scale = math.frexp(abs(base))
     square, scale = int(math.ldexp(mantissa, 53)), scale - 53
     result, result_scale = 1, 0

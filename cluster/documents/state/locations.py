@@ -73,7 +73,7 @@ def _check_below(value: Node, above: list[Node]) -> None:
         raise ValueError(f"a {type(value).__name__} cannot contain itself")
     parts = value._moot_parts()
     if parts:
-        charge(1 + len(parts) // 8)
+        charge_since(2, 1 + len(parts) // 8)
         above = [value, *above]
         for _, part in parts:
             _check_below(part, above)

@@ -18,7 +18,8 @@ pytestmark = pytest.mark.slow
 
 
 DEARER = {
-    1: r".*a [!=]= b|.*(f'\{a|'%s' %).*",  # format 2 changed the results: set equality, and the text of ranges and views
+    # Format 2 changed the results: set equality, and the text of values such as ranges, views and tables.
+    1: r".*a [!=]= b|.*(f'\{a|'%s' %).*|str|format|print|repr",
     3: r".*typing\.(Deque|DefaultDict|OrderedDict)\b.*",  # calling these aliases created Python's own, unmetered containers
 }
 """By bundle format, a pattern for the names that cost less in it, or in an earlier one, than in the newest."""

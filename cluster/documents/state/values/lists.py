@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, MutableSequence
 from typing import Any, SupportsIndex, TypeVar, overload
 
-from cluster.documents.meter import METER, charge_copied, charge_visited, check_affordable
+from cluster.documents.meter import METER, charge_copied, charge_visited, check_affordable, with_allowance
 from cluster.documents.portable.searches import search
 from cluster.documents.portable.sorting import sort
 from cluster.documents.state.errors import known_as
@@ -113,7 +113,7 @@ class List(Node, MutableSequence[T]):
         if METER.semantics < 4 or not isinstance(times, int):
             return NotImplemented
         if times > 0:
-            self.extend(self * (times - 1))
+            with_allowance(self.extend, self * (times - 1))
         else:
             del self[:]
         return self
