@@ -64,6 +64,7 @@ class Consent:
 
     term: the consent covers only entries with a higher term.
     wall_ms: the Unix time of the consent on the slowest clock.
+    after_ms: the consent covers only commands after this Unix time.
     """
 
     interval: Interval
@@ -71,6 +72,7 @@ class Consent:
     at_ms: float
     term: int
     wall_ms: int
+    after_ms: int
 
 
 class Journals(Checker):
@@ -148,10 +150,10 @@ class Journals(Checker):
         """Record that a client was notified that a command was aborted."""
         self._aborted.add(f"halt {number}")
 
-    def agreed(self, interval: Interval, kept: LogPosition, term: int = 0) -> None:
-        """Record the operator's consent to lose a range's entries that follow `kept` and have a higher term than `term`."""
+    def agreed(self, interval: Interval, kept: LogPosition, term: int = 0, after_ms: int = 0) -> None:
+        """Record the operator's consent to lose a range's entries that follow `kept`; see `Consent`."""
         wall_ms = min(self.world.true_wall_ms, *[node.wall_ms for node in self.world.nodes.values()])
-        self.consents.append(Consent(interval, kept, self.world.now_ms, term, wall_ms))
+        self.consents.append(Consent(interval, kept, self.world.now_ms, term, wall_ms, after_ms))
 
     def excuse_payments(self) -> None:
         """Record a warning to the operator that shards may disagree about the messages that documents have exchanged so far."""
@@ -184,7 +186,8 @@ class Journals(Checker):
     def _covers(self, consent: Consent, key: str, command: Acknowledged) -> bool:
         start, end = consent.interval
         existed = self._began_ms[command.number] <= consent.at_ms
-        return start <= key_hash(SPACE, key) < end and command.logged > consent.kept and command.term > consent.term and existed
+        is_later = command.logged > consent.kept and command.term > consent.term and command.wall_ms > consent.after_ms
+        return start <= key_hash(SPACE, key) < end and is_later and existed
 
     def unsettled(self) -> Violation | None:
         """Return a violation if the last reads show a payment that did not arrive exactly once. It may still be in flight."""

@@ -294,6 +294,9 @@ class DisasterOperator:
         for shard in plan.others:
             past = plan.pasts[shard.shard]
             world.journals.agreed((shard.start, shard.end), (past.lineage.line, past.last))
+            if (until_ms := plan.catalog.before_gaps.get(shard.shard)) is not None:
+                # The source may continue in a later timeline that no longer owned the whole range.
+                world.journals.agreed((shard.start, shard.end), (0, LogIndex(0)), after_ms=until_ms)
             self._accept_omitted_children(plan, shard)
         if plan.unverified:
             world.journals.excuse_payments()

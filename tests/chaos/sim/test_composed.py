@@ -95,6 +95,8 @@ FOUND = {
     7930118: "the simulated operator ignored the reported loss of a child that had survived its parent's recovery",
     9320057: "a source that had missed its removal rejected the recovery, because its old configuration had a majority",
     9320249: "the error for a shard with only corrupt copies asked for lost nodes, although all nodes were running",
+    9600001: "`moot status` advised waiting for the leader of a shard that had no quorum and was not in the shard map",
+    9600235: "the simulated operator ignored the reported time of a gap in a range that a recovered parent had ceded",
 }
 """The regression seeds, each with the bug that it found."""
 
