@@ -235,6 +235,7 @@ def ceded_range_ranked_by_later_line(patch: Patch) -> None:
 @mutant("a parent cedes a range to the child that it has replaced", _in("abandoned-child-with-quorum"), checker="losses")
 def abandoned_child_takes_range_back(patch: Patch) -> None:
     patch.set(ranges, "check_not_abandoned", lambda *_: None)
+    patch.set(metadata, "missed_recovery", lambda *_: None)  # otherwise the child's node stops itself
 
 
 @mutant("a quorum in an abandoned timeline outranks the archive", _in("abandoned-timeline-with-quorum"), checker="losses")
@@ -521,6 +522,7 @@ def base_unchecked(patch: Patch) -> None:
 def base_dropped(patch: Patch) -> None:
     patch.set(ArchivedReplicas, "_receiving", lambda loader, order, now_ms: loader._replica(order.shard, order.vacated, now_ms))
     patch.set(quorum_recovery.QuorumRecovery, "restart_failed", lambda recovery, shard: False)
+    patch.set(quorum_recovery.QuorumRecovery, "preserve", lambda *_, **__: None)  # it reopens the replica too
 
 
 @mutant("a parent that has yet to cede a range outranks its child", _in("cession-behind-halt"), checker="losses")
