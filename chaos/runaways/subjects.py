@@ -69,8 +69,18 @@ TURNING: Final = Subject(
         @on.message
         def run(self, ctx: Command) -> None:
             burn(self.armed)
+
+        @on.message
+        def relay(self, ctx: Command) -> None:
+            ctx.send(Subject.run, ctx.key)
     """),
-    JavaScript({"messages": {"run": {}}}, {"message run": _BURN_IF_ARMED}),
+    JavaScript(
+        {"messages": {"run": {}, "relay": {}}},
+        {
+            "message run": _BURN_IF_ARMED,
+            "message relay": 'times(1, () => ({ do: "send", to: mootRead("", "key"), call: "run" }))',
+        },
+    ),
 )
 """A handler that is cheap until the document's state changes."""
 

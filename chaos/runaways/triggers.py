@@ -46,6 +46,7 @@ _ARM_ALL: Final = per_document(Kind.SEND, "arm")
 _ADD: Final = once(Kind.SEND, "add")
 _ADD_ALL: Final = per_document(Kind.SEND, "add")
 _RUN_ALL: Final = per_document(Kind.SEND, "run")
+_RELAY_ALL: Final = per_document(Kind.SEND, "relay")
 _SOURCE: Final = once(Kind.CREATE, key="source")
 _WATCH: Final = per_user(Kind.WATCH)
 _READ: Final = per_user(Kind.READ)
@@ -80,6 +81,7 @@ _COMMANDS: Final = {
     "deliveries": Trigger(subjects.SENDS, (counted("repeat"),), "command:DELIVER operation:DELIVER"),
     "deliveries-to-documents": Trigger(subjects.SENDS, (counted("scatter"),)),
     "deliveries-from-documents": Trigger(subjects.SENDS, (per_document(Kind.SEND, "repeat", count=1),)),
+    "turning-deliveries": Trigger(subjects.TURNING, (_RELAY_ALL, _RELAY_ALL, pause, _ARM_ALL, _RELAY_ALL)),
     "delivery-results": Trigger(subjects.SENDS, (counted("call"),), "command:SENT"),
     "link-updates": Trigger(
         subjects.LINK_HANDLER, (_SOURCE, _ARM_ALL, once(Kind.SEND, "add", key="source")), "command:LINK on.link"

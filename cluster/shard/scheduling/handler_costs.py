@@ -13,7 +13,7 @@ EXPENSIVE_MS: Final = 40.0
 IDLE_MS: Final = 250.0
 """The length of a pause. Runs that are in flight for this long are assumed to be stuck in a shard without a quorum."""
 BURST_GAP_MS: Final = 25.0
-"""A burst of background commands has ended once none has been waiting or in flight for this long."""
+"""A burst of commands has ended once none has been waiting or in flight for this long."""
 REMEMBERED_MS: Final = 120_000.0
 """How long the costs of individual documents are kept after the last expensive run. It exceeds the longest backoff."""
 REMEMBERED_MAX: Final = 4_096
@@ -28,8 +28,8 @@ class HandlerCost:
     The window works like TCP's congestion window. It starts at 1, doubles whenever it is used up by cheap runs, and returns to
     1 after an unexpectedly expensive run. After a pause, a single run must confirm that the handler is still cheap.
 
-    background: whether no client causes the runs. One cause, such as a time or a changed link, then reaches many documents at
-    once, so each burst starts slowly. No other queue sizes these runs either, so the window also shrinks to two time slices.
+    background: whether no client sends the runs. No other queue sizes them, so the window also shrinks to two time slices.
+    bursts: whether one event, such as a time or a changed link, starts runs in many documents. Each burst then starts slowly.
     known: the recent costs by (key, principal), and by (key, "") for any principal. Empty while all runs are cheap.
     waiting: the shards with commands that wait for room in the window.
     """
@@ -42,14 +42,16 @@ class HandlerCost:
         "_samples",
         "_unknown_ms",
         "background",
+        "bursts",
         "in_flight",
         "known",
         "waiting",
         "window",
     )
 
-    def __init__(self, *, background: bool) -> None:
+    def __init__(self, *, background: bool = False, bursts: bool = False) -> None:
         self.background = background
+        self.bursts = bursts
         self.window = 1
         self._earned = 0
         """The window before a pause, which is restored if the first run after it is cheap."""
@@ -69,8 +71,8 @@ class HandlerCost:
         """Return how many more runs may start."""
         if self.waiting and not self.in_flight:
             self._active_ms = now_ms
-        elif not self.in_flight and now_ms >= self._active_ms + (BURST_GAP_MS if self.background else IDLE_MS):
-            self.window, self._earned = 1, 0 if self.background else max(self.window, self._earned)
+        elif not self.in_flight and now_ms >= self._active_ms + (BURST_GAP_MS if self.bursts else IDLE_MS):
+            self.window, self._earned = 1, 0 if self.bursts else max(self.window, self._earned)
         if now_ms >= self._active_ms + IDLE_MS:
             self.in_flight = 0
         return self.window - self.in_flight

@@ -29,6 +29,8 @@ Handler = tuple[str, int, str]
 
 _SEND, _ANSWER, _UPGRADE = int(CommandKind.SEND), int(CommandKind.ANSWER), int(CommandKind.UPGRADE)
 _BY_CLIENTS: Final = frozenset(map(int, (_SEND, _ANSWER, CommandKind.CREATE, CommandKind.DELETE, CommandKind.IMPORT)))
+_BY_DOCUMENTS: Final = frozenset(map(int, (CommandKind.DELIVER, CommandKind.SENT)))
+"""Messages between documents, and their results. Like those of clients, they arrive in waves that a slow start would split."""
 _TIMEOUT: Final = "timeout"
 
 
@@ -80,9 +82,8 @@ class Scheduler:
         cost = self.handlers.get(handler)
         if cost is None:
             _, kind, name = handler
-            cost = self.handlers[handler] = HandlerCost(
-                background=kind not in _BY_CLIENTS or (kind, name) == (_ANSWER, _TIMEOUT)
-            )
+            background = kind not in _BY_CLIENTS or (kind, name) == (_ANSWER, _TIMEOUT)
+            cost = self.handlers[handler] = HandlerCost(background=background, bursts=background and kind not in _BY_DOCUMENTS)
         return cost
 
     def deployed(self, space: str) -> None:
