@@ -71,3 +71,4 @@ def views_never_deferred(patch: Patch) -> None:
         return started
 
     original = patch.set(ReadScheduler, "start", start)
+    patch.set(ReadScheduler, "saturated", False)  # otherwise the fanout retries until `start` refuses
