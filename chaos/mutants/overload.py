@@ -8,7 +8,7 @@ from cluster.foundation.http2.server import descriptor_reserve
 from cluster.router.sessions.session import Session
 from cluster.shard import request_tracker
 from cluster.shard.accounting.fair_shares import FairShareAccounting
-from cluster.shard.proposals.admission import Admission, IncomingOperations, ShedCommand
+from cluster.shard.proposals.admission import Admission, AdmittedBatch, IncomingOperations, ShedCommand
 from cluster.shard.proposals.batcher import Batcher
 
 MUTANTS, mutant = collector()
@@ -47,9 +47,8 @@ def refused_commands_run(patch: Patch) -> None:
 
 @mutant("a leader that steps down does not respond to its queued commands", PATIENT_CLIENTS)
 def waiting_commands_forgotten(patch: Patch) -> None:
-    def take_all(admission: Admission) -> IncomingOperations:
-        original(admission)
-        return []
+    def take_all(admission: Admission) -> AdmittedBatch:
+        return AdmittedBatch(original(admission).jobs, [])
 
     original = patch.set(Admission, "take_all", take_all)
 
