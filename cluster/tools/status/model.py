@@ -35,6 +35,7 @@ class ClusterModel:
     missing: the nodes that a recovery must account for.
     without_space: the other shards whose leader has no disk space, or that have no majority of voters with space.
     blocked: the shards that have a quorum but no replica that could lead, each with its remedy.
+    unmapped: the shards with a halted replica that the shard map lacks. They have no leader, which would add them to the map.
     leaderless: the remaining shards without a leader.
     unavailable: the shards that cannot be relied on to accept commands: all of the above, those whose leader is replaying its
     log, and those whose live voters have all halted.
@@ -58,9 +59,8 @@ class ClusterModel:
         starved = Tolerance(self.voters.items(), self.alive - self.full).stopped
         self.without_space = {*starved, *data.get("shards_led_without_space", ())} - self.without_quorum
         self.blocked = dict(blocked_remedies(data, self.archive_options))
-        # A leader adds its shard to the shard map, so a shard that the map lacks has none.
-        unmapped = {row["shard"] for row in data["halted"]} - self.voters.keys() if self.voters else set()
-        self.leaderless = unmapped.union(data["shards_leaderless"]) - self.without_quorum - self.blocked.keys()
+        self.unmapped = {row["shard"] for row in data["halted"]} - self.voters.keys() if self.voters else set()
+        self.leaderless = self.unmapped.union(data["shards_leaderless"]) - self.without_quorum - self.blocked.keys()
         replaying = [row["shard"] for row in data.get("replicas_replaying", ()) if row["leads"]]
         halted = [row for row in data["halted"] if row.get("kind") not in _RUNNING_KINDS]
         faulty = _by_shard((row["shard"], row["node_id"]) for row in (*halted, *data["replicas_lagging"]))

@@ -50,7 +50,7 @@ def _is_done(placement: Row) -> bool:
 def _summary(model: ClusterModel, state: str, found: Sequence[Finding]) -> str:
     """Return the verdict as a sentence."""
     if count := len(model.unavailable):
-        is_all = count >= model.data["shards_total"]
+        is_all = count >= model.data["shards_total"] + len(model.unmapped)
         return "No shard is available" if is_all else f"{counted(count, 'shard is', 'shards are')} unavailable"
     if state == "healthy":
         warnings = sum(each["severity"] == "warning" for each in found)

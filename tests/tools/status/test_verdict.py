@@ -74,6 +74,7 @@ def test_a_shard_that_the_map_lacks_is_recovered_if_it_has_lost_a_log():
     lost = {"node_id": "n2", "shard": 2, "kind": "lost", "raft_index": 0, "cause": "LOG_LOST"}
     assert "moot shards recover --shard 2" in advice(status_of(["", "", ""], halted=[lost]))
     assert "recover" not in advice(status_of(["", "", ""], halted=[lost | {"shard": 1}]))
+    assert status_of(["", "", ""], halted=[lost], shards_leaderless=[1])["summary"] == "2 shards are unavailable"
 
 
 def test_a_lost_host_is_one_cause_and_is_removed_as_a_whole():
