@@ -46,7 +46,7 @@ SEEDS = {
     "apply_backlog_unbounded": 20,
     "exception_of_a_higher_term_ignored": 46,
     "unready_leader_stays": 1704,
-    "lost_leader_never_replaced": 15,
+    "lost_leader_never_replaced": 21,
     "ack_of_unverified_tail": 36,
     "placement_moves_to_whoever_is_empty": 82,
     "replica_id_given_again": 82,
