@@ -35,7 +35,8 @@ class ClusterModel:
     missing: the nodes that a recovery must account for.
     without_space: the other shards whose leader has no disk space, or that have no majority of voters with space.
     blocked: the shards that have a quorum but no replica that could lead, each with its remedy.
-    unmapped: the shards with a halted replica that the shard map lacks. They have no leader, which would add them to the map.
+    unmapped: the shards that have a halted replica but are missing from the shard map. They count as leaderless, because a
+    leader would have added them.
     leaderless: the remaining shards without a leader.
     unavailable: the shards that cannot be relied on to accept commands: all of the above, those whose leader is replaying its
     log, and those whose live voters have all halted.
