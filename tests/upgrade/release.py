@@ -4,7 +4,7 @@
 
 This packs the commit's `cluster/`, without files that no test needs, into `releases/VERSION-COMMIT.tar.bz2`. The file is
 committed, because a checkout may be shallow and a source distribution has no history. VERSION overrides the version in the
-commit: the code of 0.2.0 reports 0.1.0, and that of 0.3.0 and 0.4.0 reports a development version.
+commit: the code of 0.2.0 reports 0.1.0, and that of 0.3.0 to 0.5.0 reports a development version.
 """
 
 from __future__ import annotations

@@ -51,7 +51,7 @@ from tests.upgrade.showcase import Showcase
 from tests.upgrade.voyage import Voyage
 
 RELEASES = sorted(path.name for path in SAMPLES.iterdir())
-ANSWERS_OF = {"0.2.0": 1, "0.3.0": 2, "0.4.0": 3}
+ANSWERS_OF = {"0.2.0": 1, "0.3.0": 2, "0.4.0": 3, "0.5.0": 4}
 """The `NodeCall.answers` that the nodes of each release send."""
 FORMATS = formats()
 PAGE = Path(__file__).parents[2] / "docs" / "internals" / "formats.md"

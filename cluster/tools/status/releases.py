@@ -11,7 +11,7 @@ from cluster.tools.rpc.calls import NodeRoute, ask_one
 
 AMBIGUOUS: Final = "0.1.0"
 """Nodes of release 0.2.0 also report this version."""
-MISREPORTED: Final = {"0.3.0.dev0": "0.3.0", "0.4.0.dev0": "0.4.0"}
+MISREPORTED: Final = {"0.3.0.dev0": "0.3.0", "0.4.0.dev0": "0.4.0", "0.5.0.dev0": "0.5.0"}
 """Releases that shipped with a development version number, by the number that their nodes report."""
 
 

@@ -317,11 +317,11 @@ async def test_releases_are_distinguished_during_an_upgrade(tmp_path: Path) -> N
 async def test_nodes_that_report_the_development_version_of_0_3_0_are_shown_as_that_release(tmp_path: Path) -> None:
     async with scripted("n1", "n2", "n3") as nodes:
         well(nodes, version="0.3.0.dev0")
-        said(nodes[1], "GetStatus")["version"] = "0.5.0.dev0"
+        said(nodes[1], "GetStatus")["version"] = "0.6.0.dev0"
         nodes[2].answers["GetStatus"] = [Unavailable("it has no time")]
         said(nodes[0], "ListNodes")["nodes"][2]["version"] = "0.3.0.dev0"
         found = await asyncio.to_thread(called, "nodes", "--json", "--address", nodes[0].address, cwd=tmp_path)
-        assert [row["version"] for row in found.json["nodes"]] == ["0.3.0", "0.5.0.dev0", "0.3.0"]
+        assert [row["version"] for row in found.json["nodes"]] == ["0.3.0", "0.6.0.dev0", "0.3.0"]
 
 
 @pytest.mark.parametrize(
