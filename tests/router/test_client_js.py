@@ -651,7 +651,12 @@ def test_no_snapshot_changes_without_a_notification() -> None:
     told = _told("snapshots.mjs")
     assert told["silent"] == []
     assert told["changed"] == ["connection", "error", "position", "principal", "status", "unsent", "view"]
-    assert told["errors"] == {"second listener": ["UNKNOWN_DOCUMENT", 2], "view": [None, 2]}
+    assert told["errors"] == {
+        "second listener": ["UNKNOWN_DOCUMENT", 2],
+        "view": [None, 2],
+        "creating": ["DOCUMENT_DELETED", 2],
+        "created": [None, 3],
+    }
 
 
 def test_a_page_leaves_a_router_that_names_no_gateway() -> None:

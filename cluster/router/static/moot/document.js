@@ -20,7 +20,7 @@ function checkedName(name) {
  *
  * base: the view that the cluster sent, at `position`.
  * drawn: `base` with the optimistic updates applied.
- * error: the error that ended the subscription. It stays until a new view arrives.
+ * error: the error that ended the subscription. It stays until a write succeeds or a new view arrives.
  */
 export class LiveDocument {
   constructor(client, name, wanted) {
@@ -87,8 +87,7 @@ export class LiveDocument {
   }
 
   redraw() {
-    const isOpen = ({ reached }) => !reached || (this.watch && compare(reached, this.position) > 0);
-    this.guesses = this.guesses.filter(isOpen);
+    this.guesses = this.guesses.filter(({ reached }) => !reached || (this.watch && compare(reached, this.position) > 0));
     this.update({ drawn: undefined });
   }
 
@@ -179,7 +178,10 @@ export class LiveDocument {
 
   async write(write, signal, guess) {
     const answer = await this.client.submit(this, { write }, signal, guess);
-    if (this.error && !write.delete) this.follow(); // it may exist now
+    if (this.error && !write.delete) {
+      this.update({ error: undefined }); // the document exists now, and admits the principal
+      this.follow();
+    }
     return answer.value;
   }
 
