@@ -13,6 +13,7 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
+from cluster.documents.runtime import Code
 from cluster.errors import InvalidRequest
 from cluster.ids import Principal
 from cluster.replay.file import position_of
@@ -45,8 +46,8 @@ def assert_hidden(scenario: Callable[[SecretT], object], *, secrets: Sequence[Se
     Afterward, everything that the viewer may read without choosing a parameter is read and compared too. To test a secret that
     `ctx.random` deals, use seeds as secrets.
 
-    Raises Leak with the first byte that differs. Raises Inconclusive if two secrets are equal, all lead to the same states, the
-    viewer receives nothing, or the scenario is not deterministic.
+    Raises Leak with the first byte that differs. Raises Inconclusive if two secrets are equal, no secret reaches a handler or
+    changes a state, the viewer receives nothing, or the scenario is not deterministic.
     """
     __tracebackhide__ = True
     check_secrets(secrets)
@@ -107,9 +108,9 @@ def _readable(world: Recording) -> Recording:
 
 
 def _check_secret_matters(worlds: Sequence[Recording]) -> None:
-    """Raise Inconclusive unless the secret makes a difference in some document, at some time."""
+    """Raise Inconclusive unless the secret reaches some document, or makes a difference in one at some time."""
     __tracebackhide__ = True
-    for contents in (_final_contents, _transient_contents):  # the second replays every history, and is rarely needed
+    for contents in (_final_contents, _transient_contents, _handled_payloads):  # the first usually suffices
         first, again, *others = (list(contents(world)) for world in worlds)
         if first != again:
             raise Inconclusive(NOT_DETERMINISTIC)
@@ -127,6 +128,15 @@ def _final_contents(world: Recording) -> Iterator[object]:
         for document in sorted(node.documents):
             if (instance := node.document(document).instance) is not None:
                 yield document, instance.dump()
+
+
+def _handled_payloads(world: Recording) -> Iterator[object]:
+    """Yield the payloads that handlers accepted or refused. A handler could have exposed them, even if it stored nothing."""
+    for node in world.nodes:
+        for document in sorted(node.documents):
+            for row in node.history(document)["commands"]:
+                if row["code"] in (Code.OK.name, Code.REFUSED.name):
+                    yield row["payload"]
 
 
 def _transient_contents(world: Recording) -> Iterator[object]:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
+from cluster.errors import HandlerFailed, HandlerRefused, PermissionDenied
 from cluster.simulate import Inconclusive, Leak, Simulation, assert_hidden, load, readable
 from tests.simulate import vault as source
 from tests.simulate.vault import Vault
@@ -132,7 +134,30 @@ def test_a_secret_need_not_be_in_the_final_state(scenario: Scenario) -> None:
     assert report(scenario) == ""
 
 
-@pytest.mark.parametrize("scenario", [lambda secret: sent("nowhere")(500), lambda seed: looked_at(seed).visitor(ANN).forget()])
+def guessed(ending: str) -> Scenario:
+    def scenario(secret: int) -> None:
+        vault = looked_at()
+        vault.visitor(ANN).keep(secret=500, place="locked")
+        with suppress(HandlerRefused, HandlerFailed, PermissionDenied):
+            vault.visitor("cat@acme" if ending == "denial" else ANN).guess(secret=secret, ending=ending)
+
+    return scenario
+
+
+@pytest.mark.parametrize("ending", ["result", "refusal"])
+def test_a_handler_need_not_store_the_secret(ending: str) -> None:
+    assert report(guessed(ending)) == ""
+
+
+@pytest.mark.parametrize(
+    "scenario",
+    [
+        lambda secret: sent("nowhere")(500),
+        lambda seed: looked_at(seed).visitor(ANN).forget(),
+        guessed("denial"),
+        guessed("failure"),
+    ],
+)
 def test_a_secret_without_effect_is_inconclusive(scenario: Scenario) -> None:
     with pytest.raises(Inconclusive, match="same states"):
         report(scenario)

@@ -85,6 +85,14 @@ class Vault(Document, on_missing="create"):
     def whisper(self, ctx: Command, secret: int) -> None:
         ctx.emit(Whisper(secret), to=self.is_ann)
 
+    @on.message
+    def guess(self, ctx: Command, secret: int, ending: str) -> bool:
+        if ending == "refusal":
+            raise Refused("wrong")
+        if ending == "failure":
+            raise ValueError("a bug")
+        return secret == self.secret
+
     @on.answer
     def answered(self, ctx: Command, value: Maybe[int]) -> None:
         pass

@@ -25,8 +25,8 @@ export function simulate<M>(...given: Creation<M, Options>): Promise<Simulation<
 /**
  * Asserts that a viewer cannot learn a secret. Runs the scenario once with each secret, and rejects unless the viewer receives
  * the same bytes every time, including from a final read of everything that it may read. The scenario must create its own
- * simulations. Also rejects if two secrets are equal, all lead to the same states, the viewer receives nothing, or the scenario
- * is not deterministic. To test a secret that `ctx.random` deals, use seeds as secrets.
+ * simulations. Also rejects if two secrets are equal, no secret reaches a handler or changes a state, the viewer receives
+ * nothing, or the scenario is not deterministic. To test a secret that `ctx.random` deals, use seeds as secrets.
  */
 export function assertHidden<S>(scenario: (secret: S) => Promise<unknown>, options: { secrets: readonly S[]; viewer: string }): Promise<void>;
 
