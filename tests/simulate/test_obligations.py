@@ -38,6 +38,8 @@ class Order(Document, delete_after=HOUR):
             raise ValueError("a bug")
         if debt == "undo":
             await ctx.first(self.book(ctx), ctx.sleep(HOUR))
+        elif debt == "some answers":
+            await ctx.all(*[ctx.ask(who, 5, str, within=3 * HOUR) for who in (BANK, Principal("absent", "acme"))])
         elif debt == "held answer":
             await self.book(ctx)
         else:
@@ -97,6 +99,14 @@ def test_expiry_waits_for_a_debt(define: Define, debt: str) -> None:
     assert order.replay().chain == "verified"
 
 
+def test_some_answers_delay_expiry_only_until_the_other_asks_time_out(define: Define) -> None:
+    order = at_end_of_period(define, "some answers")
+    order.advance(HOUR)
+    assert exists(order), "the bank's answer may be a payment, which nobody could undo after the deletion"
+    order.advance(3 * HOUR)
+    assert not exists(order)
+
+
 def test_a_message_delays_expiry_without_restarting_the_period(define: Define) -> None:
     order = at_end_of_period(define, "message")
     order.advance(MOMENT)
@@ -113,7 +123,7 @@ def test_a_mutant_that_forgets_debts_is_found(define: Define, debt: str, monkeyp
 def test_only_the_leader_waits_under_log_version_4(
     define: Define, debt: str, stays: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setitem(entries.RULES, 5, entries.RULES[4])
+    monkeypatch.setitem(entries.RULES, max(entries.RULES), entries.RULES[4])
     order = at_end_of_period(define, debt)
     assert exists(order) == stays
     assert stays or last_kinds(order) != ["sent", "expire"]
