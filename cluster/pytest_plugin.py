@@ -36,6 +36,8 @@ if TYPE_CHECKING:
     from cluster.documents.runtime import Settings
     from cluster.simulate import Simulation
 
+__all__ = ["RunChaos", "Simulate", "chaos", "simulate", "told"]
+
 HOME: Final = Path(__file__).parents[1]
 """The root directory of Moot's own tests."""
 SHOWN_MAX: Final = 20

@@ -35,6 +35,8 @@ from cluster.ids import Position
 if TYPE_CHECKING:
     from cluster.client.client import Answer, Document
 
+__all__ = ["TextEditor"]
+
 SendPinned = Callable[[dict[str, Any], int], Awaitable["Answer"]]
 """Sends an edit that the document executes only in the given epoch."""
 OnChange = Callable[[list[Splice]], None]

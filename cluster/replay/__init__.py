@@ -1,6 +1,7 @@
 """Offline replay of a document's history. State is a function of the commands, so every earlier state can be reconstructed.
 
-The debugging and audit tools build on this package, which runs commands with the same code as a replica.
+The debugging and audit tools build on this package, which runs commands with the same code as a replica. Its modules are
+public, and docs/authoring/tools.md lists their functions.
 
 file.py             the file format of an exported history
 gaps.py             finds the commands that are missing from a history
@@ -14,5 +15,21 @@ what_if.py          replays a history in which one command has a different paylo
 altered_values.py   generates a different value of the same type, to substitute for a secret
 redacted_export.py  a redacted export that contains only one principal's final view
 
+other_values.py, regained.py and seen.py keep the import paths of earlier releases working.
+
 Invariant: this package has no side effects outside memory.
 """
+
+__all__ = [
+    "altered_values",
+    "audit",
+    "cursor",
+    "dropped_values",
+    "file",
+    "gaps",
+    "redacted_export",
+    "shadow",
+    "timeline",
+    "verify",
+    "what_if",
+]

@@ -16,6 +16,8 @@ from cluster.documents.state.values.blob import BlobType
 from cluster.documents.state.values.dicts import DictType
 from cluster.documents.state.values.scalars import FLIPPED, NEXT_HEX_DIGIT, EnumType, LiteralType, ScalarType
 
+__all__ = ["another"]
+
 FILE_MEMBERS: Final = frozenset(("data", "media_type"))
 """The members of a Blob in a payload."""
 _LETTERS: Final = "abcdefghijklmnopqrstuvwxyz"

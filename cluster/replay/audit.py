@@ -33,6 +33,8 @@ from cluster.replay.timeline import states, steps
 from cluster.replay.verify import Replay
 from cluster.replay.what_if import WhatIf
 
+__all__ = ["Audit", "Repair", "audit", "reason_of", "repairs"]
+
 BY_HAND: Final = ("repair", "thaw", "fork", "import", "erase")
 """The command kinds with which operators create or change a document without running its code."""
 SAYING: Final = ("create", "send", "answer")

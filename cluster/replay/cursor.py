@@ -13,6 +13,8 @@ from cluster.documents.runtime import Program
 from cluster.replay.verify import Replay, instance_in, reading
 from cluster.shard.model.document import LiveDocument
 
+__all__ = ["Cursor"]
+
 RECORD_EVERY: Final = 250
 """The number of commands between two checkpoints."""
 

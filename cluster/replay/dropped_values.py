@@ -24,6 +24,8 @@ from cluster.ids import Principal
 from cluster.replay.redacted_export import NO_SEED
 from cluster.replay.verify import Replay
 
+__all__ = ["RecoveredValues", "regained"]
+
 REASON: Final = "values that the upgrade at {} dropped: {}"
 
 

@@ -21,6 +21,8 @@ from cluster.shard.apply.aborts import abort_in
 from cluster.shard.model.entries import Abort, CommandKind, HistoryRow, command_seed
 from cluster.v1 import admin_pb2
 
+__all__ = ["abort_of_row", "command_row", "export_of", "exported", "limits_of", "position_of", "read_export", "stored_rows"]
+
 FORMAT: Final = 1
 KINDS: Final = {kind.public_name: kind for kind in CommandKind}
 
@@ -69,7 +71,7 @@ class _History(msgspec.Struct):
 
 
 def export_of(
-    document: DocumentId, commands: list[Any], bundles: dict[bytes, bytes], inspected: Any, *, whole: bool, record: bytes
+    document: DocumentId, commands: list[Any], bundles: dict[bytes, bytes], inspected: Any, *, whole: bool, record: bytes = b""
 ) -> dict[str, Any]:
     """Build the contents of the file from AdminService responses.
 

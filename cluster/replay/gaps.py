@@ -24,6 +24,8 @@ from cluster.replay.verify import reading
 from cluster.shard.model.document import decode_head
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
 
+__all__ = ["Gap", "begins", "gaps_in", "replayable"]
+
 Row = dict[str, Any]
 
 

@@ -21,6 +21,8 @@ from cluster.documents.state.values.annotations import TableType
 from cluster.errors import ClusterError
 from cluster.ids import DocumentId, Principal
 
+__all__ = ["instance_of", "seen_past"]
+
 NO_SEED = bytes(32)
 REASON = "it was seen"
 

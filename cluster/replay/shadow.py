@@ -15,7 +15,8 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
+from typing import overload
 
 import msgspec
 
@@ -46,6 +47,8 @@ from cluster.shard.apply.kinds import KINDS, Trait, copied_state, kinds_with
 from cluster.shard.apply.run import Run
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import CommandKind, LogCommand
+
+__all__ = ["Difference", "Past", "PastCommand", "ShadowResult", "Shadowed", "shadow", "telling"]
 
 DIFFERENCES_MAX = 100
 """The number of differences retained per document, although all are counted. One early difference can make every later command
@@ -97,7 +100,7 @@ class PastCommand:
         return CommandKind[self.kind.upper()]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, init=False)
 class Difference:
     """One difference between the behavior of old and new code on a document's history.
 
@@ -115,6 +118,20 @@ class Difference:
     before: str
     after: str
     why: str = field(default="", compare=False)
+
+    @overload
+    def __init__(self, document: str, position: str, what: str, where: str, before: str, after: str, why: str = "") -> None: ...
+
+    @overload  # release 0.1
+    def __init__(self, position: str, what: str, where: str, before: str, after: str) -> None: ...
+
+    def __init__(self, *values: str, **named: str) -> None:
+        lacks_document = len(values) + len(named) == 5
+        self._assign(*([""] if lacks_document else []), *values, **named)
+
+    def _assign(self, document: str, position: str, what: str, where: str, before: str, after: str, why: str = "") -> None:
+        for member, value in zip(fields(self), (document, position, what, where, before, after, why), strict=True):
+            object.__setattr__(self, member.name, value)
 
     @property
     def alike(self) -> tuple[str, str, str]:
@@ -147,6 +164,10 @@ class ShadowResult:
         if found not in self.known:
             self.counts[what] += 1
             self.differences.append(found)
+
+
+Past = PastCommand  # releases 0.1 to 0.4
+Shadowed = ShadowResult  # releases 0.1 to 0.4
 
 
 def shadow(document: DocumentId, history: list[PastCommand], programs: Mapping[bytes, Program], after: Program) -> ShadowResult:

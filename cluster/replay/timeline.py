@@ -25,6 +25,22 @@ from cluster.replay.redacted_export import NO_SEED, seen_past
 from cluster.replay.verify import Replay, instance_in, reading
 from cluster.shard.model.document import LiveDocument
 
+__all__ = [
+    "Cause",
+    "Step",
+    "at",
+    "causes",
+    "cut",
+    "difference",
+    "end",
+    "repaired",
+    "seen_by",
+    "shown",
+    "states",
+    "steps",
+    "views_of",
+]
+
 ABSENT: Final = object()
 """A sentinel for a missing value."""
 

@@ -19,6 +19,8 @@ from cluster.ids import Principal
 from cluster.replay.verify import Replay
 from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind
 
+__all__ = ["WhatIf"]
+
 OWN_ALARMS_MAX: Final = 10_000
 """The maximum number of alarms that may fire without appearing in the log."""
 _ALL: Final = 1 << 30

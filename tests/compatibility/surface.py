@@ -55,7 +55,7 @@ def probe(module: str, code: Path, expected: Surface | None = None) -> Surface:
     """
     command = [sys.executable, "-m", f"tests.compatibility.{module}"]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("MOOT_")}
-    environment["PYTHONPATH"] = os.pathsep.join((str(code), str(ROOT)))
+    environment["PYTHONPATH"] = os.pathsep.join(map(str, (code, code / "deploy/checkout", ROOT)))
     done = subprocess.run(command, cwd=code, env=environment, input=json.dumps(expected), stdout=subprocess.PIPE, text=True)
     done.check_returncode()
     found: Surface = json.loads(done.stdout)

@@ -32,11 +32,29 @@ from cluster.errors import ConfigurationInvalid
 
 try:
     from cluster.foundation import config
+
+    SETTINGS_PAGE, NPM_PACKAGE = "docs.generators.settings", "cluster.tools.projects.npm_package"
 except ModuleNotFoundError:  # the code of a release before 0.5
     from cluster import config
 
-MODULES: Final = ("", ".chaos", ".client", ".errors", ".pytest_plugin", ".simulate", ".sync", ".workers")
-"""The public modules, relative to `cluster`, which is also named `moot`. Without `__all__`, all definitions count."""
+    SETTINGS_PAGE, NPM_PACKAGE = "cluster.cli.settings_page", "cluster.gateway.npm_package"
+
+DOCUMENT_CODE: Final = (
+    *(".ai.chat_document", ".yjs.ydocument"),
+    *(f".examples.{name}" for name in ("assistant", "auction", "cards", "chat", "cursors", "dice", "lobby", "market", "trip")),
+)
+"""The public modules that users deploy. They have no `__all__`, because any edit changes the code of their spaces."""
+REPLAY: Final = "altered_values audit cursor dropped_values file gaps redacted_export shadow timeline verify what_if"
+MODULES: Final = (
+    *("", ".ai", ".chaos", ".client", ".client.editor", ".errors", ".pytest_plugin", ".replay", ".simulate", ".sync"),
+    *(".v1", ".workers", ".yjs"),
+    *(f".replay.{name}" for name in (*REPLAY.split(), "other_values", "regained", "seen")),
+    *DOCUMENT_CODE,
+)
+"""The modules that any release's manual names, relative to `cluster`, which is also named `moot`.
+
+Without `__all__`, all definitions count.
+"""
 RETURNED: Final = ("cluster.ids.DocumentId", "cluster.ids.Position")
 """Classes that the client returns but does not export."""
 PROTOCOLS: Final = re.compile("__(a?(enter|exit|iter|next)|await|call|contains|len|(get|set|del)item)__")
@@ -50,9 +68,15 @@ def optional(module: str) -> ModuleType | None:
     try:
         return import_module(module)
     except ModuleNotFoundError as missing:
-        if missing.name != module:
+        if not f"{module}.".startswith(f"{missing.name}."):
             raise
         return None
+
+
+def definitions(module: ModuleType) -> list[str]:
+    """The names of the classes and functions that a module defines."""
+    members = vars(module).items()
+    return [name for name, value in members if callable(value) and getattr(value, "__module__", "") == module.__name__]
 
 
 def python(others: set[str]) -> Entries:
@@ -60,8 +84,7 @@ def python(others: set[str]) -> Entries:
     modules = [f"cluster{name}" for name in MODULES]
     names = {name for name in others if name.rpartition(".")[0] not in modules}
     for module in filter(None, map(optional, modules)):
-        defined = [name for name, value in vars(module).items() if getattr(value, "__module__", "") == module.__name__]
-        exported = getattr(module, "__all__", defined)
+        exported = getattr(module, "__all__", definitions(module))
         names |= {f"{module.__name__}.{name}" for name in exported if not name.startswith(("_", "pytest_"))}
     values = {}
     for name in sorted(names):
@@ -72,9 +95,15 @@ def python(others: set[str]) -> Entries:
         yield from _described(f"python {name}", value, public)
 
 
-def _imported_by_manual() -> set[str]:
-    pages = [Path("README.md"), *Path("docs").glob("*.md"), *Path("docs/authoring").glob("*.md")]
-    imports = re.findall(r"^ *from (?:moot|cluster)([\w.]*) import ([\w, ]+)", "\n".join(map(Path.read_text, pages)), re.M)
+def manual(root: Path) -> str:
+    """The text of the manual in a source tree, without the pages on internals."""
+    pages = [root / "README.md", *root.glob("docs/*.md"), *root.glob("docs/authoring/*.md")]
+    return "\n".join(map(Path.read_text, pages))
+
+
+def imported_by(text: str) -> set[str]:
+    """The dotted names that the code in a text imports from Moot."""
+    imports = re.findall(r"^ *from (?:moot|cluster)([\w.]*) import ([\w, ]+)", text, re.M)
     return {f"cluster{module}.{name.split()[0]}" for module, names in imports for name in names.split(",")}
 
 
@@ -185,14 +214,14 @@ def settings() -> Entries:
     environment = _Environment()
     with suppress(ConfigurationInvalid):
         config.load(None, environment)
-    groups = getattr(optional("docs.generators.settings"), "VARIABLES", {})
+    groups = getattr(optional(SETTINGS_PAGE), "VARIABLES", {})
     listed = {name for group in groups.values() for names in group for name in names.split(", ")}
     yield from ((f"variable {name}", []) for name in environment.read | listed)
 
 
 def npm() -> Entries:
     """Describe the entry points of the npm package."""
-    if (package := optional("cluster.tools.projects.npm_package")) is None:
+    if (package := optional(NPM_PACKAGE)) is None:
         return
     with tempfile.TemporaryDirectory() as folder:
         package.write_package(Path(folder))
@@ -225,7 +254,7 @@ def _declarations(subject: str, files: dict[str, str], name: str) -> Entries:
 def main() -> None:
     expected = json.load(sys.stdin)
     if expected is None:
-        others = _imported_by_manual()
+        others = imported_by(manual(Path()))
     else:
         subjects = {subject.removeprefix("python ") for subject in expected if subject.startswith("python ")}
         others = {name for name in subjects if name.rpartition(".")[0] not in subjects}

@@ -19,6 +19,7 @@ import time
 import traceback
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final, NoReturn
 from urllib.parse import urlsplit
@@ -128,6 +129,8 @@ PLAIN: Final = """
     doc repair notes/b --patch patch.json --reason test --dry-run --as ann@acme
     doc erase notes/b --reason test --history --as ann@acme
     doc delete notes/b --as ann@acme
+    space restore notes --at {now} --reason test --as ann@acme
+  ! space check pinned/notes.py --edition 0.5
     space list
     space show notes
     space errors notes
@@ -153,6 +156,7 @@ PLAIN: Final = """
     shards show 1
     shards why 1
     shards time
+    shards retired list
     shards freeze 1
     shards thaw 1
     shards split 1 --dry-run
@@ -302,7 +306,9 @@ class Observer:
         """Record the keys that a command prints."""
 
         def attempt() -> set[str] | None:
-            code, values = moot(line.removeprefix("! ").format_map(self.values))
+            code, values = moot(
+                line.removeprefix("! ").format(**self.values, now=datetime.fromtimestamp(time.time(), UTC).isoformat())
+            )
             if line.startswith("doc read") and code == 0:
                 self.values["blob"] = values[0]["view"]["picture"]["hash"]
             if (code != 0) != line.startswith("!"):
@@ -355,7 +361,10 @@ def write_project() -> None:
     if hasattr(cluster, "Aggregate"):
         source = source.replace("import Blob,", "import Aggregate, measure, Blob,") + AGGREGATE
     Path("second").mkdir()
+    Path("pinned").mkdir()
     Path("notes.py").write_text(source)
+    Path("pinned/notes.py").write_text(source)
+    Path("pinned/pyproject.toml").write_text('[tool.moot]\nedition = "0.4"\n')
     Path("second/notes.py").write_text(source.replace("version=1", "version=2"))
     Path("patch.json").write_text('[{"op": "replace", "path": "/count", "value": 7}]')
     Path("webhooks.toml").touch(0o600)

@@ -16,6 +16,7 @@ from cluster.errors import InvalidArguments, UnknownDocument
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Delta
 from cluster.ids import Position
+from cluster.replay.shadow import Difference
 from cluster.router import Gateway
 from cluster.simulate import load
 from cluster.v1 import documents_pb2 as wire
@@ -127,6 +128,12 @@ async def test_a_watch_delivers_injected_updates(call):
     for error in (InvalidArguments, UnknownDocument):
         with pytest.raises(error):
             await anext(watch)
+
+
+def test_a_difference_can_be_constructed_without_a_document(call):
+    values = {"position": "1.2", "what": "view", "where": "/title", "before": "tea", "after": "coffee"}
+    assert call(Difference, **values) == call(Difference, document="", **values)
+    assert call(Difference, **values).after == "coffee"
 
 
 FORGER = """
