@@ -1,4 +1,4 @@
-"""Tests the import paths and `python -m` commands that released manuals name, beyond the modules of the recorded surface.
+"""Tests the import paths and `python -m` commands that released manuals name.
 
 tests/deploy/test_wheel.py runs `python -m moot.gateway.npm_package`.
 """
@@ -10,20 +10,12 @@ import sys
 
 import pytest
 
-EXAMPLES = ("assistant.Conversation", "auction.Bid", "cards.Cards", "chat.Room", "cursors.Page", "dice.Dice", "lobby.Full")
-NAMES = (
-    "client.editor",
-    "examples.market.Auction",
-    "examples.trip",
-    "replay",
-    "v1",
-    *(f"examples.{name}" for name in EXAMPLES),
-)
+from tests.compatibility.surface_declared import MODULES
 
 
-@pytest.mark.parametrize("name", NAMES)
+@pytest.mark.parametrize("name", MODULES)
 def test_a_released_import_path_works_under_both_names(name: str) -> None:
-    assert pkgutil.resolve_name(f"moot.{name}") is pkgutil.resolve_name(f"cluster.{name}")
+    assert pkgutil.resolve_name(f"moot{name}") is pkgutil.resolve_name(f"cluster{name}")
 
 
 def run(module: str, *arguments: str) -> subprocess.CompletedProcess[str]:
@@ -34,6 +26,10 @@ def run(module: str, *arguments: str) -> subprocess.CompletedProcess[str]:
 @pytest.mark.parametrize(("module", "text"), [("errors_page", "NOT_LEADER"), ("metrics_page", "moot_")])
 def test_a_released_generator_prints_its_page(module: str, text: str) -> None:
     assert text in run(f"cluster.cli.{module}").stdout
+
+
+def test_the_usage_of_the_npm_command_names_the_released_path() -> None:
+    assert run("moot.gateway.npm_package", "--help").stderr == "usage: python -m moot.gateway.npm_package FOLDER\n"
 
 
 @pytest.mark.parametrize("package", ["moot", "cluster"])

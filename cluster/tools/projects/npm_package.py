@@ -1,6 +1,6 @@
 """Writes the npm package `moot-client`, for pages that are built with a bundler and for documents in TypeScript:
 
-    python -m cluster.tools.projects.npm_package FOLDER
+    python -m moot.gateway.npm_package FOLDER
 
 The package contains the source modules of `/-/moot.js`, a Vite plugin, and the library for writing and testing documents
 (cluster/documents/typescript). It has the version of this release and no dependencies.
@@ -100,5 +100,5 @@ def semantic(version: str) -> str:
 
 if __name__ == "__main__":
     if len(sys.argv) != 2 or sys.argv[1].startswith("-"):
-        sys.exit("usage: python -m cluster.tools.projects.npm_package FOLDER")
+        sys.exit("usage: python -m moot.gateway.npm_package FOLDER")
     write_package(Path(sys.argv[1]))
