@@ -1,4 +1,4 @@
-"""Measures the cells of `chaos.runaways` on three real nodes with default limits: `moot bench runaways`.
+"""Measures the cells of `chaos.runaways` on three real nodes with default limits: `moot bench runaways --trigger`.
 
 Waits are measured in the CPU time of the shard's leader, so other load on the machine does not change them.
 """

@@ -1,4 +1,4 @@
-"""Measures a document's latency while other documents in its shard run endless code: `moot bench runaways --count`.
+"""Measures a document's latency while other documents in its shard run endless code: `moot bench runaways`.
 
 Step metering is disabled, so only the time and memory guard stops the runaway code. One client sends continuously to the
 healthy neighbour while another triggers the runaways sequentially.

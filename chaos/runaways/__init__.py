@@ -1,7 +1,7 @@
 """Tests that a bug in one document costs only that document, however its code is triggered and however often.
 
 A *cell* is one trigger, in one language, with a number of runs. `python -m chaos.runaways` measures cells in the simulator, and
-`moot bench runaways` on real nodes.
+`moot bench runaways --trigger` on real nodes.
 
 - `triggers`: the table of triggers.
 - `subjects`: the author code of each trigger.

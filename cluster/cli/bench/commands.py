@@ -219,7 +219,7 @@ def flood(
 @command
 def runaways(
     trigger: Annotated[
-        list[str] | None, typer.Option("--trigger", help="What runs the code, such as alarms. Repeatable. Default: all.")
+        list[str] | None, typer.Option("--trigger", help="What runs the code, such as alarms, or all. Repeatable.")
     ] = None,
     language: Annotated[
         list[str] | None, typer.Option("--language", help="python or javascript. Repeatable. Default: both.")
@@ -230,19 +230,20 @@ def runaways(
     seconds: Seconds = 15.0,
     count: Annotated[
         int | None,
-        typer.Option("--count", help="Run this many single runaways without step metering instead.", min=1, max=50),
+        typer.Option("--count", help="Number of runaways without step metering. Default: 50.", min=1, max=50),
     ] = None,
     folder: InFolder = None,
 ) -> Exit:
     """Measure how long runaway handlers, views and policies delay another document on the same shard.
 
-    Each combination of a trigger, a language and a number of runs gets three new nodes with the default limits. All
-    combinations together take hours. A delay is measured in the leader's CPU time, and shown in budgets: multiples of one run
-    that uses all its steps.
+    By default, three nodes run without step metering, so only the limits on CPU time and memory stop runaway code. Delays are
+    measured in elapsed time.
 
-    With --count, only the limits on CPU time and memory stop runaway code, and delays are measured in elapsed time.
+    With --trigger, --language or --runs, steps are metered, and each combination of the three gets new nodes with the default
+    limits. All combinations together take hours. A delay is measured in the leader's CPU time, and shown in budgets: multiples
+    of one run that uses all its steps.
 
-    Exit codes: 0 the longest delay was at most 3 budgets, or 2 s with --count. 1 it was longer, a node exited, or a shard
+    Exit codes: 0 the longest delay was at most 2 s, or 3 budgets with metering. 1 it was longer, a node exited, or a shard
     halted. 2 invalid usage.
 
     Example: moot bench runaways --trigger alarms --language python --runs 10
@@ -250,12 +251,12 @@ def runaways(
     from chaos.bench.runaways import bench_runaways
     from chaos.runaways.cells import WAIT_BUDGETS_MAX, cells
 
+    if not (trigger or language or runs):
+        return _unmetered_runaways(folder, count or 50)
     if count is not None:
-        if trigger or language or runs:
-            raise WrongUsage("--count cannot be combined with --trigger, --language or --runs")
-        return _unmetered_runaways(folder, count)
+        raise WrongUsage("--count cannot be combined with --trigger, --language or --runs")
     try:
-        chosen = cells(trigger or (), language or (), runs or ())
+        chosen = cells(() if trigger == ["all"] else trigger or (), language or (), runs or ())
     except ValueError as error:
         raise WrongUsage(str(error)) from None
     if omitted := sorted({cell.name for cell in chosen if cell.trigger.secure}):
