@@ -47,10 +47,10 @@ PRINTED_CHARACTERS_MAX: Final = 16 * 1024
 FIXED_DECIMALS: Final = decimal.Context(prec=34, rounding=decimal.ROUND_HALF_EVEN, Emin=-6143, Emax=6144, capitals=1, clamp=0)
 """The context of all decimal arithmetic in documents: precision and range of decimal128, rounding half to even."""
 
-SEMANTICS: Final = 5
+SEMANTICS: Final = 6
 """The latest runtime version for author code.
 
-Code keeps the version that it was deployed with (the format of its bundle), so every replay produces the same results. Where a
+Code keeps the version that it was deployed with (`Bundle.semantics`), so every replay produces the same results. Where a
 later version fixed a behaviour, the sandbox branches on `METER.semantics`.
 """
 
@@ -111,7 +111,7 @@ class Meter:
     steps_left, calls_left: the remaining budgets for steps and for call depth. A negative value means that the budget is
     exhausted.
     allowance_left: the remaining allowance for formerly free work. It is 0 before bundle format 5.
-    semantics: the bundle format of the running code (see `SEMANTICS`).
+    semantics: the runtime version of the running code (see `SEMANTICS`).
     zoned: whether the running code has time zone rules, which makes times slower to compare.
     limit: the name of the limit that was reached, or empty.
     refusal: in bundle format 1, the first refusal raised. It takes effect even if the handler catches it.

@@ -57,7 +57,7 @@ class NativeCode:
             return CompiledManifest(bundle, code_hash, None)
         async with self._one:
             try:
-                return CompiledManifest(bundle, code_hash, await self._guest(engine(), module, bundle.format))
+                return CompiledManifest(bundle, code_hash, await self._guest(engine(), module, bundle.semantics))
             except UnfitModule as error:
                 raise unfit(path, error) from None
 

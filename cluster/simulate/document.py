@@ -151,8 +151,8 @@ class Simulation:
         self._deliveries = itertools.count(1)
         self.answering: WorkerDriver | None = None
         self._program: DocumentProgram | None = None
-        self._restored_format: int | None = None
-        """The format of the code that a history ends with. Unpinned code keeps it, as in the space that the history is from."""
+        self._restored_code: Bundle | None = None
+        """The code that a history ends with. Unpinned code keeps its edition, as in the space that the history is from."""
         self.messages: dict[str, str] = {}
         self._refusals: dict[str, type[Exception]]
         if past is not None:
@@ -174,7 +174,7 @@ class Simulation:
         if live.alive:
             code = bundles[live.code_hash.hex()]
             self._program = BundleLoader(self._settings).load(code, origins(code, root))
-            self._restored_format = self._program.semantics
+            self._restored_code = decode(code)
             self._node.deploy(self.space, code)
 
     def deploy(self, cls: type[Document], *, force: bool = False) -> None:
@@ -187,7 +187,7 @@ class Simulation:
         """
         files, root = files_of(cls)
         load = local_loader(root, self._settings)
-        choice = choose(files, load, self._restored_format)
+        choice = choose(files, load, self._restored_code)
         warn(choice)
         bundle, program = choice.bundle.encode(), choice.program
         if self._program is not None:

@@ -19,9 +19,14 @@ from tests.counting import count_lines
 
 
 def loaded(
-    source: str, settings: Settings | None = None, *, name: str = "document", entry: str = "", format: int = bundle.FORMAT
+    source: str,
+    settings: Settings | None = None,
+    *,
+    name: str = "document",
+    entry: str = "",
+    format: int | None = bundle.FORMAT,
 ) -> DocumentProgram:
-    """The program of a source that pins its edition, as a node loads it."""
+    """The program of a source that pins its edition unless that is None, as a node loads it."""
     return BundleLoader(settings).load(bundle.from_source(source, name=name, entry=entry).pinned(format).encode())
 
 
@@ -45,7 +50,7 @@ def handler_source(body: str, top: str = "", result: str = "None") -> str:
 class Stage:
     """One document of a deployed source, with the log of the commands that it received."""
 
-    def __init__(self, source: str, settings: Settings | None = None, *, format: int = bundle.FORMAT) -> None:
+    def __init__(self, source: str, settings: Settings | None = None, *, format: int | None = bundle.FORMAT) -> None:
         self.program = loaded(textwrap.dedent(source), settings, format=format)
         self.instance = self.program.new(DocumentId("stage", "one"))
         self.index = 0

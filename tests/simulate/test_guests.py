@@ -66,8 +66,8 @@ class Cart(Document, guests=True):
 """
 
 
-def cart_of_a_guest(folder: Path, source: str = CART) -> Simulation:
-    (folder / "cart.py").write_text(source)
+def cart_of_a_guest(folder: Path, source: str = CART, edition: str = "0.5") -> Simulation:
+    (folder / "cart.py").write_text(source + (edition and f'# moot: edition = "{edition}"'))
     return load(folder / "cart.py").simulate(owner=guest_named("ann"))
 
 
@@ -88,10 +88,12 @@ def test_an_adoption_passes_the_gate_with_either_identity(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize(
-    "source", ['# moot: edition = "0.4"\n' + CART, CART.replace(", guests=True", "")], ids=["0.4", "closed"]
+    ("source", "edition"),
+    [(CART, "0.4"), (CART, ""), (CART.replace(", guests=True", ""), "0.5")],
+    ids=["0.4", "no pin", "closed"],
 )
-def test_a_guest_lends_no_rights_in_older_code_or_without_the_option(tmp_path: Path, source: str) -> None:
-    cart = cart_of_a_guest(tmp_path, source)
+def test_a_guest_lends_no_rights_in_older_code_or_without_the_option(tmp_path: Path, source: str, edition: str) -> None:
+    cart = cart_of_a_guest(tmp_path, source, edition)
     with pytest.raises(PermissionDenied):
         cart.visitor("ann@acme").adopt_guest(cart.guest("ann"))
 

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from cluster.documents.deploy.bundle import format_of
+from cluster.documents.deploy.bundle import decode
 from cluster.documents.deploy.editions import NEWEST
 from cluster.foundation.command_errors import Exit
 from tests.cli.terminal import called
@@ -42,12 +42,12 @@ async def test_spaces_get_an_edition_that_the_cluster_has_and_keep_it(tmp_path, 
         deployed = await deploy(space, source)
         assert deployed.code == Exit.DONE, deployed.out
         stored = await live.ask(node, "GetBundle", code_hash=bytes.fromhex(deployed.json["code_hash"]))
-        assert deployed.json["edition"] == f"0.{format_of(stored.bundle)}"
+        assert deployed.json["edition"] == f"0.{decode(stored.bundle).semantics}"
         return deployed.json["edition"]
 
     async def edition_of_files(space, source):
         told = await live.ask(node, "DeploySpace", space=space, files=[{"path": "note.py", "content": source.encode()}])
-        return f"0.{format_of((await live.ask(node, 'GetBundle', code_hash=told.space.code_hash)).bundle)}"
+        return f"0.{decode((await live.ask(node, 'GetBundle', code_hash=told.space.code_hash)).bundle).semantics}"
 
     async with live:
         assert (await deploy("old", NOTE.format(1), "--check")).json["edition"] == earlier
@@ -64,8 +64,11 @@ async def test_spaces_get_an_edition_that_the_cluster_has_and_keep_it(tmp_path, 
         assert await edition_of_files("old", NOTE.format(3)) == earlier
         checked = await moot("check", "old")
         assert (checked.code, checked.json["from"], checked.json["to"]) == (Exit.DONE, earlier, NEWEST)
-        assert await edition_after("new", NOTE.format(1)) == NEWEST
-        assert await edition_of_files("newer", NOTE.format(1)) == NEWEST
+        assert await edition_after("new", NOTE.format(1)) == "0.5"
+        assert await edition_of_files("newer", NOTE.format(1)) == "0.5"
 
         (tmp_path / "pyproject.toml").write_text(f'[tool.moot]\nedition = "{NEWEST}"\n')
         assert await edition_after("old", NOTE.format(3)) == NEWEST, "only the pin has changed"
+        (tmp_path / "pyproject.toml").unlink()
+        unpinned = await deploy("old", NOTE.format(4))
+        assert (unpinned.code, "needs a pin" in unpinned.json["error"]["message"]) == (Exit.REFUSED, True)

@@ -134,6 +134,8 @@ async def _serve(node: Any, look_at_files: Callable[[], bool], supervisor: Super
     told(node.code())
     say(Text.assemble("try it at ", (url, "bold")), hint="Ctrl-C ends it")
     say("it shows the document `main`; to select another, add &key=NAME", "dim")
+    if node.pin_advice:
+        say(node.pin_advice, "dim")
     for page in node.pages():
         say(f"your own page is at {site}{page}?as=alice")
 

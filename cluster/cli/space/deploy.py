@@ -87,8 +87,8 @@ def deploy(
     Each document is upgraded on its next use by one logged command. The code is rejected, with a list of findings, if it might
     be nondeterministic or if a changed field has no upgrade hook.
 
-    The code runs in the edition that it pins. Without a pin, a space keeps its edition, and a new space gets the newest one
-    that the cluster supports.
+    The code runs in the edition that it pins. Without a pin, a space keeps its edition, and a new space gets edition 0.5
+    if the cluster supports it.
 
     The command asks for confirmation if the new code removes a field that holds data, removes a name that clients can read,
     or shows a field to more viewers. Without a terminal it warns, and dropping data requires --drop-fields. To keep the data of

@@ -8,15 +8,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from importlib.util import find_spec
 from typing import Any, Final
 
 from cluster.cli.cluster_calls import Cluster
 from cluster.client import Client
-from cluster.documents.deploy.bundle import FORMAT, FORMAT_MIN, Bundle, format_of
+from cluster.documents.deploy.bundle import FORMAT, FORMAT_MIN, Bundle, decode
 from cluster.documents.deploy.edition_choice import Choice, candidates, choose
-from cluster.documents.deploy.editions import EDITIONS
+from cluster.documents.deploy.editions import EDITIONS, UNPINNED
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.program import DocumentProgram
 from cluster.errors import InvalidBundle, UnknownSpace, UnsupportedPython
@@ -41,17 +41,17 @@ class NegotiatedCode:
     @property
     def edition(self) -> str:
         """The name of the edition."""
-        return EDITIONS[format_of(self.bundle)]
+        return EDITIONS[decode(self.bundle).semantics]
 
     def warnings(self) -> Iterator[str]:
         """Yield the warnings about the edition."""
         if self.choice is not None:
             yield from self.choice.warnings()
-            format = self.choice.bundle.format
-            if format < FORMAT and not self.choice.bundle.is_pinned and self.choice.passed_over is None:
+            semantics = self.choice.bundle.semantics
+            if semantics < UNPINNED and not self.choice.bundle.is_pinned and self.choice.passed_over is None:
                 yield (
-                    f"the code runs in edition {self.edition} here, but in {EDITIONS[FORMAT]} in tests and `moot dev`. "
-                    f"To use {self.edition} everywhere, {self.choice.how_to_pin(format)}"
+                    f"the code runs in edition {self.edition} here, but in {EDITIONS[UNPINNED]} in tests and `moot dev`. "
+                    f"To use {self.edition} everywhere, {self.choice.how_to_pin(semantics)}"
                 )
 
 
@@ -73,49 +73,49 @@ def deployed_bundle(cluster: Cluster, space: str) -> bytes:
 
 def agree(cluster: Cluster, space: str, files: Bundle, dry_run: Callable[[bytes], Any]) -> NegotiatedCode:
     """Choose the edition of code for a space, and have the cluster check the deployment. Raises ClusterError."""
-    current = None if files.is_pinned else _format_of_space(cluster, space)
-    newest, choice = FORMAT, _local_choice(files, current, FORMAT)
+    deployed = None if files.is_pinned else _code_of(cluster, space)
+    newest, choice = FORMAT, _local_choice(files, deployed, FORMAT)
     while True:
-        bundle = choice.bundle if choice else replace(files, format=candidates(files, current, newest)[0])
+        bundle = choice.bundle if choice else candidates(files, deployed, newest)[0]
         try:
             return NegotiatedCode(bundle.encode(), dry_run(bundle.encode()), choice)
         except InvalidBundle as error:
             if error.details.get("first") != "release" and not _UNKNOWN_FORMAT.search(error.message):
                 raise
             too_new = _too_new(bundle, error)
-        if files.is_pinned or bundle.format <= (current or FORMAT_MIN):
+        if files.is_pinned or bundle.format <= (deployed.format if deployed else FORMAT_MIN):
             raise too_new
         newest = bundle.format - 1
         try:
-            choice = _local_choice(files, current, newest)
+            choice = _local_choice(files, deployed, newest)
         except InvalidBundle:
             raise too_new from None
 
 
 def _too_new(bundle: Bundle, cause: InvalidBundle) -> InvalidBundle:
     """Return the error for code whose edition some node does not have."""
-    edition = EDITIONS[bundle.format]
+    edition, release = EDITIONS[bundle.semantics], EDITIONS[bundle.format]
     why, remedy = ("pins", "pin an earlier edition") if bundle.is_pinned else ("needs", "do without its features")
     return InvalidBundle(
-        f"release: the code {why} edition {edition}, which requires release {edition} on every node; upgrade them, or "
+        f"release: the code {why} edition {edition}, which requires release {release} on every node; upgrade them, or "
         f"{remedy}\n{cause.message.removeprefix('release: ')}",
         findings=1,
         first="release",
     )
 
 
-def _format_of_space(cluster: Cluster, space: str) -> int | None:
+def _code_of(cluster: Cluster, space: str) -> Bundle | None:
     try:
-        return format_of(deployed_bundle(cluster, space))
+        return decode(deployed_bundle(cluster, space))
     except UnknownSpace:
         return None
 
 
-def _local_choice(files: Bundle, current: int | None, newest: int) -> Choice[DocumentProgram] | None:
+def _local_choice(files: Bundle, deployed: Bundle | None, newest: int) -> Choice[DocumentProgram] | None:
     """Choose an edition, or return None if this machine cannot load such code. Raises InvalidBundle."""
     if files.manifest and find_spec("wasmtime") is None:
         return None
     try:
-        return choose(files, load, current, newest)
+        return choose(files, load, deployed, newest)
     except UnsupportedPython:
         return None

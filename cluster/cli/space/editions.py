@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -51,25 +52,26 @@ def check(
         now = Choice(bundle, load(bundle))
     else:
         with classes_as_typed(Path(source)):
-            now = choose(read_bundle(Path(source)), load, current=FORMAT_MIN)
-    if target < now.bundle.format:
-        raise WrongUsage(f"{source} has edition {EDITIONS[now.bundle.format]}, which is newer than {edition}")
+            files = read_bundle(Path(source))
+            now = choose(files, load, deployed=replace(files, format=FORMAT_MIN))
+    if target < now.bundle.semantics:
+        raise WrongUsage(f"{source} has edition {EDITIONS[now.bundle.semantics]}, which is newer than {edition}")
     found = effects(now.bundle, now.program, target)
-    if_json({"from": EDITIONS[now.bundle.format], "to": edition, **found})
-    say(f"{source}: from edition {EDITIONS[now.bundle.format]} to {edition}", "bold")
+    if_json({"from": EDITIONS[now.bundle.semantics], "to": edition, **found})
+    say(f"{source}: from edition {EDITIONS[now.bundle.semantics]} to {edition}", "bold")
     for kind, lines in found.items():
         if lines:
             say("\n  ".join([f"{HEADINGS[kind]}:", *lines]))
     if not any(found.values()):
         say("no change was found that affects this code")
-    if target > now.bundle.format:
+    if target > now.bundle.semantics:
         say(f"to move, {now.how_to_pin(target)}", "dim")
     return Exit.NO if any(found.values()) else Exit.DONE
 
 
 def effects(bundle: Bundle, program: DocumentProgram, target: int) -> dict[str, list[str]]:
-    """Return the effects of pinning a later format, under the keys of `HEADINGS`."""
-    changes = [change for change in CHANGES if bundle.format < change.since <= target]
+    """Return the effects of pinning a later edition, under the keys of `HEADINGS`."""
+    changes = [change for change in CHANGES if change.since <= target and not change.applies_to(bundle)]
     changed = sorted((place, change.since, change.what) for change in changes for place in change.places(program))
     try:
         rejected, remaining = [], choose(bundle.pinned(target), load).program.declaration.exposures

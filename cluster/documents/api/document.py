@@ -198,7 +198,7 @@ class _On:
         """Carries a guest's data over to the user who has logged in: `(self, ctx, guest: Principal)`.
 
         The gateway has verified that `ctx.sender` holds the credential of `guest`. The handler runs after the gate has admitted
-        either of them (before edition 0.5, the sender), and may run again for the same guest.
+        either of them (without a pin of edition 0.5 or later, the sender), and may run again for the same guest.
         """
         return marked(handler, Mark("adopt"))
 

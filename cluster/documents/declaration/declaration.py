@@ -18,6 +18,7 @@ from cluster.documents.declaration.routes import Routes
 from cluster.documents.declaration.stateless_gate import StatelessGate
 from cluster.documents.handlers.connections import do_nothing
 from cluster.documents.local_time.zones import NEEDED_ZONE, NO_ZONES, Zones
+from cluster.documents.meter import SEMANTICS
 from cluster.documents.runtime import CONSTRUCT_CHANNEL
 from cluster.documents.state import Event, FieldSpec, Record, Refused
 from cluster.documents.state.blob_store import BlobFields
@@ -93,7 +94,7 @@ class Declaration:
     counted: tuple[Export, ...] = ()
     """The exports that aggregates use."""
     indexed: dict[Export, int] = field(default_factory=dict)
-    """The exports that indexes use, each with the size limit that commands must keep. Empty before format 5."""
+    """The exports that indexes use, each with its size limit. Empty before format 5."""
     links: tuple[Linked, ...] = ()
     sources: tuple[Source, ...] = ()
     class_policies: tuple[Callable[..., bool], ...] = ()
@@ -122,6 +123,8 @@ class Declaration:
     """The markers without effect, if one should hide data. Such code of formats 1 to 3 loads, but is not deployed again."""
     is_strict: bool = True
     """Whether heuristics reject the code (see `Bundle.is_strict`)."""
+    conflict_semantics: int = SEMANTICS
+    """The runtime version that applies where editions conflict (see `Bundle.conflict_semantics`)."""
     doubts: list[str] = field(default_factory=list)
     """The findings of those heuristics in code of format 5 or later that they do not reject."""
 

@@ -105,33 +105,34 @@ def analyse(data: bytes, origins: Mapping[str, str] = MappingProxyType({})) -> A
     origins: the author's local files, by path in the bundle (see `bundle.origins`).
     """
     bundle, code_hash = bundles.decode(data), bundles.code_hash(data)
+    semantics = bundle.semantics
     trees: dict[str, ast.Module] = {}
     flows: dict[str, ast.Module] = {}
     findings: list[Finding] = []
     files = list(bundle.modules())
-    if bundle.format >= 3:  # a package shadows a module of the same name, as in Python
+    if semantics >= 3:  # a package shadows a module of the same name, as in Python
         files = list({name: (name, path, source) for name, path, source in files}.values())
     paths = {name: path for name, path, _ in files}
     for name, path, source in files:
-        tree, found = parse(path, source, bundle.format)
+        tree, found = parse(path, source, semantics)
         findings += found
         if tree is not None:
             trees[name] = tree
-            if bundle.format >= 3 and b"async " in source:  # two trees: one for the checks, and one to run
+            if semantics >= 3 and b"async " in source:  # two trees: one for the checks, and one to run
                 flows[name], trees[name] = tree, plain(parsed(source, path))
-    private = private_names(trees.values(), bundle.format)
+    private = private_names(trees.values(), semantics)
     decorators = decorators_in(trees.values())
-    lint = partial(findings_in, modules=frozenset(paths), private=private, decorators=decorators, semantics=bundle.format)
+    lint = partial(findings_in, modules=frozenset(paths), private=private, decorators=decorators, semantics=semantics)
     for name, path, _ in files:
         if name in trees:
             findings += lint(trees[name], path)
     doubts: list[Finding] = []
-    if bundle.format >= 4:
+    if semantics >= 4:
         shared = [found for name, tree in flows.items() for found in shared_arguments(tree, paths[name])]
         (findings if bundle.is_strict else doubts).extend(shared)
     if flows:
         findings += _lowered(flows, trees, paths)
-    newer = bundle.format >= 2
+    newer = semantics >= 2
     if newer:
         findings += refused_patterns({path: trees[name] for name, path, _ in files if name in trees})
     entry, _, wanted = bundle.entry.partition(":")
@@ -152,7 +153,7 @@ def analyse(data: bytes, origins: Mapping[str, str] = MappingProxyType({})) -> A
         instrument,
         renamed=renamed,
         mixins=mixins,
-        semantics=bundle.format,
+        semantics=semantics,
         has_not_implemented=reaches_not_implemented(run.values()),
     )
     code = {name: _code(run[name], filename_of(path, code_hash, origins), rules) for name, path, _ in files}

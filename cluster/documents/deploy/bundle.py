@@ -20,8 +20,9 @@ from typing import Final
 import msgspec
 
 from cluster.documents.deploy import vendoring
-from cluster.documents.deploy.editions import EDITIONS, pin_in_source, pin_of_project
+from cluster.documents.deploy.editions import EDITIONS, UNPINNED, pin_in_source, pin_of_project
 from cluster.documents.deploy.project_files import is_authors, is_servable
+from cluster.documents.deploy.site_files import Listing, in_every_edition, with_site
 from cluster.documents.deploy.vendoring import module_name
 from cluster.documents.http.static_files import STATIC, is_static
 from cluster.documents.local_time.packing import installed_rules
@@ -35,7 +36,7 @@ from cluster.foundation.decoding import UNDECODABLE
 from cluster.foundation.text_files import MARKS, InvalidToml, json_of, toml_of, utf8_of
 
 FORMAT: Final = SEMANTICS
-"""The newest bundle format. All formats have the same layout; the number selects the edition of the code (editions.py)."""
+"""The newest bundle format. All formats have the same layout; the number and the pin select the edition of the code."""
 FORMAT_MIN: Final = 1
 FILES_MAX: Final = 1_000
 PATH_BYTES_MAX: Final = 512
@@ -72,7 +73,7 @@ class Bundle:
     entry: `module` or `module:Class`. If no class is named, the module's only document class is used. The module may be a
     manifest, `document.json` (see documents/wasm).
     files: (relative path, content), sorted by path.
-    format: the bundle format, which selects the version of the runtime's behavior for this code (see meter.py).
+    format: the bundle format. Only nodes that support it run the code, and it determines `semantics`.
     """
 
     entry: str
@@ -107,12 +108,25 @@ class Bundle:
         return any(path == PIN_FILE for path, _ in self.files)
 
     @property
+    def semantics(self) -> int:
+        """The runtime version of the code (see meter.py), which authors know as its edition."""
+        return self.format if self.is_pinned else min(self.format, UNPINNED)
+
+    @property
+    def conflict_semantics(self) -> int:
+        """The runtime version whose behavior the code has where correct programs of releases 0.4 and 0.5 need different ones.
+
+        Both may lack a pin. From format 6 on, such code gets the behavior of 0.4, which admits nobody new and refuses no write.
+        """
+        return 4 if self.format > self.semantics else self.semantics
+
+    @property
     def is_strict(self) -> bool:
         """Whether the heuristics of release 0.4 reject this code, instead of warning about it.
 
         Nodes of that release apply them to all code of format 4.
         """
-        return self.format == 4 or (self.format > 4 and self.is_pinned)
+        return self.semantics == 4 or (self.semantics > 4 and self.is_pinned)
 
     @property
     def manifest(self) -> str:
@@ -124,7 +138,7 @@ class Bundle:
     def zones(self) -> Zones:
         """Decode the bundle's time zone rules. Raises InvalidBundle."""
         content = dict(self.files).get(RULES_FILE)
-        if content is None or self.format < 4:
+        if content is None or self.semantics < 4:
             return NO_ZONES
         try:
             return Zones(msgspec.msgpack.decode(content, type=Database).zones)
@@ -179,7 +193,7 @@ def from_path(path: Path, *, entry: str = "") -> Bundle:
     files, caches, tests and worker modules. Its __init__.py stands for the package. For a project directory, `[tool.moot]
     document` in its pyproject.toml names the file or package, and optionally a class.
 
-    The bundle has the format that the code pins (see editions.py), or else the newest.
+    The bundle has the edition that the code pins (see editions.py), or else that of unpinned code.
 
     Raises InvalidBundle or TooLarge, or OSError if the files cannot be read.
     """
@@ -190,13 +204,16 @@ def from_path(path: Path, *, entry: str = "") -> Bundle:
             raise InvalidBundle(f"to deploy a TypeScript document, pass the directory with its package.json: {path.parent}")
         if kind not in (".py", ".json"):
             raise InvalidBundle(f"{path} does not have a .py extension: rename it to {path.stem.partition('.')[0]}.py")
-        found = _with_module(path) if kind == ".json" else _with_helpers(path)
+        found, listed = _with_module(path) if kind == ".json" else (_with_helpers(path), {})
         entry = entry or f"{path.stem}{cls}"
     else:
-        found = _files(path, PurePosixPath(path.name))
+        listed = _listed(path, PurePosixPath(path.name))
+        found = _files(in_every_edition(listed))
         found |= vendoring.vendored(vendoring.requirements(path), found)
         entry = entry or f"{path.name}{cls}"
-    return Bundle(entry, _completed(found)).with_own_pin(lambda: pin_of_project(path))
+    bundle = Bundle(entry, _completed(found)).with_own_pin(lambda: pin_of_project(path))
+    files = with_site(dict(bundle.files), listed, bundle.format if bundle.is_pinned else None, _files)
+    return replace(bundle, files=tuple(sorted(files.items())))
 
 
 def _completed(files: dict[str, bytes]) -> tuple[tuple[str, bytes], ...]:
@@ -234,10 +251,10 @@ def classes_as_typed(path: Path) -> Iterator[None]:
         raise
 
 
-def _with_module(manifest: Path) -> dict[str, bytes]:
+def _with_module(manifest: Path) -> tuple[dict[str, bytes], Listing]:
     """Collect a manifest, its WebAssembly module, the source maps of both, and `static/` and zone rules if it needs them.
 
-    The rest of the manifest is validated at load time.
+    Also returns the listing of `static/`. The rest of the manifest is validated at load time.
     """
     content = _read(manifest)
     found = {f"{manifest.stem}.json": content}
@@ -246,21 +263,21 @@ def _with_module(manifest: Path) -> dict[str, bytes]:
         named = members["module"]
         plain = not {"", ".", ".."} & set(named.split("/"))
     except (ValueError, RecursionError, LookupError, TypeError, AttributeError):
-        return found
+        return found, {}
     if plain and (manifest.parent / named).is_file():
         found[named] = packed(_read(manifest.parent / named, MODULE_BYTES_MAX))
     if members.get("time_zones"):
         found[RULES_FILE] = installed_rules()
-    if members.get("page"):
-        found |= _files(manifest.parent / STATIC, PurePosixPath(manifest.stem, STATIC))
+    listed = _listed(manifest.parent / STATIC, PurePosixPath(manifest.stem, STATIC)) if members.get("page") else {}
+    found |= _files(in_every_edition(listed))
     for path in (named, manifest.name):
         if (map := manifest.parent / f"{path}{MAP}").is_file():
             found[f"{path}{MAP}"] = _read(map)
-    return found
+    return found, listed
 
 
-def _files(folder: Path, place: PurePosixPath) -> dict[str, bytes]:
-    """Collect the files in a directory that belong to a document. `place` is the directory's path in the bundle.
+def _listed(folder: Path, place: PurePosixPath) -> Listing:
+    """List the files in a directory that belong to a document in some edition. `place` is the directory's path in the bundle.
 
     Symbolic links are skipped, because they may point anywhere on the machine. The exception is a package that consists of
     links, as Kubernetes and Bazel create.
@@ -276,10 +293,17 @@ def _files(folder: Path, place: PurePosixPath) -> dict[str, bytes]:
             file, path = Path(here, name), _named(inside / name)
             if not file.is_file() or (file.is_symlink() and not of_links) or (is_served and _is_misnamed(path)):
                 continue
-            content = _read(file)
-            if not (path.endswith(".py") and has_workers(content)) and not _has_typescript_workers(path, content):
-                found[path] = content
+            found[path] = file
     return found
+
+
+def _files(listed: Listing) -> dict[str, bytes]:
+    """Read the listed files, and leave out those that define workers."""
+    return {
+        path: content
+        for path, content in zip(listed, map(_read, listed.values()), strict=True)
+        if not (path.endswith(".py") and has_workers(content)) and not _has_typescript_workers(path, content)
+    }
 
 
 def _with_helpers(file: Path) -> dict[str, bytes]:

@@ -11,6 +11,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple
 
+from cluster.documents.api.document import anyone
 from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.checks.record_strings import record_strings
 from cluster.documents.deploy.wasm_loading import module_of
@@ -30,9 +31,10 @@ Search = Callable[[DocumentProgram], Iterable[SourceLine]]
 class EditionChange(NamedTuple):
     """One change in behavior.
 
-    since: the first bundle format that has it.
+    since: the first runtime version that has it.
     is_feature: whether the affected lines load in earlier formats, but fail when they run.
     before: the earlier behavior, if correct programs exist that need either one. Unpinned code is then warned.
+    protects: whether the earlier behavior discloses data or admits strangers.
     """
 
     since: int
@@ -40,10 +42,15 @@ class EditionChange(NamedTuple):
     search: Search
     is_feature: bool = False
     before: str = ""
+    protects: bool = False
 
     def places(self, program: DocumentProgram) -> list[SourceLine]:
         """Return the lines of a program that the change may affect, in order."""
         return sorted(set(self.search(program)))
+
+    def applies_to(self, bundle: Bundle) -> bool:
+        """Return whether the code of a bundle has the later behavior."""
+        return self.since <= (bundle.conflict_semantics if self.before else bundle.semantics)
 
 
 def _trees(program: DocumentProgram) -> dict[str, ast.Module]:
@@ -86,7 +93,9 @@ def _has_hidden_fields(record: type[Record]) -> bool:
 
 
 def _adoptions(program: DocumentProgram) -> list[SourceLine]:
-    return [*_nodes(ast.Attribute, r"on\.adopt$")(program), *_manifest(r'"adopt": ?\{')(program)]
+    if not program.admits_guests or program.declaration.gate is anyone:
+        return []
+    return [*_nodes(ast.Attribute, r"on\.adopt$", containing="adopt")(program), *_manifest(r'"adopt": ?\{')(program)]
 
 
 def _json_bodies(program: DocumentProgram) -> list[SourceLine]:
@@ -118,12 +127,14 @@ CHANGES: Final = (
         "the string of a record omits its hidden fields, so different records can have the same string",
         _strings_of_records,
         before="the string of a record shows its hidden fields to whoever receives it",
+        protects=True,
     ),
     EditionChange(
         4,
         "a route under /-webhook/ accepts only signed requests",
         _nodes(ast.Call, r"on\.http\('/-webhook/", containing="/-webhook/"),
         before="a route under /-webhook/ needs no signature",
+        protects=True,
     ),
     EditionChange(4, "a flow that fails keeps its answers for the retry", _nodes(ast.AsyncFunctionDef, "")),
     EditionChange(4, "`*=` changes a list of the state in place", _nodes(ast.AugAssign, r"[^=]* \*= ")),
@@ -146,18 +157,24 @@ CHANGES: Final = (
         _manifest(r'(?s)\A(?=.*Table\[).*"(upgrades|links)":'),
     ),
     EditionChange(5, "an HTTP body accepts the same values as a message, and JSON in a form's field `payload`", _json_bodies),
-    EditionChange(5, "an adoption also runs if the gate admits only the guest", _adoptions),
     EditionChange(
         5,
-        "a write that makes an export too large for its index fails, instead of removing the document from the index",
+        "an adoption also runs if the gate admits only the guest",
+        _adoptions,
+        before="an adoption runs only if the gate admits the user",
+    ),
+    EditionChange(
+        5,
+        "a write that makes an export too large for its index fails",
         lambda program: [program.place_of(each.export) for each in program.declaration.aggregates.values() if each.indexes],
+        before="a write that makes an export too large for its index succeeds, and the document leaves the index",
     ),
 )
 
 
 def missing_features(bundle: Bundle, program: DocumentProgram) -> list[SourceLine]:
     """Return the lines that use a feature of a later edition than the bundle's, which would fail only when they run."""
-    if bundle.manifest and bundle.format < 4 and _COUNTS_ROWS.search(module_of(bundle)[1]) and "Table[" in program.text:
+    if bundle.manifest and bundle.semantics < 4 and _COUNTS_ROWS.search(module_of(bundle)[1]) and "Table[" in program.text:
         return [program.place_of("")]
-    later = [change for change in CHANGES if change.is_feature and change.since > bundle.format]
+    later = [change for change in CHANGES if change.is_feature and not change.applies_to(bundle)]
     return [place for change in later for place in change.places(program)]

@@ -1,9 +1,9 @@
 """Chooses the edition in which code is deployed, for the CLI, the nodes, `moot dev` and the test kit alike.
 
-Pinned code gets its edition. Unpinned code gets the first edition that accepts it, in this order:
+Pinned code gets its edition. Unpinned code gets the first edition that accepts it, and none after 0.5:
 
 - In an existing space: the space's edition, then the later ones. An earlier edition would take back fixes.
-- In a new space: the newest edition that the cluster supports, then the earlier ones.
+- In a new space: the latest that the cluster supports, then the earlier ones, unless the code would expose data there.
 
 No edition accepts code with a marker that should hide data but has no effect, because it exposes what it declares hidden.
 """
@@ -12,24 +12,27 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
-from typing import Generic, TypeVar
+from typing import Final, Generic, TypeVar
 
 from cluster.documents.deploy.bundle import FORMAT, FORMAT_MIN, Bundle
 from cluster.documents.deploy.checks.findings import Finding, invalid
-from cluster.documents.deploy.edition_changes import CHANGES, missing_features
-from cluster.documents.deploy.editions import EDITIONS, how_to_pin
+from cluster.documents.deploy.edition_changes import CHANGES, EditionChange, missing_features
+from cluster.documents.deploy.editions import EDITIONS, UNPINNED, how_to_pin
 from cluster.documents.deploy.version_check import author_file
 from cluster.documents.execution.program import DocumentProgram
 from cluster.errors import InvalidBundle
 
 Loaded = TypeVar("Loaded", bound=DocumentProgram)
 
+UNPINNED_FORMAT: Final = 6
+"""The format of unpinned code in edition 0.5. A later one would exclude more nodes, and change nothing."""
+
 
 @dataclass(frozen=True, slots=True)
 class Choice(Generic[Loaded]):
     """A bundle in the edition that was chosen for it, and its program.
 
-    passed_over: the preferred format and the reason why it rejected the code, if it did.
+    passed_over: the preferred edition and the reason why it rejected the code, if it did.
     """
 
     bundle: Bundle
@@ -40,67 +43,99 @@ class Choice(Generic[Loaded]):
         """Return what the author should know about this code in this edition."""
         return [*self._fallback(), *self.program.declaration.doubts, *self._exposures(), *self._conflicts()]
 
-    def how_to_pin(self, format: int) -> str:
+    def how_to_pin(self, semantics: int) -> str:
         """Return the instruction that pins an edition, in the terms of the code's language."""
-        return how_to_pin(format, is_typescript=author_file(self.program).endswith(".ts"))
+        return how_to_pin(semantics, is_typescript=author_file(self.program).endswith(".ts"))
+
+    def pin_advice(self) -> str:
+        """Return the recommendation to pin the newest edition, or an empty string if the code has a pin."""
+        edition = EDITIONS[self.bundle.semantics]
+        return "" if self.bundle.is_pinned else f"without a pin, the code stays in edition {edition}; {self.how_to_pin(FORMAT)}"
+
+    def lost_protections(self) -> list[str]:
+        """Return the ways in which the code may expose data that a later edition protects."""
+        changes = [change for change in CHANGES if change.protects and not change.applies_to(self.bundle)]
+        found = [f"{places}: {change.before}" for change in changes if (places := self._places(change))]
+        return [*self.program.declaration.exposures, *found]
 
     def _fallback(self) -> Iterator[str]:
         if self.passed_over is not None:
             preferred, reason = self.passed_over
             yield (
-                f"the code runs in edition {EDITIONS[self.bundle.format]}, because edition {EDITIONS[preferred]} rejects it. "
-                f"To confirm that, {self.how_to_pin(self.bundle.format)}\n{reason}"
+                f"the code runs in edition {EDITIONS[self.bundle.semantics]}, because edition {EDITIONS[preferred]} rejects "
+                f"it. To confirm that, {self.how_to_pin(self.bundle.semantics)}\n{reason}"
             )
 
     def _exposures(self) -> Iterator[str]:
         if exposures := self.program.declaration.exposures:
             yield (
-                f"edition {EDITIONS[self.bundle.format]} has a security advisory that this code may fall under. "
+                f"edition {EDITIONS[self.bundle.semantics]} has a security advisory that this code may fall under. "
                 f"To get the fixes, {self.how_to_pin(FORMAT)}\n" + "\n".join(exposures)
             )
 
     def _conflicts(self) -> Iterator[str]:
-        format = self.bundle.format
         for change in () if self.bundle.is_pinned else CHANGES:
-            if change.before and (places := change.places(self.program)):
-                has_it = format >= change.since
-                here, there = (change.what, change.before) if has_it else (change.before, change.what)
-                other = change.since - 1 if has_it else FORMAT
+            if change.before and (places := self._places(change)):
+                earlier, later = (change.since - 1, change.before), (change.since, change.what)
+                (same, here), (other, there) = (later, earlier) if change.applies_to(self.bundle) else (earlier, later)
                 yield (
-                    f"{', '.join(f'{file}:{line}' for file, line in places)}: in edition {EDITIONS[format]}, {here}. "
-                    f"In {EDITIONS[other]}, {there}. If the code expects that, {self.how_to_pin(other)}; "
-                    f"otherwise pin {EDITIONS[format]}"
+                    f"{places}: as in edition {EDITIONS[same]}, {here}. In {EDITIONS[other]}, {there}. "
+                    f"If the code expects that, {self.how_to_pin(other)}"
                 )
 
+    def _places(self, change: EditionChange) -> str:
+        return ", ".join(f"{file}:{line}" for file, line in change.places(self.program))
 
-def candidates(files: Bundle, current: int | None = None, newest: int = FORMAT) -> range:
-    """Return the formats in which code may be deployed, the preferred one first.
 
-    current: the format of the space's code, or None for a new space.
+def candidates(files: Bundle, deployed: Bundle | None = None, newest: int = FORMAT) -> list[Bundle]:
+    """Return the code in each format in which it may be deployed, the preferred one first. Raises InvalidBundle.
+
+    deployed: the code of the space, or None for a new space.
     newest: the newest format that the cluster supports.
     """
     if files.is_pinned:
-        return range(files.format, files.format + 1)
-    return range(newest, FORMAT_MIN - 1, -1) if current is None else range(current, max(current, newest) + 1)
+        return [files]
+    # Format 5 is the same edition without the behavior of 0.4 in conflicts, so it serves only where format 6 cannot.
+    offered = [*range(FORMAT_MIN, min(newest, UNPINNED)), min(newest, UNPINNED_FORMAT)]
+    if deployed is None:
+        formats = offered[::-1]
+    elif deployed.semantics <= UNPINNED:
+        formats = [deployed.format, *offered[deployed.semantics :]]
+    else:
+        pin = how_to_pin(deployed.semantics, is_typescript=bool(files.manifest))
+        raise InvalidBundle(
+            f"edition: the space has edition {EDITIONS[deployed.semantics]}, which needs a pin; {pin}",
+            findings=1,
+            first="edition",
+        )
+    return [replace(files, format=format) for format in formats]
 
 
-def choose(files: Bundle, load: Callable[[Bundle], Loaded], current: int | None = None, newest: int = FORMAT) -> Choice[Loaded]:
-    """Load code in the first of its `candidates` that accepts it.
+def choose(
+    files: Bundle, load: Callable[[Bundle], Loaded], deployed: Bundle | None = None, newest: int = FORMAT
+) -> Choice[Loaded]:
+    """Load the first of the `candidates` that is valid.
 
-    Raises TooLarge, or InvalidBundle with the findings of the newest edition that was tried.
+    Raises TooLarge, or InvalidBundle with the findings of the latest edition that was tried.
     """
-    formats = candidates(files, current, newest)
     errors: dict[int, InvalidBundle] = {}
-    for format in formats:
-        bundle = replace(files, format=format)
+    for bundle in candidates(files, deployed, newest):
         try:
             program = _checked(bundle, load(bundle))
         except InvalidBundle as error:
             if "classes" in error.details:  # the caller must select a class, which an earlier edition might guess
                 raise
-            errors[format] = error
-        else:
-            return Choice(bundle, program, (formats[0], errors[formats[0]].message) if errors else None)
+            errors[bundle.semantics] = error
+            continue
+        choice = Choice(bundle, program, next(((edition, error.message) for edition, error in errors.items()), None))
+        if errors and deployed is None and (lost := choice.lost_protections()):
+            rejection = errors[max(errors)]
+            raise InvalidBundle(
+                f"{rejection.message}\nedition {EDITIONS[bundle.semantics]} accepts the code, but may expose data: "
+                f"{'; '.join(lost)}. To accept that, {choice.how_to_pin(bundle.semantics)}",
+                **rejection.details,
+            )
+        return choice
     raise errors[max(errors)]
 
 

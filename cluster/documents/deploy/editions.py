@@ -1,10 +1,10 @@
-"""Editions, the names by which authors know bundle formats, and the pins that select one.
+"""Editions, the names by which authors know runtime versions, and the pins that select one.
 
 An edition is named after the release that introduced it. A project pins it in one of three places:
 
-    # moot: edition = "0.5"          a comment in the document's Python file
-    edition = "0.5"                  under [tool.moot] in pyproject.toml
-    "edition": "0.5"                 under "moot" in package.json
+    # moot: edition = "0.6"          a comment in the document's Python file
+    edition = "0.6"                  under [tool.moot] in pyproject.toml
+    "edition": "0.6"                 under "moot" in package.json
 
 The pin nearest to the document's code applies.
 """
@@ -20,9 +20,11 @@ from cluster.documents.meter import SEMANTICS
 from cluster.errors import InvalidBundle
 from cluster.foundation.text_files import json_of, toml_of
 
-EDITIONS: Final = {1: "0.1", 2: "0.2", 3: "0.3", 4: "0.4", 5: "0.5"}
-"""The name of each bundle format."""
+EDITIONS: Final = {1: "0.1", 2: "0.2", 3: "0.3", 4: "0.4", 5: "0.5", 6: "0.6"}
+"""The name of each runtime version."""
 NEWEST: Final = EDITIONS[SEMANTICS]
+UNPINNED: Final = 5
+"""The last edition that code gets without a pin. It never changes, so that such code behaves the same in every release."""
 
 _COMMENT: Final = re.compile(rb"(?:^|\r)#[ \t]*moot:[ \t]*edition\b([^\r\n]*)", re.MULTILINE)
 _INSTALLED: Final = frozenset({"site-packages", "dist-packages", "node_modules"})

@@ -45,9 +45,9 @@ class BundleModules:
         self._trees = analysis.trees
         self._code = analysis.code
         self._lines: dict[str, dict[str, list[tuple[int, dict[str, int]]]]] = {}
-        self._semantics = bundle.format
+        self._semantics = bundle.semantics
         self._zones = analysis.zones
-        self._builtins = author_builtins.table(self._import, bundle.format) | (runtime.BUILTINS if analysis.waits else {})
+        self._builtins = author_builtins.table(self._import, bundle.semantics) | (runtime.BUILTINS if analysis.waits else {})
         self.root = ModuleType(self.namespace)
         self.root.__path__ = []
         sys.modules[self.namespace] = self.root

@@ -148,7 +148,7 @@ def compile_manifest(bundle: Bundle, code_hash: bytes) -> CompiledManifest:
     """Compile a manifest's module synchronously. Raises InvalidBundle."""
     path, module = module_of(bundle)
     try:
-        return CompiledManifest(bundle, code_hash, compile_module(module, bundle.format) if module else None)
+        return CompiledManifest(bundle, code_hash, compile_module(module, bundle.semantics) if module else None)
     except UnfitModule as error:
         raise unfit(path, error) from None
 
@@ -215,13 +215,13 @@ def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledMani
         reason = f"there is no file {manifest.module!r} in the manifest's directory"
         raise invalid([module.finding(("module",), reason, "run moot wasm build to compile it")])
     unknown = module.unknown_options()
-    if unknown and bundle.format >= 5 and bundle.is_pinned:
+    if unknown and bundle.semantics >= 5 and bundle.is_pinned:
         raise invalid(unknown)
     zones = bundle.zones()
     if manifest.time_zones and not zones.rules:
         instead = "deploy it with `moot space deploy`, which adds them"
         raise invalid([module.finding(("time_zones",), "the bundle has no time zone rules", instead)])
-    found = DocumentClasses(manifest, guest, module.module.__name__, module.filename, module.line_of, bundle.format)
+    found = DocumentClasses(manifest, guest, module.module.__name__, module.filename, module.line_of, bundle.semantics)
     if found.findings:
         raise invalid([module.finding(*finding) for finding in found.findings])
     files = dict(bundle.files)
@@ -230,7 +230,7 @@ def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledMani
     module.places = found.places
     try:
         aggregates = tuple(found.aggregates.values())
-        made = read_class(found.document, found.refusals, found.events, aggregates, bundle.format, lambda cls: ClassSource())
+        made = read_class(found.document, found.refusals, found.events, aggregates, bundle.semantics, lambda cls: ClassSource())
     except InvalidDeclaration as error:
         advised = _ADVISED_IN_TYPESCRIPT if module.is_generated else ()
         told = [(_place_of(where, found), why, how if code in advised else "") for where, code, why, how in error.findings]

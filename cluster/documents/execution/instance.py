@@ -660,7 +660,7 @@ class DocumentInstance:
                     return self._undo(self._outcome_of_caught_error(invocation, trigger))
                 changes, steps = None, 0
                 if journal.log:
-                    if declaration.indexed:
+                    if declaration.indexed and declaration.conflict_semantics >= 5:
                         steps = meter.end()  # an export has its own budget
                         if self._leaves_index(invocation):
                             rejected = self._undo(self._exhausted(Exhausted("export"), invocation))
@@ -928,7 +928,8 @@ class DocumentInstance:
     def adopted_guest(self, payload: bytes) -> Principal | None:
         """See runtime.Instance."""
         program, guest = self._program, guest_in(payload)
-        return Principal.parse(guest) if guest and program.admits_guests and program.semantics >= 5 else None
+        counts = program.admits_guests and program.declaration.conflict_semantics >= 5
+        return Principal.parse(guest) if guest and counts else None
 
     def _is_webhook(self, who: Principal) -> bool:
         """Whether a principal represents one of this class's webhooks, whose signatures replace the gate."""

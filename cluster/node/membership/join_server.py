@@ -60,7 +60,7 @@ ACCESS_PROTOCOL_VERSION = 2
 """The first protocol version that supports the system document's channels `join` and `access`."""
 STARTING_PROTOCOL_VERSION = 2
 """The first protocol version that supports `Introduction.starting`."""
-BUNDLE_PROTOCOL_VERSIONS = {1: 1, 2: 2, 3: 3, 4: 4, 5: 5}
+BUNDLE_PROTOCOL_VERSIONS = {1: 1, 2: 2, 3: 3, 4: 4, 5: 5, 6: 6}
 """For each bundle format, the first protocol version that can run it."""
 INVITATION_LOOK_S = 0.05
 INVITATION_LOOKS = 20

@@ -32,7 +32,7 @@ from cluster.node.transport.peer import Refusal
 
 MAGIC: Final = b"MOOTPEER"
 PROTOCOL_VERSION_MIN: Final = 1
-PROTOCOL_VERSION_MAX: Final = 5
+PROTOCOL_VERSION_MAX: Final = 6
 """The latest protocol version that this node supports. Each version includes the earlier ones, so test for a feature with `>=`.
 
 Version 2 (release 0.2) adds compressed frames, and the channels `join` and `access` of the system document.
@@ -40,6 +40,7 @@ Version 3 (release 0.3) adds bundle format 3, and the commands that need `LIMITS
 Version 4 (release 0.4) adds queries about halts, aborts and copies, and identifies the nodes that can run that release's code.
 It also admits routers.
 Version 5 (release 0.5) adds bundle format 5.
+Version 6 (release 0.6) adds bundle format 6.
 """
 HELLO_BYTES_MAX: Final = 4096
 """The largest frame that a peer may send before its Hello is accepted."""

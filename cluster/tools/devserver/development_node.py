@@ -102,6 +102,7 @@ class DevelopmentNode:
         self._on_print = on_print
         self.saves = 0
         self.findings = ""
+        self.pin_advice = ""
         self.needs_fresh_start = False
         self._clock_ms = clock_ms
         self._random = random.Random(seed)
@@ -155,6 +156,7 @@ class DevelopmentNode:
         self._spaces = spaces
         self._programs |= {space: program for space, (_, program) in zip(spaces, made, strict=True)}
         self.findings = ""
+        self.pin_advice = next(filter(None, (each.pin_advice() for each in choices)), "")
         for warning in dict.fromkeys(warning for each in choices for warning in each.warnings()):
             self._on_print(f"warning: {warning}\n")
         self.settle()

@@ -40,7 +40,7 @@ def test_a_check_lists_what_the_newest_edition_changes_fixes_and_rejects(tmp_pat
     assert found.json["fixed"] == ["other documents that add to sold receive its sum"]
     shown = checked(tmp_path, OLD + WHO).out
     assert "it rejects:\n  hall.py:12: signature: callers of the view of could choose `who`" in shown
-    assert 'add `edition = "0.5"`' in shown
+    assert 'add `edition = "0.6"`' in shown
 
 
 @pytest.mark.parametrize(("source", "flags"), [(PLAIN, ()), (OLD, ("--edition", "0.3"))])
@@ -57,12 +57,13 @@ def too_new():
     return InvalidBundle("release: n2 cannot run it", findings=1, first="release")
 
 
-async def test_a_new_space_gets_the_newest_edition_that_every_node_has(node, tmp_path):
+async def test_a_new_space_gets_the_latest_edition_that_every_node_has(node, tmp_path):
     (tmp_path / "note.py").write_text(PLAIN)
     node.answers["GetSpace"] = [UnknownSpace()]
-    node.answers["DeploySpace"] = [too_new(), {"space": {"name": "note"}}]
+    node.answers["DeploySpace"] = [too_new(), too_new(), {"space": {"name": "note"}}]
     done = await typed(node, tmp_path, "space", "deploy", "note", "note.py")
     assert [(format_of(each["bundle"]), each["check_only"]) for each in node.asked("DeploySpace")] == [
+        (6, True),
         (5, True),
         (4, True),
         (4, False),

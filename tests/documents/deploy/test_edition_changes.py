@@ -18,7 +18,9 @@ class Vote(Record):
 class Box(Record):
     vote: Vote = field.public(Vote())
 class Poll(Document):
-    gate = anyone
+    @read.gate
+    def enter(self, who: Principal) -> bool:
+        return True
     votes: list[Vote] = field.private()
     box: Box = field.private(Box())
     numbers: list[int] = field.private()
@@ -61,7 +63,8 @@ IN_PYTHON = [change for change in CHANGES if "TypeScript" not in change.what]
 @pytest.mark.parametrize("change", IN_PYTHON, ids=lambda change: change.what)
 def test_a_change_is_found_only_in_code_that_it_affects(change):
     (sample,) = [source for words, source in SAMPLES.items() if words in change.what]
-    ((file, line),) = change.places(loaded(HEAD + sample, format=max(3, change.since - 1)))
+    head = HEAD.replace("(Document)", "(Document, guests=True)") if "adoption" in change.what else HEAD
+    ((file, line),) = change.places(loaded(head + sample, format=max(3, change.since - 1)))
     assert (file, line >= BODY_LINE) == ("document.py", True)
     assert change.places(loaded(HEAD + PASS, format=3)) == []
 

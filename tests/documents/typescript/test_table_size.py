@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -83,7 +84,7 @@ def test_the_library_builds_for_the_first_edition_only_if_that_is_pinned(tmp_pat
     (tmp_path / "package.json").unlink()
     (folder / "shelf.ts").write_text(numbered.replace("number: int, ", ""))
     build(folder)
-    choice = choose(from_path(folder), local_loader(folder), current=3)
+    choice = choose(from_path(folder), local_loader(folder), replace(from_path(folder), format=3))
     assert choice.bundle.format == 4, "nodes of edition 0.3 cannot count rows"
     assert '"edition": "0.4"' in choice.warnings()[0]
     assert "does not have a feature" in choice.warnings()[0]

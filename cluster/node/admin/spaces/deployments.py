@@ -114,7 +114,7 @@ async def deploy_space(context: AdminContext, request: Row) -> Row:
 async def _in_edition(context: AdminContext, files: Bundle, deployed: bytes | None) -> bytes:
     """Encode the files of a request in the edition that they get in this cluster. An encoded bundle has its edition already."""
     newest = max(format for format, needed in BUNDLE_PROTOCOL_VERSIONS.items() if not peers_below(context, needed))
-    current = None if deployed is None else format_of(deployed)
+    current = None if deployed is None else decode(deployed)
     rejections: dict[int, InvalidBundle] = {}
 
     def load(bundle: Bundle) -> DocumentProgram:
@@ -148,8 +148,9 @@ async def _propose(context: AdminContext, message: Row, bundle: bytes) -> Row:
 def _check_releases(context: AdminContext, bundle: bytes) -> None:
     """Raise InvalidBundle if the release of a connected node or router is too old to run the code."""
     if old := peers_below(context, BUNDLE_PROTOCOL_VERSIONS[format_of(bundle)]):
+        release = EDITIONS[format_of(bundle)]
         raise InvalidBundle(
-            f"release: {', '.join(old)} cannot run edition {EDITIONS[format_of(bundle)]}; upgrade all nodes and routers first",
+            f"release: {', '.join(old)} cannot run code of release {release}; upgrade all nodes and routers first",
             findings=1,
             first="release",
         )
