@@ -47,6 +47,7 @@ from cluster.node.membership.bootstrap import Bootstrap, bootstrap, check_addres
 from cluster.node.membership.clone_detection import replaced
 from cluster.node.membership.data_directory import note_failure
 from cluster.node.membership.gossip import NodeGossip
+from cluster.node.membership.initial_version import require_initial_version
 from cluster.node.membership.join_client import JoinResponse, introduce_to
 from cluster.node.membership.join_server import (
     initial_registration,
@@ -500,7 +501,8 @@ class Node:
     async def _create_system_document(self) -> None:
         """Wait until the system document exists. The first leader of shard 0 creates it with the initial shard map."""
         shard_map = base64.b64encode(self.core.router.map.encode()).decode()
-        listed = [register_message(initial_registration(each)) for each in self.network.saved_peers.cluster_file.first]
+        first, transport = self.network.saved_peers.cluster_file.first, self.network.transport
+        listed = [register_message(initial_registration(each)) for each in first]
         factor = self.network.saved_peers.cluster_file.replication_factor
         payload = msgspec.json.encode({"shard_map": shard_map, "nodes": listed, "replication_factor": factor})
         while self.core.metadata.current.version == 0:
@@ -508,9 +510,16 @@ class Node:
             if replica is not None and replica.serves:
                 operation = Operation(1, Kind.CREATE, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR), "", payload)
                 try:
-                    await run_operation(self.loop, operation, 5_000.0)
+                    reply = await run_operation(self.loop, operation, 5_000.0)
                 except TimeoutError:
                     _log.warning("timed out creating the system document; retrying", log_event("system_document_waits"))
+                else:
+                    if reply.failure is None:
+                        await require_initial_version(
+                            [each.node_id for each in first if each.node_id != self.node],
+                            lambda: {**transport.versions, **transport.router_versions},
+                            self.network.system_document.decide,
+                        )
             await asyncio.sleep(BOOTSTRAP_RETRY_MS / 1000)
 
     # -- fatal errors ------------------------------------------------------------------------------------------------

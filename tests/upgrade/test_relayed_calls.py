@@ -25,15 +25,16 @@ async def test_the_python_version_is_reported_only_between_nodes_that_know_it(
     tmp_path: Path, release: Release, code: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     live = MixedCluster(tmp_path / "cluster", shards=1)
-    live.code, live.patch = None, monkeypatch
+    live.code, live.patch = code, monkeypatch
     old, new, other = live.nodes
     python = platform.python_version()
-    async with live:
-        await live.stop(old)
-        live.code = code
-        live.link(old)
-        live.local.start(old)
-        await live.healthy()
+    async with live:  # a cluster that the current release creates would reject the old node
+        for node in (new, other):
+            await live.stop(node)
+            live.code = None
+            live.link(node)
+            live.local.start(node)
+            await live.healthy()
 
         for gateway, target, expected in ((old, new, ""), (new, old, ""), (new, other, python)):
             status = await ask_one(live.place(gateway).passed_on(target.node_id), "GetStatus")

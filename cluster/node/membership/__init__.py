@@ -1,6 +1,7 @@
 """Cluster membership: how a node finds and joins its cluster, and tracks the other members.
 
 bootstrap.py          decides at startup whether to create, join or resume a cluster
+initial_version.py    raises the log version of a new cluster
 hosts.py              infers from their addresses which nodes share a host
 credentials.py        loads or obtains the credentials of a node in a secure cluster
 shared_secrets.py     the rules for distributing rotated secrets

@@ -22,6 +22,9 @@ from cluster.shard.model.entries import SEMANTICS, SEMANTICS_MIN
 from cluster.shard.model.settings import SpaceSettings
 from cluster.shard.model.usage import Balance
 
+INITIAL_PROTOCOL = SEMANTICS - 1
+"""The peer and log version that a new cluster requires. It is the previous release's, whose nodes and tools must still work."""
+
 
 class IsolatedCommand(Struct, frozen=True, array_like=True):
     """A command that an operator has isolated. It fails with `Poisoned` instead of running, and its document is frozen."""

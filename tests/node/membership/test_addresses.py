@@ -131,6 +131,7 @@ async def test_an_old_list_of_initial_nodes_does_not_replace_what_the_registry_s
     assert [each.host for each in found.cluster_file.peers] == ["127.0.0.1"]
 
 
+@patch("cluster.node.node.require_initial_version", AsyncMock())
 async def test_a_client_address_is_registered_once_no_node_runs_release_0_1(tmp_path: Path) -> None:
     """Nodes of 0.1.0 would stop at such a decision, so it waits for them, and then they cannot come back."""
     async with a_cluster(tmp_path) as (n1, address):
