@@ -20,17 +20,27 @@ MUTANTS, mutant = collector()
 
 @mutant("the first read after loading does not wait for the links", case="linked gate/read/healthy/evicted")
 def first_read_trusts_the_copy(patch: Patch) -> None:
-    patch.set(DocumentCache, "check_links", lambda cache, live: None)
+    patch.set(DocumentCache, "check_links", lambda cache, live, operation: None)
 
 
 @mutant("the first command after loading does not wait for the links", case="linked gate/deletion/healthy/restarted")
 def first_command_trusts_the_copy(patch: Patch) -> None:
-    patch.set(batcher, "_GATED", frozenset())
+    patch.set(batcher, "_READS_LINKS", frozenset())
 
 
 @mutant("only the links that the gate reads are confirmed", case="linked row policy/new watch/healthy/evicted")
 def only_the_gate_is_analyzed(patch: Patch) -> None:
-    patch.set(link_uses, "_deciders", lambda declaration: iter([declaration.gate]))
+    patch.set(link_uses, "_view_deciders", lambda declaration: iter([]))
+
+
+@mutant("a handler reads links that are not confirmed", case="linked handler/write/healthy/evicted")
+def handler_trusts_the_copy(patch: Patch) -> None:
+    patch.set(link_uses._HandlerLinks, "of_request", lambda links, channel, payload: links._gate)
+
+
+@mutant("every message waits for the links of all handlers", case="linked handler/http/cut off/in memory")
+def message_waits_for_all_links(patch: Patch) -> None:
+    patch.set(link_uses._HandlerLinks, "of_request", lambda links, channel, payload: links.all)
 
 
 @mutant("a copy counts as confirmed when its source does not respond", case="linked gate/read/cut off/restarted")

@@ -393,12 +393,23 @@ class Outbox(Protocol):
 class LinkUses(Struct, frozen=True):
     """The links of a class that must be current before they are used, each as `space.export`.
 
-    access: those that the gate, a policy, a per-viewer view, a GET handler or the delete handler can read.
+    gate: those that the gate can read.
+    view: those that the gate, a policy of a field, or a per-viewer view can read.
+    watch: those of `view`, and those that the policy of an event can read.
+    answer: those that the handler of any ask can read.
+    of_request: returns those that a message or HTTP request can read through the gate, its policy and its handler. It takes the
+    channel and the payload, which need not be valid.
+    access: all of the above.
     exported: those that an export or its policy can read.
     export_policies: those that the policy of an export can read.
     counted: those that can reach an aggregate.
     """
 
+    gate: frozenset[str] = frozenset()
+    view: frozenset[str] = frozenset()
+    watch: frozenset[str] = frozenset()
+    answer: frozenset[str] = frozenset()
+    of_request: Callable[[str, bytes], frozenset[str]] = lambda channel, payload: frozenset()
     access: frozenset[str] = frozenset()
     exported: frozenset[str] = frozenset()
     export_policies: frozenset[str] = frozenset()

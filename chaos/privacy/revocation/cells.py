@@ -18,7 +18,7 @@ from types import ModuleType
 from typing import Final, NamedTuple
 
 from chaos.checkers.violation import Violation
-from chaos.privacy.revocation.circumstances import CONDITIONS, RESIDENCES
+from chaos.privacy.revocation.circumstances import CONDITIONS, RESIDENCES, pad
 from chaos.privacy.revocation.guards import GUARDS
 from chaos.privacy.revocation.probes import PROBES, Attempt
 from chaos.privacy.revocation.world import DISMISSED, OWNER, SUCCESSOR, World, secret_of
@@ -63,6 +63,8 @@ class Cell(NamedTuple):
         is_suspended = condition.may_suspend and PROBES[self.probe].keeps_copy
         if dismissed(self._replace_secret(first) if is_suspended else secret_of(first)):
             raise Violation("revocation", f"{DISMISSED} still has access after the source has revoked it")
+        if condition.takes_writes and GUARDS[self.guard].is_open and (reason := pad(first, 1)):
+            raise Violation("availability", f"a message that cannot read the link fails with {reason}")
 
         if condition.may_fail_closed:
             for subject in (first, second):

@@ -37,15 +37,17 @@ class Condition:
     begin, end: put a document into the state, and take it out again.
     may_fail_closed: whether the document may deny the successor while it is in the state.
     may_suspend: whether its watches and links may keep their last value meanwhile, provided that they receive no other.
+    takes_writes: whether it must accept a message that cannot read the link.
     """
 
     begin: Change = _nothing
     end: Change = _nothing
     may_fail_closed: bool = True
     may_suspend: bool = False
+    takes_writes: bool = False
 
 
-def _pad(subject: Simulation, length: int) -> str:
+def pad(subject: Simulation, length: int) -> str:
     """Write to a document, and return the reason for a failure or an empty string."""
     failure = request(subject, OWNER, Kind.SEND, "pad", {"length": length}).failure
     return "" if failure is None else failure.reason
@@ -55,19 +57,19 @@ def _fill(world: World, subject: Simulation) -> None:
     fits, too_long = 0, STATE_BYTES_MAX
     while too_long - fits > 1:
         middle = (fits + too_long) // 2
-        fits, too_long = (fits, middle) if _pad(subject, middle) else (middle, too_long)
-    assert _pad(subject, too_long) == BudgetExceeded.reason
+        fits, too_long = (fits, middle) if pad(subject, middle) else (middle, too_long)
+    assert pad(subject, too_long) == BudgetExceeded.reason
 
 
 def _empty(world: World, subject: Simulation) -> None:
-    assert not _pad(subject, 0)
+    assert not pad(subject, 0)
 
 
 def _freeze(world: World, subject: Simulation) -> None:
     subject.node.document(subject.document).frozen = FREEZE_AFTER_POISON
     # A real freeze is the outcome of a command, which notifies the leader's tasks and leads to a checkpoint.
     subject.repair([{"op": "replace", "path": "/padding", "value": "x"}], reason="freeze")
-    assert _pad(subject, 0) == DocumentFrozen.reason
+    assert pad(subject, 0) == DocumentFrozen.reason
 
 
 def _thaw(world: World, subject: Simulation) -> None:
@@ -78,7 +80,7 @@ def _exhaust(world: World, subject: Simulation) -> None:
     if subject.node.core.metadata.find_space(ACCOUNTS) is None:
         subject.node.deploy(ACCOUNTS, from_path(Path(account.__file__)).encode())
         _fund(subject, 1)
-    assert BalanceExhausted.reason in (_pad(subject, 0) for _ in range(3))  # the first writes are an overdraft
+    assert BalanceExhausted.reason in (pad(subject, 0) for _ in range(3))  # the first writes are an overdraft
 
 
 def _fund(subject: Simulation, steps: int) -> None:
@@ -94,7 +96,7 @@ CONDITIONS: Final = {
     "full": Condition(_fill, _empty),
     "frozen": Condition(_freeze, _thaw, may_suspend=True),
     "out of balance": Condition(_exhaust, lambda world, subject: _fund(subject, 10**9)),
-    "cut off": Condition(_cut_off, lambda world, subject: subject.join(), may_suspend=True),
+    "cut off": Condition(_cut_off, lambda world, subject: subject.join(), may_suspend=True, takes_writes=True),
 }
 
 

@@ -7,7 +7,10 @@ from textwrap import indent
 from typing import Final
 
 _MODULE: Final = """
-from moot import Aggregate, Command, Document, Principal, Record, Table, anyone, field, link, measure, on, read
+from moot import Aggregate, Command, Document, Principal, Record, Refused, Table, anyone, field, link, measure, on, read
+
+class NotStaff(Refused):
+    "Only staff may do this."
 
 class Line(Record):
     text: str
@@ -65,6 +68,41 @@ def discard(self, ctx: Command) -> None:
 @read.http("/secret", {allow})
 def page(self) -> str:
     return self.secret
+"""
+_CHECKS: Final = """def check(self, who: Principal) -> None:
+    if who not in self.staff.get([]):
+        raise NotStaff()
+
+"""
+_CHECKING_HANDLERS: Final = """@on.message
+def erase(self, ctx: Command) -> None:
+    self.check(ctx.sender)
+    self.secret = ""
+
+@on.message
+def discard(self, ctx: Command) -> None:
+    ctx.start(self.discarding)
+
+async def discarding(self, ctx: Command) -> None:
+    self.check(ctx.sender)
+    ctx.delete()
+
+@read.http("/secret")
+def page(self, who: Principal) -> str:
+    self.check(who)
+    return self.secret
+
+@on.http("/secret")
+def posted(self, ctx: Command) -> str:
+    self.check(ctx.sender)
+    return self.secret
+"""
+_CONNECT: Final = """gate = anyone
+secret: str = field.public("")
+
+@on.connect
+def enter(self, ctx: Command) -> None:
+    self.check(ctx.sender)
 """
 _ROWS: Final = """gate = anyone
 
@@ -129,6 +167,11 @@ class Guard:
     beside: str = ""
 
     @property
+    def is_open(self) -> bool:
+        """Whether the gate reads no link, so that a message such as `pad` does not depend on the source."""
+        return "gate = anyone" in self.members
+
+    @property
     def source(self) -> str:
         """The source of a module with the classes `Staff` and `Subject`."""
         return _MODULE.format(store=self.store, members=indent(self.members, " " * 4), beside=self.beside)
@@ -142,6 +185,8 @@ GUARDS: Final = {
     "linked row policy": Guard(_ROWS, _VIEWS, store="self.lines.put(Line(text, []))", path="/lines/one/text"),
     "linked view": Guard(_OPEN + _VIEW, _VIEWS),
     "linked allow": Guard(_OPEN + _HANDLERS.format(allow="allow=is_staff"), _REQUESTS),
+    "linked handler": Guard(_OPEN + _CHECKS + _CHECKING_HANDLERS, (*_REQUESTS, "post")),
+    "linked connect handler": Guard(_CHECKS + _CONNECT, ("new watch",)),
     "linked delete handler": Guard(_OPEN + _DELETE, ("deletion",)),
     "linked index": Guard(_OPEN + _LINE, ("query",), beside=_INDEX),
     "linked export": Guard(

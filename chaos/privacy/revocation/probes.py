@@ -59,16 +59,16 @@ def _command(kind: Kind, channel: str, world: World, subject: Simulation, who: s
     return lambda secret: _response(subject, who, kind, channel) is not None
 
 
-def _http(world: World, subject: Simulation, who: str) -> Attempt:
+def _http(kind: Kind, world: World, subject: Simulation, who: str) -> Attempt:
     def run(method: str, payload: bytes) -> dict[str, Any]:
-        body = _response(subject, who, Kind.READ, HTTP_CHANNEL, payload)
+        body = _response(subject, who, kind, HTTP_CHANNEL, payload)
         if body is None:
             raise PermissionError
         return msgspec.json.decode(body, type=dict[str, Any])
 
     def attempt(secret: str) -> bool:
         try:
-            return secret in Http(run).get("/secret").text
+            return secret in (Http(run).get if kind is Kind.READ else Http(run).post)("/secret").text
         except PermissionError:
             return False
 
@@ -130,7 +130,8 @@ PROBES: Final = {
     "write": Probe(partial(_command, Kind.SEND, "erase")),
     "deleting message": Probe(partial(_command, Kind.SEND, "discard")),
     "deletion": Probe(partial(_command, Kind.DELETE, "")),
-    "http": Probe(_http),
+    "http": Probe(partial(_http, Kind.READ)),
+    "post": Probe(partial(_http, Kind.SEND)),
     "query": Probe(_query),
     "new link": Probe(_new_link),
     "open link": Probe(_through_reader, keeps_copy=True),

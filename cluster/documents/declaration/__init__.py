@@ -6,7 +6,8 @@ declaration.py     Declaration: the result of reading a class
 channels.py        handlers with the schemas of their parameters; views and exports
 routes.py          routes requests to `@read.http` and `@on.http` handlers
 links.py           subscriptions to the exports of other documents
-link_uses.py       the links that gates, policies and exports can read
+link_uses.py       the links that each operation and export can read
+reachability.py    the definitions that a function can reach
 aggregates.py      queries that combine the exports of all documents of a class
 overrides.py       detects overrides of fields and handlers that expose more than they appear to
 stateless_gate.py  gates that are evaluated without a document

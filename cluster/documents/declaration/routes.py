@@ -347,6 +347,16 @@ class Routes:
         """Return the route of a write whose payload has passed `check`."""
         return self.route_of(_line_of(payload))
 
+    def find(self, payload: bytes) -> Route | None:
+        """Return the route that would serve an unchecked request, if any. Raises msgspec.DecodeError."""
+        line = _line_of(payload)
+        if line.method in READ_METHODS and self.file_of(line.path) is not None:
+            return None
+        try:
+            return self.route_of(line)
+        except UnknownRoute:
+            return None
+
 
 def read_route(
     function: Callable[..., Any],

@@ -1,7 +1,8 @@
 """A leader's knowledge of whether its documents' links are current.
 
 A document holds a copy of each linked export. The copy is *confirmed* while the watch on its source is open and no update is
-waiting to be applied. Gates, policies and aggregates use only copies that are confirmed, or were until `GRACE_MS` ago.
+waiting to be applied. Client operations and aggregates use only copies that are confirmed, or were until `GRACE_MS` ago.
+Each operation depends only on the links that it can read (`links_read_by`).
 
 A source whose export reads links that are not current adds its *doubt* to the value, which then confirms nothing. The doubt is
 a number that starts at `DOUBT_MAX` and decreases with each link that it crosses. Without the countdown, documents that link to
@@ -17,7 +18,9 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
+from cluster.documents.runtime import CONNECT_CHANNEL, DELETE_CHANNEL, DELIVER_CHANNEL, HTTP_CHANNEL, LinkUses
 from cluster.errors import Unavailable
+from cluster.foundation.session.operations import COMMAND_KINDS, Kind, Operation
 from cluster.ids import Name
 from cluster.shard.model.document import LiveDocument
 
@@ -27,6 +30,8 @@ DOUBT_MAX: Final = 8
 """The longest chain of links through which a stale copy is detected."""
 CHANGES_AT_ONCE: Final = 1_024
 """The number of links or documents handled in one step. The loss of one node can affect all links of a shard."""
+_CHANNELS: Final[dict[int, str]] = {Kind.DELETE: DELETE_CHANNEL, Kind.DELIVER: DELIVER_CHANNEL}
+"""The channel of each kind of command that does not name one."""
 
 
 class Freshness(enum.IntEnum):
@@ -64,10 +69,12 @@ class LinkFreshness:
     requested: the documents whose links must be followed, and which may have to be loaded for that.
     changed: the documents whose freshness may have changed.
     confirming: the links in that state.
+    queued: the principals whose commands wait for each document.
+    hurry: opens a document's watches first, if they are waiting for their turn.
     keeps: returns whether a document's links must stay current while it is not in memory.
     """
 
-    __slots__ = ("_due", "_followed", "_untimed", "changed", "confirming", "keeps", "requested")
+    __slots__ = ("_due", "_followed", "_untimed", "changed", "confirming", "hurry", "keeps", "queued", "requested")
 
     def __init__(self) -> None:
         self._followed: dict[Name, dict[str, _Pending]] = {}
@@ -77,6 +84,8 @@ class LinkFreshness:
         self.requested: OrderedDict[Name, None] = OrderedDict()
         self.changed: OrderedDict[Name, None] = OrderedDict()
         self.confirming: set[tuple[Name, str]] = set()
+        self.queued: dict[Name, set[str]] = {}
+        self.hurry: Callable[[Name], None] = lambda name: None
         self.keeps: Callable[[Name], bool] = lambda name: False
 
     # -- reports from the task that follows the links ------------------------------------------------------------------
@@ -162,21 +171,42 @@ class LinkFreshness:
         doubts = [pending.doubt - 1 if pending.doubt else DOUBT_MAX for _, pending in self._unusable(live.id, prefixes)]
         return max(doubts, default=0)
 
-    def check(self, live: LiveDocument, prefixes: frozenset[str]) -> None:
-        """Raise Unavailable if any of a document's links with these prefixes is stale, and Unconfirmed if the use must wait."""
-        waits = live.id in self.changed  # earlier operations may still be queued
-        waits = waits or (live.id not in self._followed and has_links(live))
+    def check(self, live: LiveDocument, operation: Operation, uses: LinkUses) -> None:
+        """Raise Unavailable if an operation can read a stale link of its document, and Unconfirmed if it must wait."""
+        prefixes = links_read_by(operation, uses)
+        waits = operation.kind in COMMAND_KINDS and operation.principal in self.queued.get(live.id, ())
+        if prefixes:
+            waits = waits or live.id in self.changed  # earlier operations may still be queued
+            waits = waits or (live.id not in self._followed and has_links(live))
         for link, pending in self._unusable(live.id, prefixes):
             if pending.freshness is Freshness.STALE:
+                self.hurry(live.id)  # so that a retry succeeds
                 raise stale_link(link)
             waits = True
         if waits:
             raise Unconfirmed("the document is waiting for the sources of its links", retry_after_ms=20)
 
+    def queue(self, command: Operation) -> None:
+        """Record that a command waits, so that its sender's later commands wait behind it."""
+        self.queued.setdefault((command.space, command.key), set()).add(command.principal)
+
     def _unusable(self, name: Name, prefixes: frozenset[str]) -> Iterator[tuple[str, _Pending]]:
         for link, pending in self._followed.get(name, {}).items():
             if pending.freshness and link.partition("/")[0] in prefixes:
                 yield link, pending
+
+
+def links_read_by(operation: Operation, uses: LinkUses) -> frozenset[str]:
+    """Return the prefixes of the links that a client's command, read, watch or upload can read."""
+    if operation.kind == Kind.UPLOAD:
+        return uses.gate
+    if operation.kind == Kind.ANSWER:
+        return uses.answer
+    if operation.kind == Kind.WATCH:
+        return uses.watch | uses.of_request(CONNECT_CHANNEL, b"")
+    if operation.kind == Kind.READ and operation.channel != HTTP_CHANNEL:
+        return uses.view
+    return uses.of_request(_CHANNELS.get(operation.kind, operation.channel), operation.payload)
 
 
 def has_links(live: LiveDocument) -> bool:

@@ -23,7 +23,7 @@ from dataclasses import dataclass
 from msgspec import Struct
 
 from cluster.documents.canonical_json import SMALL_BYTES
-from cluster.documents.runtime import ADDED_CHANNEL, ADOPT_CHANNEL, UPGRADE_CHANNEL, Code, CodeFailure
+from cluster.documents.runtime import ADDED_CHANNEL, ADOPT_CHANNEL, HTTP_CHANNEL, UPGRADE_CHANNEL, Code, CodeFailure
 from cluster.documents.seeds import SEED_BYTES
 from cluster.documents.state.blob_store import files_of
 from cluster.documents.state.values.blob import uploads_in
@@ -111,8 +111,8 @@ _NEED_FLOOR = _CREATES | {CommandKind.PURGE}
 _SEND, _UPGRADE = Kind.SEND.value, int(CommandKind.UPGRADE)
 _URGENT = _FREE | {CommandKind.UPGRADE, CommandKind.DELETE}
 """The kinds that can end a document's slow views, and therefore do not wait for them."""
-_GATED = frozenset((CommandKind.SEND, CommandKind.DELETE, CommandKind.DELIVER))
-"""The requested kinds that a document's gate and policies decide on."""
+_READS_LINKS = frozenset((CommandKind.SEND, CommandKind.DELETE, CommandKind.DELIVER, CommandKind.ANSWER))
+"""The requested kinds that run the gate, a policy or a handler of an existing document."""
 _COPIES = frozenset((CommandKind.FORK, CommandKind.REPAIR))
 """The kinds that can carry a copied state. They support dry runs."""
 _OF_STATE = (PermissionDenied, AskClosed)
@@ -445,6 +445,7 @@ class Batcher:
                     raise  # the storage engine failed, so the node must stop
                 except Unconfirmed:
                     made.unconfirmed.append((stream, operation))
+                    self.cache.get_freshness().queue(operation)
                     full = full or enough()
                     continue
                 except Shelved:
@@ -652,12 +653,12 @@ class Batcher:
             self.cache.check_owned(*name)
         asked = KINDS[kind].asked
         assert asked is not None, "clients can request this command kind"
-        live = self.cache.find(*name) if kind in _GATED else None
+        live = self.cache.find(*name) if kind in _READS_LINKS else None
         if live is not None:
-            self.cache.check_links(live)
+            self.cache.check_links(live, operation)
         draft = asked[1](self, operation)
         if live is not None and draft.code_hash != live.code_hash:
-            self._check_links_after_upgrade(live, draft.code_hash)
+            self._check_links_after_upgrade(live, operation, draft.code_hash)
         command = LogCommand(
             kind,
             operation.space,
@@ -680,10 +681,10 @@ class Batcher:
             self._deleting[name] = None
         return command
 
-    def _check_links_after_upgrade(self, live: LiveDocument, code_hash: bytes) -> None:
-        """Like `DocumentCache.check_links`, for newer code, whose gate may read links that the document's own does not."""
-        if code_hash and (prefixes := self._shared.programs.get(code_hash).link_uses.access):
-            self.cache.get_freshness().check(live, prefixes)
+    def _check_links_after_upgrade(self, live: LiveDocument, operation: Operation, code_hash: bytes) -> None:
+        """Like `DocumentCache.check_links`, for newer code, which may read links that the document's own does not."""
+        if code_hash and (uses := self._shared.programs.get(code_hash).link_uses).access:
+            self.cache.get_freshness().check(live, operation, uses)
 
     def _check_files(self, command: LogCommand) -> None:
         """Validate the files that a command references. Propagates errors from `UploadedFiles`."""
@@ -810,8 +811,10 @@ class Batcher:
         """Return whether similar messages directly after this command can reuse its validation result.
 
         A space with an exhausted balance accepts only duplicates, so each of its messages must be checked. So must the guest
-        of each adoption.
+        of each adoption, and the links of each request whose payload selects the handler.
         """
+        if command.channel in (HTTP_CHANNEL, ADDED_CHANNEL) and self._shared.programs.get(command.code_hash).link_uses.access:
+            return False
         return command.kind == _SEND and command.channel != ADOPT_CHANNEL and not self._shared.usage.closed(command.space)
 
     def _checked(self, operation: Operation, command: LogCommand) -> _CachedValidation:

@@ -42,6 +42,7 @@ class LinkGuard:
         self._leader_tasks = leader_tasks
         self._freshness = cache.get_freshness()
         self._freshness.keeps = self._is_needed
+        self._freshness.hurry = self._hurry
         self.waiting = WaitingOperations(watches, WAITING_MAX)
         self._unloaded: dict[Name, None] = {}
         """The requested documents that could not be loaded. They are requested again at `_retry_ms`."""
@@ -51,12 +52,17 @@ class LinkGuard:
 
     def wait(self, stream: StreamKey, operation: Operation) -> None:
         """Queue an operation until its document's links are confirmed or stale. Raises Overloaded."""
+        name = (operation.space, operation.key)
         if self.waiting.full:
+            if name not in self.waiting:
+                self._freshness.queued.pop(name, None)
             raise Overloaded("too many operations are waiting for links", retry_after_ms=100, bound="links_waiting_max")
         self.waiting.add(stream, operation)
-        name = (operation.space, operation.key)
         if not self._freshness.follows(name):
             self._follow(name)
+        self._hurry(name)
+
+    def _hurry(self, name: Name) -> None:
         if (links := self._leader_tasks.find(Links)) is not None:
             links.hurry(name)
 
@@ -87,6 +93,7 @@ class LinkGuard:
         freshness.tick(now_ms)
         changed = [freshness.changed.popitem(last=False)[0] for _ in range(min(len(freshness.changed), CHANGES_AT_ONCE))]
         for name in changed:
+            freshness.queued.pop(name, None)
             self._notify(name, turn)
         self._absent.difference_update(changed)
         return self.waiting.release(changed)
@@ -124,7 +131,7 @@ class LinkGuard:
     def _notify(self, name: Name, turn: ReadyBuilder) -> None:
         freshness, live = self._freshness, self._cache.peek(*name)
         links = None if live is None or live.instance is None else live.instance.links
-        if links is not None and freshness.of(name, links.uses.access) is Freshness.STALE:
+        if links is not None and freshness.of(name, links.uses.watch) is Freshness.STALE:
             self._fanout.end_viewers(name, stale_link(), turn, lost=True)
         subscribers = self._fanout.subscribers
         if subscribers is not None and subscribers.depends_on_links(name):

@@ -280,7 +280,7 @@ class Reader:
             raise compared()
         live = self._cache.find(operation.space, operation.key)
         if live is not None:
-            self._cache.check_links(live)
+            self._cache.check_links(live, operation)
         missing = unanswered.confirmed and (live is None or live.instance is None)
         if operation.kind == Kind.READ and operation.consistency == Consistency.AT_LEAST and not missing:
             wanted = Position(operation.epoch, operation.index)

@@ -256,6 +256,12 @@ def test_an_invalid_link_is_reported_with_its_location(link: dict[str, str], tol
         BundleLoader().load(bundle(links={"other": link}).encode())
 
 
+def test_every_handler_of_a_program_depends_on_all_links() -> None:
+    links = {"other": {"export": "sum", "space": "banks", "value": "int"}}
+    uses = BundleLoader().load(bundle(links=links, views={}).encode()).link_uses
+    assert (uses.of_request("open", b"{}"), uses.watch) == ({"banks.sum"}, set())
+
+
 @pytest.mark.parametrize(
     ("changes", "told"),
     [

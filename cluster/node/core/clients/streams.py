@@ -54,6 +54,7 @@ from cluster.node.core.clients.watches import ArgumentsChange, Watch, unserved
 from cluster.node.core.context import CoreContext
 from cluster.shard.messages.ready import crowds_of
 from cluster.shard.model.entries import RULES, SUBSCRIBER
+from cluster.shard.model.link_freshness import links_read_by
 from cluster.shard.reads.fanout import CREDIT_DEFAULT_BYTES
 from cluster.shard.reads.presence import connection_name
 from cluster.shard.reads.subscribers import interruption
@@ -274,7 +275,7 @@ class Streams:
     def _reads(self, shard: ShardId, operation: Operation) -> bool:
         """Return whether the local replica can serve a read.
 
-        Only a leader can load a cold document, confirm the links that decide on access, or determine whether the document at a
+        Only a leader can load a cold document, confirm the links of a read, or determine whether the document at a
         position is missing or merely not replicated yet.
         """
         replica = self._replicas.get(shard)
@@ -289,13 +290,14 @@ class Streams:
             return True  # the read will report the corruption
 
     def _uses_links(self, replica: ShardReplica, operation: Operation) -> bool:
-        """Return whether links decide on access to a document. If this guess is wrong, the failed read loads the document."""
+        """Return whether a read depends on links. If this guess is wrong, the failed read loads the document."""
         live = replica.cache.peek(operation.space, operation.key)
         if live is not None:
             links = None if live.instance is None else live.instance.links
-            return links is not None and bool(links.uses.access)
+            return links is not None and bool(links_read_by(operation, links.uses))
         try:
-            return bool(self._programs.get(self._metadata.code_for(operation.space, operation.key)).link_uses.access)
+            program = self._programs.get(self._metadata.code_for(operation.space, operation.key))
+            return bool(links_read_by(operation, program.link_uses))
         except ClusterError:
             return False
 

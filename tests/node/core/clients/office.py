@@ -53,6 +53,17 @@ class Lines(Aggregate, source=Desk.line):
     gate = anyone
     agents = measure.sum("agents")
 """
+_CHECKED_NOTE = """        assert ctx.sender in self.inherited.get([])
+        self.notes.append(text)
+
+    @on.message
+    def remark(self, ctx: Command, text: str) -> None:
+        self.notes.append(text)
+"""
+CHECKING_HANDLER = SOURCE.replace('who.agent == "alice" or who in self.inherited.get([])', "True").replace(
+    "        self.notes.append(text)\n", _CHECKED_NOTE
+)
+"""A variant that admits everyone. The handler `note` checks the link itself, and `remark` does not."""
 AL, DI = "al@acme", "di@acme"
 
 

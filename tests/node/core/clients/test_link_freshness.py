@@ -12,7 +12,7 @@ from cluster.errors import PermissionDenied, Unavailable
 from cluster.foundation.session.operations import Consistency, Kind
 from cluster.ids import ShardId
 from cluster.shard.model.link_freshness import CHANGES_AT_ONCE, GRACE_MS, Freshness, LinkFreshness
-from tests.node.core.clients.office import AL, DI, SOURCE, SPACE, Office
+from tests.node.core.clients.office import AL, CHECKING_HANDLER, DI, SOURCE, SPACE, Office
 
 
 @pytest.mark.slow
@@ -35,13 +35,17 @@ def test_the_first_use_of_an_evicted_document_waits_for_its_sources(length: int,
 
 
 @pytest.mark.slow
-def test_commands_that_wait_for_a_source_keep_their_order() -> None:
-    office = Office(cache_bytes_max=1)
+@pytest.mark.parametrize(
+    ("source", "channels"), [(SOURCE, ["note"]), (CHECKING_HANDLER, ["note", "remark"])], ids=["gate", "handler"]
+)
+def test_commands_that_wait_for_a_source_keep_their_order(source: str, channels: list[str]) -> None:
+    office = Office(source=source, cache_bytes_max=1)
     office.evict()
     office.employ(AL, DI)
     office.evict()
     for number in range(30):
-        last = office.client.submit(Kind.SEND, office.ticket, "note", {"text": str(number)}, space=SPACE, principal=DI)
+        channel = channels[number % len(channels)]
+        last = office.client.submit(Kind.SEND, office.ticket, channel, {"text": str(number)}, space=SPACE, principal=DI)
         office.world.run(1)
     assert office.client.reply_to(last).failure is None
     assert office.client.result(Kind.READ, office.ticket, space=SPACE)["notes"] == [str(number) for number in range(30)]

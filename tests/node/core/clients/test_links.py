@@ -357,6 +357,26 @@ def test_idle_documents_take_turns_too(monkeypatch: pytest.MonkeyPatch) -> None:
     world.run_until(lambda: all(heard(world, key) == 7 for key in "abcde"))
 
 
+@pytest.mark.slow
+def test_a_message_that_finds_a_link_out_of_rotation_succeeds_when_it_is_retried(monkeypatch: pytest.MonkeyPatch) -> None:
+    keys = [f"k{number}" for number in range(24)]
+    world, client = mirrors("m", shards=1)
+    client.deploy("echo", ECHO)
+    monkeypatch.setattr(links, "FOLLOWS_MAX", 8)
+    monkeypatch.setattr(links, "OPENED_AT_ONCE", 2)
+    for key in keys:
+        ask(client, Kind.CREATE, key, space="echo")
+        ask(client, Kind.SEND, key, "listen", space="echo", near="m")
+    world.run_until(lambda: all(heard(world, key) == 0 for key in keys))
+    retried = 0
+    for key in keys:
+        if client.call(Kind.SEND, key, "listen", {"near": "m"}, space="echo").failure is not None:
+            world.run(1_000)
+            assert client.call(Kind.SEND, key, "listen", {"near": "m"}, space="echo").failure is None
+            retried += 1
+    assert retried
+
+
 def test_links_continue_after_a_split() -> None:
     world, client = mirrors("a", "b", "c", "d", shards=1)
     for one, other in ("ab", "bc", "cd", "da"):

@@ -9,7 +9,7 @@ import pytest
 from cluster.errors import PermissionDenied
 from cluster.foundation.session.operations import Kind
 from cluster.shard.model.link_freshness import GRACE_MS, LinkFreshness
-from tests.node.core.clients.office import AL, DI, SPACE, Office
+from tests.node.core.clients.office import AL, CHECKING_HANDLER, DI, SOURCE, SPACE, Office
 from tests.seeds import first_seed
 
 pytestmark = pytest.mark.slow
@@ -21,12 +21,15 @@ LINK_MS = GRACE_MS + 1_500
 class Turnover:
     """An office whose only agent is replaced again and again. Former agents keep trying to use the ticket."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, source: str) -> None:
         self.random = random.Random(seed)
         length, cache_bytes_max = self.random.choice([2, 3]), self.random.choice([1, 1 << 24])
-        self.office = Office(length, nodes=5, shards=3, registry=True, seed=seed, cache_bytes_max=cache_bytes_max)
+        self.office = Office(length, None, source, nodes=5, shards=3, registry=True, seed=seed, cache_bytes_max=cache_bytes_max)
         self.world, self.client = self.office.world, self.office.client
         self.boss = self.world.client("n3")
+        self.guarded = [(Kind.SEND, "note", {"text": ""})]
+        if source is SOURCE:
+            self.guarded.insert(0, (Kind.READ,))
         self.agents = [AL]
         self.replacing: dict[int, list[str]] = {}
         self.dismissed_ms: dict[str, float] = {}
@@ -60,7 +63,7 @@ class Turnover:
             for agent in former if self.boss.replies[number][0].failure is None else ():
                 self.dismissed_ms.setdefault(agent, self.world.now_ms)
         for agent in self.agents[-4:]:
-            kind, *message = self.random.choice([(Kind.READ,), (Kind.SEND, "note", {"text": ""})])
+            kind, *message = self.random.choice(self.guarded)
             number = self.client.submit(kind, self.office.ticket, *message, space=SPACE, principal=agent)
             self.attempts.append((number, agent, self.world.now_ms))
         self.client.submit(Kind.QUERY, "", "Lines", b"", space=SPACE)
@@ -76,8 +79,8 @@ class Turnover:
             assert reply.failure or late_ms <= LINK_MS * (len(self.office.chain) - 1), f"{agent} got in after {late_ms} ms"
 
 
-def run(seed: int) -> Turnover:
-    turnover = Turnover(seed)
+def run(seed: int, source: str = SOURCE) -> Turnover:
+    turnover = Turnover(seed, source)
     turnover.client.submit(Kind.WATCH, turnover.office.ticket, space=SPACE, index=-1)
     for _ in range(30):
         turnover.fault()
@@ -97,6 +100,10 @@ def test_a_dismissed_agent_loses_access_in_time_and_the_ticket_recovers(offset: 
     office.world.run(3_000)
     assert (office.outcome(DI), office.outcome(AL)) == ("", PermissionDenied.reason)
     assert office.agents() == len(office.chain) - 1
+
+
+def test_a_handler_that_checks_a_link_rejects_a_dismissed_agent_in_time() -> None:
+    run(first_seed(), CHECKING_HANDLER)
 
 
 @pytest.mark.extended
