@@ -13,7 +13,7 @@ entry.py                    finds the document class, which `cluster.documents.d
 
 Helpers of these stages:
 
-project_files.py            distinguishes an author's files from those of editors and tools
+project_files.py            selects an author's files, and the static files of each edition
 project_spaces.py           finds the code of all spaces of a project
 vendoring.py                copies pure-Python dependencies into a bundle
 allowed_modules.py          the allowlist of standard library modules and names

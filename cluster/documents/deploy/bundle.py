@@ -21,8 +21,7 @@ import msgspec
 
 from cluster.documents.deploy import vendoring
 from cluster.documents.deploy.editions import EDITIONS, UNPINNED, pin_in_source, pin_of_project
-from cluster.documents.deploy.project_files import is_authors, is_servable
-from cluster.documents.deploy.site_files import Listing, in_every_edition, with_site
+from cluster.documents.deploy.project_files import Listing, in_every_edition, is_authors, is_servable, with_site
 from cluster.documents.deploy.vendoring import module_name
 from cluster.documents.http.static_files import STATIC, is_static
 from cluster.documents.local_time.packing import installed_rules

@@ -13,12 +13,12 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
-from cluster.documents.http.hashed_names import hashed_paths
-
 STATIC: Final = "static"
 """The name of the directory in a package, and the first component of the URL paths of its files."""
 WELL_KNOWN: Final = ".well-known"
 """The directory in which other systems look for a site's metadata (RFC 8615)."""
+IMMUTABLE_FILE: Final = "moot-immutable"
+"""The file in a bundle that lists the paths of the static files whose names have a hash of their content, one per line."""
 TAG_BYTES: Final = 16
 
 _MORE_MEDIA_TYPES: Final = {
@@ -59,10 +59,12 @@ def is_static(path: str) -> bool:
 
 def static_files(files: Iterable[tuple[str, bytes]], package: str) -> dict[str, StaticFile]:
     """Return the static files of one package in a bundle, by URL path, such as /static/page.css."""
-    contents = {path.removeprefix(package): content for path, content in files if path.startswith(f"{package}/{STATIC}/")}
-    immutable = hashed_paths(contents)
+    contents = dict(files)
+    immutable = set(contents.get(IMMUTABLE_FILE, b"").split(b"\n"))
     return {
-        path: StaticFile(content, media_type_of(path), _tag(content), path in immutable) for path, content in contents.items()
+        path.removeprefix(package): StaticFile(content, media_type_of(path), _tag(content), path.encode() in immutable)
+        for path, content in contents.items()
+        if path.startswith(f"{package}/{STATIC}/")
     }
 
 

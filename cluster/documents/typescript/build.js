@@ -180,7 +180,7 @@ function described(loaded, places, file) {
 async function staticFiles(bundle, folder) {
   const root = join(folder, "static"), isSource = (name) => /\.tsx?$|^tsconfig.*\.json$/i.test(name);
   const entries = existsSync(root) ? readdirSync(root, { recursive: true, withFileTypes: true }).filter((entry) => entry.isFile()) : [];
-  const isLeftByTools = (path) => /(^|\/)\.(?!well-known\/)|~$|#$/.test(relative(root, path));
+  const isLeftByTools = (path) => /(^|\/)\.(?!well-known\/|vite\/manifest\.json$)|~$|#$/.test(relative(root, path));
   const paths = entries.map((entry) => join(entry.parentPath ?? entry.path, entry.name)).filter((path) => !isLeftByTools(path));
   const plain = paths.filter((path) => !isSource(basename(path))).map((path) => [path.slice(folder.length + 1), readFileSync(path)]);
   const entryPoints = paths.filter((path) => dirname(path) === root && /(?<!\.d)\.tsx?$/i.test(path));

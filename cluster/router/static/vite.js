@@ -71,8 +71,11 @@ export default function moot({ source = ".", types = "web/document.ts", atRoot =
   return {
     name: "moot",
 
-    async config(_, { command }) {
-      if (command !== "serve") return atRoot ? BUILD_AT_ROOT : BUILD;
+    async config(given, { command }) {
+      if (command !== "serve") {
+        (given.build ??= {}).manifest ??= true; // deployment learns from it which names have a hash
+        return atRoot ? BUILD_AT_ROOT : BUILD;
+      }
       const url = await startNode();
       console.log(`inspect the document and its history at ${url}`);
       const target = new URL(url).origin;

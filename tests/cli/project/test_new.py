@@ -88,6 +88,7 @@ def test_a_new_page_is_built_and_passes_its_test_in_a_browser(tmp_path: Path) ->
     npm("run", "build")
     assert "export interface MyThingView" in (project / "web" / "document.ts").read_text()
     assert b"static/index.js" in dict(from_path(project).files)["my_thing/static/index.html"]
+    assert (project / "my_thing/static/.vite/manifest.json").is_file(), "without it, no chunk is immutable"
     assert f"pass {1 if CHROMIUM else 0}\n" in npm("test")
 
     without = subprocess.run(

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
 from cluster.documents.http.hashed_names import hashed_paths, may_have_hash
@@ -27,20 +29,22 @@ def test_the_file_name_determines_the_media_type(name, media_type):
 
 
 @pytest.mark.parametrize(
-    ("hashed", "others"),
+    ("outputs", "hashed"),
     [
-        pytest.param("index-B7xq2LmA.js index-B7xq2LmA.js.map Lazy-D-k_3pWz.js logo-CatsDogs.svg", "", id="Vite"),
-        pytest.param("index-B7xq2LmA.js", "Inter-SemiBold.woff2 logo.svg", id="Vite with public files"),
-        pytest.param("main.3f2a1b9c.js 7.0123abcd4567ef890123.chunk.css", "index.html", id="webpack"),
-        pytest.param("chunk-5XK2PQ7A.js", "post-B7xq2LmA.html", id="esbuild"),
-        pytest.param("", "logo-iPhone15.png hero-image-01.png", id="pictures"),
-        pytest.param("", "app-Settings.js app-20240101.js app-v2-final.js my-LICENSE2.js D3Charts.js", id="by hand"),
+        ([{"file": "a/index-B7xq2LmA.js", "name": "index", "css": ["a/index-D-k_3pWz.css"]}], 2),
+        ([{"file": "logo.3f2a1b9c.svg", "src": "art/logo.svg"}], 1),
+        ([{"file": "game-3DEngine-B7xq2LmA.js", "name": "game-3DEngine"}], 1),
+        ([{"file": "game-3DEngine.js", "name": "game-3DEngine", "css": ["game-3DEngine.css"]}], 0),
+        ([{"file": "game-3DEngine.js", "name": "index"}], 0),
+        ([{"file": "game-3DEngine.png", "src": "art/game-3DEngine.png"}], 0),
+        ([{"file": "game.js", "name": "game", "css": ["game-3DEngine.css"]}, {"file": "x.js", "name": "game-3DEngine"}], 0),
+        ([{"file": f"app-{suffix}.js", "name": "app"} for suffix in ("20240101", "Settings", "v2-final")], 0),
+        ([{"file": "post-B7xq2LmA.html", "name": "post"}], 0),
     ],
 )
-def test_only_the_files_of_a_bundler_are_immutable(hashed, others):
-    paths = [f"/static/{name}" for name in f"{hashed} {others}".split()]
-    assert hashed_paths(paths) == set(paths[: len(hashed.split())])
-    assert all(map(may_have_hash, hashed_paths(paths)))
+def test_a_name_has_a_hash_only_if_the_bundler_added_it(outputs, hashed):
+    paths = [path for output in outputs for path in (output["file"], *output.get("css", ()))]
+    assert hashed_paths(json.dumps(dict(enumerate(outputs))).encode()) == set(paths[:hashed])
 
 
 @pytest.mark.parametrize("name", ["settings.js", "logo-facebook.png", "robots.txt", "post-B7xq2LmA.html", "a-B7xq2LmA.b/c"])

@@ -399,7 +399,9 @@ def test_what_is_missing_is_named(installed: Path, tmp_path: Path) -> None:
 def test_a_build_takes_the_page_and_what_does_not_change_stays_equal(installed: Path) -> None:
     made = project(installed, "page", (DOCUMENTS / "auction.ts").read_text())
     (made / "static" / ".well-known").mkdir(parents=True)
-    for name in (".well-known/security.txt", ".env"):
+    (made / "static" / ".vite").mkdir()
+    (made / "static" / ".vite/manifest.json").write_text('{"a.js": {"file": "a-B7xq2LmA.js", "name": "a"}}')
+    for name in (".well-known/security.txt", ".env", "a-B7xq2LmA.js"):
         (made / "static" / name).write_text("")
     (made / "static" / "index.html").write_text('<script type="module" src="static/script.js"></script>')
     (made / "static" / "script.ts").write_text('import { connect } from "moot-client"; connect().document();')
@@ -407,7 +409,7 @@ def test_a_build_takes_the_page_and_what_does_not_change_stays_equal(installed: 
     bundle = from_path(made)
     files = dict(bundle.files)
     assert set(files) == {
-        *("document.json", "document.json.map", "page.js", "page.js.map"),
+        *("document.json", "document.json.map", "page.js", "page.js.map", "moot-immutable", "document/static/a-B7xq2LmA.js"),
         *(f"document/static/{name}" for name in (".well-known/security.txt", "index.html", "script.js", "script.js.map")),
     }
     assert b'from"/-/moot.js"' in files["document/static/script.js"]

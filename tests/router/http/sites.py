@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from cluster.documents.deploy.bundle import Bundle
+from cluster.documents.http.hashed_names import may_have_hash
+from cluster.documents.http.static_files import IMMUTABLE_FILE
 
 SOURCE = """
 from moot import Document, anyone, read
@@ -21,4 +23,5 @@ TEXT = b"All work and no play. " * 100
 def site(name: str, *files: str, source: str = SOURCE) -> Bundle:
     static = {f"room/static/{file}": f"{name} {file}".encode() for file in ("index.html", "assets/app.js", *files)}
     large = {"room/static/large.txt": TEXT, "room/static/large.png": TEXT}
-    return Bundle("room", tuple(sorted({"room/__init__.py": source.encode(), **static, **large}.items())))
+    immutable = {IMMUTABLE_FILE: "\n".join(filter(may_have_hash, static)).encode()}
+    return Bundle("room", tuple(sorted({"room/__init__.py": source.encode(), **static, **large, **immutable}.items())))

@@ -1,4 +1,4 @@
-"""A Vite application with a lazy route, a font, a worker and WebAssembly modules. It uses Vite's default build options."""
+"""A Vite application with a lazy route, a font, a worker and WebAssembly modules. Its files have Vite's default names."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ init().then(({ exports }) => postMessage(exports.answer()), (error) => postMessa
 def write_site(project: Path, number: int) -> None:
     """Write the project. The worker and the lazy route report `number`, so every build has other hashes."""
     vite = json.loads(TEMPLATE.read_text())["devDependencies"]["vite"]
-    build = "vite build --outDir app/static --emptyOutDir"
+    build = "vite build --outDir app/static --emptyOutDir --manifest"
     files = {
         "package.json": json.dumps({"type": "module", "scripts": {"build": build}, "devDependencies": {"vite": vite}}),
         "pyproject.toml": '[tool.moot]\ndocument = "app"\n',

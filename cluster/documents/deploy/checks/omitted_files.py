@@ -11,6 +11,9 @@ from pathlib import Path
 from typing import Final
 
 from cluster.documents.deploy.bundle import Bundle, document_path, source_in_typescript
+from cluster.documents.deploy.editions import how_to_pin
+from cluster.documents.deploy.project_files import WHOLE_SINCE, is_authors, is_servable
+from cluster.documents.http.hashed_names import VITE_MANIFEST
 from cluster.documents.http.static_files import STATIC, is_static
 
 _COMPILED: Final = re.compile(r"\.tsx?\Z|\Atsconfig.*\.json\Z", re.IGNORECASE)
@@ -29,9 +32,13 @@ def omission_warnings(path: Path, bundle: Bundle) -> list[str]:
         return []  # a single Python file has no static files
     files = {folder / name.split("/", 2)[2] for name, _ in bundle.files if is_static(name)}
     folders = {parent for file in files for parent in file.parents}
+    is_whole = bundle.is_pinned and bundle.format >= WHOLE_SINCE
+    advice = f". To deploy it, {how_to_pin(WHOLE_SINCE, is_typescript=is_built)}"
     return [
         f'{omitted} is not deployed (see "Static files" in docs/authoring/web.md)'
+        + advice * (not is_whole and is_servable(omitted.name) and not is_authors(omitted.name))
         for omitted in _omitted(folder, files, folders, is_built=is_built)
+        if omitted.name != VITE_MANIFEST.parent.name  # it is an input of the deployment
     ]
 
 

@@ -38,10 +38,13 @@ def test_a_static_file_is_bundled_or_named(tmp_path, document):
     site, static = tmp_path / "site", tmp_path / "site/static"
     write(static, [*BUNDLED, *OMITTED, "../dist/other.js", "../.well-known/other"])
     (site / document).write_text(json.dumps({"module": "a.wasm", "page": "static/index.html"}))
+    (tmp_path / "pyproject.toml").write_text('[tool.moot]\nedition = "0.5"\n')
     (static / "empty").mkdir()
     (static / "link.js").symlink_to(static / "build/a.js")
     (static / "linked").symlink_to(static / "build")
-    assert [path.partition("/static/")[2] for path, _ in from_path(site).files if not path.endswith(document)] == BUNDLED
+    assert [
+        path.partition("/static/")[2] for path, _ in from_path(site).files if "/" in path and not path.endswith(document)
+    ] == BUNDLED
     assert named(site, static) == {*OMITTED.values(), "link.js", "linked"}
 
 
