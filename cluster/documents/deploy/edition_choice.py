@@ -133,7 +133,8 @@ def choose(
             raise InvalidBundle(
                 f"{rejection.message}\nedition {EDITIONS[bundle.semantics]} accepts the code, but may expose data: "
                 f"{'; '.join(lost)}. To accept that, {choice.how_to_pin(bundle.semantics)}",
-                **rejection.details,
+                findings=rejection.details.get("findings", 1),
+                first=rejection.details.get("first", "edition"),
             )
         return choice
     raise errors[max(errors)]
