@@ -52,6 +52,17 @@ def _zone(name: str) -> zoneinfo.ZoneInfo | None:
         raise WrongUsage(f"--zone must be a name such as UTC or Europe/Berlin, not {name!r}", state="nothing changed") from None
 
 
+def _mapped(pairs: list[str]) -> dict[str, str]:
+    mapped: dict[str, str] = {}
+    for pair in pairs:
+        column, separator, field = map(str.strip, pair.rpartition("="))
+        if not (separator and field):
+            raise WrongUsage(f"--map must be COLUMN=FIELD, not {pair!r}", state="nothing changed")
+        if mapped.setdefault(column, field) != field:
+            raise WrongUsage(f"--map names the column {column!r} twice", state="nothing changed")
+    return mapped
+
+
 @command
 def export(
     cluster: Cluster,
@@ -93,9 +104,16 @@ def import_(
     file: Annotated[Path, typer.Argument(help="An export, or your own data as CSV or JSON. Use - for stdin.", metavar="FILE")],
     key: Annotated[str, typer.Option("--key", help="Column that holds each document's key.", metavar="COLUMN")] = "key",
     ignore: Annotated[list[str] | None, typer.Option("--ignore", help="Column to skip. Repeatable.", metavar="COLUMN")] = None,
+    map_: Annotated[
+        list[str] | None, typer.Option("--map", help="Field or parameter for a column. Repeatable.", metavar="COLUMN=FIELD")
+    ] = None,
     fields: Annotated[bool, typer.Option("--fields", help="Set fields directly instead of calling the constructor.")] = False,
     decimal: Annotated[str, typer.Option("--decimal", help="Decimal separator in CSV: a period or a comma.")] = "",
-    date_order: Annotated[str, typer.Option("--date-order", help="Order in dates such as 1/2/2030: dmy or mdy.")] = "",
+    date_order: Annotated[str, typer.Option("--date-order", help="Order in dates such as 1/2/30: dmy, mdy or ymd.")] = "",
+    years_from: Annotated[
+        int | None,
+        typer.Option("--years-from", help="Earliest year that two digits stand for.", metavar="YEAR", min=1000, max=9900),
+    ] = None,
     zone: Annotated[str, typer.Option("--zone", help="Time zone of times without one, such as UTC or Europe/Berlin.")] = "",
     unix_time: Annotated[str, typer.Option("--unix-time", help="Unit of times that are numbers: s or ms.")] = "",
     null: Annotated[str | None, typer.Option("--null", help="Cell that means None in CSV, such as NULL, NA or ''.")] = None,
@@ -108,8 +126,8 @@ def import_(
     An export brings its code, and creates the space if necessary. For your own data, deploy the class first. Each row then
     holds the arguments of its constructor or, if it has none, the values of its fields.
 
-    The whole file is checked first. If its numbers, dates or missing values are ambiguous, nothing is imported, and the error
-    names the option to add.
+    The whole file is checked first. A row with an ambiguous number, date or time is refused, and the error names the option to
+    add. A note names each assumption, so use --dry-run first.
 
     Existing documents are never changed. To resume an interrupted import, or after correcting refused rows, run it again.
 
@@ -121,12 +139,24 @@ def import_(
     checked_space(name)
     for flag, given, allowed, described in (
         ("--decimal", decimal, (".", ","), "a period or a comma"),
-        ("--date-order", date_order, ("dmy", "mdy"), "dmy or mdy"),
+        ("--date-order", date_order, ("dmy", "mdy", "ymd"), "dmy, mdy or ymd"),
         ("--unix-time", unix_time, ("s", "ms"), "s or ms"),
     ):
         if given and given not in allowed:
             raise WrongUsage(f"{flag} must be {described}, not {given!r}", state="nothing changed")
-    options = RowOptions(key, tuple(ignore or ()), fields, decimal, date_order, _zone(zone), unix_time, null, dry_run)
+    options = RowOptions(
+        key=key,
+        ignored=tuple(ignore or ()),
+        mapped=_mapped(map_ or []),
+        fields=fields,
+        decimal=decimal,
+        date_order=date_order,
+        zone=_zone(zone),
+        unix_time=unix_time,
+        years_from=years_from,
+        null=null,
+        dry_run=dry_run,
+    )
     report, listed = _report(name)
     with ExitStack() as stack:
         with named_file("read", file, "nothing changed"):

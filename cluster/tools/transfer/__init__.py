@@ -13,7 +13,8 @@ text_input.py      detects the encoding of an input file
 rows.py            the rows of a user's own data, and the matching of their columns
 csv_rows.py        reads those rows from CSV
 json_rows.py       reads those rows from JSON
-conventions.py     decides a file's separators, date order and null markers
+conventions.py     decides a file's decimal separator and date order
+nulls.py           decides which cells are missing values
 values.py          converts a row's values to their declared types
 number_formats.py  numbers as spreadsheets display them
 time_formats.py    dates, times and durations

@@ -7,6 +7,7 @@ import re
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from decimal import Decimal, InvalidOperation
+from itertools import chain
 from typing import Any, Final, TextIO
 
 from cluster.foundation.command_errors import WrongUsage
@@ -14,7 +15,8 @@ from cluster.foundation.text_files import json_of
 from cluster.tools.transfer.rows import BAD_BYTES, KEY, NESTED, Row, folded
 from cluster.tools.transfer.text_input import LINE_CHARACTERS_MAX, UNDECODED, bad_input, lines_of
 
-_COMMENTS: Final = ("//", "#")
+_COMMENTS: Final = ("//", "#", "/*")
+_ARRAY_START: Final = re.compile(r"\[\s*(\{|\]?$)")
 _SPACE: Final = re.compile(r"[ \t\r\n]*")
 _LINE_END: Final = re.compile(r"\r\n?|\n")
 
@@ -27,13 +29,24 @@ def json_layout(text: TextIO, key: str) -> Callable[[TextIO], Iterator[Row]] | N
         raise bad_input("the file is empty")
     if first.startswith("```"):
         raise bad_input("the file starts with a Markdown code fence", "remove its first and last lines")
-    if first.startswith(_COMMENTS) and next((line for line in lines if not line.startswith(_COMMENTS)), "").startswith("{"):
-        raise bad_input("the file starts with a comment, which JSON Lines does not allow", "remove it")
-    if re.match(r"\[\s*(\{|\]?$)", first):
-        return _array
-    if not first.startswith("{"):
+    start = _after_comments(first, lines)
+    if not (start.startswith("{") or _ARRAY_START.match(start)):
         return None
-    return _records if _has_records(text, key) else _sequence if first == "{" else _lines
+    if start != first:
+        raise bad_input("the file starts with a comment, which JSON does not allow", "remove it")
+    if first.startswith("["):
+        return _array
+    return _records if _has_records(text, key) else _sequence if first == "{" else json_lines
+
+
+def _after_comments(line: str, following: Iterator[str]) -> str:
+    """Return the first text that is outside the comments of JavaScript and Python, or "" if there is none."""
+    while line.startswith(_COMMENTS):
+        rest = ""
+        if line.startswith("/*"):
+            rest = next((each.partition("*/")[2] for each in chain([line], following) if "*/" in each), "")
+        line = rest.strip() or next(following, "")
+    return line
 
 
 def json_value(text: str) -> Any:
@@ -73,7 +86,8 @@ def _row(line: int, source: str, key: str | None = None) -> Row:
     return Row(line, list(value.items()) if key is None else [(KEY, key), (NESTED, value)])
 
 
-def _lines(text: TextIO) -> Iterator[Row]:
+def json_lines(text: TextIO) -> Iterator[Row]:
+    """Yield the rows of a file with one object per line."""
     return (_row(number, line) for number, line in enumerate(lines_of(text), 1) if not line.isspace())
 
 

@@ -43,8 +43,10 @@ def number(text: str, separator: Convention, sample: str, customary: str) -> Dec
     plain = _NEGATIVE.sub(r"-\1\2", plain)
     readings = {}
     for each in separator.given or _GROUPED:
-        if grouped := _GROUPED[each].fullmatch(plain):
-            digits = plain.replace(grouped[1], "")
+        # Thousands separators may differ only if the decimal separator is known.
+        uniform = re.sub(rf"(?!\{each})[.,'\s]", " ", plain) if separator.given else plain
+        if grouped := _GROUPED[each].fullmatch(uniform):
+            digits = uniform.replace(grouped[1], "")
         elif separator.given or each == "." or "." not in plain:
             digits = plain
         else:

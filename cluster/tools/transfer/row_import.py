@@ -9,9 +9,9 @@ from __future__ import annotations
 import re
 import sqlite3
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import closing, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import tzinfo
 from functools import partial
 from typing import Any, Final, TextIO
@@ -31,14 +31,15 @@ from cluster.shard.apply.imports import check_size
 from cluster.shard.model.entries import CommandKind
 from cluster.tools.transfer.batches import ImportBatcher, Imported
 from cluster.tools.transfer.calls import Admin, Report, insist
-from cluster.tools.transfer.conventions import Conventions
+from cluster.tools.transfer.conventions import Convention, Conventions
 from cluster.tools.transfer.csv_rows import CsvHeader, check_not_escaped, csv_header, csv_rows, has_row_numbers
 from cluster.tools.transfer.deployments import plan_of, timeline_of
-from cluster.tools.transfer.json_rows import json_layout
+from cluster.tools.transfer.json_rows import json_layout, json_lines
 from cluster.tools.transfer.literals import unwrapped
-from cluster.tools.transfer.rows import KEY, NESTED, Cell, Columns, Row
+from cluster.tools.transfer.nulls import Nulls
+from cluster.tools.transfer.rows import KEY, NESTED, Cell, Columns, Row, declared_name, folded
 from cluster.tools.transfer.text_input import bad_input
-from cluster.tools.transfer.values import INVALID, Omitted, ValueConverter
+from cluster.tools.transfer.values import INVALID, Omitted, ValueConverter, accepts
 
 _ROUNDED: Final = re.compile(r"\d[.,]\d+E\+\d+")
 _TOTALS: Final = ("total", "totals", "subtotal", "grand total", "sum")
@@ -50,17 +51,20 @@ class RowOptions:
 
     key: the column that holds the document's key.
     ignored: the columns to skip.
+    mapped: the parameter or field of each column whose name does not match one.
     fields: whether to set fields directly even if the class has a constructor.
-    decimal, date_order, zone, unix_time, null: the file's conventions. The import decides those that are not given.
+    decimal, date_order, zone, unix_time, years_from, null: the file's conventions, as far as the user states them.
     """
 
     key: str = KEY
     ignored: tuple[str, ...] = ()
+    mapped: Mapping[str, str] = field(default_factory=dict)
     fields: bool = False
     decimal: str = ""
     date_order: str = ""
     zone: tzinfo | None = None
     unix_time: str = ""
+    years_from: int | None = None
     null: str | None = None
     dry_run: bool = False
 
@@ -110,48 +114,66 @@ class _Source:
         self.header: CsvHeader | None = None
         self.rows: Callable[[], Iterator[Row]]
         declared = {name for each in classes for name in each.targets}
-        ignored = options.ignored
+        ignored, mapped = options.ignored, options.mapped
         present: Collection[str]
         if layout := json_layout(text, options.key):
             self.rows = partial(layout, text)
-            present = _occurring(self.rows(), {*declared, options.key, *ignored})
+            present = _occurring(self.rows(), {*declared, options.key, *ignored, *mapped})
         else:
-            self.header = header = csv_header(text, options.key, declared)
+            self.header = header = csv_header(text, options.key, {*declared, *mapped})
             self.rows = partial(csv_rows, text, header)
             present = header.columns
             if header.line > 1:
                 note(f"the header is on line {header.line}; the lines above it are skipped")
             if options.null is None:
                 check_not_escaped(text, header)
-            if "" not in (options.key, *ignored) and has_row_numbers(text, header):
+            if "" not in (options.key, *ignored, *mapped) and has_row_numbers(text, header):
                 note("the first column has no name and holds row numbers, so it is skipped")
                 ignored += ("",)
-        self._columns = {
-            each: Columns({name: target.required for name, target in each.targets.items()}, options.key, ignored, present)
-            for each in classes
-        }
+        _check_mapped(options, present, declared)
+        self._columns = {each: Columns(each.required, options.key, ignored, mapped, present) for each in classes}
         if self.header is not None:
-            self._check_header(self.header)
+            self._check_header(self.header, mapped)
+        elif layout is json_lines and KEY not in mapped:
+            for each in classes:
+                self._settle_key_field(each)
         self._conventions = Conventions(
-            decimal=options.decimal,
-            date_order=options.date_order,
+            decimal=Convention("decimal separator", "--decimal", options.decimal),
+            date_order=Convention("date order", "--date-order", options.date_order),
+            nulls=Nulls(options.null),
             zone=options.zone,
             unix_time=options.unix_time,
-            null=options.null,
+            years_from=options.years_from,
         )
         self._values = ValueConverter(self._conventions, self.header.delimiter if self.header else "")
 
-    def _check_header(self, header: CsvHeader) -> None:
+    def _check_header(self, header: CsvHeader, mapped: Collection[str]) -> None:
         if self._key and header.columns.count(self._key) > 1:
             raise bad_input(f"line {header.line}: the key column {self._key!r} appears twice")
+        named = [(name, place) for place, name in enumerate(header.columns) if name or name in mapped]
         try:
             for each in self._columns:
-                self._match(Row(header.line, [(name, place) for place, name in enumerate(header.columns) if name]), each)
+                self._match(Row(header.line, named), each)
         except InvalidPayload as error:
             raise bad_input(f"line {header.line}: {error.message}") from None
 
+    def _settle_key_field(self, target: _Class) -> None:
+        """Let the key beside `fields` fill a field `key`, unless the file shows that the field means something else."""
+        columns, first = self._columns[target], 0
+        if (name := columns.target(KEY)) is None or target.required[name]:
+            return
+        for row in self.rows():
+            members = dict(row.values)
+            if KEY in members and NESTED not in target.targets and isinstance(nested := members.get(NESTED), dict):
+                if name in map(columns.target, nested) or not accepts(target.targets[name].type, members[KEY]):
+                    return
+                first = first or row.line
+        if first:
+            columns.key_fills_field = True
+            self._note(f"line {first}: the key is also stored in {name!r}; use --ignore {KEY} if that is wrong")
+
     def settle_conventions(self, class_of: Callable[[str], _Class]) -> None:
-        """Make the first pass, which ignores invalid rows and values. Raises WrongUsage if the file is ambiguous."""
+        """Make the first pass, which ignores invalid rows and values."""
         for row in self.rows():
             with suppress(RejectedError):
                 target = class_of(self.key_of(row))
@@ -196,14 +218,26 @@ class _Source:
             raise InvalidPayload(target.explain_unknown(*error.args)) from None
 
 
+def _check_mapped(options: RowOptions, present: Collection[str], declared: Collection[str]) -> None:
+    """Raise WrongUsage for a mapping that could have no effect."""
+    for column, name in options.mapped.items():
+        if declared_name(column, present) is None:
+            raise bad_input(f"--map: the file has no column {column!r}")
+        if column in options.ignored:
+            raise bad_input(f"the column {column!r} has both --map and --ignore")
+        if name not in declared:
+            raise bad_input(f"--map: {name!r} is not a name that the class takes ({', '.join(sorted(declared)) or 'none'})")
+
+
 def _occurring(rows: Iterator[Row], names: set[str]) -> set[str]:
-    """Return those of the names that are a member of any row of a JSON file."""
+    """Return the members of a JSON file's rows that match one of the names."""
+    wanted = set(map(folded, names))
     found: set[str] = set()
     for row in rows:
         members = dict(row.values)
-        found |= names & members.keys()
         if isinstance(nested := members.get(NESTED), dict):
-            found |= names & nested.keys()
+            members |= nested
+        found.update(each for each in members if folded(each) in wanted)
     return found
 
 
@@ -228,6 +262,7 @@ class _Class:
     """One version of the document class.
 
     targets: the parameters of its constructor, or its fields.
+    required: whether each target needs a value.
     read: validates the JSON form of a target's value.
     """
 
@@ -243,6 +278,7 @@ class _Class:
             specs = [spec for name, spec in declaration.fields.items() if not name.startswith("-")]
             targets = tuple(Parameter(spec.name, spec.type, not spec.has_default) for spec in specs)
         self.targets = {each.name: each for each in targets}
+        self.required = {each.name: each.required for each in targets}
         self.read = read if self._constructor is None else readable
 
     def explain_unknown(self, column: str) -> str:
@@ -250,7 +286,8 @@ class _Class:
         if not column:
             return "it has a value in a column without a name; name the column, or use --key '' or --ignore ''"
         what, more = ("constructor parameter", ", or set fields with --fields") if self._constructor else ("field", "")
-        return f"{column!r} is not a {what} ({', '.join(self.targets) or 'none'}); rename it, or skip it with --ignore{more}"
+        known = ", ".join(self.targets) or "none"
+        return f"{column!r} is not a {what} ({known}); name one with --map, or skip it with --ignore{more}"
 
     def document(self, id: DocumentId, values: dict[str, Any]) -> Imported:
         """Return the document with these values. Raises RejectedError."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import unicodedata
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
@@ -49,13 +49,19 @@ class Columns:
     """Maps the columns of one file to the key and to the declared names. An exact name always wins over a folded one.
 
     declared: whether each parameter or field is required, by name.
+    mapped: the declared names that the user has chosen for columns.
     present: the file's columns, or at least those that are declared or named by an option.
+    key_fills_field: whether the key beside `fields` is also the value of a field `key` that has a default.
     """
 
-    def __init__(self, declared: dict[str, bool], key: str, ignored: Iterable[str], present: Collection[str]) -> None:
+    def __init__(
+        self, declared: dict[str, bool], key: str, ignored: Iterable[str], mapped: Mapping[str, str], present: Collection[str]
+    ) -> None:
+        self.key_fills_field = False
         self._declared = declared
         self._key = key
         self._ignored = tuple(ignored)
+        self._mapped = mapped
         self._present = present
         self.target = lru_cache(maxsize=1024)(self._target)
 
@@ -73,17 +79,19 @@ class Columns:
         for place, (column, value) in enumerate(flattened):
             name = self.target(column)
             if flattened is not values and column == KEY and place < len(values) - 1:
-                envelope[name] = value  # the document's ID, which must not displace a field of the same name or its default
+                envelope[name] = value  # the document's ID, which must not displace a member of `fields`
             elif name is not None:
                 if name in matched:
                     raise InvalidPayload(f"{name} is given twice")
                 matched[name] = value
             elif not ((self._is_key(column) and value == key) or self._is_ignored(column)):
                 raise KeyError(column)
-        missing = [name for name, is_required in self._declared.items() if is_required and name not in matched]
-        if absent := [name for name in missing if name not in envelope]:
-            raise InvalidPayload(f"a value is required for {', '.join(absent)}")
-        return matched | {name: envelope[name] for name in missing}
+        for name, value in envelope.items():
+            if name is not None and (self._declared[name] or self.key_fills_field or KEY in self._mapped):
+                matched.setdefault(name, value)
+        if missing := [name for name, is_required in self._declared.items() if is_required and name not in matched]:
+            raise InvalidPayload(f"a value is required for {', '.join(missing)}")
+        return matched
 
     def _flattened(self, values: list[tuple[str, Any]]) -> list[tuple[str, Any]]:
         nested = next((value for name, value in values if name == NESTED), None)
@@ -93,8 +101,11 @@ class Columns:
 
     def _target(self, column: str) -> str | None:
         """Return the declared name that a column supplies, if any."""
+        chosen = declared_name(column, self._mapped)
+        if chosen is not None and (chosen == column or chosen not in self._present):
+            return declared_name(self._mapped[chosen], self._declared)
         name = declared_name(column, self._declared)
-        is_displaced = column == self._key and name != column and name in self._present
+        is_displaced = column == self._key and (name in self._mapped.values() or (name != column and name in self._present))
         return None if is_displaced or self._is_ignored(column) else name
 
     def _is_key(self, column: str) -> bool:

@@ -16,7 +16,9 @@ _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECONDS: Final = {"s": 1_000_000, "ms": 1_000}
 _CLEARLY_MILLISECONDS: Final = (3 * 10**11, 10**13)
 """The years 1979 to 2286. Other numbers could be seconds, or digits such as 203001311200."""
-_NUMERIC: Final = re.compile(r"(\d{4}|\d\d?)([-/.])(\d\d?)\2(\d{4}|\d\d?)((?:T|,?\s+)\d\d?:\d.*)?", re.ASCII)
+_CLOCK: Final = r"((?:T|,?\s+)\d\d?:\d.*)?"
+_NUMERIC: Final = re.compile(r"(\d{4}|\d\d?)([-/.])(\d\d?)\2(\d{4}|\d\d?)" + _CLOCK, re.ASCII)
+_NAMED_WITH_SHORT_YEAR: Final = re.compile(r"(\d\d?[-/ ][A-Z]+[-/ ]|[A-Z]+ \d\d?, )(\d\d)" + _CLOCK, re.ASCII)
 _MONTH_NAME: Final = re.compile("JAN|FEB|MAR|APR|MAY|JUN|JUL|AUG|SEP|OCT|NOV|DEC")
 _UTC_BEFORE_OFFSET: Final = re.compile(r"(UTC|GMT)(?=[+-])")
 _DURATION: Final = re.compile(r"(?:([+-]?\d+) days?,? ?)?(?:([+-]?)(\d+):([0-5]\d):([0-5]\d(?:\.\d+)?))?", re.ASCII)
@@ -38,8 +40,7 @@ def instant(value: RawTime, conventions: Conventions, sample: str) -> datetime:
     moment = _as_written(value, conventions, sample)
     if moment.tzinfo is None:
         if conventions.zone is None:
-            conventions.missing_zone.doubts.setdefault("", sample)
-            raise ValueError("the time has no time zone")
+            raise ValueError("the time has no time zone; name it, as in --zone UTC or --zone Europe/Berlin")
         moment = moment.replace(tzinfo=conventions.zone)
         if skipped := moment.astimezone(UTC) - moment.replace(fold=1).astimezone(UTC):
             what = "does not exist" if skipped > timedelta(0) else "occurs twice"
@@ -71,39 +72,53 @@ def _as_written(value: RawTime, conventions: Conventions, sample: str) -> dateti
     if isinstance(value, datetime):
         return value
     if not isinstance(value, str):
-        return _unix(value, conventions, sample)
+        return _unix(value, conventions.unix_time)
     text, order = value.strip().upper(), conventions.date_order
-    if re.fullmatch(r"(19|20)\d{6}", text) and not conventions.unix_time.given:
+    if re.fullmatch(r"(19|20)\d{6}", text) and not conventions.unix_time:
         return _parsed(text)
     if PLAIN_NUMBER.fullmatch(text):
-        return _unix(Decimal(text), conventions, sample)
-    readings = {}
+        return _unix(Decimal(text), conventions.unix_time)
     if match := _NUMERIC.fullmatch(text):
         first, separator, second, last, clock = match.groups("")
         if len(first) == 4:
             with suppress(ValueError):
                 return _parsed(f"{first}-{second:0>2}-{last:0>2}{clock}")
-        elif len(last) == 4:
-            for name, month, day in (("dmy", second, first), ("mdy", first, second)):
-                if order.given in ("", name):
-                    with suppress(ValueError):
-                        readings[name] = _parsed(f"{last}-{month:0>2}-{day:0>2}{clock}")
-        else:
-            raise ValueError(f"the century of {value!r} is ambiguous; write the year with four digits")
-        if readings:
+        elif readings := _readings(first, second, last, clock, conventions):
             return order.choose(readings, sample, "dmy" if separator == "." else "")
     elif _MONTH_NAME.search(text):
+        if order.given != "ymd" and (match := _NAMED_WITH_SHORT_YEAR.fullmatch(text)):
+            day_and_month, year, clock = match.groups("")
+            text = day_and_month + _full_year(year, conventions.years_from) + clock
         with suppress(ValueError):
             return _parsed(text)
     raise ValueError(f"expected a valid date or time such as 2030-01-31 or 2030-01-31 12:00+01:00, got {value[:40]!r}")
 
 
-def _unix(amount: int | Decimal, conventions: Conventions, sample: str) -> datetime:
+def _readings(first: str, second: str, last: str, clock: str, conventions: Conventions) -> dict[str, datetime]:
+    """Return the valid readings of a date of three numbers, by date order. Raises ValueError for an unknown century."""
+    orders = {"dmy": (last, second, first), "mdy": (last, first, second), "ymd": (first, second, last)}
+    readings = {}
+    for name, (year, month, day) in orders.items():
+        if conventions.date_order.given in ("", name) and len(year) > 1 and len(day) <= 2:
+            written = f"{_full_year(year, conventions.years_from)}-{month:0>2}-{day:0>2}{clock}"
+            with suppress(ValueError):
+                readings[name] = _parsed(written)
+    return readings
+
+
+def _full_year(year: str, years_from: int | None) -> str:
+    if len(year) == 4:
+        return year
+    if years_from is None:
+        raise ValueError(f"the century of the year {year} is ambiguous; name the earliest year, as in --years-from 1950")
+    return str(years_from + (int(year) - years_from) % 100)
+
+
+def _unix(amount: int | Decimal, unit: str) -> datetime:
     lowest, highest = _CLEARLY_MILLISECONDS
-    moment = unix_time(amount, conventions.unix_time.given or "ms")
-    if not lowest <= amount < highest:
-        conventions.unix_time.doubts.setdefault("", sample)
-    return moment
+    if not unit and not lowest <= amount < highest:
+        raise ValueError("the unit is ambiguous; use --unix-time s or ms, or format a spreadsheet's column as dates")
+    return unix_time(amount, unit or "ms")
 
 
 @lru_cache(maxsize=1024)

@@ -25,6 +25,7 @@ from cluster.documents.state.values.scalars import (
     DatetimeType,
     DateType,
     DecimalType,
+    EnumType,
     FloatType,
     IntType,
     StrType,
@@ -33,8 +34,9 @@ from cluster.documents.state.values.scalars import (
 from cluster.documents.state.values.tally import TallyType
 from cluster.documents.state.values.text import TextType
 from cluster.errors import InvalidName
-from cluster.tools.transfer.conventions import NULL_MARKERS, Conventions
+from cluster.tools.transfer.conventions import Conventions
 from cluster.tools.transfer.literals import Element, postgresql_array, structure, unwrapped
+from cluster.tools.transfer.nulls import NULL_MARKERS, TypedCell
 from cluster.tools.transfer.number_formats import PLAIN_NUMBER, currency_of, may_be_rounded, number
 from cluster.tools.transfer.rows import Cell, declared_name
 from cluster.tools.transfer.time_formats import day, duration, instant
@@ -77,13 +79,16 @@ class ValueConverter:
     def _cell(self, target: Parameter, cell: Cell) -> Any:
         kind, text, nulls = target.type.without_none, cell.text.strip(), self._conventions.nulls
         is_optional, is_text = kind is not target.type, isinstance(kind, _TEXTS)
-        could_be_text = is_text or (text in NULL_MARKERS and _accepts(kind, text))
-        nulls.observe(text, self._sample(text), is_quoted=cell.is_quoted, could_be_text=could_be_text, is_optional=is_optional)
-        is_null = nulls.is_marker(cell.text if is_text else text, is_quoted=cell.is_quoted, could_be_text=could_be_text)
+        could_be_text = is_text or (text in NULL_MARKERS and accepts(kind, text))
+        typed = TypedCell(
+            cell.text if is_text else text, cell.is_quoted, is_optional, isinstance(kind, EnumType), could_be_text
+        )
+        nulls.observe(typed, self._sample(typed.text))
+        is_null = nulls.is_marker(typed)
         if is_null and is_optional:
             return None
         if is_text and not (is_null and text):
-            if cell.text or not is_optional or nulls.is_empty_string(is_quoted=cell.is_quoted):
+            if text or not is_optional or nulls.is_blank_text(typed):
                 return cell.text
         elif text and not is_null:
             return self._number(target.name, kind, text) if isinstance(kind, _NUMBERS) else self._text(kind, text)
@@ -95,8 +100,8 @@ class ValueConverter:
 
     def _number(self, column: str, kind: StateType, text: str) -> Any:
         is_integer = isinstance(kind, _INTEGERS)
-        # Programs write commas between cells and a decimal point, but they write no integer as 1.000.
-        customary = "." if self._delimiter == "," and not is_integer else ""
+        # Programs write commas between cells and a decimal point. They may write an integer as 1.000, but not as 1.250.
+        customary = "." if self._delimiter == "," and (not is_integer or ".000" in text) else ""
         value = number(text, self._conventions.decimal, self._sample(text), customary)
         if (symbol := currency_of(text)) and symbol != (first := self._currencies.setdefault(column, symbol)):
             raise ValueError(f"{text!r} is in another currency than the amounts above it, which are in {first}")
@@ -115,7 +120,7 @@ class ValueConverter:
         if isinstance(kind, _NUMBERS) and PLAIN_NUMBER.fullmatch(text):
             return self._json(kind, int(text) if text.lstrip("+-").isdecimal() else Decimal(text))
         if isinstance(kind, DatetimeType | DateType):
-            return self._json(kind, text)
+            return self._json(kind, structure(text) if text == "null" or text.startswith('"') else text)
         if text.startswith("{") and item_type(kind, 0) is not None:
             return self._json(kind, postgresql_array(text))
         try:
@@ -186,8 +191,9 @@ class ValueConverter:
             raise located(error, where) from None
 
 
-def _accepts(kind: StateType, text: str) -> bool:
+def accepts(kind: StateType, value: Any) -> bool:
+    """Whether decoded JSON is a value of a type as it stands."""
     with suppress(*INVALID):
-        read(kind, text)
+        read(kind, value)
         return True
     return False

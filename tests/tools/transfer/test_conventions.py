@@ -1,4 +1,4 @@
-"""Tests that an imported value keeps its digits, its emptiness and its column, and that ambiguous files are refused."""
+"""Tests that an imported value keeps its digits, its emptiness and its column, and that ambiguous rows are refused."""
 
 from __future__ import annotations
 
@@ -44,6 +44,7 @@ class Thing(Document):
     address: Address | None = None
 """).encode()
 BERLIN = {"zone": ZoneInfo("Europe/Berlin")}
+FROM_1950 = {"years_from": 1950}
 NOON = 1_896_091_200_000
 """2030-01-31 12:00 UTC in the stored form, which is Unix milliseconds."""
 HOUR = 3_600_000
@@ -85,6 +86,11 @@ async def stored(text, column, **options):
         ("day", ["2/3/2030", "2.3.2030"], {"date_order": "mdy"}, ["2030-02-03"] * 2),
         ("day", ["2.3.2030", "2030/3/2", "20300302", "2-Mar-2030", "March 2, 2030"], {}, ["2030-03-02"] * 5),
         ("day", ["2030-01-31 00:00:00", "2030-01-31T00:00+01:00", "1896048000000"], {}, ["2030-01-31"] * 3),
+        ("day", ["7/15/18", "1/2/50", "1/2/49"], FROM_1950, ["2018-07-15", "1950-01-02", "2049-01-02"]),
+        ("day", ["2.3.30", "2-Mar-30", "2 March 30", "Mar 2, 30"], FROM_1950, ["2030-03-02"] * 4),
+        ("day", ["30/3/2", "30-03-02"], FROM_1950 | {"date_order": "ymd"}, ["2030-03-02"] * 2),
+        ("day", ["2/29/00"], FROM_1950, ["2000-02-29"]),
+        ("seen", ["1/31/30 1:00 PM", "31-Jan-30 13:00"], BERLIN | FROM_1950, [NOON] * 2),
         ("day", ["2030-01-30T23:00Z"], BERLIN, ["2030-01-31"]),
         ("seen", ["2030-01-31 12:00:00 UTC", "2030-01-31 13:00 +01", "2030-01-31t12:00z", str(NOON)], {}, [NOON] * 4),
         ("seen", ["Thu Jan 31 2030 13:00:00 GMT+0100", "January 31, 2030 at 1:00:00 PM UTC+1"], {}, [NOON] * 2),
@@ -135,7 +141,8 @@ async def test_a_json_value_is_read_by_its_type(column, given, value):
 @pytest.mark.parametrize(
     ("text", "notes"),
     [
-        ('key,note,count\na,,1\nb,"",1\nc, ,1\n', [None, "", " "]),
+        ('key,note,count\na,,1\nb,"",1\nc, ,1\n', [None, "", None]),
+        ('key,note,count\na,,1\nb," ",1\n', [None, " "]),
         ('key, name, note\na, "x""y", ""\nb, "", \n', ["", None]),
         ('"key","note","count"\n"a","","1"\n', [None]),
         ('"key","note","count"\n"a","NULL","NULL"\n', [None]),
@@ -149,21 +156,47 @@ async def test_a_missing_value_differs_from_text(text, notes):
 
 
 @pytest.mark.parametrize(
+    ("column", "doubtful", "clear", "options", "advice"),
+    [
+        ("price", "1,234", ["1"] * 300, {}, "--decimal . or --decimal ,"),
+        ("price", "1,234", ["2.5", "3,5"], {}, "--decimal"),
+        ("price", "1.234 €", ["1"], {}, "--decimal"),
+        ("count", "1.250", ["1"], {}, "--decimal"),
+        ("day", "1/2/2030", ["2030-01-31"], {}, "--date-order dmy or --date-order mdy"),
+        ("day", "1/2/2030", ["1/31/2030", "31/1/2030"], {}, "--date-order"),
+        ("day", "15/07/18", ["7/15/18"], FROM_1950, "--date-order dmy or --date-order ymd"),
+        ("day", "1/31/30", ["1/31/2030"], {}, "--years-from"),
+        ("day", "31-Jan-30", ["1/31/2030"], {}, "--years-from"),
+        ("seen", "2030-01-31 12:00", ["2030-01-31 12:00Z"], {}, "--zone"),
+        ("seen", "203001311200", [NOON], {}, "--unix-time"),
+        ("seen", "1896091200", [NOON], {}, "--unix-time"),
+    ],
+)
+async def test_an_ambiguous_value_refuses_only_its_row(column, doubtful, clear, options, advice):
+    states, (problem,) = await import_file(BUNDLE, table(column, doubtful, *clear).encode(), **options)
+    assert (len(states), problem.line) == (len(clear), 2)
+    assert advice in problem.cause
+
+
+@pytest.mark.parametrize(
+    ("text", "note"),
+    [
+        (table("count", "12.000"), "line 2: count: '12.000' is read as if the decimal separator is '.'; use --decimal"),
+        (table("price", "1.234", "2.5", "3,5"), "line 2: price: '1.234' is read as if the decimal separator is '.'"),
+        (table("day", "1.2.2030"), "line 2: day: '1.2.2030' is read as if the date order is 'dmy'"),
+        (table("note", "x", "NA", "NA"), "line 3: note: 'NA' is read as text; use --null 'NA'"),
+        ('"key","note","count"\n"a","NULL","1"\n', "line 2: note: 'NULL' is read as text; use --null 'NULL'"),
+    ],
+)
+async def test_one_note_names_an_assumption(text, note):
+    notes = []
+    _, problems = await import_file(BUNDLE, text.encode(), notes=notes)
+    assert (problems, [each[: len(note)] for each in notes]) == ([], [note])
+
+
+@pytest.mark.parametrize(
     ("text", "advice"),
     [
-        (table("price", *["1"] * 300, "1,234"), r"line 302: price: '1,234'.*--decimal"),
-        (table("price", "1.234", delimiter=";"), "--decimal"),
-        (table("price", "1.234", "2.5", "3,5"), "--decimal"),
-        (table("price", "1.234 €"), "--decimal"),
-        (table("count", "1.000"), "--decimal"),
-        (table("day", "2030-01-31", "1/2/2030"), "--date-order"),
-        (table("day", "1/2/2030", "1/31/2030", "31/1/2030"), "--date-order"),
-        (table("seen", "2030-01-31 12:00Z", "2030-01-31 12:00"), "--zone"),
-        (table("seen", "1/2/2030 12:00"), "(?s)--date-order.*--zone"),
-        (table("seen", "203001311200"), "--unix-time"),
-        (line("seen", 1896091200), "--unix-time"),
-        (table("note", "x", "NA"), "--null NA"),
-        ('"key","note","count"\n"a","NULL","1"\n', "--null NULL"),
         ("key\tnote\na\t\\N\nb\tx\\ty\n", "PostgreSQL's text format"),
         ("key,name,Name\na,b,c\n", "name is given twice"),
         ("key,name,key\na,b,c\n", "appears twice"),
@@ -173,7 +206,7 @@ async def test_a_missing_value_differs_from_text(text, notes):
     ],
     ids=lambda value: value[:50],
 )
-async def test_an_ambiguous_or_broken_file_is_refused_before_anything_is_written(text, advice):
+async def test_a_broken_file_is_refused_before_anything_is_written(text, advice):
     sent = {}
     with pytest.raises(WrongUsage, match=advice):
         await import_file(BUNDLE, text.encode(), sent)
@@ -187,8 +220,8 @@ async def test_an_ambiguous_or_broken_file_is_refused_before_anything_is_written
         (table("seen", "2030-10-27 02:30"), BERLIN, "occurs twice in Europe/Berlin"),
         (table("seen", "2030-01-31 12:00 IST"), BERLIN, "expected a valid date"),
         (table("day", "2030-01-31 12:00"), {}, "has a time of day"),
-        (table("day", "1/31/30"), {}, "century"),
-        (table("day", "31-Jan-30"), {}, "expected a valid date"),
+        (table("day", "2/29/00"), {"years_from": 1900}, "expected a valid date"),
+        (table("day", "30-Jan-31"), FROM_1950 | {"date_order": "ymd"}, "expected a valid date"),
         (table("day", "Jan 2030"), {}, "expected a valid date"),
         (table("day", "31/1/2030"), {"date_order": "mdy"}, "expected a valid date"),
         (table("price", "$1", "€1"), {}, "another currency"),
@@ -227,6 +260,44 @@ async def test_a_value_that_would_change_is_refused(text, options, cause):
 )
 async def test_an_exact_name_wins_over_a_similar_one(text, options, column, values):
     assert await stored(text, column, **options) == values
+
+
+@pytest.mark.parametrize(
+    ("text", "mapped", "values"),
+    [
+        (
+            "Sales\nkey,2018,Premiums ($)\na,1,$2.50\n",
+            {"2018": "count", "premiums ($)": "price"},
+            {"count": 1, "price": "2.50"},
+        ),
+        ('{"key": "a", "fields": {"Sales 2018": 1}}', {"sales_2018": "count"}, {"count": 1}),
+        ("key,name,note\na,x,y\n", {"name": "note", "note": "name"}, {"name": "y", "note": "x"}),
+        ("key,-1,1\na,2,3\n", {"-1": "count", "1": "id"}, {"count": 2, "id": 3}),
+        ("key,Tonic\na,D\n", {"Tonic": "key"}, {"key": "D"}),
+        ("key,count\na,1\n", {"key": "name"}, {"name": "a", "key": "unknown"}),
+        ('{"a": {"count": 1}}', {"key": "name"}, {"name": "a"}),
+        (",key\n5,a\n", {"": "id"}, {"id": 5}),
+    ],
+)
+async def test_a_column_can_be_mapped_to_any_field(text, mapped, values):
+    states, problems = await import_file(BUNDLE, text.encode(), mapped=mapped)
+    assert ({name: states["a"][name] for name in values}, problems) == (values, [])
+
+
+@pytest.mark.parametrize(
+    ("text", "options", "cause"),
+    [
+        (table("2018", 1), {}, "'2018' is not a field.*--map"),
+        (table("2018", 1), {"mapped": {"2019": "count"}}, "no column '2019'"),
+        (line("2018", 1), {"mapped": {"2019": "count"}}, "no column '2019'"),
+        (line("2018", 1), {"mapped": {"2018": "cuont"}}, "'cuont' is not a name"),
+        (table("2018", 1), {"mapped": {"2018": "count"}, "ignored": ("2018",)}, "both --map and --ignore"),
+        ("key,2018,count\na,1,2\n", {"mapped": {"2018": "count"}}, "count is given twice"),
+    ],
+)
+async def test_a_mapping_that_would_lose_a_column_is_refused(text, options, cause):
+    with pytest.raises(WrongUsage, match=cause):
+        await import_file(BUNDLE, text.encode(), **options)
 
 
 RECORDS = {"a": {"name": "box"}, "b": {"name": "bag"}}

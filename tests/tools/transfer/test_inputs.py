@@ -81,10 +81,17 @@ async def test_unambiguous_numbers_and_dates_are_converted(cells: str) -> None:
     assert (states["a"]["price"], states["a"]["born"]) == ("-2.5", "2024-02-01")
 
 
-@pytest.mark.parametrize(("first", "cause"), [("```jsonl", "code fence"), ("// exported", "comment")])
-async def test_text_above_json_lines_is_named(first: str, cause: str) -> None:
-    with pytest.raises(WrongUsage, match=cause):
-        await imported(f'{first}\n{{"key": "a"}}\n'.encode())
+@pytest.mark.parametrize("rows", ['{"key": "a"}', '[{"key": "a"}]', '[\n{"key": "a"}\n]'])
+@pytest.mark.parametrize("above", ["```json\n", "// exported\n\n# today\n", "/*\n * exported\n */\n", "/* exported */ "])
+async def test_text_above_json_is_named(above: str, rows: str) -> None:
+    with pytest.raises(WrongUsage, match="code fence" if "`" in above else "comment"):
+        await imported((above + rows).encode())
+
+
+@pytest.mark.parametrize("above", ["// exported", "# exported\n[draft]", "/* exported"])
+async def test_a_comment_above_csv_is_a_title(above: str) -> None:
+    states, problems = await imported(f"{above}\nkey,visits\na,1\n".encode())
+    assert (list(states), problems) == (["a"], [])
 
 
 async def test_options_resolve_ambiguous_numbers_and_unknown_columns() -> None:

@@ -76,8 +76,10 @@ async def test_a_space_arrives_whole_and_importing_it_again_changes_nothing(tmp_
         await live.deploy_bundle("box", from_source(SOURCE).encode())
         (tmp_path / "rows.csv").write_text("key;number\na;1\nb;2\nc;-1\na;4\nd;x\n")
         assert await imported("box", "rows.csv", "--dry-run") == (2, 0, [4, 5, 6])
-        for flag in ("--zone", "--date-order", "--unix-time", "--decimal"):
+        for flag in ("--zone", "--date-order", "--unix-time", "--decimal", "--map"):
             assert flag in (await moot("space", "import", "box", "rows.csv", flag, "x")).json["error"]["message"]
+        (tmp_path / "named.csv").write_text("key;x=1\na;1\n")
+        assert await imported("box", "named.csv", "--map", "x=1=number", "--years-from", "1950", "--dry-run") == (1, 0, [])
         assert await imported("box", "rows.csv", "--zone", "Europe/Berlin", "--null", "") == (2, 0, [4, 5, 6])
         film = await client.upload("box", "a", bytes(range(256)) * 2_500)
         await client.send("box", "a", "hang", {"film": film})
