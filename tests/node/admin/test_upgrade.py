@@ -31,4 +31,4 @@ async def test_an_upgrade_is_finished_only_when_no_older_node_or_router_is_conne
     assert client.node.core.metadata.semantics == 1
     del routers["r1+0a"]
     assert [await finish_upgrade(context, {}) for _ in range(2)] == [{"changed": True}, {"changed": False}]
-    assert client.node.core.metadata.semantics == 5
+    assert client.node.core.metadata.semantics == PROTOCOL_VERSION_MAX

@@ -16,6 +16,7 @@ from cluster.shard.model.cluster_metadata import EVERYTHING_HELD, ClusterMetadat
 from cluster.shard.model.code import program_cache
 from cluster.shard.model.code.deployments import Space
 from cluster.shard.model.code.program_cache import ProgramCache
+from cluster.shard.model.entries import SEMANTICS
 from cluster.shard.system import program as system
 from cluster.shard.system.chunked_deploy import PART_BYTES_MAX
 from cluster.shard.system.program import OPERATOR, SystemProgram, bundle_hash
@@ -232,7 +233,7 @@ def test_log_version_4_begins_when_protocol_4_is_required() -> None:
     assert [ClusterMetadata(bundle_format=number).semantics for number in (1, 2, 3, 4)] == [1, 2, 3, 4]
     assert ClusterMetadata(protocol=3).semantics == 3
     with pytest.raises(InvalidPayload):
-        run(program, instance, "require", protocol=6)
+        run(program, instance, "require", protocol=SEMANTICS + 1)
 
 
 @pytest.mark.parametrize(("protocol", "at", "kept"), [(4, 500, True), (4, 2000, False), (3, 500, False)])

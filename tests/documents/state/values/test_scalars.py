@@ -24,7 +24,8 @@ from cluster.documents.wasm.type_parser import parse_type
 from cluster.replay.altered_values import another
 from cluster.simulate.importing import load
 from cluster.tools.stubs.python import python_stub
-from cluster.tools.transfer.conventions import Conventions
+from cluster.tools.transfer.conventions import Convention, Conventions
+from cluster.tools.transfer.nulls import Nulls
 from cluster.tools.transfer.rows import Cell
 from cluster.tools.transfer.values import ValueConverter
 from tests.documents.conftest import loaded
@@ -117,7 +118,8 @@ def test_an_audit_finds_another_valid_value(kind):
 
 @every_scalar
 def test_a_csv_cell_is_imported(kind):
-    converter = ValueConverter(Conventions(decimal=".", date_order="", zone=None, unix_time="", null=None), ",")
+    decimal, date_order = Convention("numbers", "--decimal", "."), Convention("dates", "--date-order", "")
+    converter = ValueConverter(Conventions(decimal, date_order, Nulls(None), zone=None, unix_time="", years_from=None), ",")
     cell = Cell(json.dumps(kind.example).strip('"'), is_quoted=False)
     assert read(kind, converter.convert(1, Parameter("value", kind, required=True), cell)) == kind.from_json(kind.example)
 
