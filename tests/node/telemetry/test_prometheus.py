@@ -54,7 +54,7 @@ async def test_a_node_reports_its_state_and_activity(tmp_path: Path) -> None:
         await live.deploy("ledger", LEDGER)
 
         async def settled() -> dict[str, float] | None:
-            """A new cluster of one runs four commands: creation, the initial version, its node's registration and the deployment.
+            """A new cluster of one runs four commands: creation, the initial version, registration and the deployment.
 
             On a busy machine the deployment is not the last.
             """
