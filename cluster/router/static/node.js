@@ -8,15 +8,22 @@ export * from "./moot.js";
 
 const UNTRUSTED = /CERT|^UNABLE_TO_VERIFY/; // the codes of the TLS errors that retrying does not cure
 
-/** The WebSocket class of the package `ws`, set up to trust this CA, or undefined if the package is not installed. */
-function socketOfWs(ca, servername) {
-  let Socket;
+/** The package `ws`, or undefined if it is missing. */
+function ws() {
   try {
-    Socket = createRequire(import.meta.url)("ws");
+    return require("ws"); // `require` exists only in a bundle, and this is the form that bundlers follow
+  } catch {}
+  try {
+    return import.meta.url && createRequire(import.meta.url)("ws"); // a CommonJS bundle has no URL
   } catch (error) {
-    if (error.code === "MODULE_NOT_FOUND") return undefined;
-    throw error;
+    if (error.code !== "MODULE_NOT_FOUND") throw error;
   }
+}
+
+/** The WebSocket class of the package `ws`, set up to trust this CA, or undefined if the package is missing. */
+function socketOfWs(ca, servername) {
+  const Socket = ws();
+  if (!Socket) return undefined;
   return class extends Socket {
     constructor(url, protocol) {
       super(url, protocol, { ca, servername, perMessageDeflate: false });
@@ -32,6 +39,7 @@ export class NodeClient extends Client {
     if (options.token && typeof options.token !== "function") throw new TypeError("`token` must be a function, such as `() => token`");
     super({ ...options, url, WebSocket });
     this.actingAs = actingAs;
+    this.tls = { ...(ca && { ca }), ...(serverName && { servername: serverName }) };
   }
 
   begin(link) {
@@ -41,7 +49,9 @@ export class NodeClient extends Client {
 
   dial(url) {
     if (this.Socket) return super.dial(url);
-    const message = "the client needs the package `ws` for its WebSocket: run `npm install ws`, or pass the option `WebSocket`";
+    const message =
+      "the client needs the package `ws` for its WebSocket: run `npm install ws`, or pass the option `WebSocket`. " +
+      "An ES module bundle must also define `require`";
     this.end({ reason: "UNAVAILABLE", message, applied: "no" });
   }
 

@@ -33,6 +33,7 @@ It works with clusters of this release and later ones. `moot-client/vite` is a p
 docs/authoring/browser.md in Moot's manual. `moot-client/document` and `moot-client/test` are for documents in TypeScript:
 docs/authoring/typescript.md.
 """
+NODE: Final = ("node.js", "backend.js", "backend.d.ts", "grpc.js", "protobuf.js")
 PLUGIN: Final = ("vite.js", "vite.d.ts")
 HOOKS: Final = ("react.js", "react.d.ts")
 DOCUMENT: Final = "document"
@@ -49,7 +50,7 @@ def write_package(folder: Path) -> None:
 def package_files() -> dict[str, bytes]:
     """The contents of the package, by file name."""
     static = resources.files("cluster.router") / "static"
-    modules = [*(static / "moot").iterdir(), *(static / name for name in ("node.js", *PLUGIN, *HOOKS))]
+    modules = [*(static / "moot").iterdir(), *(static / name for name in (*NODE, *PLUGIN, *HOOKS))]
     files = {file.name: file.read_bytes() for file in modules if file.is_file()}
     library = (
         file for file in resources.files("cluster.documents.typescript").iterdir() if file.name.endswith((".js", ".d.ts"))
@@ -71,13 +72,16 @@ def package_files() -> dict[str, bytes]:
             "./ai/document": _entry("ai/document"),
             "./ai/react": _entry("ai/react"),
             "./ai/worker": _entry("ai/worker"),
+            "./backend": _entry("backend"),
             "./vite": _entry("vite"),
             "./react": _entry("react"),
             "./document": _entry(f"{DOCUMENT}/document"),
             "./test": _entry(f"{DOCUMENT}/test"),
             "./worker": _entry("worker/worker"),
             "./yjs": _entry("yjs/provider"),
+            "./yjs/backend": _entry("yjs/backend"),
             "./yjs/document": _entry("yjs/document"),
+            "./yjs/worker": _entry("yjs/worker"),
         },
         "types": entry["types"],
         "files": sorted(files),

@@ -1,6 +1,6 @@
 // Merges a snapshot and later updates into a new snapshot. It has no imports, so that any JavaScript host can run it.
 //
-// Invariant: the result has the content of every update that Yjs accepts, and nothing of an update that Yjs rejects.
+// Invariant: the result has the content of every update that Yjs accepts, and nothing that Yjs applied in a call that failed.
 
 /**
  * Returns the new snapshot. It keeps updates whose predecessors are missing. Throws if Yjs cannot load the old snapshot.
@@ -23,7 +23,8 @@ export function snapshotOf(Y, snapshot, updates, { gc = true } = {}) {
  * integrated content, and an update that has to wait is tried again by itself. Otherwise the predecessor would get the blame.
  */
 function withoutRejected(Y, old, updates, gc) {
-  let base = integrated(Y, old, gc), waiting = [...old, ...updates], before;
+  let base = integrated(Y, old, gc), before;
+  let waiting = [...old.flatMap((snapshot) => waitingIn(Y, snapshot, base.update)), ...updates];
   const add = (some) => {
     const next = attempt(() => integrated(Y, [base.update, ...some], gc));
     if (next) return (base = next).isComplete ? [] : some;
@@ -35,6 +36,13 @@ function withoutRejected(Y, old, updates, gc) {
     waiting = add(waiting);
   } while (waiting.length > 0 && base.clocks > before);
   return [base.update, ...waiting];
+}
+
+/** Returns what a snapshot has beyond its integrated content: the deletions, and one update for each client, to be judged alone. */
+function waitingIn(Y, snapshot, content) {
+  const rest = Y.diffUpdate(snapshot, Y.encodeStateVectorFromUpdate(content)), ends = Y.parseUpdateMeta(rest).to;
+  const only = (client) => Y.diffUpdate(rest, Y.encodeStateVector(new Map([...ends].filter(([other]) => other !== client))));
+  return [undefined, ...ends.keys()].map(only);
 }
 
 /** Returns the content that does not wait for a predecessor, whether that is all, and a number that grows with the content. */

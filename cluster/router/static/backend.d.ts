@@ -1,0 +1,38 @@
+// Type declarations for "moot-client/backend": feeds and page tokens, in Node.js. Both use gRPC, at the client's address.
+
+import type { Client } from "./moot.js";
+
+/** A change in a feed. V is the record that the documents export. */
+export interface FeedChange<V = any> {
+  /** The document's key. */
+  readonly document: string;
+  /** The document's export, or null if it is excluded or deleted. */
+  readonly value: V | null;
+  /** The token from which to resume once this change has been processed. */
+  readonly after: string;
+}
+
+/**
+ * Yields the values that a space's documents export to an aggregate: first each document's current value, then its updates. It
+ * waits while the cluster is unreachable, and ends when the client is closed or `signal` is aborted. Throws `Refused` if an error
+ * is not retryable.
+ * @param options `after` resumes from an earlier change. Changes may then be repeated, but are never lost.
+ */
+export function feed<V = any>(
+  client: Client,
+  space: string,
+  aggregate: string,
+  options?: { after?: string; signal?: AbortSignal },
+): AsyncGenerator<FeedChange<V>, void>;
+
+export interface TokenRequest {
+  /** The user whom the token identifies, such as "17@acme". */
+  principal: string;
+  /** The token's lifetime. */
+  durationMs: number;
+  /** The spaces to which the token is restricted. Default: all that the client may use. */
+  spaces?: string[];
+}
+
+/** Issues a token with which a user's page connects to a secure cluster. The client needs the role `delegate`. */
+export function createToken(client: Client, request: TokenRequest): Promise<{ token: string; expires: Date }>;
