@@ -671,6 +671,11 @@ class Presence(Protocol):
         """The name of the field."""
         ...
 
+    @property
+    def is_mutual(self) -> bool:
+        """Whether a policy restricts the field, and only the viewers that it admits may appear in it."""
+        ...
+
     def presented(self, payload: bytes) -> bytes:
         """Return the canonical form of a connection's presence value. Raises InvalidPayload or TooLarge."""
         ...

@@ -539,6 +539,14 @@ class DocumentInstance:
         """See runtime.Presence."""
         return self._presence.name
 
+    @property
+    def is_mutual(self) -> bool:
+        """See runtime.Presence."""
+        # Code of earlier editions may collect values that only a host sees. The Yjs base classes never did.
+        field = self._presence
+        is_awareness = (field.name, field.type.record.__name__) == ("awareness", "YAwareness")
+        return field.policy is not None and (self._program.declaration.semantics >= 6 or is_awareness)
+
     def presented(self, payload: bytes) -> bytes:
         """See runtime.Presence."""
         return self._presence.canonical(payload)

@@ -57,6 +57,7 @@ class Viewer:
     does not reflect the data sent to the group.
     session: the client's session, if the client can resume this watch at another gateway.
     presented: the last presence value that the client set through this watch.
+    withheld: whether that value is not shown, because the field's policy denies the viewer or has yet to run for it.
     """
 
     stream: StreamKey
@@ -76,6 +77,7 @@ class Viewer:
     late: bool = False
     session: bytes = b""
     presented: bytes = b""
+    withheld: bool = False
 
     @property
     def connection(self) -> str:
