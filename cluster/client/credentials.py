@@ -31,7 +31,7 @@ from typing import Final
 import msgspec
 
 from cluster.client.context_file import Context, ContextInvalid, check_certificate, check_no_url
-from cluster.errors import PASSING, Applied, TokenExpired, Unauthenticated, Unavailable
+from cluster.errors import PASSING, Applied, PermissionDenied, TokenExpired, Unauthenticated, Unavailable
 from cluster.foundation.decoding import UNDECODABLE
 from cluster.foundation.guests import GUEST_TOKEN, guest_of
 from cluster.foundation.text_files import plain_pem, text_of
@@ -158,7 +158,9 @@ class Credentials:
         return True
 
     def is_final(self, error: Exception) -> bool:
-        """Whether retrying is pointless, because the token is invalid and cannot be refreshed."""
+        """Whether retrying is pointless, because the token is invalid or denied, and cannot be refreshed."""
+        if isinstance(error, PermissionDenied):
+            return isinstance(self._token, str)
         if not isinstance(error, Unauthenticated) or error.applied is Applied.UNKNOWN:  # the latter comes from a proxy
             return False
         return isinstance(self._token, str) and error.details.get("cause") not in PASSING
@@ -221,8 +223,9 @@ class DelegatedCredentials(Credentials):
         return self._own.refused(metadata[:-1], error)
 
     def is_final(self, error: Exception) -> bool:
-        """Like Credentials.is_final, but also true if the client has lost its delegate role."""
-        return self._own.is_final(error) or (isinstance(error, Unauthenticated) and error.details.get("cause") == "header")
+        """Like Credentials.is_final, but also true if the client may no longer act for the user."""
+        is_no_delegate = isinstance(error, Unauthenticated) and error.details.get("cause") == "header"
+        return is_no_delegate or isinstance(error, PermissionDenied) or self._own.is_final(error)
 
 
 def credentials_of(

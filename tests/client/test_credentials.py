@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from cluster.client import HandshakeFailed, Settings, connect, credentials
 from cluster.client.connection import driver, token_refresh
@@ -19,13 +20,14 @@ from cluster.client.connection.handshake import plain_fallback
 from cluster.client.context_file import Context
 from cluster.client.contexts import Contexts
 from cluster.client.credentials import Claims, Credentials, claims_of
-from cluster.errors import ConfigurationInvalid, Unauthenticated, Unavailable
+from cluster.errors import ConfigurationInvalid, PermissionDenied, Unauthenticated, Unavailable
+from cluster.foundation.access import Grant, Role
 from cluster.foundation.guests import guest_of
 from cluster.foundation.security.secrets import Secrets
 from cluster.foundation.security.tokens import TokenSigner
 from cluster.router.auth.stream_token import StreamToken
 from tests.client.cluster_of_gateways import Relay, gateways
-from tests.client.secure_gateway import secure_gateway
+from tests.client.secure_gateway import ACCESS, secure_gateway
 from tests.router.serving import eventually
 
 ALICE = "alice@acme"
@@ -236,6 +238,25 @@ async def test_a_client_with_an_expired_token_fails_instead_of_waiting() -> None
                 await asyncio.wait_for(anext(waiting), 10)
         with pytest.raises(Unauthenticated, match="expired"):
             await client.send("text", "a", "echo")
+
+
+@pytest.mark.parametrize("has_page_token", [True, False])
+async def test_a_watch_fails_when_a_delegate_may_no_longer_act_for_its_user(monkeypatch, has_page_token):
+    async with (
+        secure_gateway() as gateway,
+        connect(gateway.address, token=lambda: gateway.token("shop@acme"), ca=gateway.ca, settings=QUICK) as shop,
+    ):
+        own = [("authorization", f"Bearer {gateway.token('shop@acme')}")]
+        token, _ = gateway.identity.delegated_token("", own, "ann@acme", 600, ["text"])
+        ann = shop.acting_as(token=token) if has_page_token else shop.acting_as("ann@acme")
+        await ann.create("text", "a")
+        watch = ann.watch("text", "a")
+        await anext(watch)
+        granted = replace(ACCESS, grants=(*ACCESS.grants, Grant("ann@acme", Role.OBSERVER)))
+        monkeypatch.setattr("tests.client.secure_gateway.ACCESS", granted)
+        gateway.identity.learn()
+        with pytest.raises(PermissionDenied, match="has a role"):
+            await asyncio.wait_for(anext(watch), 30)
 
 
 @pytest.mark.parametrize(
