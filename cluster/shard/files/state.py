@@ -14,7 +14,7 @@ batch is written.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from contextlib import suppress
 from typing import Final
 
@@ -147,6 +147,14 @@ class Files:
     def promised(self, name: Name) -> dict[str, int]:
         """Return the files that this node has promised to retain for a document, with their sizes."""
         return {hold.hash: hold.size for hold in self._of.get(name, NO_ENTRIES).values()}
+
+    def replaced(self, name: Name, referenced: Container[str]) -> int:
+        """Return the size of the files in `promised` that the document has referenced, and no longer does."""
+        holds = self._of.get(name, NO_ENTRIES).values()
+        awaited = {hold.hash for hold in holds if hold.upload not in self._named}
+        return sum(
+            {hold.hash: hold.size for hold in holds if hold.hash not in referenced and hold.hash not in awaited}.values()
+        )
 
     def unnamed_in(self, name: Name, holder: str) -> int:
         """Return the size of a `quota_holder`'s uploads for a document that the document does not reference yet."""

@@ -29,6 +29,10 @@ from cluster.shard.storage.files import StoredFile, part_bytes
 
 UNNAMED_BYTES_MAX: Final = 256 * 1024 * 1024
 """The limit on unreferenced uploaded bytes per `quota_holder` and node. All anonymous clients count as one principal."""
+REPLACED_QUOTAS: Final = 3
+"""The allowance for a document's replaced files, as a multiple of `files_bytes_max`. They stay on disk for the rest of their
+hour, but must not block a document that keeps rewriting one file, such as a snapshot.
+"""
 UPLOADS_MAX: Final = 64
 UPLOADS_OF_ONE_MAX: Final = 8
 RESERVED_SLOTS: Final = 32
@@ -122,7 +126,8 @@ class Uploads:
         files_max = FILES_BYTES if settings is None or settings.files_bytes_max is None else settings.files_bytes_max
         promised = self._files.promised(name)
         arriving = sum(upload.size for (document, _), upload in self._open.items() if document == name)
-        free = files_max - sum({**referenced, **promised}.values()) - arriving - size
+        exempt = min(self._files.replaced(name, referenced), REPLACED_QUOTAS * files_max)
+        free = files_max + exempt - sum({**referenced, **promised}.values()) - arriving - size
         if free < 0:
             raise TooLarge(f"a document's files must not exceed {files_max} bytes in total", limit="files_bytes_max")
         holder = quota_holder(who, operation.space)

@@ -316,6 +316,15 @@ def test_unreferenced_files_leave_capacity_for_others_in_the_document(monkeypatc
     assert hang(client, "wall", "a", first).failure is None
 
 
+def test_replaced_files_have_an_allowance_of_their_own(monkeypatch: pytest.MonkeyPatch) -> None:
+    size = len(film(1))
+    monkeypatch.setattr(uploads, "FILES_BYTES", 2 * size)
+    _, client = opened()
+    for number in range(1 + 2 * uploads.REPLACED_QUOTAS + 1):
+        assert hang(client, "wall", "a", uploaded(client, "wall", film(number))).failure is None
+    assert failure_of(begin(client, "wall", size)[1]).details["limit"] == "files_bytes_max", "the disk usage stays bounded"
+
+
 def test_a_few_principals_cannot_take_all_slots_and_a_stalled_upload_is_evicted() -> None:
     engine = MemoryEngine()
     arriving, numbers = uploads.Uploads(Files(engine)), itertools.count()
