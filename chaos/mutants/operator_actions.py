@@ -60,6 +60,20 @@ def repair_not_remembered(patch: Patch) -> None:
     original_record = patch.set(SessionTable, "record", record)
 
 
+@mutant("a restore stays in its epoch, so clients do not resynchronize", OPERATOR_EDITS)
+def restore_in_the_same_epoch(patch: Patch) -> None:
+    patch.set(LiveDocument, "continue_in", lambda live, epoch: None)
+
+
+@mutant("a restore discards the sessions, so a retry repeats a message that it has undone", OPERATOR_EDITS)
+def restore_forgets_sessions(patch: Patch) -> None:
+    def continue_in(live: LiveDocument, epoch: int) -> None:
+        original(live, epoch)
+        live.sessions = SessionTable()
+
+    original = patch.set(LiveDocument, "continue_in", continue_in)
+
+
 @mutant("a fork keeps the alarms and asks of its source", OPERATOR_EDITS)
 def fork_rings_too(patch: Patch) -> None:
     patch.set(forks, "disarmed", lambda state: state)

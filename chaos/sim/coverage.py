@@ -147,6 +147,7 @@ MARKS: dict[str, str] = {
     "restarts": "a process restarted",
     "rival_leaders": "a leader was elected while another still acted as leader",
     "snapshots_installed": "a replica's state was replaced by a snapshot",
+    "states_restored": "an operator restored a document's state, which started a new epoch",
     "spaces_deployed_in_parts": "code was deployed in chunks during faults",
     "spaces_deployed_late": "code was deployed during faults",
     "thaws": "a frozen document was thawed with the state of one replica",

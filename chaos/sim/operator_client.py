@@ -10,6 +10,7 @@ import msgspec
 
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
+from cluster.errors import OutcomeUnknown
 from cluster.foundation.session.operations import Kind, Operation, Reply
 
 if TYPE_CHECKING:
@@ -49,15 +50,19 @@ class OperatorClient:
         *,
         refusal: str = "",
         space: str = "counter",
+        identity: bytes = b"",
+        is_repeat: bool = False,
     ) -> None:
         """Retry an operation until it gets a response, check the response, and call `then`.
 
         place: the expected position.
         answer: the expected payload.
         refusal: the expected error reason, if the operation must fail without any effect.
+        identity: the idempotency key, if it is not a new one.
+        is_repeat: whether the operation has already been acknowledged.
         """
         self.open += 1
-        body, identity = msgspec.json.encode(payload), self._source.randbytes(16)
+        body, identity = msgspec.json.encode(payload), identity or self._source.randbytes(16)
 
         def start() -> None:
             operation = Operation(0, kind, space, key, self._who, channel, body, identity)
@@ -69,6 +74,10 @@ class OperatorClient:
                 self._world.after(AGAIN_MS, "call", start)
                 return
             what = f"{kind.name} of {key} at {place[0]}.{place[1]}"
+            if is_repeat and failure is not None and failure.reason == OutcomeUnknown.reason:
+                self.open -= 1  # the document has evicted the key, and has not run the operation again
+                then(reply)
+                return
             if refusal and (failure is None or failure.reason == refusal):
                 if failure is None:
                     raise Violation(
@@ -84,7 +93,7 @@ class OperatorClient:
             if answer is not None and reply.payload != answer:
                 raise Violation(self._checker, f"{what} returned {reply.payload!r} instead of {answer!r}")
             self.open -= 1
-            self.at[key] = place
+            self.at[key] = max(place, self.at.get(key, place))
             then(reply)
 
         start()

@@ -2,7 +2,8 @@
 
 No client writes to these documents, so every response is predictable. The next message sees the result of a repair, positions
 are consecutive, and no request runs twice however often it is retried. A request whose precondition fails is rejected and
-changes nothing.
+changes nothing. A restore starts the next epoch, and a patch does not. The retry of a message that a restore has undone
+receives its original response.
 
 The operator also forks a document with a pending alarm, and documents with messages in flight. In a fork, the alarm must not
 fire, no message is resent, and no flow continues. The general checkers compare replicas, checkpoints and views.
@@ -11,6 +12,7 @@ fire, no message is resent, and no flow continues. The general checkers compare 
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -19,9 +21,11 @@ from chaos.checkers.observer import Observer
 from chaos.plans.faults import SAFETY_MS
 from chaos.plans.operations import ScheduledOperation
 from chaos.sim.operator_client import AGAIN_MS, OperatorClient
+from cluster.documents.runtime import RESTORE_CHANNEL
 from cluster.foundation.session.operations import Kind, Reply
 from cluster.ids import Principal
 from cluster.shard.model.document import LiveDocument
+from cluster.shard.model.entries import RULES
 
 if TYPE_CHECKING:
     from chaos.sim.world import World
@@ -36,6 +40,7 @@ AMISS = 0.3
 """Share of repairs that are preceded by one with a stale position."""
 STEPS = 14
 FORKED_AT = 9
+RESTORED_AT = (5, 11)
 PAUSE_MS = (5.0, 250.0)
 _WHO = str(Principal("mender", "sim"))
 
@@ -55,6 +60,8 @@ class OperatorEdits(Observer):
         self._total = 0
         self._code = ""
         self._word = ""
+        self._add: Callable[..., None]
+        """Sends the last message again, with the same idempotency key."""
         self._orders = OperatorClient(world, self._source, _WHO, "by hand")
         self._at, self._ask = self._orders.at, self._orders.ask
 
@@ -101,6 +108,8 @@ class OperatorEdits(Observer):
                 "state": msgspec.msgpack.encode({"total": self._total, "value": self._word}),
             }
             self._ask(Kind.FORK, FORK, "", order, (1, index + 1), lambda reply: self._forked(order, reply))
+        elif self._steps in RESTORED_AT and self._restores_start_epochs():
+            self._restore()
         elif self._steps % 2:
             self._total = self._steps * 1000
             self._word = f"by hand {self._steps}"
@@ -118,7 +127,28 @@ class OperatorEdits(Observer):
                 repair(Reply(0))
         else:
             self._total += 1
-            self._ask(Kind.SEND, KEY, "add", {"amount": 1}, (epoch, index + 1), self._pause, str(self._total).encode())
+            place, total, identity = (epoch, index + 1), str(self._total).encode(), self._source.randbytes(16)
+            self._add = partial(self._ask, Kind.SEND, KEY, "add", {"amount": 1}, place, answer=total, identity=identity)
+            self._add(self._pause)
+
+    def _restores_start_epochs(self) -> bool:
+        """Whether any leader would log a restore under that rule."""
+        nodes = list(self.world.running())
+        all_run = len(nodes) == len(self.world.nodes)
+        return all_run and all(RULES[node.core.metadata.semantics].rewinds for node in nodes)
+
+    def _restore(self) -> None:
+        """Take back the last message, and then retry that message."""
+        epoch, index = self._at[KEY]
+        self._total -= 1
+        state = {"code": self._code, "encoded": msgspec.msgpack.encode({"total": self._total, "value": self._word}), "kept": []}
+        order = {"patch": [], "reason": "a fault", "expect": [epoch, index], "state": state}
+
+        def restored(reply: Reply) -> None:
+            self.world.marks["states_restored"] += 1
+            self._add(self._repaired, is_repeat=True)
+
+        self._ask(Kind.REPAIR, KEY, RESTORE_CHANNEL, order, (epoch + 1, index + 1), restored)
 
     def _repaired(self, reply: Reply) -> None:
         self.world.marks["repairs"] += 1

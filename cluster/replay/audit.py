@@ -28,7 +28,7 @@ from cluster.errors import InvalidRequest
 from cluster.foundation.decoding import UNDECODABLE
 from cluster.ids import Position, Principal
 from cluster.replay.altered_values import another
-from cluster.replay.file import position_of
+from cluster.replay.file import epoch_at, position_of
 from cluster.replay.timeline import states, steps
 from cluster.replay.verify import Replay
 from cluster.replay.what_if import WhatIf
@@ -97,7 +97,7 @@ def audit(exported: dict[str, Any], who: Principal, index: int, payload: str | N
 
     Raises InvalidRequest if the command does not exist or its payload cannot be changed, or any error from `timeline.steps`.
     """
-    wanted = epoch or max((row["position"]["epoch"] for row in exported["commands"]), default=0)
+    wanted = epoch or epoch_at(exported, index, max((row["position"]["epoch"] for row in exported["commands"]), default=0))
     changed_at = Position(wanted, index)
     place = next((number for number, row in enumerate(exported["commands"]) if position_of(row) == changed_at), None)
     if place is None:

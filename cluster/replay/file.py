@@ -8,6 +8,7 @@ the document's checkpoint from before the remaining ones. A redacted export has 
 from __future__ import annotations
 
 import base64
+from collections.abc import Container
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -18,6 +19,7 @@ from cluster.errors import InvalidRequest
 from cluster.foundation.text_files import json_of
 from cluster.ids import DocumentId, Position
 from cluster.shard.apply.aborts import abort_in
+from cluster.shard.model.document import decode_head
 from cluster.shard.model.entries import Abort, CommandKind, HistoryRow, command_seed
 from cluster.v1 import admin_pb2
 
@@ -146,6 +148,23 @@ def command_row(command: Any) -> dict[str, Any]:
 def position_of(row: dict[str, Any]) -> Position:
     """Return the position of an exported command."""
     return Position(row["position"]["epoch"], row["position"]["index"])
+
+
+def epoch_at(exported: dict[str, Any], index: int, latest: int) -> int:
+    """Return the epoch that an index without one refers to: `latest`, unless the index precedes the restore that started it.
+
+    The index continues across a restore, so it stays unambiguous. Index 0 means the end of the history.
+    """
+    firsts = {position_of(row).epoch: row for row in reversed(exported["commands"])}
+    epochs = {*firsts, decode_head(base64.b64decode(exported["record"])).epoch} if "record" in exported else firsts
+    while latest in firsts and starts_by_restore(firsts[latest], epochs) and 0 < index < position_of(firsts[latest]).index:
+        latest -= 1
+    return latest
+
+
+def starts_by_restore(first: dict[str, Any], epochs: Container[int]) -> bool:
+    """Return whether the first command of an epoch is a restore that ended another of these epochs."""
+    return first["kind"] == "repair" and position_of(first).epoch - 1 in epochs
 
 
 def limits_of(row: dict[str, Any]) -> Limits | None:

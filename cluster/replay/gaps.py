@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 from cluster.errors import HistoryGap
 from cluster.ids import Position
-from cluster.replay.file import abort_of_row, position_of
+from cluster.replay.file import abort_of_row, epoch_at, position_of
 from cluster.replay.timeline import cut
 from cluster.replay.verify import reading
 from cluster.shard.model.document import decode_head
@@ -66,7 +66,7 @@ def gaps_in(rows: Sequence[Row], after: Position | None = None, end: Position | 
 def replayable(exported: Row, epoch: int = 0, index: int = 0) -> tuple[Row, list[Gap]]:
     """Return the contiguous part of a history that leads to a position, and the gaps outside that part.
 
-    Epoch 0 means the current epoch, and index 0 means the epoch's end. Raises HistoryGap if the position depends on a gap.
+    For epoch 0, see `epoch_at`. Index 0 means the epoch's end. Raises HistoryGap if the position depends on a gap.
     """
     with reading():
         rows, end = exported["commands"], position_of(exported)
@@ -75,7 +75,8 @@ def replayable(exported: Row, epoch: int = 0, index: int = 0) -> tuple[Row, list
     if not gaps:
         return exported, gaps
     last_epoch = position_of(rows[-1]).epoch if rows else gaps[0].first.epoch
-    wanted = Position(epoch or (last_epoch if _is_same_epoch(last_epoch, end.epoch) else end.epoch), index or sys.maxsize)
+    latest = last_epoch if _is_same_epoch(last_epoch, end.epoch) else end.epoch
+    wanted = Position(epoch or epoch_at(exported, index, latest), index or sys.maxsize)
     if later := [gap.first for gap in gaps if wanted < gap.first]:
         exported = cut(exported, Position(later[0].epoch, later[0].index - 1)) | {"whole": False, "chain": ""}
     if earlier := [gap for gap in gaps if gap.first <= wanted]:

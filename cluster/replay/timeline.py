@@ -20,7 +20,7 @@ from cluster.documents.state.patches.differences import diff
 from cluster.documents.state.patches.patch import same, steps_of
 from cluster.errors import InvalidRequest, PermissionDenied, PositionMoved, UnknownDocument
 from cluster.ids import Position, Principal
-from cluster.replay.file import position_of
+from cluster.replay.file import epoch_at, position_of
 from cluster.replay.redacted_export import NO_SEED, seen_past
 from cluster.replay.verify import Replay, instance_in, reading
 from cluster.shard.model.document import LiveDocument
@@ -117,11 +117,11 @@ def _existing(exported: dict[str, Any], position: Position, instance: DocumentIn
 
 
 def at(exported: dict[str, Any], index: int, epoch: int = 0) -> tuple[Position, DocumentInstance]:
-    """Return the document at an index of an epoch. Epoch 0 means the last epoch, and index 0 means the epoch's end.
+    """Return the document at an index of an epoch. For epoch 0, see `epoch_at`. Index 0 means the epoch's end.
 
     Raises UnknownDocument if the position does not exist or the document did not exist there, or any error from `steps`.
     """
-    wanted = epoch or _last_epoch(exported)
+    wanted = epoch or _epoch_at(exported, index)
     if "seen" in exported:
         return _seen_at(exported, index, epoch)
     reached: tuple[Position, DocumentInstance | None] | None = None
@@ -137,9 +137,9 @@ def _no_position(exported: dict[str, Any], epoch: int, index: int) -> UnknownDoc
     return UnknownDocument(f"{exported['document']} has no position {epoch}.{index} in this history{begins}")
 
 
-def _last_epoch(exported: dict[str, Any]) -> int:
+def _epoch_at(exported: dict[str, Any], index: int) -> int:
     epochs = [row["position"]["epoch"] for row in exported["commands"]]
-    return max(epochs) if epochs else _begun(exported).live.epoch
+    return epoch_at(exported, index, max(epochs)) if epochs else _begun(exported).live.epoch
 
 
 def _seen_at(exported: dict[str, Any], index: int, epoch: int) -> tuple[Position, DocumentInstance]:
@@ -241,13 +241,15 @@ def difference(
     """Return the changes between two indexes as a JSON Patch of the view for `who`. Raises like `at` and `shown`."""
     old: tuple[Position, dict[str, Any]] | None = None
     reached: tuple[Position, DocumentInstance | None] | None = None
-    wanted = epoch or _last_epoch(exported)
+    start, wanted = Position(epoch or _epoch_at(exported, first), first), epoch or _epoch_at(exported, last)
     for reached in _states_until(exported, wanted, last):
         position, instance = reached
-        if position == Position(wanted, first) and instance is not None:
+        if position == start and instance is not None:
             old = (position, shown(instance, who))
-    if old is None or reached is None or (last and reached[0].index != last):
-        raise _no_position(exported, wanted, first if old is None else last)
+    if old is None:
+        raise _no_position(exported, start.epoch, first)
+    if reached is None or (last and reached[0].index != last):
+        raise _no_position(exported, wanted, last)
     return old[0], reached[0], diff(old[1], shown(_existing(exported, *reached), who), ordered=False)
 
 

@@ -12,6 +12,7 @@ import pytest
 from chaos.live.processes import LiveCluster
 from cluster.errors import InvalidPatch
 from cluster.foundation.command_errors import Exit
+from cluster.ids import Position
 from tests.cli.terminal import called
 from tests.end_to_end.clusters import moot_prints
 
@@ -62,3 +63,36 @@ async def test_a_repair_reaches_viewers_and_the_log_and_a_fork_can_undo_it(live:
         assert (await ann.read("chat", "repaired")).value["title"] == "tea"
     inspected = await live.converged("chat", "repaired", 3)
     assert len({each.record_hash for each in inspected.values()}) == 1
+
+
+async def test_a_restore_starts_an_epoch_and_indexes_stay_usable_across_it(live: LiveCluster) -> None:
+    key = "chat/restored"
+
+    async def prints(*words: str) -> Any:
+        done = await moot_prints(live, "doc", *words, "--json")
+        assert done.code == Exit.DONE, done.err
+        return done.json
+
+    async def logged(*options: str) -> str:
+        return " ".join("{epoch}.{index}".format(**row["position"]) for row in (await prints("log", key, *options))["commands"])
+
+    async with live.client(principal="ann@acme") as ann:
+        room = ann.document("chat", "restored")
+        await room.create({"title": "tea"})
+        for text in ("one", "two"):
+            await room.send("say", {"text": text})
+        async with room.watch() as watch:
+            await anext(watch)
+            for back_to, position, texts in (("2", Position(2, 4), ["one"]), ("3", Position(3, 5), ["one", "two"])):
+                await prints("repair", key, "--back-to", back_to, "--reason", "wrong")
+                change = await anext(watch)
+                assert (change.position, [each["text"] for each in change.view["messages"].values()]) == (position, texts)
+        await room.send("say", {"text": "three"})
+    assert await logged() == "1.1 1.2 1.3 2.4 3.5 3.6"
+    assert await logged("--from", "3", "--limit", "2") == "1.3 2.4"
+    assert await logged("--from", "5") == "3.5 3.6"
+    assert await logged("--last", "4") == "1.3 2.4 3.5 3.6"
+    assert await logged("--epoch", "2") == "2.4"
+    assert [each["op"] for each in (await prints("diff", key, "--from", "3", "--to", "4"))["patch"]] == ["remove"]
+    verdict = await prints("replay", key)
+    assert (verdict["equal"], verdict["chain"]) == (True, "verified")

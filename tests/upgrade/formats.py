@@ -225,6 +225,7 @@ ADDED: Mapping[str, Mapping[str, str]] = {
     "0.2.0": {**_SINCE_3, **_SINCE_4, **_SINCE_5},
     "0.3.0": {**_SINCE_4, **_SINCE_5},
     "0.4.0": _SINCE_5,
+    "0.5.0": {"WholeState.rewinds": "0.6.0: left out until log semantics 6, which older releases refuse"},
 }
 """What a release does not know: the release that it needs, and how the old one does without. Names: `Type.field`, which must be
 the last one of an array; `Type`, as a member of a union; `Enum.MEMBER`; the name of a format. `*` stands for any text."""

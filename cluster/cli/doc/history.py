@@ -46,6 +46,7 @@ from cluster.tools.admin.history import (
     exported_history,
     exported_state,
     holders_of,
+    list_across_restores,
     list_commands,
     what_of,
 )
@@ -146,7 +147,10 @@ def log(
         _export(target, export, cluster)
         return Exit.DONE
 
-    listing = run(list_commands(cluster.places, target, epoch, first, limit, last))
+    if epoch:
+        listing = run(list_commands(cluster.places, target, epoch, first, limit, last))
+    else:
+        listing = run(list_across_restores(cluster.places, target, first, limit, last))
     answer, rows = listing.answer, listing.rows
     if wants_json():
         gaps = [{"first": place(gap.first), "last": place(gap.last)} for gap in listing.gaps]

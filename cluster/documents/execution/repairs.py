@@ -23,7 +23,7 @@ from cluster.documents.runaways import FAULTS, halt_for
 from cluster.documents.runtime import Invocation, Settings
 from cluster.documents.state import Changes, Journal, StateRoot
 from cluster.documents.state.blob_store import DocumentBlobs
-from cluster.documents.state.operator_patch import check_operations, write_operations
+from cluster.documents.state.operator_patch import check_operations, copy_rows, is_keyless_table, write_operations
 from cluster.errors import InvalidPatch, InvalidRequest, StorageDamaged, TooLarge
 
 REASON_BYTES_MAX: Final = 1024
@@ -41,17 +41,20 @@ def _stops(operation: dict[str, Any]) -> bool:
     return operation["op"] == "remove" and str(operation["path"]).startswith(STOPPED)
 
 
-class WholeState(Struct, frozen=True, forbid_unknown_fields=True):
+class WholeState(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """The state from which a repair restores a document's declared fields. Pending work, such as alarms, is not restored.
 
     code: the hash of the code that the state belongs to and that the document must run, in hexadecimal.
     encoded: the state in its stored form, which is base64 in JSON.
     kept: the fields that keep their current values.
+    rewinds: whether the restore starts a new epoch, and puts back the rows of tables without a key. The leader sets it from log
+    version 6 on. It is part of the command because histories do not record log versions.
     """
 
     code: str
     encoded: bytes
     kept: tuple[str, ...]
+    rewinds: bool = False
 
 
 class RepairOrder(Struct, frozen=True, forbid_unknown_fields=True):
@@ -142,7 +145,11 @@ def write(parts: RepairTargets, settings: Settings, invocation: Invocation, *, s
         if order.state is not UNSET:
             charge(len(order.state.encoded))
         for name, value in restored.items():
-            root.set(name, root.type_of(name).admit(value))  # a copy, whose texts lack the splices of another history
+            # The values are copied, so that their texts lack the splices of another history.
+            if order.state and order.state.rewinds and is_keyless_table(value):
+                copy_rows(value, root.get(name))
+            else:
+                root.set(name, root.type_of(name).admit(value))
         write_operations(root, patch)
         if blobs is not None:
             blobs.settle()

@@ -15,6 +15,7 @@ unreachable.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 from cluster.documents.meter import METER
@@ -306,6 +307,18 @@ def _with_id(table: Table[Any], name: int, put: Callable[[], object]) -> None:
         put()
     finally:
         journal.new_id = drawing
+
+
+def is_keyless_table(value: Any) -> bool:
+    """Return whether a value is a Table whose rows have generated ids."""
+    return isinstance(value, Table) and value._key_field is None
+
+
+def copy_rows(source: Table[Any], table: Table[Any]) -> None:
+    """Replace the rows of a Table without a key with copies of another's, which keep their ids."""
+    table.clear()
+    for name, row in source._items.items():
+        _with_id(table, name, partial(table.put, table._type.row.admit(row)))
 
 
 def _refill(table: Table[Any], value: Any) -> None:

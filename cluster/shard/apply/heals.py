@@ -72,8 +72,5 @@ def note_refusals(live: LiveDocument, commands: Sequence[LogCommand], index: Log
 
 def run(live: LiveDocument, run: Run) -> Outcome:
     """Raise the epoch. The heal is the first command of the new epoch."""
-    epoch = order_of(run.payload).epoch
-    live.healed = (live.uncut_epoch, epoch)
-    live.epoch = epoch
-    live.upgraded_index = 0
+    live.continue_in(order_of(run.payload).epoch)
     return Outcome(Code.OK, b"null")

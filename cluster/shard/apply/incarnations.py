@@ -1,7 +1,7 @@
 """Keeps a write from reaching a different document with the same key, and a text edit from reaching a different history.
 
-An incarnation lasts from a document's creation to its deletion. It can span several epochs, because heals, thaws and recoveries
-raise the epoch too. A client pins a write to an incarnation by naming any epoch in which it has seen the document.
+An incarnation lasts from a document's creation to its deletion. It can span several epochs, because heals, thaws, restores and
+recoveries raise the epoch too. A client pins a write to an incarnation by naming any epoch in which it has seen the document.
 
 An index identifies a state only within its epoch, so a message that refers to one, as a text edit does, needs an exact pin.
 Even a heal, which loses no command, invalidates such a pin: the client may have seen the outvoted replica's text.

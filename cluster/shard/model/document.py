@@ -70,8 +70,8 @@ class DocumentCheckpoint(Struct, array_like=True, frozen=True):
     which has no state or sessions.
     last_row: the position at which the document's last history row starts, if the pack holds that row too
     (`cluster.shard.persistence.last_rows`).
-    healed: the first and last epoch of the latest sequence of epochs in which only a heal separates each epoch from the next
-    (`cluster.shard.apply.heals`). Omitted if the document was never healed.
+    healed: the first and last epoch of the latest sequence of epochs in which only a heal or a restore separates each epoch
+    from the next (`LiveDocument.continue_in`). Omitted if the document has had neither.
     aborted_ms: the times of recently aborted commands (`cluster.shard.apply.aborts`). Omitted if there are none.
     imported: the digest of the import that created the document (`cluster.shard.apply.imports`). Omitted if there was none.
     erased_ms: when the document was erased, if this is its tombstone and is to be purged. Omitted otherwise.
@@ -349,6 +349,13 @@ class LiveDocument:
         self.code_revision = 0
         self.clear_ring()
 
+    def continue_in(self, epoch: int) -> None:
+        """Start an epoch that follows the current one without the loss of a command, so outgoing messages stay deliverable."""
+        self.healed = (self.uncut_epoch, epoch)
+        self.epoch = epoch
+        self.upgraded_index = 0
+        self.clear_ring()
+
     def take_sent(self, record: DocumentCheckpoint) -> None:
         """Adopt a checkpoint's state for messages from and to other documents."""
         self.heard = DedupTable(record.heard, record.forgets) if record.heard or record.forgets else None
@@ -434,7 +441,7 @@ class LiveDocument:
     def uncut_epoch(self) -> int:
         """The earliest epoch since which no command has been lost.
 
-        A thaw or recovery may lose commands, but a heal does not.
+        A thaw or recovery may lose commands, but a heal or restore does not.
         """
         return self.healed[0] if self.healed is not None and self.healed[1] == self.epoch else self.epoch
 

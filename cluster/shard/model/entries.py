@@ -58,6 +58,7 @@ class Rules(NamedTuple):
     moves_connections: the connection of a client that resumes its watches has the same name at every gateway.
     restores: leaders may log repairs that carry a whole state, and they support dry runs of repairs and forks.
     extends_page_policy: a space may have the setting `page_policy`.
+    rewinds: leaders log restores that start a new epoch (`WholeState.rewinds`).
     """
 
     keeps_keys: bool = True
@@ -83,9 +84,11 @@ class Rules(NamedTuple):
     moves_connections: bool = True
     restores: bool = True
     extends_page_policy: bool = True
+    rewinds: bool = True
 
 
-_RULES_4 = Rules(
+_RULES_5 = Rules(rewinds=False)
+_RULES_4 = _RULES_5._replace(
     cuts_batches=False,
     awaits_debts=False,
     overdraws=False,
@@ -101,7 +104,7 @@ _RULES_2 = _RULES_3._replace(
     many_sessions=False, stays_deleted=False, ends_chain=False, marks_spelling=False, erases_frozen=False
 )
 _RULES_1 = _RULES_2._replace(keeps_keys=False, limits_answers=False, shelves=False, erases=False)
-RULES = {1: _RULES_1, 2: _RULES_2, 3: _RULES_3, 4: _RULES_4, 5: Rules(), 6: Rules()}
+RULES = {1: _RULES_1, 2: _RULES_2, 3: _RULES_3, 4: _RULES_4, 5: _RULES_5, 6: Rules()}
 """The rules by log version. A flag that is set in all supported versions can be removed, along with its branches."""
 
 COMMANDS_MAX = 512

@@ -18,7 +18,7 @@ from cluster.documents.runtime import ABSENT, LOST, Code
 from cluster.errors import ClusterError, HistoryGap, HistoryTrimmed, OutcomeUnknown, TooLarge, Unavailable, UnknownDocument
 from cluster.ids import DocumentId, Position
 from cluster.replay.audit import BY_HAND, reason_of
-from cluster.replay.file import CODE_BRINGING, command_row, export_of, position_of
+from cluster.replay.file import CODE_BRINGING, command_row, export_of, position_of, starts_by_restore
 from cluster.replay.gaps import Gap, begins, gaps_in, replayable
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
 from cluster.tools.rpc.calls import NodeRoute, ask_one
@@ -207,6 +207,12 @@ class Listing:
         return _position(self.answer.position)
 
     @property
+    def starts_at_restore(self) -> bool:
+        """Whether the range starts with the restore that started its epoch."""
+        is_first = bool(self.rows) and position_of(self.rows[0]).index == self.answer.earliest_index
+        return is_first and starts_by_restore(self.rows[0], self.answer.epochs)
+
+    @property
     def is_truncated(self) -> bool:
         """Whether the range starts at the replica's oldest command of the epoch, although the document had earlier ones."""
         return bool(self.rows) and position_of(self.rows[0]).index == self.answer.earliest_index and not begins(self.rows[0])
@@ -242,6 +248,27 @@ async def list_commands(
         )
 
     return await _most_complete(await gateways(addresses), target, read)
+
+
+async def list_across_restores(
+    addresses: Sequence[NodeRoute], target: DocumentId, first: int, limit: int, last: int | None = None
+) -> Listing:
+    """Like `list_commands`, for the latest epoch together with the earlier ones from which only restores separate it."""
+    rows, gaps, epoch = list[dict[str, Any]](), list[Gap](), 0
+    while True:
+        try:
+            part = await list_commands(addresses, target, epoch, first, limit, last)
+        except HistoryTrimmed:  # `first` may belong to an earlier epoch
+            if not first or not (part := await list_commands(addresses, target, epoch, 0, limit)).starts_at_restore:
+                raise
+        rows, gaps = part.rows + rows, part.gaps + gaps
+        if not part.starts_at_restore or position_of(rows[0]).index <= first or (last is not None and len(rows) >= last):
+            break
+        epoch = position_of(rows[0]).epoch - 1
+    shown = rows[: limit or None] if last is None else rows[-last:]
+    if last is None and len(shown) < len(rows):
+        gaps = [gap for gap in gaps if gap.first < position_of(shown[-1])]
+    return Listing(shown, part.answer, gaps)
 
 
 async def position_at_time(addresses: Sequence[NodeRoute], target: DocumentId, time_ms: float) -> Position | None:
@@ -343,8 +370,8 @@ async def best_export(
 ) -> Export:
     """Export a document's history from the replica that has the most of it. Raises UnknownDocument or ClusterError.
 
-    back_to: the (epoch, index) that the history must reach back to, where epoch 0 means the current one. The archive is read if
-    the nodes have deleted that position. None accepts whatever the nodes have.
+    back_to: the (epoch, index) that the history must reach back to, where epoch 0 is as in `epoch_at`. The archive is read if
+    the nodes may have deleted that position. None accepts whatever the nodes have.
     until: the (epoch, index) that the history must lead to, where index 0 means the end of the epoch.
     """
     return await _most_complete(places, target, lambda ask: export_from(ask, target, back_to, until))
@@ -359,7 +386,7 @@ async def export_from(
         raise UnknownDocument(f"{target} was never created")
     position, warnings, archived = _position(inspected.position), list[str](), False
     epochs, record, begins_at = await _beginning(ask, target, warnings.append)
-    if back_to is not None and (back_to[0] or position.epoch, back_to[1]) < begins_at:
+    if back_to is not None and (back_to[0] or min(position.epoch, begins_at[0]), back_to[1]) < begins_at:
         archived = True
         epochs, record, _ = await _beginning(ask, target, warnings.append, archived=True)
     commands: list[Any] = []

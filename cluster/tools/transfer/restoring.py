@@ -251,7 +251,7 @@ def _preview(program: DocumentProgram, current: Snapshot, snapshot: Snapshot, ke
         return []
     instance = program.load(current.source, current.state)
     before = instance.state()
-    order = RepairOrder([], "", state=WholeState(current.code_hash.hex(), snapshot.state, tuple(kept)))
+    order = RepairOrder([], "", state=WholeState(current.code_hash.hex(), snapshot.state, tuple(kept), rewinds=True))
     _repair(instance, current, msgspec.json.encode(order))
     return [
         {"op": "replace", "path": f"/{name}", "value": value}

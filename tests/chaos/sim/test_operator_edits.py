@@ -23,6 +23,12 @@ def test_operator_edits_apply_once_and_in_order(seed: int) -> None:
     assert (outcome.marks["repairs"], outcome.marks["forks"]) == (6, 1)
 
 
+def test_a_restore_starts_an_epoch_and_repeats_no_message() -> None:
+    outcome = run(replace(trimmed(draw(11)), operator_edits=True))
+    assert not outcome.violation, (outcome.checker, outcome.violation)
+    assert outcome.marks["states_restored"] == 2
+
+
 @pytest.mark.parametrize("seed", share((5, 6, 7, 11), 1))
 def test_an_erasure_leaves_no_data_behind(seed: int) -> None:
     outcome = run(replace(trimmed(draw(seed)), erasures=True))
