@@ -75,7 +75,7 @@ def write_package(target: Path, only: Collection[str]) -> None:
         for path in (ROOT / folder).rglob("*"):
             if not path.is_file() or is_left_out(path.relative_to(ROOT)):
                 continue
-            if kept is None or path.with_suffix(".py") in kept or path.name == "py.typed":
+            if kept is None or path.with_suffix(".py") in kept or path.name in ("py.typed", "snapshot.js"):
                 place = target / name / path.relative_to(ROOT / folder)
                 place.parent.mkdir(parents=True, exist_ok=True)
                 if path.suffix in (".py", ".pyi"):

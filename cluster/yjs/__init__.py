@@ -5,7 +5,9 @@ content.py     `load`, `read_text`, `edit` and `restore`, for backends
 compaction.py  `compactor`, the worker that merges a document's updates
 websocket.py   `serve_websocket`, the endpoint for y-websocket clients
 log.py         reads and appends to a document's updates
-merging.py     merges updates in child processes
+awareness.py   the cursors of y-websocket clients
+nodejs.py      merges updates with Yjs
+merging.py     merges updates with pycrdt, as far as it agrees with Yjs
 encoding.py    the binary encoding of Yjs
 js/            the npm entry points `moot-client/yjs` (the provider) and `moot-client/yjs/document` (the base for TypeScript)
 

@@ -2,22 +2,59 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+import asyncio
+import json
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any
 
-from pycrdt import Doc, Text, UndoManager, XmlElement, XmlText, merge_updates
+from pycrdt import Doc, Text, UndoManager, XmlElement, XmlText, merge_updates, write_message
 
 from cluster.client import Document
-from cluster.yjs.log import message_for, read_merged
+from cluster.errors import ConfigurationInvalid
+from cluster.yjs.encoding import EMBED, FORMAT, TYPE, Outline, Reader, parse_json
+from cluster.yjs.log import message_for, read_stored
+from cluster.yjs.merging import mask, merge_with_pycrdt, unmask
+from cluster.yjs.nodejs import merge_with_yjs
 
 
 async def load(document: Document) -> Doc[Any]:
-    """Return a copy of the content. Raises the same errors as `Document.read`."""
-    _, content = await read_merged(document)
+    """Return a copy of the content.
+
+    Raises the same errors as `Document.read`, and ConfigurationInvalid if pycrdt cannot represent every saved edit.
+    """
+    return _doc_of(await _content(document), _readable)
+
+
+async def _content(document: Document) -> bytes:
+    _, updates = await read_stored(document)
+    if merged := await asyncio.to_thread(merge_with_pycrdt, updates):
+        return merged
+    try:
+        merged = await asyncio.to_thread(merge_with_yjs, updates)
+    except ConfigurationInvalid as unavailable:
+        raise ConfigurationInvalid(f"{document.id} has an update that only Yjs can merge: {unavailable}") from None
+    await _check_mergeable(document, merged)
+    return merged
+
+
+async def _check_mergeable(document: Document, *updates: bytes) -> None:
+    if not await asyncio.to_thread(merge_with_pycrdt, updates):
+        raise ConfigurationInvalid(f"pycrdt cannot represent this content of {document.id}: use moot-client/yjs/backend")
+
+
+def _doc_of(update: bytes, convert: Callable[[int, bytes], bytes]) -> Doc[Any]:
     doc: Doc[Any] = Doc()
-    doc.apply_update(content)
+    doc.apply_update(Outline(update).converted(convert))
     return doc
+
+
+def _readable(kind: int, value: bytes) -> bytes:
+    """Return the closest value that pycrdt reads. An XmlHook becomes an XmlElement, and half a surrogate pair U+FFFD."""
+    if kind in (FORMAT, EMBED):
+        text = json.dumps(parse_json(Reader(value).string()), ensure_ascii=False)
+        return write_message(text.encode("utf-16", "surrogatepass").decode("utf-16", "replace").encode())
+    return b"\3" + value[1:] if kind == TYPE else value
 
 
 async def read_text(document: Document, name: str = "default") -> str:
@@ -57,11 +94,16 @@ async def restore(document: Document, version: bytes) -> None:
 
     version: the result of an earlier `(await load(document)).get_update()`. Raises the same errors as `edit`.
     """
-    async with edit(document) as doc:
-        past: Doc[Any] = Doc()
-        past.apply_update(version)
-        # Undoing all later changes leaves the unchanged parts alone, so cursors and concurrent edits keep their places.
-        undo = UndoManager(scopes=[past.get(name, type=Text) for name in {*doc.keys(), *past.keys()}])
-        past.apply_update(doc.get_update())
-        undo.undo()
-        doc.apply_update(past.get_update(doc.get_state()))
+    Outline(version)  # raises ValueError if it is malformed
+    content = await _content(document)
+    await _check_mergeable(document, version, content)
+    doc, past, updates = _doc_of(content, mask), _doc_of(version, mask), []
+    # Undoing all later changes leaves the unchanged parts alone, so cursors and concurrent edits keep their places.
+    undo = UndoManager(scopes=[past.get(name, type=Text) for name in {*doc.keys(), *past.keys()}])
+    past.apply_update(doc.get_update())
+    undo.undo()
+    subscription = doc.observe(lambda event: updates.append(event.update))
+    doc.apply_update(past.get_update(doc.get_state()))
+    doc.unobserve(subscription)
+    if updates:
+        await document.send(*await message_for(document, Outline(merge_updates(*updates)).converted(unmask)))

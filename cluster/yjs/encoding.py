@@ -1,9 +1,12 @@
-"""Reads the binary encoding of Yjs, and checks the structure of updates."""
+"""Reads the binary encoding of Yjs: which IDs an update inserts and deletes, and where its values are."""
 
 from __future__ import annotations
 
 import json
-from typing import Final
+import re
+from bisect import bisect
+from collections.abc import Callable, Iterable
+from typing import Any, Final
 
 EMPTY_UPDATE: Final = b"\0\0"
 CLOCK_MAX: Final = 2**32 - 1
@@ -13,19 +16,23 @@ NAMED_TYPES: Final = (3, 5)  # XmlElement and XmlHook
 TYPE_MAX: Final = 6
 VALUE_BYTES: Final = {127: 0, 126: 0, 124: 4, 123: 8, 122: 8, 121: 0, 120: 0}
 """The sizes of the values that have a fixed size, by tag."""
+SURROGATE_PAIR: Final = re.compile("[\U00010000-\U0010ffff]")
+
+Range = tuple[int, int, int]
+"""Consecutive IDs: a client, the first clock value, and the one after the last."""
 
 
 class Reader:
     """A cursor in untrusted bytes. Its methods raise ValueError if the bytes are malformed."""
 
     def __init__(self, data: bytes) -> None:
-        self._data, self._at = data, 0
+        self.data, self.at = data, 0
 
     def take(self, size: int) -> bytes:
-        self._at += size
-        if self._at > len(self._data):
+        self.at += size
+        if self.at > len(self.data):
             raise ValueError("the data is truncated")
-        return self._data[self._at - size : self._at]
+        return self.data[self.at - size : self.at]
 
     def number(self) -> int:
         found = 0
@@ -43,83 +50,131 @@ class Reader:
         return self.chunk().decode()
 
 
-def is_well_formed(update: bytes) -> bool:
-    """Whether an update has a valid structure.
+def parse_json(text: str) -> Any:
+    """Parse what `JSON.parse` accepts. Raises ValueError or RecursionError."""
+    return json.loads(text, parse_int=lambda digits: int(digits) if len(digits) < 16 else float(digits), parse_constant=int)
 
-    pycrdt accepts some updates, such as one with an item that depends on itself, for which Yjs would reject the snapshot.
+
+class Outline(Reader):
+    """The structure of an update.
+
+    Raises ValueError if Yjs cannot have written the update, and RecursionError if a value is nested too deeply.
     """
-    reader = Reader(update)
-    try:
-        for _ in range(reader.number()):
-            count, client, clock = reader.number(), reader.number(), reader.number()
+
+    def __init__(self, update: bytes) -> None:
+        super().__init__(update)
+        self.inserted: list[Range] = []
+        self.deleted: list[Range] = []
+        self.cuts: set[tuple[int, int]] = set()  # the IDs before which the update may split an item
+        self.pairs: set[tuple[int, int]] = set()  # the IDs of the second halves of surrogate pairs
+        self._values: list[tuple[int, int, int]] = []  # the kind of content, and the offsets of its start and end
+        for _ in range(self.number()):
+            count, client, clock = self.number(), self.number(), self.number()
             for _ in range(count):
-                clock = _end(clock, _struct(reader, client, clock))
-        for _ in range(reader.number()):
-            _client, count = reader.number(), reader.number()
+                (info,) = self.take(1)
+                length = self.number() if info in (GC, SKIP) else self._item(info, client, clock)
+                clock = self._range([] if info == SKIP else self.inserted, client, clock, length)
+        for _ in range(self.number()):
+            client, count = self.number(), self.number()
             for _ in range(count):
-                _end(reader.number(), reader.number())
-    except (ValueError, RecursionError):
-        return False
+                self._range(self.deleted, client, self.number(), self.number())
+
+    def converted(self, convert: Callable[[int, bytes], bytes]) -> bytes:
+        """Return the update with each value replaced by `convert(kind, value)`."""
+        parts, copied = [], 0
+        for kind, start, end in self._values:
+            parts += [self.data[copied:start], convert(kind, self.data[start:end])]
+            copied = end
+        return b"".join([*parts, self.data[copied:]])
+
+    def _range(self, ranges: list[Range], client: int, clock: int, length: int) -> int:
+        if not clock < (end := clock + length) <= CLOCK_MAX:
+            raise ValueError("a range is empty or too long")
+        ranges.append((client, clock, end))
+        self.cuts.update(((client, clock), (client, end)))
+        return end
+
+    def _item(self, info: int, client: int, clock: int) -> int:
+        """Read one item, and return the number of clock values that it occupies."""
+        origins = [offset for flag, offset in ((HAS_ORIGIN, 1), (HAS_RIGHT_ORIGIN, 0)) if info & flag]
+        in_root = not origins and self.number() == 1
+        if in_root:
+            self.string()
+        for offset in [] if in_root else origins or [0]:  # the origins, or else the parent
+            other, at = self.number(), self.number()
+            if at > CLOCK_MAX or (other == client and at >= clock):
+                raise ValueError("an item depends on a later item")
+            self.cuts.add((other, at + offset))
+        if not origins and info & HAS_KEY:
+            self.string()
+        kind = info & 0x1F
+        if kind == STRING:
+            text = self.string()
+            seconds = [pair.end() + earlier for earlier, pair in enumerate(SURROGATE_PAIR.finditer(text))]
+            self.pairs.update((client, clock + second) for second in seconds)
+            return len(text) + len(seconds)
+        if kind == FORMAT:
+            self.string()
+        length = self.number() if kind in (DELETED, JSON, ANY) else 1
+        for _ in range(0 if kind == DELETED else length):
+            start = self.at
+            if self._content(kind):
+                self._values.append((kind, start, self.at))
+        return length
+
+    def _content(self, kind: int) -> bool:
+        """Read one element of an item, and return whether it is a value. A null format is not, because it ends a format."""
+        if kind in (FORMAT, EMBED):
+            return parse_json(self.string()) is not None
+        if kind in (JSON, BINARY):
+            self.chunk()
+            return False
+        if kind == TYPE and (shared_type := self.number()) <= TYPE_MAX:
+            if shared_type not in NAMED_TYPES:
+                return False
+            self.string()
+        elif kind == SUBDOCUMENT:
+            self.string()
+            if not isinstance(self._value(), dict):
+                raise ValueError("a subdocument has no options")
+        elif kind == ANY:
+            self._value()
+        else:
+            raise ValueError("an item has unknown content")
+        return True
+
+    def _value(self) -> object:
+        match self.take(1)[0]:
+            case 125:
+                return self.number()
+            case 119:
+                return self.string()
+            case 118:
+                return {self.string(): self._value() for _ in range(self.number())}
+            case 117:
+                return [self._value() for _ in range(self.number())]
+            case 116:
+                return self.chunk()
+            case tag if tag in VALUE_BYTES:
+                return self.take(VALUE_BYTES[tag])
+        raise ValueError("a value has an unknown tag")
+
+
+def joined(ranges: Iterable[Range]) -> list[Range]:
+    """Return the same IDs as sorted ranges that do not touch."""
+    result: list[Range] = []
+    for client, start, end in sorted(ranges):
+        if result and result[-1][0] == client and start <= result[-1][2]:
+            result[-1] = (client, result[-1][1], max(end, result[-1][2]))
+        else:
+            result.append((client, start, end))
+    return result
+
+
+def covers(known: list[Range], ranges: Iterable[Range]) -> bool:
+    """Whether `known`, a result of `joined`, includes all the ranges."""
+    for client, start, end in ranges:
+        after = bisect(known, (client, start, CLOCK_MAX))
+        if not after or known[after - 1][0] != client or known[after - 1][2] < end:
+            return False
     return True
-
-
-def _end(clock: int, length: int) -> int:
-    if not clock < clock + length <= CLOCK_MAX:
-        raise ValueError("a range is empty or too long")
-    return clock + length
-
-
-def _struct(reader: Reader, client: int, clock: int) -> int:
-    """Skip one struct, and return the number of clock values that it occupies."""
-    (info,) = reader.take(1)
-    if info in (GC, SKIP):
-        return reader.number()
-    origins = (info & (HAS_ORIGIN | HAS_RIGHT_ORIGIN)).bit_count()
-    in_root = not origins and reader.number() == 1
-    if in_root:
-        reader.string()
-    for _ in range(0 if in_root else origins or 1):  # the origins, or else the parent
-        other, at = reader.number(), reader.number()
-        if at > CLOCK_MAX or (other == client and at >= clock):
-            raise ValueError("an item depends on a later item")
-    if not origins and info & HAS_KEY:
-        reader.string()
-    return _content(reader, info & 0x1F)
-
-
-def _content(reader: Reader, kind: int) -> int:
-    if kind == DELETED:
-        return reader.number()
-    if kind == STRING:
-        return len(reader.string().encode("utf-16-le")) // 2
-    if kind in (JSON, ANY):
-        return len([reader.string() if kind == JSON else _value(reader) for _ in range(reader.number())])
-    shared_type = reader.number() if kind == TYPE else 0
-    if kind in (FORMAT, SUBDOCUMENT) or shared_type in NAMED_TYPES:
-        reader.string()
-    if kind in (FORMAT, EMBED):
-        json.loads(reader.string())
-    elif kind == SUBDOCUMENT:
-        _value(reader)
-    elif kind == BINARY:
-        reader.chunk()
-    elif kind != TYPE or shared_type > TYPE_MAX:
-        raise ValueError("an item has unknown content")
-    return 1
-
-
-def _value(reader: Reader) -> object:
-    match reader.take(1)[0]:
-        case 125:
-            return reader.number()
-        case 119:
-            return reader.string()
-        case 118:
-            return [(reader.string(), _value(reader)) for _ in range(reader.number())]
-        case 117:
-            return [_value(reader) for _ in range(reader.number())]
-        case 116:
-            return reader.chunk()
-        case tag if tag in VALUE_BYTES:
-            return reader.take(VALUE_BYTES[tag])
-    raise ValueError("a value has an unknown tag")

@@ -9,36 +9,38 @@ from typing import Any, Final
 from cluster.client import Answer, Document
 from cluster.errors import PermissionDenied, UnknownBlob
 from cluster.yjs.encoding import EMPTY_UPDATE
-from cluster.yjs.merging import merge
 
 INLINE_BYTES_MAX: Final = 128 * 1024
 
 
-async def updates_after(document: Document, view: Any, seen: int) -> tuple[bytes, list[bytes]]:
-    """Return the snapshot and the updates that follow the number `seen`. The snapshot is empty if it is not needed.
+async def updates_after(document: Document, view: Any, seen: int) -> list[bytes]:
+    """Return the snapshot, which is empty if it is not needed, and then one update for each later number after `seen`.
 
     Raises UnknownBlob if a compaction has outdated the view, and PermissionDenied if the view hides the content.
     """
     if "last" not in view:
         raise PermissionDenied(f"the content of {document.id} is not visible to this principal")
-    snapshot = (await document.blob(view["snapshot"]["hash"])).data if seen < view["through"] else EMPTY_UPDATE
-    updates = []
+    updates = [(await document.blob(view["snapshot"]["hash"])).data if seen < view["through"] else EMPTY_UPDATE]
     for number in range(max(seen, view["through"]) + 1, view["last"] + 1):
         row = view["updates"][str(number)]
-        if row["file"]:
-            updates.append((await document.blob(row["file"]["hash"])).data)
-        else:
-            with suppress(ValueError):
-                updates.append(b64decode(row["data"], validate=True))
-    return snapshot, updates
+        updates.append((await document.blob(row["file"]["hash"])).data if row["file"] else _decoded(row["data"]))
+    return updates
 
 
-async def read_merged(document: Document) -> tuple[Answer, bytes]:
-    """Read a document. Returns the result of the read, and the content as one update."""
+def _decoded(data: str) -> bytes:
+    """Decode base64 as a browser does, which allows white space and needs no padding."""
+    compact = b"".join(data.encode().split())
+    with suppress(ValueError):
+        return b64decode(compact + b"=" * (-len(compact) % 4), validate=True)
+    return EMPTY_UPDATE
+
+
+async def read_stored(document: Document) -> tuple[Answer, list[bytes]]:
+    """Read a document. Returns the result of the read, and the snapshot followed by the updates."""
     while True:
         read = await document.read()
         with suppress(UnknownBlob):
-            return read, await merge(*await updates_after(document, read.value, 0))
+            return read, await updates_after(document, read.value, 0)
 
 
 async def message_for(document: Document, update: bytes) -> tuple[str, dict[str, Any]]:

@@ -1,13 +1,13 @@
-"""Merges untrusted updates in child processes, because pycrdt can panic, crash, or loop while it holds the GIL.
+"""Merges updates with pycrdt, but only if the result is the content that Yjs would have.
 
+pycrdt changes some values when it encodes them, so it sees them only masked. It splits surrogate pairs differently from Yjs, so
+it gets no update that splits one. It can also panic, crash, or loop while it holds the GIL, so it runs in child processes.
 A child runs this module. It serves one merge at a time, and exits when its input is closed.
 """
 
 from __future__ import annotations
 
-import asyncio
 import atexit
-import logging
 import os
 import signal
 import sys
@@ -20,45 +20,44 @@ from typing import IO, Final
 import msgspec
 import pycrdt
 
-from cluster.yjs.encoding import is_well_formed
+from cluster.yjs.encoding import ANY, EMBED, FORMAT, SUBDOCUMENT, TYPE, Outline, Reader, covers, joined
 
 CPU_S: Final = 3.0
 CPU_S_PER_BYTE: Final = 1e-5
-"""A merge is limited in CPU time rather than in elapsed time, so that a busy machine never makes an update look invalid."""
+"""A merge is limited in CPU time rather than in elapsed time, so that a busy machine never makes an update look unusable."""
 MEMORY_BYTES_MAX: Final = 4 << 30
 INTERRUPTIONS: Final = (-2, -9, -15)
 """The exit codes after SIGINT, SIGKILL and SIGTERM, which say nothing about the updates."""
+MASKS: Final = {
+    ANY: (b"\x77", "{}", b""),  # a string
+    FORMAT: (b"", '"{}"', b""),
+    EMBED: (b"", '"{}"', b""),
+    TYPE: (b"\3", "{}", b""),  # the name of an XmlElement
+    SUBDOCUMENT: (b"", "{}", b"\x76\0"),  # the ID of a subdocument without options
+}
+"""How each kind of value is replaced by one that holds its bytes in hexadecimal: a prefix, a string and a suffix."""
 
-_log = logging.getLogger(__name__)
 _idle: deque[Popen[bytes]] = deque()
 if sys.platform != "win32":
     os.register_at_fork(after_in_child=_idle.clear)
 
 
-async def merge(snapshot: bytes, updates: Sequence[bytes]) -> bytes:
-    """Return a snapshot that includes the valid updates, and no deleted content. Raises OSError if a child process fails."""
-    return await asyncio.to_thread(_bisect, snapshot, updates) if updates else snapshot
+def mask(kind: int, value: bytes) -> bytes:
+    prefix, string, suffix = MASKS[kind]
+    return prefix + pycrdt.write_message(string.format(value.hex()).encode()) + suffix
 
 
-def _bisect(snapshot: bytes, updates: Sequence[bytes]) -> bytes:
-    if merged := _attempt(snapshot, updates):
-        return merged
-    if not _attempt(snapshot, []):
-        raise ChildProcessError("pycrdt cannot load the document's snapshot")
-    if len(updates) == 1:
-        _log.warning("skipped an update of %d bytes that pycrdt cannot apply", len(updates[0]))
-        return snapshot
-    half = len(updates) // 2
-    return _bisect(_bisect(snapshot, updates[:half]), updates[half:])
+def unmask(kind: int, value: bytes) -> bytes:
+    return bytes.fromhex(Reader(value.removeprefix(MASKS[kind][0])).string().strip('"'))
 
 
-def _attempt(snapshot: bytes, updates: Sequence[bytes]) -> bytes:
-    """Merge in a child process. The result is empty if pycrdt fails."""
+def merge_with_pycrdt(updates: Sequence[bytes], *, gc: bool = True) -> bytes:
+    """Merge a snapshot and the updates that follow it, except malformed ones. Returns no bytes if pycrdt cannot."""
     child = _child()
     assert child.stdin is not None
     assert child.stdout is not None
     with suppress(BrokenPipeError, EOFError):
-        _write(child.stdin, msgspec.msgpack.encode([CPU_S, snapshot, updates]))
+        _write(child.stdin, msgspec.msgpack.encode([CPU_S, updates, gc]))
         merged = _read(child.stdout)
         _idle.append(child)
         return merged
@@ -98,16 +97,25 @@ def _read(pipe: IO[bytes]) -> bytes:
     return data
 
 
-def _merged(snapshot: bytes, updates: Sequence[bytes]) -> bytes:
-    updates = [snapshot, *filter(is_well_formed, updates)]
-    doc: pycrdt.Doc[pycrdt.Text] = pycrdt.Doc()
-    for update in updates:
+def _merged(updates: Sequence[bytes], gc: bool) -> bytes:
+    outlines = [Outline(updates[0])]
+    for update in updates[1:]:
+        with suppress(ValueError):
+            outlines.append(Outline(update))
+    pairs = {pair for outline in outlines for pair in outline.pairs}
+    if any(pairs & outline.cuts for outline in outlines):
+        return b""
+    masked = [outline.converted(mask) for outline in outlines]
+    doc: pycrdt.Doc[pycrdt.Text] = pycrdt.Doc(skip_gc=not gc)
+    for update in masked:
         doc.apply_update(update)
     # `Doc.get_update` omits updates whose predecessors are missing, and `merge_updates` alone would keep deleted content.
     state = doc.get_state()
-    merged = pycrdt.merge_updates(doc.get_update(), *(pycrdt.get_update(update, state) for update in updates))
-    pycrdt.Doc().apply_update(merged)  # readers do the same, outside a child process
-    return merged
+    merged = Outline(pycrdt.merge_updates(doc.get_update(), *(pycrdt.get_update(update, state) for update in masked)))
+    pycrdt.Doc().apply_update(merged.data)  # `load` does the same, outside a child process
+    inserted, deleted = joined(merged.inserted), joined(merged.deleted)
+    is_complete = all(covers(inserted, outline.inserted) and covers(deleted, outline.deleted) for outline in outlines)
+    return merged.converted(unmask) if is_complete else b""
 
 
 def _serve() -> None:
@@ -118,11 +126,11 @@ def _serve() -> None:
         with suppress(ValueError):  # the inherited limit is lower
             resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
     while True:
-        cpu_s, snapshot, updates = msgspec.msgpack.decode(request := _read(sys.stdin.buffer))
+        cpu_s, updates, gc = msgspec.msgpack.decode(request := _read(sys.stdin.buffer))
         if sys.platform != "win32":
             signal.setitimer(signal.ITIMER_PROF, cpu_s + CPU_S_PER_BYTE * len(request))  # SIGPROF ends the process
         try:
-            merged = _merged(snapshot, updates)
+            merged = _merged(updates, gc)
         except Exception:  # a panic is not an Exception, and ends the process
             merged = b""
         _write(sys.stdout.buffer, merged)

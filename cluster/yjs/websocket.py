@@ -8,43 +8,53 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Final
 
-import msgspec
-from pycrdt import Doc, write_message, write_var_uint
+from pycrdt import write_message, write_var_uint
 from starlette.websockets import WebSocket, WebSocketDisconnect, WebSocketState
 
 from cluster import errors
-from cluster.client import Document, PendingAnswer, Refusal, Watch
-from cluster.yjs.encoding import EMPTY_UPDATE, Reader
-from cluster.yjs.log import message_for, read_merged, updates_after
-from cluster.yjs.merging import merge
+from cluster.client import Change, Document, PendingAnswer, Refusal, Watch
+from cluster.yjs.awareness import Awareness
+from cluster.yjs.encoding import EMPTY_UPDATE, Outline, Range, Reader, covers, joined
+from cluster.yjs.log import message_for, updates_after
 
 STEP_1, STEP_2, UPDATE, AWARENESS, DENIED = b"\0\0", b"\0\1", b"\0\2", b"\1", b"\2\0"
 """The prefixes of y-protocols' messages."""
 PENDING_MAX: Final = 32
 """A socket is not read while this many of its updates await their commit."""
-AWARENESS_BYTES_MAX: Final = 64 * 1024
 KEYSTROKE_BYTES_MAX: Final = 1024
 SEND_TIMEOUT_S: Final = 30.0
 LOG_FULL_ATTEMPTS: Final = 120
 LOG_FULL_DELAY_S: Final = 0.25
+INTRODUCTION_S: Final = 1.0
+"""How long cursors wait for the client's own ID, under which it must not be sent a peer's state."""
+REFUSAL_DELAY_S: Final = 2.5
+"""y-websocket reconnects at once if it has synced, and would send a refused update again."""
 TRY_AGAIN: Final = 1013
+REFUSED: Final = 4400
 DENIALS: Final[Mapping[type, int]] = {errors.Unauthenticated: 4401, errors.PermissionDenied: 4403, errors.UnknownDocument: 4403}
 """The close codes of denials, including a gate's. y-websocket does not reconnect after a code from 4400 to 4499."""
 
 
-class _Close(Exception):
-    """Ends a connection. The arguments are the close code and the reason."""
+class _Retry(Exception):
+    """Ends a connection so that the client reconnects. The argument is the reason."""
 
 
 async def serve_websocket(socket: WebSocket, document: Document) -> None:
     """Accept a Starlette or FastAPI WebSocket, and serve it until it closes. `document` must act as the socket's user."""
     await _accept(socket)
+    connection = None
     try:
-        await _Connection(socket, document).serve()
+        async with document.watch() as watch:
+            connection = _Connection(socket, document, watch)
+            await connection.serve()
+    except _Retry as retry:
+        await _close(socket, TRY_AGAIN, *retry.args)
     except errors.ClusterError as error:
-        await _close(socket, *_close_frame(error))
-    except _Close as close:
-        await _close(socket, *close.args)
+        code = _code_of(error)
+        if connection and connection.has_synced:  # the client may have unsaved edits, so only its next handshake may be final
+            await asyncio.sleep(REFUSAL_DELAY_S if code == REFUSED else 0)
+            code = TRY_AGAIN
+        await _close(socket, code, error.reason)
 
 
 async def deny_websocket(socket: WebSocket) -> None:
@@ -66,10 +76,21 @@ async def _close(socket: WebSocket, code: int, reason: str) -> None:
             await socket.close(code, reason)
 
 
-def _close_frame(error: errors.ClusterError) -> tuple[int, str]:
-    is_transient = isinstance(error, errors.PositionRewound | errors.UploadLost)
+def _code_of(error: errors.ClusterError) -> int:
+    is_transient = isinstance(error, errors.PositionRewound | errors.UploadLost) or error.details.get("cause") in errors.PASSING
     is_final = isinstance(error, errors.RejectedError | errors.AnsweredError) and not is_transient
-    return DENIALS.get(type(error), 4400) if is_final else TRY_AGAIN, error.reason
+    return DENIALS.get(type(error), REFUSED) if is_final else TRY_AGAIN
+
+
+def _ids_of(updates: list[bytes]) -> tuple[list[Range], list[Range]]:
+    """Return the IDs that the updates insert, and those that they delete."""
+    inserted, deleted = [], []
+    for update in updates:
+        with suppress(ValueError, RecursionError):
+            outline = Outline(update)
+            inserted += outline.inserted
+            deleted += outline.deleted
+    return joined(inserted), joined(deleted)
 
 
 class _Connection:
@@ -77,29 +98,29 @@ class _Connection:
     every failure to store an update closes the socket.
     """
 
-    def __init__(self, socket: WebSocket, document: Document) -> None:
-        self._socket, self._document = socket, document
+    def __init__(self, socket: WebSocket, document: Document, watch: Watch) -> None:
+        self.has_synced = False
+        self._socket, self._document, self._watch, self._awareness = socket, document, watch, Awareness(watch)
         self._pending: asyncio.Queue[tuple[PendingAnswer, str, Any] | None] = asyncio.Queue(PENDING_MAX)
-        self._stored: bytes | None = None  # the content at the start, until the client has sent what it adds to it
+        self._inserted: list[Range] = []  # the IDs that the document had at the handshake
+        self._deleted: list[Range] = []
+        self._replied = asyncio.Event()
         self._keystrokes: deque[bytes] = deque(maxlen=PENDING_MAX)  # the client's latest small updates, which need no echo
         self._editable = False
         self._discarded = False
         self._stalled = False
-        self._client: int | None = None
-        self._peers: dict[int, tuple[int, str]] = {}
 
     async def serve(self) -> None:
-        epoch, last = await self._greet()
-        async with self._document.watch() as watch:
-            try:
-                async with asyncio.TaskGroup() as tasks:
-                    forwarding = tasks.create_task(self._forward(watch, epoch, last))
-                    tasks.create_task(self._confirm())
-                    await self._receive(watch)
-                    forwarding.cancel()
-                    await self._pending.put(None)
-            except ExceptionGroup as group:
-                raise group.exceptions[0] from None
+        first = await self._greet()
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                forwarding = tasks.create_task(self._forward(first))
+                tasks.create_task(self._confirm())
+                await self._receive()
+                forwarding.cancel()
+                await self._pending.put(None)
+        except ExceptionGroup as group:
+            raise group.exceptions[0] from None
 
     async def _send(self, prefix: bytes, data: bytes) -> None:
         """Send a message. A closed socket is not an error, because updates that it received may still be unread."""
@@ -111,38 +132,63 @@ class _Connection:
             self._stalled = True
         except TimeoutError:
             self._stalled = True
-            raise _Close(TRY_AGAIN, "the client reads too slowly") from None
+            raise _Retry("the client reads too slowly") from None
 
-    async def _greet(self) -> tuple[int, int]:
-        """Send the content, and ask what the client adds to it. Returns the epoch and the number of the last update."""
-        read, self._stored = await read_merged(self._document)
-        view, doc = read.value, Doc[Any]()
-        self._editable = "editable" in view
-        doc.apply_update(self._stored)
-        await self._send(STEP_2, self._stored)
-        await self._send(STEP_1, doc.get_state())
-        return read.position.epoch, view["last"]
+    async def _next(self, seen: int) -> tuple[Change, list[bytes]]:
+        """Wait for a view, and return it with the stored bytes that follow the number `seen`."""
+        while True:
+            try:
+                change = await anext(self._watch)
+            except (errors.InvalidPayload, errors.TooLarge):
+                if self._watch.arrivals.failure:  # otherwise, only an awareness state was rejected
+                    raise
+            else:
+                self._editable = "editable" in change.view
+                with suppress(errors.UnknownBlob):  # the next view names the new snapshot
+                    return change, await updates_after(self._document, change.view, seen)
 
-    async def _receive(self, watch: Watch) -> None:
+    async def _greet(self) -> Change:
+        """Ask what the client adds to the content, and send the content. Returns the view that was sent."""
+        try:
+            change, updates = await asyncio.wait_for(self._next(0), SEND_TIMEOUT_S)
+        except TimeoutError:
+            raise _Retry("the cluster does not answer") from None
+        self._inserted, self._deleted = await asyncio.to_thread(_ids_of, updates)
+        # The question comes first, so that a client that has no content yet has nothing to reply.
+        clocks = [write_var_uint(client) + write_var_uint(end) for client, start, end in self._inserted if start == 0]
+        await self._send(STEP_1, write_var_uint(len(clocks)) + b"".join(clocks))
+        for update in updates[:-1]:
+            await self._send(UPDATE, update)
+        await self._send(STEP_2, updates[-1])
+        self.has_synced = True
+        return change
+
+    async def _receive(self) -> None:
         while (message := await self._socket.receive())["type"] == "websocket.receive":
             frame = message.get("bytes") or b""
             try:
-                if frame.startswith(AWARENESS) and len(frame) <= AWARENESS_BYTES_MAX:
-                    self._present(watch, Reader(Reader(frame[1:]).chunk()))
-                elif frame.startswith((STEP_2, UPDATE)):
-                    await self._store(Reader(frame[2:]).chunk(), is_reply=frame.startswith(STEP_2))
+                if frame.startswith(AWARENESS):
+                    if self._awareness.publish(frame[1:], may_echo=self._replied.is_set()):
+                        await self._send(AWARENESS, b"\0")  # an idle client reconnects unless its heartbeat is answered
+                elif frame.startswith(STEP_2):
+                    self._replied.set()
+                    await self._store(Reader(frame[2:]).chunk(), is_reply=True)
+                elif frame.startswith(UPDATE):
+                    await self._store(Reader(frame[2:]).chunk(), is_reply=False)
                 elif frame.startswith(STEP_1):
                     await self._send(STEP_2, EMPTY_UPDATE)  # the client is sent everything without asking
             except ValueError:
-                raise _Close(4400, "a message is malformed") from None
+                raise _Retry("a message is malformed") from None
+
+    def _is_known(self, update: bytes) -> bool:
+        with suppress(ValueError, RecursionError):
+            outline = Outline(update)
+            return covers(self._inserted, outline.inserted) and covers(self._deleted, outline.deleted)
+        return False
 
     async def _store(self, update: bytes, *, is_reply: bool) -> None:
-        if is_reply and (stored := self._stored) is not None:
-            self._stored = None
-            # The reply repeats all deletions, even if it has nothing new.
-            if update != EMPTY_UPDATE and await merge(stored, [update]) == await merge(stored, [EMPTY_UPDATE]):
-                return
-        if update == EMPTY_UPDATE:
+        # A reply repeats all deletions, and Yjs deletes redundant formats again while it receives the log.
+        if (is_reply or update.startswith(b"\0")) and await asyncio.to_thread(self._is_known, update):
             return
         if self._editable:
             if len(update) <= KEYSTROKE_BYTES_MAX:
@@ -162,50 +208,25 @@ class _Connection:
             try:
                 await answer
                 return
-            except errors.PermissionDenied:
-                raise _Close(TRY_AGAIN, "the user's permissions have changed") from None
             except Refusal as refusal:
                 if refusal.name != "LogFull":
                     raise
             await asyncio.sleep(LOG_FULL_DELAY_S)
             answer = self._document.send_nowait(channel, payload)
-        raise _Close(TRY_AGAIN, "the document awaits its compaction")
+        raise _Retry("the document awaits its compaction")
 
-    def _present(self, watch: Watch, entries: Reader) -> None:
-        for _ in range(entries.number()):
-            client, clock, state = entries.number(), entries.number(), entries.string()
-            # A client also echoes its peers, but only after it has replied to the greeting.
-            if self._client is None and state != "null" and (self._stored is not None or client not in self._peers):
-                self._client = client
-            if client == self._client:
-                watch.present(None if state == "null" else {"client": client, "clock": clock, "state": state})
-
-    async def _forward(self, watch: Watch, epoch: int, seen: int) -> None:
+    async def _forward(self, change: Change) -> None:
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._replied.wait(), INTRODUCTION_S)
         while True:
-            # InvalidPayload reports a rejected awareness state, and UnknownBlob a view that the next one replaces.
-            with suppress(errors.InvalidPayload, errors.UnknownBlob):
-                change = await anext(watch)
-                self._editable = "editable" in change.view
-                if change.position.epoch != epoch or (self._editable and self._discarded):
-                    raise _Close(TRY_AGAIN, "the client must resend its edits")
-                snapshot, updates = await updates_after(self._document, change.view, seen)
-                seen = max(seen, change.view["last"])
-                for update in (snapshot, *updates):
-                    if update != EMPTY_UPDATE and update not in self._keystrokes:
-                        await self._send(UPDATE, update)
-                await self._show(change.view["awareness"])
-
-    async def _show(self, awareness: Mapping[str, Any]) -> None:
-        peers = {each["client"]: (each["clock"], each["state"]) for each in awareness.values()}
-        if peers == self._peers:
-            return
-        changed = {client: (clock, "null") for client, (clock, _) in self._peers.items() if client not in peers}
-        changed |= {client: peer for client, peer in peers.items() if self._peers.get(client) != peer}
-        self._peers, entries = peers, []
-        for client, (clock, state) in changed.items():
-            with suppress(TypeError, ValueError, RecursionError, msgspec.DecodeError):  # a peer's entry is untrusted
-                msgspec.json.decode(state)
-                if min(client, clock) >= 0:
-                    entries.append(write_var_uint(client) + write_var_uint(clock) + write_message(state.encode()))
-        if entries:
-            await self._send(AWARENESS, write_var_uint(len(entries)) + b"".join(entries))
+            if cursors := self._awareness.changes(change.view["awareness"]):
+                await self._send(AWARENESS, cursors)
+            epoch, before = change.position.epoch, change.view
+            change, updates = await self._next(before["last"])
+            # Before log version 6, a restore does not start a new epoch.
+            is_rewound = change.view["last"] < before["last"] or before["content_id"] not in ("", change.view["content_id"])
+            if change.position.epoch != epoch or is_rewound or (self._editable and self._discarded):
+                raise _Retry("the client must resend its edits")
+            for update in updates:
+                if update != EMPTY_UPDATE and update not in self._keystrokes:
+                    await self._send(UPDATE, update)

@@ -6,17 +6,16 @@ import subprocess
 import sys
 from base64 import b64encode
 
-import msgspec
 import pytest
-from pycrdt import Map, Text, XmlElement, XmlFragment, XmlText
+from pycrdt import Doc, Map, Text, XmlElement, XmlFragment, XmlText
 
 from cluster.documents.deploy.bundle import has_workers
 from cluster.errors import PermissionDenied
 from cluster.simulate import load as load_class
-from cluster.simulate.client import InProcessClient
 from cluster.workers import loading
 from cluster.yjs import compactor, edit, load, merging, read_text, restore
 from tests.yjs.note_path import NOTE
+from tests.yjs.simulated import append, document_of
 
 
 @pytest.fixture(scope="module")
@@ -28,19 +27,6 @@ def note_class():
 @pytest.fixture
 def note(note_class):
     return note_class.simulate(by="ann@acme")
-
-
-def document_of(note, who="ann@acme"):
-    def execute(operation):
-        return note.node.exchange(msgspec.structs.replace(operation, id=1))
-
-    return InProcessClient(who, execute).document(note.space, note.key)
-
-
-async def append(document, words):
-    async with edit(document) as doc:
-        text = doc.get("default", type=Text)
-        text += words
 
 
 def paragraph(*children, tag="paragraph", **attributes):
@@ -125,6 +111,13 @@ async def test_a_restore_reverts_rich_text_to_any_version(note, seed):
             version, expected = chance.choice(versions)
             await restore(document, version)
             assert await rich_text(document) == expected
+
+
+async def test_base64_is_read_as_a_browser_reads_it(note):
+    data = b64encode(Doc({"default": Text("ab")}, client_id=1).get_update()).decode()
+    assert data.endswith("=")
+    await document_of(note).send("push", {"data": f"{data.rstrip('=')}\n"})
+    assert await read_text(document_of(note)) == "ab"
 
 
 def test_the_compactor_merges_files_and_skips_invalid_updates(note):

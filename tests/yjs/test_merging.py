@@ -1,14 +1,12 @@
-"""Tests that a merge keeps every valid update, and survives every invalid one."""
+"""Tests that a merge with pycrdt keeps every valid update, or else has no result."""
 
-import asyncio
-import signal
-
+import msgspec
 import pytest
 from pycrdt import Doc, Map, Text, XmlElement, XmlFragment, XmlText, merge_updates
 
 from cluster.yjs import merging
-from cluster.yjs.encoding import EMPTY_UPDATE, is_well_formed
-from cluster.yjs.merging import merge
+from cluster.yjs.encoding import EMPTY_UPDATE, Outline
+from cluster.yjs.merging import mask, merge_with_pycrdt, unmask
 
 MALFORMED = {
     "empty": b"",
@@ -22,21 +20,28 @@ MALFORMED = {
     "an unknown type": b"\1\1\7\0\7\1\1t\x09\0",
     "an embed that is not JSON": b"\1\1\7\0\5\1\1t\1{\0",
     "an empty deletion": b"\0\1\7\1\0\0",
+    "an embed that only Python parses": b"\1\1\7\0\5\1\1t\3NaN\0",
+    "a subdocument without options": b"\1\1\7\0\x09\1\1t\1a\x7e\0",
+}
+UNUSABLE = {
+    "an item inside a string": b"\1\2\7\0\4\1\1u\1x\4\0\7\0\1y\0",
     "deep nesting": b"\1\1\7\0\x08\1\1t\1" + b"\x75\1" * 5000 + b"\x7e\0",
 }
-UNUSABLE = {"an item inside a string": b"\1\2\7\0\4\1\1u\1x\4\0\7\0\1y\0"}
-"""Updates that are well-formed, but that pycrdt rejects."""
-FAULTS = {
-    "panic": "raise BaseException",
-    "crash": "os.abort()",
-    "loop with the GIL": "sum(range(1 << 62))",
-}
+"""Updates that are well-formed, but that only Yjs can judge."""
 
 
 @pytest.fixture(autouse=True, scope="module")
 def _no_children():
     yield
     merging.stop_children()
+
+
+def is_well_formed(update):
+    try:
+        Outline(update)
+    except ValueError:
+        return False
+    return True
 
 
 def typed(*words):
@@ -66,6 +71,7 @@ def test_every_kind_of_content_is_well_formed_unless_truncated():
     whole = text.doc.get_update()
     assert all(map(is_well_formed, [whole, *updates, merge_updates(updates[0], updates[2])]))
     assert not any(is_well_formed(whole[:size]) for size in range(len(whole)))
+    assert Outline(Outline(whole).converted(mask)).converted(unmask) == whole
 
 
 @pytest.mark.parametrize("update", MALFORMED.values(), ids=MALFORMED)
@@ -73,70 +79,33 @@ def test_malformed_updates_are_recognized(update):
     assert not is_well_formed(update)
 
 
-async def test_invalid_updates_are_skipped():
-    assert all(map(is_well_formed, UNUSABLE.values()))
+def test_malformed_updates_are_skipped():
     _, (first, second) = typed("a", "b")
-    merged = await merge(EMPTY_UPDATE, [first, *MALFORMED.values(), *UNUSABLE.values(), second])
-    assert merged == await merge(EMPTY_UPDATE, [first, second])
-    assert text_of(merged) == "ab"
+    assert text_of(merge_with_pycrdt([EMPTY_UPDATE, first, *MALFORMED.values(), second])) == "ab"
 
 
-async def test_an_update_waits_in_the_snapshot_for_its_predecessor():
+@pytest.mark.parametrize("update", UNUSABLE.values(), ids=UNUSABLE)
+def test_an_update_that_pycrdt_cannot_apply_is_never_skipped(update):
+    assert not merge_with_pycrdt([EMPTY_UPDATE, *typed("a")[1], update])
+
+
+def test_an_update_waits_in_the_snapshot_for_its_predecessor():
     text, updates = typed("a", "b", "c")
     del text[1]
     snapshot = EMPTY_UPDATE
     for update in reversed(updates):
-        snapshot = await merge(snapshot, [update])
+        snapshot = merge_with_pycrdt([snapshot, update])
     assert text_of(snapshot) == "ac"
 
 
-async def test_deleted_text_leaves_the_snapshot():
-    text, updates = typed("a ", "secret")
-    snapshot = await merge(EMPTY_UPDATE, updates)
-    del text[2:]
-    assert b"secret" in snapshot
-    assert b"secret" not in await merge(snapshot, updates[2:])
+def test_an_unreadable_snapshot_is_never_replaced():
+    assert not merge_with_pycrdt([b"not Yjs", *typed("a")[1]])
 
 
 @pytest.mark.slow
-async def test_an_unreadable_snapshot_is_never_replaced():
-    with pytest.raises(ChildProcessError, match="snapshot"):
-        await merge(b"not Yjs", typed("a")[1])
-
-
-@pytest.fixture
-def plant(tmp_path, monkeypatch):
-    """Returns a function that makes the children's pycrdt run a statement for each update that contains `poison`."""
-
-    def planted(statement):
-        (tmp_path / "sitecustomize.py").write_text(
-            "import os, pycrdt\n"
-            "def apply_update(doc, update, original=pycrdt.Doc.apply_update):\n"
-            f"    if b'poison' in update: {statement}\n"
-            "    original(doc, update)\n"
-            "pycrdt.Doc.apply_update = apply_update\n"
-        )
-
-    monkeypatch.syspath_prepend(tmp_path)
-    monkeypatch.setattr(merging, "CPU_S", 0.2)
-    merging.stop_children()
-    yield planted
-    merging.stop_children()
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("fault", FAULTS.values(), ids=FAULTS)
-async def test_an_update_that_breaks_pycrdt_is_skipped_while_the_event_loop_runs(plant, fault, caplog):
-    plant(fault)
-    merged = asyncio.create_task(merge(EMPTY_UPDATE, [*typed("poison")[1], *typed("a")[1]]))
-    await asyncio.sleep(0)
-    assert not merged.done()
-    assert text_of(await merged) == "a"
-    assert "skipped an update" in caplog.text
-
-
-@pytest.mark.slow
-async def test_a_killed_child_does_not_condemn_an_update(plant):
-    plant(f"os.kill(os.getpid(), {signal.SIGKILL.value})")
-    with pytest.raises(ChildProcessError, match="killed"):
-        await merge(EMPTY_UPDATE, typed("poison")[1])
+def test_a_merge_that_exceeds_its_cpu_time_ends_only_its_child(monkeypatch):
+    updates = typed(*"a" * 5_000)[1]
+    with monkeypatch.context() as patch:
+        patch.setattr(merging, "CPU_S", 1e-6 - merging.CPU_S_PER_BYTE * len(msgspec.msgpack.encode([0.0, updates, True])))
+        assert not merge_with_pycrdt(updates)
+    assert text_of(merge_with_pycrdt(updates)) == "a" * 5_000
