@@ -38,7 +38,7 @@ from cluster.shard.model.metadata_cache import MetadataCache, space_deleted
 from cluster.shard.model.usage import Usage
 from cluster.shard.proposals.admission import RETRY_MS_MAX, Admission, AdmittedBatch
 from cluster.shard.proposals.alarms import Alarms
-from cluster.shard.proposals.asks import Asks, Progress, QueueName
+from cluster.shard.proposals.asks import Asks, Progress, QueueName, StalledAsk, asks_a_service
 from cluster.shard.proposals.batcher import Batcher
 from cluster.shard.proposals.cold_storage import ColdStorageQueue
 from cluster.shard.proposals.in_flight import NOTHING_PROPOSED, InflightEntry, InflightProposals
@@ -453,9 +453,16 @@ class RequestTracker:
             if self._asks is not None and self._replica.serves:
                 self._asks.refused(stream, operation, time_ms, turn)
             return
+        self._dispatcher().run(stream, operation, time_ms, turn)
+
+    def _dispatcher(self) -> Asks:
         if self._asks is None:
             self._asks = Asks(self._batcher.cache, self._shared.metadata, self._shared.usage, self._shared.traces)
-        self._asks.run(stream, operation, time_ms, turn)
+        return self._asks
+
+    def stalled_asks(self, wall_ms: float) -> list[StalledAsk]:
+        """See `Asks.stalled`."""
+        return [] if self._asks is None else list(self._asks.stalled(max(wall_ms, self.time_ms)))
 
     def workers(self, wall_ms: float) -> dict[QueueName, Progress]:
         """See `Asks.progress`."""
@@ -778,8 +785,8 @@ class RequestTracker:
             self._note(live, self.leader_tasks, turn)
             if not live.code_revision and live.id in self._fanout.documents:
                 self._batcher.cache.touch_watched([live.id])  # it may have been thawed after missing a deployment
-            if self._asks is not None:
-                self._asks.changed(live, self.time_ms, turn)
+            if self._asks is not None or asks_a_service(live):
+                self._dispatcher().changed(live, self.time_ms, turn)
 
     def _new_leader_tasks(self) -> LeaderTasks:
         cache, upgrades = self._batcher.cache, self._batcher.upgrades

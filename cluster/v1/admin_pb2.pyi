@@ -1037,6 +1037,7 @@ class RecentWork(_message.Message):
     PEERS_HANGING_FIELD_NUMBER: _builtins.int
     LOOPING_FIELD_NUMBER: _builtins.int
     BACKING_OFF_FIELD_NUMBER: _builtins.int
+    STALLED_ASKS_FIELD_NUMBER: _builtins.int
     window_ms: _builtins.int
     """The length of the measurement period, in milliseconds."""
     busy_ms: _builtins.int
@@ -1105,6 +1106,10 @@ class RecentWork(_message.Message):
     def backing_off(self) -> _containers.RepeatedCompositeFieldContainer[Global___BackedOffDocument]:
         """Some of the documents that are backing off on this node."""
 
+    @_builtins.property
+    def stalled_asks(self) -> _containers.RepeatedCompositeFieldContainer[Global___StalledAsk]:
+        """Some of the stalled asks, in the shards that the node leads."""
+
     def __init__(
         self,
         *,
@@ -1129,14 +1134,55 @@ class RecentWork(_message.Message):
         peers_hanging: _abc.Iterable[_builtins.str] | None = ...,
         looping: _abc.Iterable[Global___LoopingDocument] | None = ...,
         backing_off: _abc.Iterable[Global___BackedOffDocument] | None = ...,
+        stalled_asks: _abc.Iterable[Global___StalledAsk] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["longest", b"longest"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backing_off", b"backing_off", "busy_ms", b"busy_ms", "calls", b"calls", "clients", b"clients", "documents", b"documents", "failures", b"failures", "handlers", b"handlers", "longest", b"longest", "looping", b"looping", "p99_ms", b"p99_ms", "packets", b"packets", "peers_hanging", b"peers_hanging", "principals", b"principals", "shards", b"shards", "spaces", b"spaces", "streams_max", b"streams_max", "sync_ms", b"sync_ms", "syncs", b"syncs", "watches_max", b"watches_max", "window_ms", b"window_ms", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backing_off", b"backing_off", "busy_ms", b"busy_ms", "calls", b"calls", "clients", b"clients", "documents", b"documents", "failures", b"failures", "handlers", b"handlers", "longest", b"longest", "looping", b"looping", "p99_ms", b"p99_ms", "packets", b"packets", "peers_hanging", b"peers_hanging", "principals", b"principals", "shards", b"shards", "spaces", b"spaces", "stalled_asks", b"stalled_asks", "streams_max", b"streams_max", "sync_ms", b"sync_ms", "syncs", b"syncs", "watches_max", b"watches_max", "window_ms", b"window_ms", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RecentWork: _TypeAlias = RecentWork  # noqa: Y015
+
+@_typing.final
+class StalledAsk(_message.Message):
+    """An open ask that workers have leased at least three times, or an ask to a principal of the authority `service` whose workers
+    have been absent for a minute.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SPACE_FIELD_NUMBER: _builtins.int
+    DOCUMENT_FIELD_NUMBER: _builtins.int
+    PRINCIPAL_FIELD_NUMBER: _builtins.int
+    WAITING_MS_FIELD_NUMBER: _builtins.int
+    ATTEMPTS_FIELD_NUMBER: _builtins.int
+    space: _builtins.str
+    """The name of the space."""
+    document: _builtins.str
+    """The document, as `space/key`. Empty unless the caller is an operator."""
+    principal: _builtins.str
+    """The principal to which the ask is addressed. Empty unless the caller is an operator."""
+    waiting_ms: _builtins.int
+    """The time since the ask was first leased, or else how long asks have been waiting for the absent workers."""
+    attempts: _builtins.int
+    """The number of times that the ask was leased, or 0 if the workers are absent."""
+    def __init__(
+        self,
+        *,
+        space: _builtins.str = ...,
+        document: _builtins.str = ...,
+        principal: _builtins.str = ...,
+        waiting_ms: _builtins.int = ...,
+        attempts: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempts", b"attempts", "document", b"document", "principal", b"principal", "space", b"space", "waiting_ms", b"waiting_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StalledAsk: _TypeAlias = StalledAsk  # noqa: Y015
 
 @_typing.final
 class BackedOffDocument(_message.Message):

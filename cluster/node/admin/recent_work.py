@@ -52,6 +52,7 @@ def recent_work(context: AdminContext, caller: str) -> Row:
     looping = [(each.document, {"hops": each.hops}) for each in context.core.context.chains.looping()]
     told["looping"] = _some_per_space(looping, sees_names=sees_names)
     told["backing_off"] = _some_per_space(_backing_off(context.core, sees_names=sees_names), sees_names=sees_names)
+    told["stalled_asks"] = _some_per_space(_stalled_asks(context.core, wall_ms, sees_names=sees_names), sees_names=sees_names)
     if found.longest is not None:
         took_s, part = found.longest
         told["longest"] = _document_row(part, took_s) if sees_names else {"ms": took_s * 1000}
@@ -117,6 +118,14 @@ def _backing_off(core: NodeCore, *, sees_names: bool) -> Iterator[tuple[Name, Ro
     ):
         cause = each.cause if sees_names else ""
         yield each.document, {"cause": cause, "failures": each.failures, "delay_ms": math.ceil(each.delay_ms)}
+
+
+def _stalled_asks(core: NodeCore, wall_ms: float, *, sees_names: bool) -> Iterator[tuple[Name, Row]]:
+    """Yield the stalled asks of the shards that this node leads, the oldest first."""
+    stalled = [each for replica in core.replicas.values() for each in replica.request_tracker.stalled_asks(wall_ms)]
+    for each in sorted(stalled, key=lambda each: -each.waiting_ms):
+        principal = each.principal if sees_names else ""
+        yield each.document, {"principal": principal, "waiting_ms": round(each.waiting_ms), "attempts": each.attempts}
 
 
 def _some_per_space(documents: Iterable[tuple[Name, Row]], *, sees_names: bool) -> list[Row]:

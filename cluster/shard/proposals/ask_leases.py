@@ -175,6 +175,11 @@ class AskLeases:
                 if lease.stream is not None and lease.until_ms > now_ms:
                     yield name, lease
 
+    def retried(self, attempts_min: int) -> Iterator[tuple[Name, str, Lease]]:
+        """Yield the document, ID and lease of each ask that has been leased at least `attempts_min` times."""
+        for name, known in self._documents.items():
+            yield from ((name, ask, lease) for ask, lease in known.leases.items() if lease.attempt >= attempts_min)
+
     # -- time --------------------------------------------------------------------------------------------------------
 
     @property

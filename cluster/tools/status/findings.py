@@ -17,7 +17,7 @@ from cluster.tools.status.model import ClusterModel
 from cluster.tools.status.outages import clock_offset, out_of_files, outages
 from cluster.tools.status.releases import mixture, python_mixture
 from cluster.tools.status.retired_copies import retired_findings
-from cluster.tools.status.runaway_documents import backoffs, message_loops
+from cluster.tools.status.runaway_documents import backoffs, message_loops, stalled_asks
 
 CLOCK_OFF_MS_MAX: Final = 500
 """A leader with a larger clock offset keeps its timestamps near the median of its voters. At 2 s, it transfers leadership."""
@@ -42,6 +42,7 @@ HINDRANCES: Final = {
     "backoff": backoffs,
     "message_loop": message_loops,
     "workers": slow_workers,
+    "stalled_asks": stalled_asks,
     "clients": hoarding_clients,
 }
 
@@ -141,11 +142,13 @@ def _secrets(data: dict[str, Any]) -> Iterator[Finding]:
 
 
 def _exposures(exposures: list[dict[str, Any]]) -> Iterator[Finding]:
-    """Report spaces whose edition has a privacy bug that their code may trigger."""
+    """Report spaces whose edition or copy of a base class has a privacy bug that their code may trigger."""
     for space in dict.fromkeys(row["space"] for row in exposures):
         first, *more = [row["what"] for row in exposures if row["space"] == space]
         text = f"space {space} has privacy bugs from an older release: {first}" + (f" (and {len(more)} more)" if more else "")
-        remedy = f"see what a newer edition changes: moot space check {space}; then pin that edition and deploy again"
+        remedy = (
+            f"see what a newer edition changes: moot space check {space}; then pin that edition and deploy again (SECURITY.md)"
+        )
         yield finding("warning", "privacy", text, remedy)
 
 

@@ -1,4 +1,4 @@
-"""Reports documents whose code keeps causing work: those in a loop of messages, and those that are backing off.
+"""Reports documents whose code keeps causing work or waiting for it: in a loop of messages, backing off, or with stalled asks.
 
 Each detector takes the nodes' recent statistics (`slowness_row`) and yields pairs of a problem and a next step.
 """
@@ -37,6 +37,22 @@ def backoffs(rows: Rows) -> Bottlenecks:
             f"the step budget was exhausted {counted(worst['failures'], 'time')}{where}"
         )
         yield text, f"find the line of code: moot space errors {space}; then deploy a fix, which ends the delay"
+
+
+def stalled_asks(rows: Rows) -> Bottlenecks:
+    """Report the documents whose asks get no answer, for each principal and space. A Yjs document then fills up."""
+    asks = [each for row in rows for each in row.get("stalled_asks", ())]
+    for principal, is_failing in sorted({(each["principal"], each["attempts"] > 0) for each in asks}):
+        alike = [each for each in asks if (each["principal"], each["attempts"] > 0) == (principal, is_failing)]
+        workers = f"the workers of {principal}" if principal else "workers"
+        for space, found in _by_space([{"asks": alike}], "asks").items():
+            names, waited = _names(space, found), duration(max(each["waiting_ms"] for each in found))
+            if is_failing:
+                attempts = counted(max(each["attempts"] for each in found), "attempt")
+                yield f"{workers} keep failing on the asks of {names}: {attempts} in {waited}", "check their output"
+            else:
+                text = f"{workers} have been absent for {waited}, so the asks of {names} get no answer"
+                yield text, "start them, or check that they can connect: docs/authoring/asking.md"
 
 
 def _by_space(rows: Rows, field: str) -> dict[str, list[Mapping[str, Any]]]:

@@ -19,7 +19,7 @@ from cluster.node.monitoring.peer_packets import PeerPackets
 from cluster.shard.accounting.recent_work import RecentWork
 from cluster.shard.model.failures import HandlerFailure
 from cluster.shard.model.message_chains import LoopingDocument
-from cluster.shard.proposals.asks import Progress
+from cluster.shard.proposals.asks import Progress, StalledAsk
 from cluster.shard.scheduling.scheduler import Scheduler
 
 GRANTS = (Grant("olga@staff", Role.OPERATOR), Grant("oscar@staff", Role.OBSERVER), Grant("owen@staff", Role.OWNER, "burn"))
@@ -37,7 +37,10 @@ def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: in
     times.note(2_000.0, 2, monotonic_ms())
     wall_ms = round(time.time() * 1000)
     failures = [HandlerFailure("e", DocumentId("burn", "hot"), 1, 1, "-alarm", "", at_ms, "") for at_ms in (0, wall_ms)]
-    request_tracker = SimpleNamespace(workers=lambda wall_ms: {("burn", "pay@acme"): Progress(1, 2.0, 3, 4.0)})
+    request_tracker = SimpleNamespace(
+        workers=lambda wall_ms: {("burn", "pay@acme"): Progress(1, 2.0, 3, 4.0)},
+        stalled_asks=lambda wall_ms: [StalledAsk(("burn", "hot"), "pay@acme", 5.0, 3)],
+    )
     space = SimpleNamespace(deployed_ms=wall_ms - deployed_ago_ms, deployments=deployments)
     heard_ms = {"n2": monotonic_ms(), "n3": 1.0}
     looping = [LoopingDocument(("burn", str(key)), 1_500) for key in range(9)] + [LoopingDocument(("echo", "a"), 1_000)]
@@ -106,6 +109,7 @@ def test_other_callers_see_only_durations(caller: str) -> None:
         "sync_ms": 0,
         "packets": [],
         "peers_hanging": ["n3"],
+        "stalled_asks": 2 * [{"space": "burn", "document": "", "principal": "", "waiting_ms": 5, "attempts": 3}],
         "backing_off": [{"space": "burn", "document": "", "cause": "", "failures": 3, "delay_ms": 200}],
         "failures": [{"space": "burn", "count": 1, "handler": "", "replaced_ago_ms": None}],
     }

@@ -23,6 +23,15 @@ def test_a_long_ring_is_abbreviated_and_an_observer_sees_only_the_space() -> Non
     assert "from documents of echo keep" in texts(told("n1", looping=looping("", "")))[0]
 
 
+def test_stalled_asks_are_named_with_their_cause() -> None:
+    absent = {"space": "notes", "document": "notes/a", "principal": "compactor@service", "waiting_ms": 120_000}
+    failing = absent | {"document": "notes/b", "attempts": 4}
+    assert texts(told("n1", stalled_asks=[absent, failing])) == [
+        "the workers of compactor@service have been absent for 2 min, so the asks of notes/a get no answer",
+        "the workers of compactor@service keep failing on the asks of notes/b: 4 attempts in 2 min",
+    ]
+
+
 def test_documents_that_back_off_are_named_with_the_cause_and_the_remedy() -> None:
     hot = {"space": "burn", "document": "burn/hot", "cause": "ring", "failures": 9, "delay_ms": 60_000}
     warm = hot | {"document": "burn/warm", "cause": "tick", "failures": 3, "delay_ms": 200}

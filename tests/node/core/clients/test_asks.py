@@ -9,10 +9,10 @@ from cluster.ids import ShardId
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.persistence import cache
 from cluster.shard.proposals import asks
-from tests.node.core.alarm_cluster import SOURCE, Worker, answer, clocks, leader_of, make, view, with_clock
+from tests.node.core.alarm_cluster import SOURCE, Worker, answer, clocks, leader_of, make, send, view, with_clock
 from tests.node.core.clients.calls import asked
 from tests.node.core.tally import session_id
-from tests.node.core.world import failure_of
+from tests.node.core.world import World, failure_of
 
 
 def test_an_ask_is_leased_to_one_worker_at_a_time_and_again_after_expiry() -> None:
@@ -276,3 +276,31 @@ def test_an_ask_can_be_released_while_the_disk_is_full(postpones: bool) -> None:
     assert failure_of(worker.reply(worker.order(take=1))).reason == "STORAGE_FULL"
     client.node.core.disk.set_room("", world.now_ms)
     assert worker.take(1) == [("a", "why", 2)]
+
+
+def stalled(world: World, after_ms: float = 0.0) -> list[tuple[str, str, int]]:
+    """The key, principal and attempts of each ask that the leader would report after some more time."""
+    replicas = leader_of(world, "a").core.replicas.values()
+    found = [each for one in replicas for each in one.request_tracker.stalled_asks(one.request_tracker.time_ms + after_ms)]
+    return [(each.document[1], each.principal, each.attempts) for each in found]
+
+
+@pytest.mark.parametrize(("authority", "expected"), [("service", [("a", "bob@service", 0)]), ("acme", [])])
+def test_an_ask_without_a_worker_is_reported_unless_a_person_may_answer_it(authority: str, expected: list[object]) -> None:
+    world, client = clocks(SOURCE.replace('"acme"', f'"{authority}"'), shards=1)
+    make(client, "a")
+    ask = asked(world, client, "a")
+    assert (stalled(world), stalled(world, asks.GONE_MS)) == ([], expected)
+    send(client, "a", "disarm", name=ask)
+    assert stalled(world, asks.GONE_MS) == []
+
+
+def test_an_ask_that_keeps_failing_is_reported_until_it_is_answered() -> None:
+    world, client = with_clock(shards=1)
+    ask, worker = asked(world, client, "a"), Worker(world, client)
+    for _ in range(asks.FAILING_ATTEMPTS):
+        assert stalled(world) == []
+        worker.take(1, release=[("a", ask)])
+    assert stalled(world) == [("a", "bob@acme", asks.FAILING_ATTEMPTS)]
+    answer(client, "a", ask, "because", "bob")
+    assert stalled(world) == []
