@@ -6,6 +6,8 @@ The document holds the lease on a reply. An ask only wakes a worker, and may be 
 attempt writes it. The lease counts the ticks of an alarm rather than time, so it cannot expire while the shard has no leader.
 When it expires, a new attempt begins, and its number fences the previous worker.
 
+A restore or fork copies `reply_state` but not the alarm, so a reply is in progress only while both exist.
+
 This module is document code, and is copied into every bundle that imports it. js/document.js is its equivalent in TypeScript.
 """
 
@@ -25,6 +27,7 @@ LEASE_TICKS = 5
 CLAIM_TICKS = 30
 ATTEMPTS_MAX = 3
 ASK_TIMEOUT = timedelta(hours=1)
+NOT_RESPONDING = "The assistant is not responding."
 
 ChatStatus = Literal["streaming", "done", "stopped", "failed"]
 
@@ -126,6 +129,7 @@ class ChatDocument(Document):
     @on.message(allow=may_chat)
     def say(self, ctx: Command, id: str, text: str) -> ChatReply:
         """Add a message and start a reply. An existing id edits that message, and removes the later ones."""
+        _end_abandoned_reply(self, ctx)
         self.require_idle()
         if not 0 < len(id) <= ID_LENGTH_MAX or len(text.encode()) > MESSAGE_BYTES_MAX:
             raise InvalidMessage()
@@ -141,6 +145,7 @@ class ChatDocument(Document):
     @on.message(allow=may_chat)
     def regenerate(self, ctx: Command, after: str) -> ChatReply:
         """Remove the messages after a user's message, and reply to it again."""
+        _end_abandoned_reply(self, ctx)
         self.require_idle()
         if after not in self.messages or self.messages[after].role != "user":
             raise InvalidMessage()
@@ -204,13 +209,16 @@ class ChatDocument(Document):
 
     @on.alarm
     def check_lease(self, ctx: Command) -> None:
+        if self.reply_state == "idle":  # the document was restored during a reply
+            ctx.cancel(self.check_lease)
+            return
         self.reply_ticks_left -= 1
         if self.reply_ticks_left > 0:
             return
         if self.reply_state == "claimed" and self.reply_attempts_left > 0:
             self.start_attempt(ctx)
         else:
-            self.end_reply(ctx, "failed", "The assistant is not responding.")
+            self.end_reply(ctx, "failed", NOT_RESPONDING)
 
     @on.answer
     def worker_returned(self, ctx: Command, finished: Maybe[bool]) -> None:
@@ -266,3 +274,8 @@ class ChatDocument(Document):
         self.chat_bytes += message_bytes(message)
         self.reply_state = "idle"
         ctx.cancel(self.check_lease)
+
+
+def _end_abandoned_reply(chat: ChatDocument, ctx: Command) -> None:
+    if chat.reply_state != "idle" and ctx.due("check_lease") is None:
+        chat.end_reply(ctx, "failed", NOT_RESPONDING)

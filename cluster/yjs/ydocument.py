@@ -3,6 +3,9 @@
 Handlers never parse an update. A worker, the compactor, merges the log into a new snapshot and sends it as an ordinary message,
 so replicas and replays need no CRDT library.
 
+A restore or fork copies fields but no alarms or asks, so no field records that one exists. Alarms have names and a new ask
+replaces the open one, which makes it safe to set them again at any time.
+
 This module is document code, and is copied into every bundle that imports it. js/document.js is its equivalent in TypeScript.
 """
 
@@ -21,7 +24,10 @@ COMPACT_BYTES_MAX = 256 * 1024
 """Clients copy `updates` for each new view, so the log stays short even if the snapshot is large."""
 TRIM_ROWS_MAX = 1_000
 ASK_TIMEOUT = timedelta(days=1)
+IDLE_DELAY = timedelta(minutes=3)
 RETRY_DELAY = timedelta(minutes=1)
+SHORT_LOG_RETRY_DELAY = timedelta(hours=1)
+"""A short log is not urgent, and a failing compactor leaves one in every document."""
 
 
 class LogFull(Refused):
@@ -56,7 +62,7 @@ def stored_bytes(update: YUpdate) -> int:
 
 
 class YDocument(Document):
-    """A document that stores a Yjs document. A subclass overrides `may_edit`, and declares a gate that admits the compactor.
+    """A document that stores a Yjs document. A subclass overrides `may_edit` and `may_read`, and its gate admits the compactor.
 
     The content is `snapshot`, which includes the updates up to the number `through`, plus the later `updates` up to `last`.
     """
@@ -71,7 +77,10 @@ class YDocument(Document):
 
     @read.policy
     def may_read(self, who: Principal) -> bool:
-        """Whether a principal that passed the gate may see the content, which is visible only as a whole."""
+        """Whether a principal that passed the gate may see the content, which is visible only as a whole.
+
+        From edition 0.6 on, a subclass must override this.
+        """
         return True
 
     @read.policy
@@ -90,7 +99,7 @@ class YDocument(Document):
     awareness: Presence[YAwareness] = field.visible(sees_content)
     editable: bool = field.visible(may_edit, True)  # always true: a viewer that sees it may edit
     log_bytes: int = field.private(0)
-    compacting: int = field.private(0)  # the `through` of the compaction that was requested, or 0
+    compacting: int = field.private(0)  # unused: removing a field would force a new version on every subclass
 
     def edited(self, ctx: Command) -> None:
         """A hook that runs after each update. If it raises a refusal, the update is not stored."""
@@ -111,6 +120,8 @@ class YDocument(Document):
         if self.through < through <= self.last:
             self.snapshot, self.through = snapshot, through
             self.trim_log(ctx)
+            if through == self.last:
+                ctx.cancel(self.request_compaction)
 
     @on.alarm
     def trim_log(self, ctx: Command) -> None:
@@ -124,28 +135,40 @@ class YDocument(Document):
 
     @on.answer
     def compaction_ended(self, ctx: Command, done: Maybe[bool]) -> None:
-        # A full log refuses every push, so the next request cannot be left to one.
-        if self.through >= self.compacting:
-            self.request_compaction(ctx)
-        else:
-            ctx.after(RETRY_DELAY, self.request_compaction)
+        """Ask again later if updates remain. A delay applies even after a success, which may have made no progress."""
+        if self.last > self.through:
+            delay = RETRY_DELAY if _log_level(self) else SHORT_LOG_RETRY_DELAY
+            ctx.after(delay, self.request_compaction, id="retry_compaction")
 
     @on.alarm
     def request_compaction(self, ctx: Command) -> None:
-        """Ask the compactor if the log is long. The threshold grows with the snapshot, which each compaction rewrites."""
-        threshold = min(max(self.snapshot.size if self.snapshot else 0, COMPACT_BYTES_MIN), COMPACT_BYTES_MAX)
-        is_long = self.last > self.through and self.log_bytes >= min(threshold, self.log_bytes_max)
-        self.compacting = self.last if is_long else 0
-        if is_long:
+        """Ask the compactor, unless the snapshot includes every update."""
+        self.compacting = 0  # a rollback to release 0.5 would take any other value for an open ask
+        if self.last > self.through:
+            ctx.cancel(self.compaction_ended)
             ctx.ask(self.compactor, YCompaction(self.last), then=self.compaction_ended, within=ASK_TIMEOUT)
+            if self.log_bytes >= self.log_bytes_max:  # no edit will set an alarm
+                ctx.after(IDLE_DELAY, self.request_compaction, id="compact_when_idle")
 
     def append_update(self, ctx: Command, data: str, file: Blob | None) -> None:
-        if self.log_bytes >= self.log_bytes_max:
+        # A refusal cannot set an alarm, so a full log that has lost its alarm accepts one more update.
+        if self.log_bytes >= self.log_bytes_max and ctx.due("compact_when_idle") is not None:
             raise LogFull()
         if self.last == 0:
             self.content_id = str(ctx.new_id())
+        level = _log_level(self)
         self.last += 1
         self.log_bytes += stored_bytes(self.updates.put(YUpdate(self.last, data, file)))
         self.edited(ctx)
-        if not self.compacting:
+        ctx.after(IDLE_DELAY, self.request_compaction, id="compact_when_idle")
+        if _log_level(self) > level or self.log_bytes >= self.log_bytes_max:
             self.request_compaction(ctx)
+
+
+def _log_level(document: YDocument) -> int:
+    """Return 0 for a short log, 1 for a long one, and 1 more for each doubling. Each new level causes a request.
+
+    The threshold grows with the snapshot, which each compaction rewrites.
+    """
+    threshold = min(max(document.snapshot.size if document.snapshot else 0, COMPACT_BYTES_MIN), COMPACT_BYTES_MAX)
+    return (document.log_bytes // min(threshold, document.log_bytes_max)).bit_length()

@@ -6,10 +6,13 @@ from pathlib import Path
 import pytest
 
 from cluster import Refused
+from cluster.ai.chat_document import ASK_TIMEOUT
 from cluster.documents.typescript.building import build
 from cluster.errors import HandlerRefused, PermissionDenied
 from cluster.replay.timeline import steps
+from cluster.simulate import load
 from tests.editors.chat.project import chat_project
+from tests.restores import copies, has_timers, record_states, restore, saved
 
 LEASE = timedelta(seconds=10)
 
@@ -160,6 +163,39 @@ def test_each_open_approval_is_decided_once(chat):
     assert [(each["id"], each["approved"], each["by"]) for each in decisions] == [("a", True, ann.who), ("b", False, bob.who)]
     ann.say(id="2", text="never mind")
     assert refusal(ann.decide, approval="c", approved=True) == "UnknownApproval"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "scenario",
+    [
+        test_an_expired_lease_restarts_the_reply_and_fences_the_worker,
+        test_users_edit_and_remove_only_their_own_messages,
+        test_each_open_approval_is_decided_once,
+    ],
+)
+def test_a_chat_continues_from_a_restore_and_a_fork_of_each_step(chat, source, scenario):
+    states = record_states(chat, *visitors(chat))
+    scenario(chat)
+    for copy in copies(chat, load(source), states):
+        ann, _, assistant = visitors(copy)
+        copy.advance(7 * LEASE)  # for a minute, a chat in TypeScript counts on its alarm
+        ann.say(id="next", text="still there?")
+        answer(assistant)
+        assert "streaming" not in [status for (status,) in rows(ann, "status")]
+    assert chat.errors == []
+
+
+@pytest.mark.parametrize("replies", [0, 1])
+def test_the_alarm_of_a_reply_that_a_restore_undid_changes_nothing(chat, replies):
+    ann, _, assistant = visitors(chat)
+    for _ in range(replies):
+        ann.say(id="1", text="hi")
+        answer(assistant)
+    state, view = saved(chat), ann.view()
+    ann.say(id="2", text="more")
+    restore(chat, state).advance(ASK_TIMEOUT)
+    assert (ann.view(), has_timers(chat)) == (view, False)
 
 
 def test_the_conversation_is_bounded_in_bytes(chat):

@@ -1,13 +1,23 @@
 """The scenarios that both Yjs document bases must pass. Each takes a simulation of team_note.py or its TypeScript twin."""
 
+from contextlib import suppress
 from datetime import timedelta
 
 import pytest
 
 from cluster import Blob, Refused
 from cluster.errors import PermissionDenied
-from cluster.yjs.ydocument import ASK_TIMEOUT, COMPACT_BYTES_MAX, COMPACT_BYTES_MIN, RETRY_DELAY, ROW_BYTES, TRIM_ROWS_MAX
+from cluster.yjs.ydocument import (
+    COMPACT_BYTES_MAX,
+    COMPACT_BYTES_MIN,
+    IDLE_DELAY,
+    RETRY_DELAY,
+    ROW_BYTES,
+    SHORT_LOG_RETRY_DELAY,
+    TRIM_ROWS_MAX,
+)
 from tests.counting import count_lines
+from tests.restores import STATES_MAX, copies, has_timers, record_states
 
 LOG_BYTES_MAX = 512 * 1024
 SNAPSHOT = Blob(b"snapshot")
@@ -16,13 +26,11 @@ SNAPSHOT = Blob(b"snapshot")
 class Room:
     """A simulated note with an editor, a reader, a stranger and the compactor."""
 
-    def __init__(self, cls):
-        self.note = cls.simulate(by="ann@acme")
+    def __init__(self, note):
+        self.note = note
         self.editor, self.reader, self.stranger, self.compactor = (
             self.note.visitor(f"{name}@acme") for name in ("ann", "rita", "sam", "merger")
         )
-        self.editor.share(user="ann@acme", role="editor")
-        self.editor.share(user="rita@acme", role="reader")
 
     def grow(self, size):
         """Add one update that takes `size` bytes of the log."""
@@ -110,10 +118,11 @@ def an_outdated_or_impossible_snapshot_is_ignored(room):
 def a_full_log_refuses_updates_until_the_compactor_returns(room):
     for _ in range(LOG_BYTES_MAX // COMPACT_BYTES_MIN):
         room.grow(COMPACT_BYTES_MIN)
-    with pytest.raises(Refused) as refused:
-        room.editor.push(data="AAA=")
-    assert type(refused.value).__name__ == "LogFull"
-    room.note.advance(2 * (ASK_TIMEOUT + RETRY_DELAY))
+    for _ in range(4):
+        with pytest.raises(Refused) as refused:
+            room.editor.push(data="AAA=")
+        assert type(refused.value).__name__ == "LogFull"
+        room.note.advance(IDLE_DELAY)
     room.compact()
     room.editor.push(data="AAA=")
     assert list(room.reader.view()["updates"]) == ["9"]
@@ -122,8 +131,36 @@ def a_full_log_refuses_updates_until_the_compactor_returns(room):
 def a_log_that_grew_during_a_compaction_is_compacted_again(room):
     room.grow(COMPACT_BYTES_MIN)
     room.grow(COMPACT_BYTES_MIN)
+    room.grow(COMPACT_BYTES_MIN)
+    assert room.requests() == [2], "only a doubling repeats the request"
     room.compact()
-    assert room.requests() == [2]
+    room.note.advance(RETRY_DELAY)
+    assert room.requests() == [3]
+
+
+def an_idle_note_is_compacted_and_then_has_no_timers(room):
+    for _ in range(3):
+        room.editor.push(data="AAA=")
+        room.note.advance(IDLE_DELAY / 2)
+        assert room.requests() == []
+    room.note.advance(IDLE_DELAY / 2)
+    room.compact()
+    assert room.reader.view()["updates"] == {}
+    assert not has_timers(room.note)
+
+
+def a_partial_compaction_is_repeated_only_after_a_delay(room):
+    for size, delay in ((ROW_BYTES, SHORT_LOG_RETRY_DELAY), (COMPACT_BYTES_MIN, RETRY_DELAY)):
+        room.grow(ROW_BYTES)
+        room.grow(size)
+        room.note.advance(IDLE_DELAY)
+        for _ in range(2):
+            (ask,) = room.compactor.asks()
+            room.compactor.compact(through=ask.request["through"] - 1, snapshot=SNAPSHOT)
+            ask.answer(True)
+            room.note.advance(delay / 2)
+            assert room.requests() == []
+            room.note.advance(delay / 2)
 
 
 def a_failed_compaction_is_retried_after_a_delay(room):
@@ -141,12 +178,13 @@ def an_update_costs_the_same_however_long_the_log_is(room):
         return count_lines(lambda: room.editor.push(data="AAA="))
 
     screen = room.reader.watch()
-    cost()
+    for _ in range(STATES_MAX):  # these also record the state
+        cost()
     short = cost()
     for _ in range(100):
         room.editor.push(data="AAA=")
     assert cost() < short + 100
-    assert len(screen.view["updates"]) == 103
+    assert len(screen.view["updates"]) == STATES_MAX + 102
 
 
 def a_very_long_log_is_trimmed_in_several_commands(room):
@@ -168,6 +206,8 @@ SCENARIOS = [
     an_outdated_or_impossible_snapshot_is_ignored,
     a_full_log_refuses_updates_until_the_compactor_returns,
     a_log_that_grew_during_a_compaction_is_compacted_again,
+    an_idle_note_is_compacted_and_then_has_no_timers,
+    a_partial_compaction_is_repeated_only_after_a_delay,
     a_failed_compaction_is_retried_after_a_delay,
     an_update_costs_the_same_however_long_the_log_is,
 ]
@@ -175,8 +215,19 @@ LONG_SCENARIO = a_very_long_log_is_trimmed_in_several_commands
 
 
 def check(cls, scenario):
-    """Run a scenario, and check that no handler failed and that the history replays."""
-    room = Room(cls)
+    """Run a scenario, and check that the note continues from a restore and from a fork of each step."""
+    room = Room(cls.simulate(by="ann@acme"))
+    room.editor.share(user="ann@acme", role="editor")
+    room.editor.share(user="rita@acme", role="reader")
+    states = record_states(room.note, room.editor, room.compactor)
     scenario(room)
-    assert room.note.errors == []
     assert room.note.replay().equal
+    for copy in map(Room, copies(room.note, cls, states)):
+        copy.note.advance(2 * IDLE_DELAY)  # for this long, a full log in TypeScript counts on its alarm
+        with suppress(Refused):  # a full log whose alarm survived the restore
+            copy.editor.push(data="AAA=")
+        copy.note.advance(IDLE_DELAY)
+        copy.compact()
+        assert copy.reader.view()["updates"] == {}
+        assert not has_timers(copy.note)
+    assert room.note.errors == []

@@ -3,6 +3,7 @@
 // It is the equivalent of chat_document.py, which explains the design.
 
 import { bool, hours, int, list, literal, maybe, principal, record, refusal, seconds, str, table } from "../document/document.js";
+import { checkedForBase } from "../document/options.js";
 
 const MESSAGE_BYTES_MAX = 512 * 1024;
 const MESSAGE_OVERHEAD_BYTES = 512;
@@ -13,6 +14,7 @@ const LEASE_TICKS = 5;
 const CLAIM_TICKS = 30;
 const ATTEMPTS_MAX = 3;
 const ASK_TIMEOUT_MS = hours(1);
+const NOT_RESPONDING = "The assistant is not responding.";
 
 const ChatDecision = record("ChatDecision", { id: str, approved: bool, reason: str, by: principal });
 const ChatMessage = record("ChatMessage", {
@@ -50,7 +52,16 @@ const messageBytes = ({ content, error, decisions }) =>
   [error, ...decisions.map(({ reason }) => reason)].reduce((sum, note) => sum + MESSAGE_OVERHEAD_BYTES + bytes(note), bytes(content));
 const holdsLease = (doc, attempt) => doc.reply_state === "claimed" && attempt === doc.reply_attempt;
 
-export function chatHandlers(chat, { mayChat, bytesMax = 2 * 1024 * 1024 }) {
+// TypeScript has no `ctx.due`, so a reply shows that its alarm exists by the time of its last tick. Another field would force a new
+// version on every chat, so `reply_ticks_left` holds that time in whole seconds, with the ticks in place of the milliseconds.
+const ticksLeft = (doc) => doc.reply_ticks_left % 1000;
+const setTicksLeft = (doc, ctx, ticks) => { doc.reply_ticks_left = ctx.now - (ctx.now % 1000) + ticks; };
+/** Release 0.5 stored no time. */
+const isAbandoned = (doc, ctx) => doc.reply_ticks_left >= 1000 && ctx.now - doc.reply_ticks_left > CLAIM_TICKS * TICK_MS;
+
+export function chatHandlers(chat, options) {
+  const { mayChat, bytesMax = 2 * 1024 * 1024 } = checkedForBase("chatHandlers", options, { mayRead: chat.visible.messages });
+  if (!mayChat) throw new TypeError("chatHandlers needs the policy `mayChat`");
   const isAssistant = (doc, who) => who === doc.assistant;
   const ReplyInProgress = refusal("The assistant is still replying.");
   const ConversationFull = refusal("The conversation has reached its size limit.");
@@ -63,7 +74,7 @@ export function chatHandlers(chat, { mayChat, bytesMax = 2 * 1024 * 1024 }) {
     returns: ChatReply,
     allow: mayChat,
     run(doc, ctx, { id, text }) {
-      if (doc.reply_state !== "idle") throw new ReplyInProgress();
+      requireIdle(doc, ctx);
       if (id.length === 0 || id.length > ID_LENGTH_MAX || bytes(text) > MESSAGE_BYTES_MAX) throw new InvalidMessage();
       if (doc.approvals.length > 0) doc.messages.get(doc.reply).status = "stopped";
       const edited = doc.messages.get(id);
@@ -81,7 +92,7 @@ export function chatHandlers(chat, { mayChat, bytesMax = 2 * 1024 * 1024 }) {
     returns: ChatReply,
     allow: mayChat,
     run(doc, ctx, { after }) {
-      if (doc.reply_state !== "idle") throw new ReplyInProgress();
+      requireIdle(doc, ctx);
       if (doc.messages.get(after)?.role !== "user") throw new InvalidMessage();
       rewind(doc, ctx, after);
       return addReply(doc, ctx);
@@ -114,10 +125,10 @@ export function chatHandlers(chat, { mayChat, bytesMax = 2 * 1024 * 1024 }) {
   const claim_reply = chat.message({
     returns: int,
     allow: isAssistant,
-    run(doc) {
+    run(doc, ctx) {
       if (doc.reply_state !== "asked") return 0;
       doc.reply_state = "claimed";
-      doc.reply_ticks_left = LEASE_TICKS;
+      setTicksLeft(doc, ctx, LEASE_TICKS);
       return doc.reply_attempt;
     },
   });
@@ -128,7 +139,7 @@ export function chatHandlers(chat, { mayChat, bytesMax = 2 * 1024 * 1024 }) {
     allow: isAssistant,
     run(doc, ctx, { attempt, chunks }) {
       if (!holdsLease(doc, attempt)) return false;
-      doc.reply_ticks_left = LEASE_TICKS;
+      setTicksLeft(doc, ctx, LEASE_TICKS);
       doc.reply_bytes_left -= bytes(chunks);
       if (doc.reply_bytes_left < 0) {
         endReply(doc, ctx, "failed", "The reply is too long.");
@@ -161,13 +172,20 @@ export function chatHandlers(chat, { mayChat, bytesMax = 2 * 1024 * 1024 }) {
 
   const check_lease = chat.alarm({
     run(doc, ctx) {
-      if (--doc.reply_ticks_left > 0) return;
-      if (doc.reply_state === "claimed" && doc.reply_attempts_left > 0) startAttempt(doc, ctx);
-      else endReply(doc, ctx, "failed", "The assistant is not responding.");
+      if (doc.reply_state === "idle") ctx.cancel(check_lease);
+      else if (ticksLeft(doc) > 1) setTicksLeft(doc, ctx, ticksLeft(doc) - 1);
+      else if (doc.reply_state === "claimed" && doc.reply_attempts_left > 0) startAttempt(doc, ctx);
+      else endReply(doc, ctx, "failed", NOT_RESPONDING);
     },
   });
 
   const worker_returned = chat.answer({ value: bool, run() {} });
+
+  function requireIdle(doc, ctx) {
+    if (doc.reply_state === "idle") return;
+    if (!isAbandoned(doc, ctx)) throw new ReplyInProgress();
+    endReply(doc, ctx, "failed", NOT_RESPONDING);
+  }
 
   function addMessage(doc, fields) {
     const message = { previous: doc.reply, error: "", decisions: [], ...fields };
@@ -204,7 +222,7 @@ export function chatHandlers(chat, { mayChat, bytesMax = 2 * 1024 * 1024 }) {
     doc.reply_attempt++;
     doc.reply_attempts_left--;
     doc.reply_state = "asked";
-    doc.reply_ticks_left = CLAIM_TICKS;
+    setTicksLeft(doc, ctx, CLAIM_TICKS);
     doc.reply_chunks = [];
     doc.reply_bytes_left = Math.min(MESSAGE_BYTES_MAX - bytes(doc.messages.get(doc.reply).content), bytesMax - doc.chat_bytes);
     ctx.cancel(worker_returned);

@@ -118,9 +118,9 @@ class Declaration:
     warnings: list[tuple[str, str]] = field(default_factory=list)
     """(member, message) for each member that cannot work or is probably a mistake. The rest of the class works."""
     exposures: list[str] = field(default_factory=list)
-    """Possible data exposures in code of formats 1 to 3, which must replay unchanged. A later edition removes them."""
-    ignored_markers: list[Finding] = field(default_factory=list)
-    """The markers without effect, if one should hide data. Such code of formats 1 to 3 loads, but is not deployed again."""
+    """Possible data exposures in code that must replay unchanged. A later edition removes them, or rejects the code."""
+    undeployable: list[Finding] = field(default_factory=list)
+    """The findings that reject only a new deployment, such as a marker that should hide data but has no effect."""
     is_strict: bool = True
     """Whether heuristics reject the code (see `Bundle.is_strict`)."""
     conflict_semantics: int = SEMANTICS

@@ -6,6 +6,7 @@ Pinned code gets its edition. Unpinned code gets the first edition that accepts 
 - In a new space: the latest that the cluster supports, then the earlier ones, unless the code would expose data there.
 
 No edition accepts code with a marker that should hide data but has no effect, because it exposes what it declares hidden.
+The same holds for a policy that one of Moot's base classes overrides.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from typing import Final, Generic, TypeVar
 
+from cluster.documents.api.policies import RESOLVING_SEMANTICS
 from cluster.documents.deploy.bundle import FORMAT, FORMAT_MIN, Bundle
 from cluster.documents.deploy.checks.findings import Finding, invalid
 from cluster.documents.deploy.edition_changes import CHANGES, EditionChange, missing_features
@@ -68,9 +70,11 @@ class Choice(Generic[Loaded]):
 
     def _exposures(self) -> Iterator[str]:
         if exposures := self.program.declaration.exposures:
+            is_old = self.bundle.semantics < RESOLVING_SEMANTICS
+            remedy = self.how_to_pin(FORMAT) if is_old else "correct the code, and build it with the current moot-client"
             yield (
                 f"edition {EDITIONS[self.bundle.semantics]} has a security advisory that this code may fall under. "
-                f"To get the fixes, {self.how_to_pin(FORMAT)}\n" + "\n".join(exposures)
+                f"To get the fixes, {remedy}\n" + "\n".join(exposures)
             )
 
     def _conflicts(self) -> Iterator[str]:
@@ -144,6 +148,6 @@ def _checked(bundle: Bundle, program: Loaded) -> Loaded:
     """Apply the checks that only a new deployment must pass, because deployed code has to keep loading."""
     reason = f"edition {EDITIONS[program.semantics]} does not have a feature that this line uses"
     findings = [Finding(*place, "edition", reason, "pin a later edition") for place in missing_features(bundle, program)]
-    if findings := [*findings, *program.declaration.ignored_markers]:
+    if findings := [*findings, *program.declaration.undeployable]:
         raise invalid(findings)
     return program

@@ -23,6 +23,7 @@ from cluster.documents.declaration.class_reader import read_class
 from cluster.documents.declaration.class_source import ClassSource
 from cluster.documents.declaration.declaration import Declaration, InvalidDeclaration
 from cluster.documents.deploy.analysis import filename_of, namespace_of
+from cluster.documents.deploy.base_check import may_contain_base, typescript_exposures
 from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.checks.findings import Finding, invalid
 from cluster.documents.deploy.checks.typescript_terms import spelt
@@ -238,6 +239,8 @@ def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledMani
     made.documents = (found.document,)
     made.warnings += found.warnings
     made.doubts += map(str, unknown)
+    if module.is_generated and may_contain_base(module.text.encode()):
+        made.exposures += typescript_exposures(made, module_of(bundle)[1])
     made.zones = found.declared.zones = zones
     made.engine = guest.engine
     return made

@@ -24,6 +24,8 @@ const PAGE = "static/index.html";
 const EARLY_EDITION = "0.3";
 /** The pins, including none, under which unknown options only warn, and a table from elsewhere arrives as plain JSON. */
 const LENIENT_EDITIONS = [undefined, "0.1", "0.2", EARLY_EDITION, "0.4"];
+/** The pins under which a Yjs document that names no readers admits everyone who passes the gate. */
+const OPEN_EDITIONS = [...LENIENT_EDITIONS, "0.5"];
 const BEGIN_MS_MAX = 10_000;
 /** What nodes can run, and what browsers can. */
 const NODE = "es2023", BROWSER = "es2022";
@@ -132,6 +134,7 @@ async function compiled(bundle, source, others, program, edition) {
       "globalThis.mootCallsHasOwnProperty": `${callsIt}`,
       "globalThis.mootIsEarlyEdition": `${edition === EARLY_EDITION}`,
       "globalThis.mootIsStrictEdition": `${!LENIENT_EDITIONS.includes(edition)}`,
+      "globalThis.mootRequiresReaders": `${!OPEN_EDITIONS.includes(edition)}`,
     };
     const { outputFiles } = await bundle({ ...options, define });
     const [map, text] = ["map", "js"].map((suffix) => outputFiles.find(({ path }) => path.endsWith(`.${suffix}`)).text);

@@ -44,23 +44,43 @@ export const OPTIONS = {
   "ctx.emit": [],
 };
 
+/** The option names of the functions of the Yjs and chat bases. */
+const BASE_OPTIONS = {
+  yjsVisible: ["mayEdit", "mayRead"],
+  yjsParts: ["edited", "logBytesMax"],
+  chatHandlers: ["mayChat", "bytesMax"],
+};
+/** Those options that admit nobody if they are misplaced, because they are no policy or their function requires them. */
+const HARMLESS = [...BASE_OPTIONS.yjsParts, ...BASE_OPTIONS.chatHandlers, "mayEdit"];
+
 const POLICY_NAME = /^(to$|only$|allow|deny|gate|polic|visib|privat|hid[de]|secret|audience|recipient|viewers|permi|access|auth(?!ors?$))/i;
+const PERMISSION_NAME = /^(may|can)[A-Z_]/;
 const TAKES_WHO = /^[^)]*\bwho\d*\b/; // esbuild may append a number to a name
 
 /** Whether an option was probably meant to restrict access. `anyone` restricts nothing. */
 function looksLikePolicy(name, value) {
-  return POLICY_NAME.test(name) ? !value?.anyone : typeof value === "function" && TAKES_WHO.test(value);
+  return POLICY_NAME.test(name) || PERMISSION_NAME.test(name) ? !value?.anyone : typeof value === "function" && TAKES_WHO.test(value);
 }
 
 /** Reports the options that the function `what` does not accept, and returns `options`. */
-export function checked(what, options) {
+export function checked(what, options, names = OPTIONS[what]) {
   for (const name in options) {
-    if (OPTIONS[what].includes(name) || options[name] === undefined) continue;
-    const isPolicy = looksLikePolicy(name, options[name]), known = OPTIONS[what].join(", ") || "none";
+    if (names.includes(name) || options[name] === undefined) continue;
+    const isPolicy = looksLikePolicy(name, options[name]), known = names.join(", ") || "none";
     const reason = `${what} has no option \`${name}\`${isPolicy ? ", so this policy would protect nothing" : ""} (its options: ${known})`;
     if (call.request === undefined) globalThis.mootUnknownOption?.(reason, isPolicy); // only the build has this function
     else if (isPolicy || globalThis.mootIsStrictEdition) throw new TypeError(reason);
     else call.log.push(reason);
   }
+  return options;
+}
+
+/**
+ * Like `checked`, for a function of a base. One object may hold the options of all those functions, so it may repeat a policy that is
+ * already in effect. `inEffect` has those policies by name.
+ */
+export function checkedForBase(what, options = {}, inEffect = {}) {
+  const isShared = ([name, value]) => (name in inEffect ? value === inEffect[name] : HARMLESS.includes(name));
+  checked(what, Object.fromEntries(Object.entries(options).filter((option) => !isShared(option))), BASE_OPTIONS[what]);
   return options;
 }

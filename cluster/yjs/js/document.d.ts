@@ -26,7 +26,7 @@ export declare const isCompactor: (doc: { readonly compactor: Principal }, who: 
 
 /**
  * Returns the policies of the Yjs fields. Spread them into `visible`. `mayEdit` decides who may change the content, and `mayRead`
- * who sees it: by default, everyone who passes the gate.
+ * who sees it. Edition 0.6 requires `mayRead`. Before, it defaults to everyone who passes the gate.
  */
 export declare function yjsVisible<E, R = Anyone>(policies: { mayEdit: E; mayRead?: R }): {
   readonly [K in "snapshot" | "through" | "last" | "updates" | "content_id"]: NoInfer<R>;

@@ -15,6 +15,7 @@ from itertools import count
 import msgspec
 
 from cluster.documents.api.policies import RESOLVING_SEMANTICS
+from cluster.documents.deploy.base_check import may_contain_base
 from cluster.documents.deploy.bundle import MANIFEST, Bundle, decode, format_of
 from cluster.documents.deploy.checks.typescript_terms import spelt_for
 from cluster.documents.deploy.edition_choice import choose
@@ -354,7 +355,7 @@ async def _exposures(context: AdminContext, space: Space) -> list[Row]:
     found: list[str] = []
     for deployment in reversed([each for each in space.walked if not each.withdrawn]):
         bundle = context.core.code.bundles.get(deployment.code_hash)
-        if bundle is not None and format_of(bundle) < RESOLVING_SEMANTICS:
+        if bundle is not None and (format_of(bundle) < RESOLVING_SEMANTICS or may_contain_base(bundle)):
             (program,) = await _programs(context, deployment.code_hash)
             found += program.declaration.exposures if isinstance(program, DocumentProgram) else []
         if deployment.plan.everybody:
