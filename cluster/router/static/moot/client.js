@@ -8,7 +8,8 @@ import { Incarnation } from "./incarnations.js";
 import { jsonOf } from "./json.js";
 import { LiveQuery } from "./query.js";
 import { Refused, warn } from "./refused.js";
-import { bytesOf, Session } from "./session.js";
+import { bytesOf, Session, SETTINGS } from "./session.js";
+import { Shared } from "./shared.js";
 
 const PATH = "/-/session";
 const SUBPROTOCOL = "moot.v1";
@@ -58,6 +59,8 @@ const isKnown = () => isInTab(LOGIN) || (globalThis.document && told("moot-user"
 /**
  * A client that connects one page to the cluster and reconnects automatically.
  *
+ * documents: the handles, which are freed once nothing refers to them.
+ * used: the handles that must survive even if the page drops them (see `LiveDocument.retain`).
  * back: the gateway that briefly retains this page's watches after a lost connection.
  * hostSpace: the space whose host name served this page, if any.
  * rung: the listeners to notify before the next animation frame.
@@ -69,6 +72,7 @@ const isKnown = () => isInTab(LOGIN) || (globalThis.document && told("moot-user"
  */
 export class Client {
   constructor({ url = globalThis.location?.origin, principal, token, guest, warnUnsent = true, offline = false, traceparent, WebSocket }) {
+    if (token && typeof token !== "function") throw new TypeError("`token` must be a function, such as `() => token`");
     const given = [url].flat().map((each) => new URL(PATH, each.replace(/^http/, "ws")).href);
     this.gateways = new Gateways(given, Math.random);
     this.as = principal ?? new URLSearchParams(globalThis.location?.search).get("as") ?? "";
@@ -83,8 +87,9 @@ export class Client {
     this.rung = new Set();
     this.reported = new Set();
     this.listeners = new Set();
-    this.documents = new Map();
-    this.incarnations = new Map();
+    this.documents = new Shared();
+    this.used = new Set();
+    this.incarnations = new Shared(SETTINGS.documentsMax);
     this.watches = new Map();
     this.promises = new Map();
     this.intents = [];
@@ -155,14 +160,11 @@ export class Client {
 
   /** The same object for the same names. */
   same(Kind, ...names) {
-    const known = JSON.stringify(names);
-    if (!this.documents.has(known)) this.documents.set(known, new Kind(this, ...names));
-    return this.documents.get(known);
+    return this.documents.get(JSON.stringify(names), () => new Kind(this, ...names));
   }
 
   incarnation(name) {
-    if (!this.incarnations.has(name)) this.incarnations.set(name, new Incarnation());
-    return this.incarnations.get(name);
+    return this.incarnations.get(name, () => new Incarnation());
   }
 
   /** Closes the client. Pending operations are rejected, although they may have executed. */
@@ -206,7 +208,9 @@ export class Client {
       }
       this.intents.push(intent);
       const concluded = document.incarnation.track(intent, this.session.watches.get(document.watch)?.shown);
+      const withdraw = () => this.step({ type: "withdrawn", ticket });
       const settle = (position, error) => {
+        signal?.removeEventListener("abort", withdraw); // a long-lived signal would keep the handle alive
         document.settle(guess, position);
         concluded(position, error);
       };
@@ -215,7 +219,7 @@ export class Client {
         document.guesses.push(guess);
         document.redraw();
       }
-      signal?.addEventListener("abort", () => this.promises.has(ticket) && this.step({ type: "withdrawn", ticket }));
+      signal?.addEventListener("abort", withdraw);
       this.update();
     });
   }

@@ -19,6 +19,7 @@ function checkedName(name) {
  * as callbacks.
  *
  * base: the view that the cluster sent, at `position`.
+ * current: whether `base` belongs to the open watch, rather than to one that has closed.
  * drawn: `base` with the optimistic updates applied.
  * error: the error that ended the subscription. It stays until a write succeeds or a new view arrives.
  */
@@ -30,7 +31,8 @@ export class LiveDocument {
     this.space = name.slice(0, slash);
     this.key = name.slice(slash + 1);
     this.incarnation = client.incarnation(name);
-    this.arguments = wanted;
+    this.arguments = this.initial = wanted;
+    this.current = false;
     this.version = 0;
     this.guesses = [];
     this.held = []; // changes that are not shown yet
@@ -61,15 +63,23 @@ export class LiveDocument {
   subscribe = (listener) => {
     const own = () => listener(this.view);
     this.listeners.add(own);
+    this.retain();
     clearTimeout(this.leaving);
     this.follow();
     own();
     return () => {
-      this.listeners.delete(own);
+      if (!this.listeners.delete(own)) return;
+      this.retain();
       this.client.rung.delete(own);
       if (!this.listeners.size) this.leaving = setTimeout(() => this.leave(), LEAVE_MS);
     };
   };
+
+  /** Keeps this handle alive while a new one could not replace it. Watches and pending operations refer to it themselves. */
+  retain() {
+    const isUsed = this.listeners.size || this.presence || JSON.stringify(this.arguments) !== JSON.stringify(this.initial);
+    this.client.used[isUsed ? "add" : "delete"](this);
+  }
 
   /**
    * Sends a message and resolves to the handler's result. `options.signal` cancels a message that has not been sent yet.
@@ -131,6 +141,7 @@ export class LiveDocument {
     this.asked?.resolve(); // nobody will see what these replace
     const shown = new Promise((resolve, reject) => (this.asked = { version, resolve, reject }));
     this.arguments = wanted;
+    this.retain();
     if (this.watch) {
       this.client.step({ type: "wanted", watch: this.watch, arguments: wanted, version });
     } else {
@@ -145,6 +156,7 @@ export class LiveDocument {
   /** Publishes a presence value, such as a cursor position, to the other viewers. null clears it. */
   present = (value) => {
     this.presence = jsonOf(value) ?? undefined;
+    this.retain();
     this.client.ring(new Set([this.tellPresence])); // as often as the page is drawn
   };
 
@@ -199,11 +211,16 @@ export class LiveDocument {
   leave() {
     const { watch } = this;
     if (!watch) return;
-    this.watch = undefined;
-    this.held = [];
+    this.closed();
     this.asked?.resolve();
-    this.client.watches.delete(watch);
     this.client.step({ type: "unwatched", watch });
+  }
+
+  closed() {
+    this.client.watches.delete(this.watch);
+    this.watch = undefined;
+    this.current = false;
+    this.held = [];
   }
 
   // What the session tells
@@ -222,6 +239,7 @@ export class LiveDocument {
     this.base = inOrder(delta.view ?? applyPatch(this.base, delta.patch));
     this.position = { epoch: 0, index: 0, ...delta.position };
     this.incarnation.saw(this.position);
+    this.current = true;
     this.error = undefined;
     if (delta.code) this.client.runs(this, delta.code);
     if ((delta.arguments ?? 0) === this.asked?.version) this.asked.resolve();
@@ -239,15 +257,14 @@ export class LiveDocument {
   refused({ version, arguments: held, error }) {
     const refused = new Refused(error);
     this.arguments = held;
+    this.retain();
     if (version) this.asked.reject(refused);
     else report(refused);
   }
 
   ended({ error }) {
     if (!this.client.isOver) warn(`cannot watch ${this.space}/${this.query ?? this.key}`, error);
-    this.client.watches.delete(this.watch);
-    this.watch = undefined;
-    this.held = [];
+    this.closed();
     this.incarnation.failed(error);
     this.update({ error: new Refused(error) });
     this.asked?.reject(this.error);

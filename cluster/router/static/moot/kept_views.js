@@ -5,7 +5,7 @@ import { warn } from "./refused.js";
 const SAVE_MS = 1000; // so long after a change views are saved, with all changes until then
 
 /** What a client follows: documents, and queries, which are followed like documents without a key. */
-export const followedBy = (client) => [...client.documents.values()].map((each) => each.followed ?? each);
+export const followedBy = (client) => client.documents.values().map((each) => each.followed ?? each);
 
 const nameOf = ({ space, key, query }) => (query ? `${space} ${query}` : `${space}/${key}`);
 const idOf = (owner, document, wanted) => [owner, nameOf(document), JSON.stringify(wanted) ?? ""];
@@ -48,13 +48,14 @@ export class KeptViews {
 
   // What the page shows
 
-  /** Shows documents that have no view as this owner has seen them last. isWanted: whether there is still nobody who answers. */
+  /** Shows documents that have no current view as this owner has seen them last. isWanted: whether there is still nobody who answers. */
   async show(owner, isWanted) {
     for (const [watch, document] of this.client.watches) {
-      if (document.base) continue;
+      if (document.current) continue;
       const kept = await this.disk.find("views", idOf(owner, document, document.arguments)).catch(() => {});
-      if (kept && isWanted() && document.watch === watch && !document.base) {
-        document.take({ watch, delta: { view: JSON.parse(kept.view), position: kept.position } });
+      if (kept && isWanted() && document.watch === watch && !document.current) {
+        // The view of an earlier watch is at least as new as the stored one.
+        document.take({ watch, delta: { view: document.base ?? JSON.parse(kept.view), position: document.position ?? kept.position } });
       }
     }
   }
@@ -64,6 +65,7 @@ export class KeptViews {
     this.unsaved.clear();
     for (const document of followedBy(this.client)) {
       document.base = document.position = undefined;
+      document.current = false;
       document.held = [];
       for (const text of document.texts) {
         const change = { at: 0, remove: text.text?.length ?? 0, insert: "" };

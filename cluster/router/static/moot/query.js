@@ -7,6 +7,7 @@ export class LiveQuery {
   constructor(client, space, name, page) {
     this.followed = new LiveDocument(client, `${space}/`, page);
     this.followed.query = name.replace("/", ".");
+    this.followed.owner = this; // whatever keeps the subscription alive must also keep this handle
   }
 
   /** The rows of an index or the measures of an aggregate, or undefined until they arrive. Unchanged rows keep their identity. */

@@ -6,7 +6,7 @@
 // - After a reconnect, unacknowledged writes are resent with their sequence numbers, and watches resume from their positions.
 // - The positions that the page observes for a document never decrease.
 // Only the event `restored`, with which offline.js resumes the writes of an earlier page, and lazy pins (incarnations.js) have no
-// counterpart in Python.
+// counterpart in Python. This client also forgets idle documents sooner, and then keeps the session with which it connects.
 
 const UNWATCH_RESERVE = 64;
 const FORGOTTEN_MAX = 3;
@@ -20,6 +20,7 @@ const RESEND_LATER = 2;
 export const SETTINGS = {
   window: 1000, // numbers of a document from the first write without an answer on
   queuedMax: 10_000, // operations without an answer
+  documentsMax: 256, // beyond this number, idle documents are forgotten
   lostMs: 30_000, // then an answer counts as lost. client.js finds out sooner whether the gateway is there
   backoffMinMs: 10,
   backoffMaxMs: 250,
@@ -242,7 +243,8 @@ export class Session {
     this.settings = { ...SETTINGS, ...settings };
     this.makeSession = makeSession;
     this.jitter = jitter;
-    this.session = makeSession();
+    this.session = this.writer = makeSession(); // connections open with the first, and new write queues use the second
+    this.forgetAt = this.settings.documentsMax;
     this.limits = { ...LIMITS };
     this.lastId = this.queued = this.connections = 0;
     this.documents = new Map();
@@ -270,7 +272,7 @@ export class Session {
 
   /** Takes a new name, because no gateway took the last one: nothing that was sent has run. */
   beginAnew() {
-    this.session = this.makeSession();
+    this.session = this.writer = this.makeSession();
     for (const document of this.documents.values()) {
       document.startAgain();
       document.session = this.session;
@@ -295,6 +297,7 @@ export class Session {
       effects.frames = this.frames;
       this.frames = [];
     }
+    if (this.documents.size > this.forgetAt) this.forgetIdle();
     return effects;
   }
 
@@ -414,8 +417,18 @@ export class Session {
 
   document({ space, key }) {
     const name = `${space}/${key}`;
-    if (!this.documents.has(name)) this.documents.set(name, new Writes(space, key, this.session));
+    if (!this.documents.has(name)) this.documents.set(name, new Writes(space, key, this.writer));
     return this.documents.get(name);
+  }
+
+  /** Drops the documents that have no pending write and no watch. A new session ensures that their numbers are not reused. */
+  forgetIdle() {
+    const watched = new Set([...this.watches.values()].map((watch) => watch.document));
+    for (const [name, document] of this.documents) {
+      if (!this.busy.has(document) && !watched.has(document)) this.documents.delete(name);
+    }
+    this.writer = this.makeSession();
+    this.forgetAt = Math.max(this.settings.documentsMax, 2 * this.documents.size); // or each step would scan the busy ones again
   }
 
   // The connection
