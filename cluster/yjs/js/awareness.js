@@ -10,12 +10,17 @@ const PRESENCE_BYTES_MAX = 2048;
 /** Yjs generates client IDs below this number. */
 const FIRST_SPARE_ID = 2 ** 32;
 
+/** The entries of each handle's bridges, in the order of their latest changes. A handle has only one presence value. */
+const entriesOf = new WeakMap();
+
 const byteLength = (value) => new TextEncoder().encode(JSON.stringify(value)).length;
 const isCount = (value) => Number.isSafeInteger(value) && value >= 0;
 
 export class PresenceBridge {
   #remote;
   #awareness;
+  #entries;
+  #unsubscribe;
   #shown; // the presence field that `#peers` reflects
   #peers = new Map(); // { id, principal, entry } by principal and claimed ID. `id` is the peer's key in the awareness
   #spareId = FIRST_SPARE_ID;
@@ -24,14 +29,21 @@ export class PresenceBridge {
   constructor(remote, awareness) {
     this.#remote = remote;
     this.#awareness = awareness;
+    if (!entriesOf.has(remote)) entriesOf.set(remote, new Map());
+    this.#entries = entriesOf.get(remote);
     awareness.on("update", this.#publish);
     this.#publish();
+    const show = () => this.#unsubscribe && this.#show(remote.current ? remote.view.awareness : undefined);
+    this.#unsubscribe = remote.subscribe(() => queueMicrotask(show));
   }
 
   close() {
+    if (!this.#unsubscribe) return;
+    this.#unsubscribe();
+    this.#unsubscribe = undefined;
     this.#awareness.off("update", this.#publish);
-    this.#remote.present(null);
-    this.show(undefined);
+    this.#present(null);
+    this.#show(undefined);
   }
 
   principalOf(id) {
@@ -42,7 +54,7 @@ export class PresenceBridge {
   #publish = (_, origin) => {
     if (origin === this) return;
     const client = this.#awareness.clientID, local = this.#awareness.getLocalState();
-    if (local === null) return this.#remote.present(null);
+    if (local === null) return this.#present(null);
     const { clock } = this.#awareness.meta.get(client), state = { ...local };
     const entry = () => ({ client, clock, state: JSON.stringify(state) });
     while (byteLength(entry()) > PRESENCE_BYTES_MAX) {
@@ -51,11 +63,19 @@ export class PresenceBridge {
       if (!this.#hasWarned) console.warn(`moot: the awareness field "${largest}" is not shared: the state exceeds ${PRESENCE_BYTES_MAX} bytes`);
       this.#hasWarned = true;
     }
-    this.#remote.present(entry());
+    this.#present(entry());
   };
 
+  /** Replaces this bridge's entry, and publishes the one that changed last. An empty state never hides another provider's cursor. */
+  #present(entry) {
+    if (entry?.state !== this.#entries.get(this)?.state) this.#entries.delete(this);
+    if (entry) this.#entries.set(this, entry);
+    const entries = [...this.#entries.values()].reverse();
+    this.#remote.present(entries.find(({ state }) => state !== "{}") ?? entries[0] ?? null);
+  }
+
   /** Updates the awareness from the view's presence field. */
-  show(presence) {
+  #show(presence) {
     if (presence === this.#shown) return;
     this.#shown = presence;
     const awareness = this.#awareness, claims = this.#claims(presence ?? {}), gone = [];

@@ -25,7 +25,7 @@ export declare class MootProvider {
   readonly awareness: Awareness;
   /** Whether `doc` has loaded the stored content. It stays true while the client is disconnected. */
   readonly synced: boolean;
-  /** Whether the cluster has committed every local edit. */
+  /** Whether the cluster has every local edit, including those of destroyed providers of the same handle. */
   readonly saved: boolean;
   /** Whether the user may not edit. False until the first view arrives, so that a page can be edited offline. */
   readonly readOnly: boolean;
@@ -36,6 +36,9 @@ export declare class MootProvider {
   off<N extends keyof ProviderEvents>(name: N, listener: (value: ProviderEvents[N]) => void): void;
   /** Returns the authenticated principal of another client in `awareness.getStates()`. */
   principalOf(clientId: number): string | undefined;
-  /** Stops the synchronization. Edits that are not `saved` may never be sent. */
+  /**
+   * Removes the listeners and the cursor, and stops synchronizing `doc`. Edits that are not `saved` are still delivered while the
+   * client is open: `saved` and `error` follow that delivery, and its errors are logged to the console.
+   */
   destroy(): void;
 }

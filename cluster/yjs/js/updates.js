@@ -17,6 +17,34 @@ export function updatesAfter(view, applied) {
   return updates;
 }
 
+/** Whether a view has the log of an earlier one as its beginning. Clusters before 0.6 restore a document within its epoch. */
+export function continues(earlier, view) {
+  if (view.last < earlier.last || view.through < earlier.through || view.through > earlier.last) return false;
+  if (earlier.content_id && view.content_id !== earlier.content_id) return false;
+  if (view.through === earlier.through && view.snapshot?.hash !== earlier.snapshot?.hash) return false;
+  for (let number = view.through + 1; number <= earlier.last; number++) {
+    const before = earlier.updates[number], now = view.updates[number];
+    if (now.data !== before.data || now.file?.hash !== before.file?.hash) return false;
+  }
+  return true;
+}
+
+/** Whether the log has an update with this `data`, or a file of this `size`. */
+export function hasRow(view, { data, size }) {
+  for (let number = view.last; number > view.through; number--) {
+    const row = view.updates[number];
+    if (size ? row.file?.size === size : row.data === data) return true;
+  }
+  return false;
+}
+
+/** Whether a transaction inserts nothing, and deletes nothing but formatting marks. Call it before Yjs collects deleted content. */
+export function deletesOnlyFormats(transaction) {
+  let isSo = [...transaction.afterState].every(([client, clock]) => transaction.beforeState.get(client) === clock);
+  if (isSo) Y.iterateDeletedStructs(transaction, transaction.deleteSet, (item) => (isSo &&= item.content instanceof Y.ContentFormat));
+  return isSo;
+}
+
 /** Applies updates, given as bytes or base64, in one transaction. Nodes store whatever an editor sends, so some may be invalid. */
 export function applyValid(doc, updates, origin) {
   const applyAll = () => {
@@ -33,13 +61,12 @@ export function applyValid(doc, updates, origin) {
   Y.transact(doc, applyAll, origin, false);
 }
 
-/** Returns the updates that `doc` has and `stored` lacks. State vectors would not do, because they omit deletions. */
-export function missingFrom(stored, doc) {
-  if (doc.store.clients.size === 0) return [];
+/** Returns the parts of the update `content` that `stored` lacks. State vectors would not do, because they omit deletions. */
+export function missingFrom(stored, content) {
   const copy = new Y.Doc(), missing = [];
   applyValid(copy, stored);
   copy.on("update", (update) => missing.push(update));
-  Y.applyUpdate(copy, Y.encodeStateAsUpdate(doc));
+  Y.applyUpdate(copy, content);
   copy.destroy();
   return missing;
 }

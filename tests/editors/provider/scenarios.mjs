@@ -1,24 +1,35 @@
-// Tests MootProvider against a real node: `node scenarios.mjs URL SPACE`. The space runs team_note.py or team_note.ts.
+// Tests MootProvider against a real node: `node scenarios.mjs URL SPACE MOOT...`. The space runs team_note.py or team_note.ts,
+// and the remaining arguments run the `moot` command for that node.
 
 import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
 import { randomUUID } from "node:crypto";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import { promisify } from "node:util";
 import { connect } from "moot-client";
 import { MootProvider } from "moot-client/yjs";
 import WebSocket from "ws";
 import * as Y from "yjs";
 
-const [url, space] = process.argv.slice(2);
+const [url, space, program, ...options] = process.argv.slice(2);
 const PATIENCE_MS = 60_000;
 console.warn = () => {}; // several scenarios provoke warnings
+const logged = [];
+console.error = (line) => logged.push(String(line));
 
-const network = { isUp: true, sockets: new Set() };
-globalThis.WebSocket = class extends WebSocket {
+/** Disconnects the client of a handle until it is mended. */
+const network = {
+  cut({ client }) {
+    client.Socket.isCut = true;
+    client.link.socket.terminate();
+  },
+  mend: ({ client }) => (client.Socket.isCut = false),
+};
+const newSocketClass = () => class extends WebSocket {
   constructor(...given) {
-    if (!network.isUp) throw new Error("the network is down");
+    if (new.target.isCut) throw new Error("the network is down");
     super(...given);
-    network.sockets.add(this);
   }
 };
 
@@ -48,7 +59,7 @@ class Room {
   }
 
   remote(user) {
-    const client = connect({ url, principal: `${user}@acme` });
+    const client = connect({ url, principal: `${user}@acme`, WebSocket: newSocketClass() });
     this.cleanups.push(() => client.close());
     return client.document(this.name);
   }
@@ -62,6 +73,15 @@ class Room {
     const provider = this.provider(this.remote(user), doc);
     await until(() => provider.synced);
     return provider;
+  }
+
+  repair(...change) {
+    return promisify(execFile)(program, [...options, "doc", "repair", this.name, "--reason", "a test", ...change]);
+  }
+
+  async fill() {
+    const remote = this.remote("bob");
+    for (let count = 0; count < 4; count++) await remote.send("push", { data: "!".repeat(128 * 1024) });
   }
 
   /** Does what the compactor does, with the content that a new reader sees. */
@@ -96,6 +116,7 @@ scenario("a reader follows, and its edits wait for permission", async (room) => 
   type(ann, "a");
   await allShow("a", ann, rita);
   type(rita, "r");
+  await until(() => rita.error?.name === "ReadOnly");
   await room.remote("ann").send("share", { user: "rita@acme", role: "editor" });
   await allShow("ar", ann, rita);
   assert.deepEqual([rita.readOnly, rita.error], [false, undefined]);
@@ -111,14 +132,13 @@ scenario("a stranger receives the content when it is shared", async (room) => {
 });
 
 scenario("edits made while disconnected are merged", async (room) => {
-  const ann = await room.join("ann"), bob = await room.join("bob");
+  const remotes = [room.remote("ann"), room.remote("bob")], [ann, bob] = remotes.map((remote) => room.provider(remote));
   type(ann, "-");
   await allShow("-", ann, bob);
-  network.isUp = false;
-  for (const socket of network.sockets) socket.terminate();
+  remotes.forEach(network.cut);
   for (let count = 0; count < 600; count++) type(ann, "a");
   bob.doc.getText().insert(0, "b");
-  network.isUp = true;
+  remotes.forEach(network.mend);
   await allShow(`b-${"a".repeat(600)}`, ann, bob);
 });
 
@@ -150,14 +170,15 @@ scenario("an update larger than a message is sent as a file, and survives compac
   type(ann, large);
   type(ann, "!");
   await allShow(`${large}!`, ann, bob);
+  assert.equal((await room.remote("rita").read()).last, 2);
   await room.compact();
   type(bob, "?");
   await allShow(`${large}!?`, ann, bob, await room.join("rita"));
 });
 
 scenario("edits that a full log refuses are sent after a compaction", async (room) => {
-  const ann = await room.join("ann"), remote = room.remote("bob");
-  for (let count = 0; count < 4; count++) await remote.send("push", { data: "!".repeat(128 * 1024) });
+  const ann = await room.join("ann");
+  await room.fill();
   type(ann, "kept");
   await until(() => ann.error);
   assert.deepEqual([ann.error.name, ann.saved], ["LogFull", false]);
@@ -194,30 +215,101 @@ scenario("a forged or malformed awareness entry affects no other client's state"
   assert.deepEqual(ann.awareness.getLocalState(), { name: "Ann" });
 });
 
-scenario("edits that a restore lost are sent again", async (room) => {
-  // A second document stands in for the restored one: it has the same content ID, fewer updates and a later epoch.
-  const backup = await new Room(room.cleanups).create(), remotes = [room.remote("ann"), backup.remote("ann")];
-  let epoch = 0, notify;
-  const ann = room.provider({
-    get view() { return remotes[epoch].view && { ...remotes[epoch].view, content_id: "same" }; },
-    get position() { return { epoch }; },
-    send: (...message) => remotes[epoch].send(...message),
-    present() {},
-    subscribe(listener) {
-      for (const remote of remotes) remote.subscribe((notify = listener));
-      return () => {};
-    },
-  });
-  type(ann, "old");
-  await backup.remote("ann").send("push", { data: base64(Y.encodeStateAsUpdate(ann.doc)) });
+scenario("destroying a provider leaves the cursor of another one", async (room) => {
+  const remote = room.remote("ann"), editor = room.provider(remote), bob = await room.join("bob");
+  editor.awareness.setLocalState({ name: "Ann" });
+  const preview = room.provider(remote), names = () => peersOf(bob).map(([, state]) => state.name).join();
+  await until(() => names() === "Ann");
+  preview.awareness.setLocalState({ name: "preview" });
+  await until(() => names() === "preview");
+  preview.destroy();
+  await until(() => names() === "Ann");
+});
+
+scenario("edits outlive their provider, even if they precede its first view", async (room) => {
+  const ann = await room.join("ann"), bob = room.provider(room.remote("bob")), rita = await room.join("rita");
+  for (const letter of "hello") type(ann, letter);
+  ann.destroy();
+  type(ann, " unsent");
   await until(() => ann.saved);
+  const early = room.provider(room.remote("bob"));
+  early.doc.getMap("meta").set("title", "early");
+  early.doc.destroy();
+  await until(() => early.saved && rita.doc.getMap("meta").get("title") === "early");
+  await allShow("hello", bob, rita);
+});
+
+scenario("the next provider shows the edits and the error that a destroyed one has left", async (room) => {
+  const remote = room.remote("ann"), first = room.provider(remote);
+  await until(() => first.synced);
+  await room.fill();
+  type(first, "kept");
+  first.destroy();
+  const second = room.provider(remote);
+  await until(() => second.error && textOf(second) === "kept");
+  assert.deepEqual([first.error.name, second.error.name, second.saved], ["LogFull", "LogFull", false]);
+  assert.equal(logged.filter((line) => line.includes(room.name)).length, 1);
+  second.destroy();
+  await room.compact();
+  await allShow("kept", await room.join("rita"));
+  await until(() => first.saved && !first.error);
+});
+
+scenario("a provider does not trust the view of a closed watch", async (room) => {
+  const remote = room.remote("ann"), first = room.provider(remote), bob = await room.join("bob");
+  await until(() => first.synced);
+  first.destroy();
+  await until(() => !remote.current);
+  type(bob, "news");
+  await until(() => bob.saved);
+  const second = room.provider(remote);
+  assert.equal(await new Promise((resolve) => second.on("synced", () => resolve(textOf(second)))), "news");
+});
+
+scenario("opening a note with redundant formatting stores nothing", async (room) => {
+  const remote = room.remote("ann"), [one, other] = [new Y.Doc(), new Y.Doc()];
+  one.getText().insert(0, "bold");
+  Y.applyUpdate(other, Y.encodeStateAsUpdate(one));
+  for (const doc of [one, other]) {
+    doc.getText().format(0, 4, { bold: true });
+    await remote.send("push", { data: base64(Y.encodeStateAsUpdate(doc)) });
+  }
+  const [bob, rita] = ["bob", "rita"].map((user) => room.provider(room.remote(user)));
+  await allShow("bold", bob, rita);
+  assert.equal((await remote.read()).last, 2);
+  bob.doc.getText().format(0, 4, { bold: null });
+  await until(() => bob.saved && !rita.doc.getText().toDelta()[0].attributes);
+});
+
+/** Ann's push is in flight while the note loses its predecessor, and Bob's edit takes the lost update's number. */
+async function loseAnUpdate(room, rewind) {
+  const remote = room.remote("ann"), ann = room.provider(remote), rita = await room.join("rita");
+  type(ann, "old");
+  await allShow("old", ann);
+  const { position } = remote;
   type(ann, " lost");
-  const bob = await backup.join("bob");
+  await allShow("old lost", ann, rita);
+  network.cut(remote);
+  type(ann, " late");
+  await rewind(position);
+  await until(() => !rita.saved && rita.error?.name === "ReadOnly");
+  const bob = await room.join("bob");
   bob.doc.getText().insert(0, "new ");
-  await until(() => ann.saved && remotes[1].view?.last === 2);
-  epoch = 1;
-  notify();
-  await allShow("new old lost", ann, bob);
+  await allShow("new old", bob);
+  network.mend(remote);
+  await new Promise((resolve) => ann.on("saved", resolve));
+  assert.equal(textOf(await room.join("bob")), "new old lost late");
+  await allShow("new old lost late", ann, bob, rita);
+  assert.equal(rita.error, undefined);
+}
+
+scenario("edits that a restore lost are sent again", (room) => {
+  return loseAnUpdate(room, ({ epoch, index }) => room.repair("--back-to", `${epoch}.${index}`));
+});
+
+scenario("edits that a repair removed within the epoch are sent again", (room) => {
+  const patch = [{ op: "remove", path: "/updates/2" }, { op: "replace", path: "/last", value: 1 }];
+  return loseAnUpdate(room, () => room.repair("--patch", JSON.stringify(patch)));
 });
 
 scenario("a new document with the same key does not receive the old content", async (room) => {

@@ -4,6 +4,7 @@ import asyncio
 import json
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -49,7 +50,7 @@ def project(tmp_path_factory):
     write_package(folder / "node_modules" / NAME)
     for installed in (HERE.parent / "node_modules").iterdir():
         (folder / "node_modules" / installed.name).symlink_to(installed)
-    for name in ("team_note.ts", "scenarios.mjs"):
+    for name in ("team_note.ts", "scenarios.mjs", "retention.mjs"):
         shutil.copy(HERE / name, folder)
     (folder / "package.json").write_text(json.dumps({"type": "module", "moot": {"document": "team_note.ts"}}))
     build(folder)
@@ -74,11 +75,15 @@ def test_the_typescript_base(typescript_note, scenario):
 
 @pytest.mark.parametrize("space", ["python", "typescript"])
 def test_the_provider(project, cluster, space):
-    report = run(
-        project, "node", "--test-reporter=tap", "scenarios.mjs", f"http://127.0.0.1:{cluster.nodes[0].http_port}", space
-    )
+    node = cluster.nodes[0]
+    moot = [sys.executable, "-m", "moot", "--address", node.address]
+    report = run(project, "node", "--test-reporter=tap", "scenarios.mjs", f"http://127.0.0.1:{node.http_port}", space, *moot)
     count = (HERE / "scenarios.mjs").read_text().count("\nscenario(")
     assert f"# pass {count}\n" in report
+
+
+def test_a_client_keeps_only_the_documents_in_use(project, cluster):
+    run(project, "node", "--expose-gc", "retention.mjs", f"http://127.0.0.1:{cluster.nodes[0].http_port}", "python")
 
 
 @pytest.mark.extended
