@@ -30,7 +30,7 @@ export interface TokenRequest {
   principal: string;
   /** The token's lifetime. */
   durationMs: number;
-  /** The spaces to which the token is restricted. Default: all that the client may use. */
+  /** The spaces to which the token is restricted. A delegate must name at least one. */
   spaces?: string[];
 }
 

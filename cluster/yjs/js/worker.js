@@ -8,13 +8,14 @@ export function compactorFor(principal, { gc = true, ...others } = {}) {
   const [unknown] = Object.keys(others);
   if (unknown) throw new TypeError(`compactorFor has no option \`${unknown}\`: it has only gc`);
   if (typeof gc !== "boolean") throw new TypeError("`gc` must be true or false");
-  return worker(principal, async function compactor(request, { document, signal }) {
+  async function compactor(request, { document, signal }) {
     const { snapshot, updates, last, epoch } = await readLog(document);
     if (updates.length === 0) return true;
     const file = await document.upload(new Blob([await mergeInThread({ snapshot, updates, gc }, signal)]));
     await sendInEpoch(document, epoch, "compact", { through: last, snapshot: file });
     return true;
-  });
+  }
+  return worker(principal, compactor, { undo() {} }); // a snapshot stays valid if a newer ask has replaced this one
 }
 
 export const compactor = compactorFor("compactor@service");

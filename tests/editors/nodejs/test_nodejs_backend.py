@@ -82,7 +82,7 @@ def test_nothing_that_was_read_enters_a_replaced_document(secure: LiveCluster, p
         for _ in ("compactor", "edit"):
             line = process.stdout.readline()
             assert line.startswith("restore "), line + process.stdout.read()
-            moot(secure, f"doc repair notes/{line.split()[1]} --back-to 1 --reason test --yes")
+            moot(secure, f"doc repair notes/{line.split()[1]} --back-to 1 --reason test")
             print(file=process.stdin, flush=True)
         succeeds(process)
 
