@@ -25,6 +25,7 @@ export class Synchronizer {
   #receiving = new Task(() => this.#receive(), () => this.#report());
   #sending = new Task(() => this.#send(), () => this.#report());
 
+  #conditions; // those under which the tasks last ran
   #seen; // { view, epoch } of the latest view that showed the content
   #breaks = 0; // how often a view has not continued the previous one
   #loaded; // { epoch, breaks, last } of the latest view that `doc` includes
@@ -141,6 +142,13 @@ export class Synchronizer {
   // Views
 
   #advance() {
+    // A new watch, a restore, a compaction or a new permission may have removed the reason for a failure.
+    const { view, position, current } = this.#remote, conditions = [current, position?.epoch, view?.through, view?.editable].join();
+    if (conditions !== this.#conditions) {
+      this.#conditions = conditions;
+      this.#receiving.skipDelay();
+      this.#sending.skipDelay();
+    }
     this.#review();
     this.#receiving.start();
     this.#sending.start();
@@ -157,11 +165,6 @@ export class Synchronizer {
       if (!isSameEpoch || !continues(seen.view, view)) this.#breaks++;
       if (this.#loaded && seen.view.content_id && view.content_id !== seen.view.content_id) {
         this.#replaced ??= failure("DocumentReplaced", "the document no longer has the content that this provider was editing");
-      }
-      // A compaction, a restore or a new permission may have removed the reason for a failure.
-      if (!isSameEpoch || view.through !== seen.view.through || view.editable !== seen.view.editable) {
-        this.#receiving.skipDelay();
-        this.#sending.skipDelay();
       }
     }
     this.#acknowledged = this.#acknowledged.filter((update) => {

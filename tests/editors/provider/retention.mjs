@@ -8,7 +8,7 @@ import { MootProvider } from "moot-client/yjs";
 import * as Y from "yjs";
 
 const [url, space] = process.argv.slice(2);
-const REMEMBERED = 256, NOTES = 400, BATCH = 50, PATIENCE_MS = 60_000;
+const REMEMBERED = 256, NOTES = 300, BATCH = 50, PATIENCE_MS = 60_000;
 const client = connect({ url, principal: "ann@acme" }), note = (key) => client.document(`${space}/retention-${key}`);
 console.warn = () => {}; // a watch fails on purpose
 
@@ -25,9 +25,9 @@ async function visit(key) {
   await Promise.all([note(key).create(), note(key).send("share", { user: "ann@acme", role: "editor" }, { signal })]);
   await note(key).read();
   const provider = new MootProvider(note(key), new Y.Doc());
-  await new Promise((resolve) => provider.on("synced", resolve));
   provider.doc.getText().insert(0, "text");
   provider.destroy();
+  await new Promise((resolve, reject) => provider.on("change", ({ saved, error }) => (error ? reject(error) : saved && resolve())));
 }
 
 // Each of these is in use for a different reason.
@@ -37,6 +37,7 @@ note("missing").subscribe((view) => (hasHeard ||= Boolean(view)));
 note("present").present({ client: 1, clock: 1, state: "{}" });
 await note("shown").show({ updates: { latest: 1 } });
 
+// Within a second, this can visit more notes than a gateway lets one client watch.
 for (let first = 0; first < NOTES; first += BATCH) await Promise.all(Array.from({ length: BATCH }, (_, at) => visit(first + at)));
 await until(() => client.documents.references.size === 4 && client.incarnations.references.size <= REMEMBERED + 4);
 assert.deepEqual(client.documents.values().map(({ key }) => key.split("-")[1]), ["held", "missing", "present", "shown"]);

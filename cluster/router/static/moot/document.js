@@ -7,6 +7,7 @@ import { Refused, warn } from "./refused.js";
 import { compare } from "./session.js";
 
 const LEAVE_MS = 1000; // frameworks subscribe, leave, and subscribe again
+const CROWDED = 16; // with this many watches, those without listeners give way to a new one, because gateways limit their number
 
 /** The name of a channel, a question or a tally. Gateways read no frame with another type in its place. */
 function checkedName(name) {
@@ -200,8 +201,10 @@ export class LiveDocument {
   follow() {
     if (this.client.isOver) return this.update({ error: this.client.error });
     if (this.watch || !this.listeners.size) return;
+    const { watches } = this.client;
+    for (const other of watches.values()) if (watches.size >= CROWDED && !other.listeners.size) other.leave();
     this.watch = ++this.client.lastTicket;
-    this.client.watches.set(this.watch, this);
+    watches.set(this.watch, this);
     const { space, key, query, version } = this;
     this.client.step({ type: "watched", watch: this.watch, space, key, query, arguments: this.arguments, version });
     if (this.presence) this.tellPresence();
