@@ -9,7 +9,6 @@ checks/                     the linter, which checks the source before any of it
 importer.py                 executes the modules
 class_check.py              checks the values and classes in the executed modules
 privacy_check.py            verifies that every visibility marker has an effect, and resolves record field visibility
-base_check.py               verifies that Moot's base classes admit only principals that the author named
 entry.py                    finds the document class, which `cluster.documents.declaration` then reads
 
 Helpers of these stages:

@@ -17,7 +17,7 @@ from cluster.documents.typescript.building import build
 from cluster.errors import CodeMissing, InvalidBundle
 from cluster.yjs.ydocument import YDocument
 from tests.documents.typescript.project import needs_node, project, with_packages
-from tests.node.admin.test_deploying import a_cluster
+from tests.node.membership.founding import a_cluster
 from tests.upgrade.release import files, packed
 
 TESTS = Path(__file__).parents[2]

@@ -96,7 +96,7 @@ def _restricts(mixin: type, name: str, winner: object) -> bool:
     member = vars(mixin).get(name)
     member = getattr(member, "_moot_declared", member)
     if isinstance(member, FieldOptions):
-        return member.visibility != "public"
+        return bool(member.visibility != "public")
     if inspect.isfunction(member):
         return member is not anyone and (is_policy(winner) or is_policy(member) or any(mark.allow for mark in marks_of(member)))
     return name in ("compactor", "assistant")
