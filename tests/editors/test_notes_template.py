@@ -30,6 +30,7 @@ LINES = f"{EDITOR}.getText({{ blockSeparator: '|' }})"
 STATUS = "document.querySelector('[role=status]').textContent"
 REPLY = "document.querySelector('li.assistant').textContent"
 CARET = "document.querySelector('.collaboration-carets__label').textContent"
+COPIES = "indexedDB.databases().then((all) => all.map(({ name }) => name).filter((name) => name.startsWith('my_notes ')))"
 IS_REPLYING = "document.querySelector('[role=log]').ariaBusy === 'true'"
 
 
@@ -207,6 +208,54 @@ async def test_typing_and_a_reply_survive_a_killed_leader_and_a_reload(
     instructions, question = request["messages"]
     assert "Ann:\nBen:" in instructions["content"]
     assert question == {"role": "user", "content": "Count, please"}
+
+
+async def until_copies(tab: Tab, count: int) -> None:
+    """Wait until the browser has this many copies of notes."""
+    async with asyncio.timeout(TIMEOUT_S):
+        while len(await tab.run(COPIES)) != count:
+            await asyncio.sleep(0.05)
+
+
+@pytest.mark.extended
+async def test_offline_edits_outlive_their_tab_but_not_the_users_access(
+    project: Path, local: LocalCluster, url: str, tmp_path: Path
+) -> None:
+    async with assistant(project, local), browsing(url, tmp_path / "ann", ready="true") as ann:
+        await new_note(ann, "<p>Bring tea</p>")
+        link = await shared_link(ann, "Share to edit")
+        async with browsing(link, tmp_path / "ben", ready=f"{EDITOR}.isEditable") as closed:
+            await closed.until(f"{LINES} === 'Bring tea'")
+            await until_copies(closed, 1)
+            await closed.run(f"WebSocket.prototype.send = () => {{}}; {EDITOR}.commands.insertContentAt(10, ' and cake')")
+            await closed.until(f"{STATUS} !== 'Saved'")
+            ben = await closed.another("about:blank")
+            await closed.call(
+                "Target.closeTarget", targetId=(await closed.call("Target.getTargetInfo"))["targetInfo"]["targetId"]
+            )
+            assert await ann.run(LINES) == "Bring tea"
+            await ben.call("Page.navigate", url=link.partition("#")[0])
+            await ann.until(f"{LINES} === 'Bring tea and cake'")
+
+            await ann.run("window.confirm = () => true")
+            await click(ann, "Remove")
+            await ben.until("document.querySelector('.notice').textContent.includes('Ask for a link')")
+            await until_copies(ben, 0)
+            await ben.call("Page.navigate", url=link)
+            await ben.until("document.querySelector('.notice').textContent.includes('not valid')")
+            assert ben.complaints == []
+
+        await ann.run(f"{EDITOR}.commands.insertContent('tea '.repeat(20_000))")
+        arguments = ("doc", "read", f"my_notes{urlsplit(link).path}", "--as", "compactor@service", "--json")
+        read = partial(moot, *arguments, cwd=project, MOOT_CLUSTER=str(local.folder))
+        await asyncio.to_thread(until, read, lambda done: done.json["view"]["through"] > 0)
+
+        await until_copies(ann, 1)
+        await ann.run("localStorage.clear(); sessionStorage.clear()")  # the next visitor is another guest
+        await ann.call("Page.reload")
+        await ann.until("document.querySelector('.notice').textContent.includes('Ask for a link')")
+        await until_copies(ann, 0)
+        assert ann.complaints == []
 
 
 @pytest.fixture

@@ -105,8 +105,11 @@ def project_files(name: str, template: Template) -> dict[str, bytes]:
             "tests/page.test.js": _written(name, "web/page.test.js")
         }
     if template is Template.NOTES:
-        pages = ("index.html", "main.tsx", "Library.tsx", "Note.tsx", "Editor.tsx", "Assistant.tsx", "client.ts", "style.css")
-        return _page_files(name, template, pages) | {f"{name}/workers.py": _written(name, "notes/workers.txt")}
+        components = ("main.tsx", "Library.tsx", "Note.tsx", "Editor.tsx", "Assistant.tsx")
+        return _page_files(name, template, ("index.html", *components, "client.ts", "storage.ts", "style.css")) | {
+            f"{name}/workers.py": _written(name, "notes/workers.txt"),
+            "workers.ts": _written(name, "notes/workers.ts"),
+        }
     return {
         f"{name}.py": _written(name, template.document),
         f"tests/test_{name}.py": _written(name, f"{template}_test.txt"),

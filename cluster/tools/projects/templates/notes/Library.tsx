@@ -1,13 +1,13 @@
 import type { IndexRow } from "moot-client";
 import { useSyncExternalStore } from "react";
 
-import { client, noteOf, SPACE, useAttempt } from "./client";
+import { client, newLinks, noteOf, SPACE, useAttempt } from "./client";
 
 const mine = client.query<IndexRow<{ title: string; changed: string }>[]>(SPACE, "Library/mine", { reverse: true });
 
 async function createNote() {
   const key = crypto.randomUUID();
-  await noteOf(key).create({ links: { editor: crypto.randomUUID(), reader: crypto.randomUUID() } });
+  await noteOf(key).create({ links: newLinks() });
   location.assign(`/${key}`);
 }
 

@@ -1,7 +1,7 @@
 import type { MootProvider } from "moot-client/yjs";
 import { lazy, Suspense, useEffect, useState, useSyncExternalStore } from "react";
 
-import { client, type NoteDocument, useAttempt } from "./client";
+import { client, newLinks, type NoteDocument, personOf, useAttempt } from "./client";
 import { Editor } from "./Editor";
 
 const Assistant = lazy(() => import("./Assistant")); // the AI SDK is large, and the editor need not wait for it
@@ -29,6 +29,10 @@ export function Note({ note, provider }: { note: NoteDocument; provider: MootPro
 
   const editable = role !== "reader";
   const remove = () => confirm("Delete this note for everyone?") && attempt(note.delete().then(() => location.assign("/")));
+  const others = Object.entries(view.members ?? {}).filter(([member]) => member !== client.principal);
+  const revoke = (member: string) =>
+    confirm(`Remove ${personOf(member).name}? The links that you have shared will stop working.`) &&
+    attempt(note.send("revoke", { member, links: newLinks() }));
   return (
     <>
       <main>
@@ -38,6 +42,14 @@ export function Note({ note, provider }: { note: NoteDocument; provider: MootPro
           {view.links && <ShareButton label="Share to read" code={view.links.reader} />}
           {role === "owner" && <button onClick={remove}>Delete</button>}
         </header>
+        {role === "owner" && others.length > 0 && (
+          <details>
+            <summary>Shared with {others.length}</summary>
+            {others.map(([member, role]) => (
+              <p key={member}>{personOf(member).name}, {role} <button onClick={() => revoke(member)}>Remove</button></p>
+            ))}
+          </details>
+        )}
         <p role="alert">{problem}</p>
         <input
           key={view.title}

@@ -11,6 +11,8 @@ export const noteOf = (key: string) => client.document<TemplateView, TemplateMes
 
 export type NoteDocument = ReturnType<typeof noteOf>;
 
+export const newLinks = () => ({ editor: crypto.randomUUID(), reader: crypto.randomUUID() });
+
 const COLORS = { Amber: "#b45309", Blue: "#2563eb", Green: "#15803d", Pink: "#db2777", Teal: "#0f766e", Violet: "#7c3aed" };
 const ANIMALS = ["Badger", "Crane", "Fox", "Heron", "Lynx", "Otter", "Owl", "Panda", "Seal", "Tiger", "Wren"];
 

@@ -6,11 +6,14 @@ import { Doc } from "yjs";
 import { noteOf } from "./client";
 import { Library } from "./Library";
 import { Note } from "./Note";
+import { deleteCopiesOfOthers, keepCopy } from "./storage";
 
 // Every route is served this page: / is the home page, /KEY is a note, and /KEY#CODE is a link to join it.
 const key = location.pathname.split("/")[1];
 const note = key ? noteOf(key) : undefined;
 const provider = note && new MootProvider(note, new Doc());
+if (provider) keepCopy(note, provider.doc);
+deleteCopiesOfOthers();
 addEventListener("hashchange", () => location.reload());
 
 createRoot(document.querySelector("#app")!).render(

@@ -1,0 +1,44 @@
+// A copy of each note that the user edits, in IndexedDB. It keeps edits that were not saved when the tab closed, and the provider
+// sends them at the next visit.
+
+import { clearDocument, IndexeddbPersistence } from "y-indexeddb";
+import type { Doc } from "yjs";
+
+import { client, type NoteDocument, SPACE } from "./client";
+
+const ACCESS_LOST = ["UNKNOWN_DOCUMENT", "DOCUMENT_DELETED", "PERMISSION_DENIED"];
+
+/** Deletes the copies whose name begins with `prefix`, but not with `except`. */
+async function deleteCopies(prefix: string, except?: string) {
+  for (const { name = "" } of await indexedDB.databases()) {
+    if (name.startsWith(prefix) && !(except && name.startsWith(except))) void clearDocument(name);
+  }
+}
+
+const userPrefix = () => `${SPACE} ${encodeURIComponent(client.principal)} `;
+
+/** Deletes the copies of this browser's previous users, once the cluster has identified the current one. */
+export function deleteCopiesOfOthers() {
+  let user = "";
+  client.subscribe(() => {
+    if (client.principal === user) return;
+    user = client.principal;
+    if (user) void deleteCopies(`${SPACE} `, userPrefix());
+  });
+}
+
+/** Keeps a copy of a note while the user may edit it. Only the cluster's word deletes it, never a lost connection. */
+export function keepCopy(note: NoteDocument, doc: Doc) {
+  let copy: IndexeddbPersistence | undefined;
+  note.subscribe((view) => {
+    if (note.error ? !ACCESS_LOST.includes(note.error.reason) : !view) return;
+    // With the time of creation in its name, a copy never enters a later note with the same key.
+    const prefix = `${userPrefix()}${note.key} `;
+    const name = !note.error && view?.editable ? prefix + view.created : undefined;
+    if (copy && copy.name === name) return;
+    void copy?.destroy();
+    void deleteCopies(prefix, name);
+    copy = name ? new IndexeddbPersistence(name, doc) : undefined;
+    copy?.once("synced", ({ db, destroy }: IndexeddbPersistence) => db?.addEventListener("versionchange", destroy)); // another tab deletes it
+  });
+}
