@@ -31,7 +31,10 @@ pytestmark = pytest.mark.slow
 HELPERS = ("conftest.py", "upsets.py")
 """The helpers of tests/examples. They call internal functions, so every release's tests get the current ones."""
 EXCLUDED = {
-    "test_tictactoe.py and (.c] or .js] or .py])": ("0.2 0.3 0.4", "runs the ports in tests/documents/wasm, not the example"),
+    "test_tictactoe.py and (.c] or .js] or .py])": (
+        "0.2 0.3 0.4 0.5",
+        "runs the ports in tests/documents/wasm, not the example",
+    ),
     "test_the_reply_grows_piece_by_piece": ("0.1 0.2", "reads the internal `DocumentInstance.asked`"),
     "test_assistant.py and one_question_at_a_time": ("0.1 0.2", "reads the internal `DocumentInstance.asked`"),
     "test_assistant.py and a_month": ("0.1 0.2", "reads the internal `DocumentInstance.due_ms`"),
