@@ -297,7 +297,7 @@ async function loseAnUpdate(room, rewind) {
   bob.doc.getText().insert(0, "new ");
   await allShow("new old", bob);
   network.mend(remote);
-  await new Promise((resolve) => ann.on("saved", resolve));
+  await until(() => ann.saved);
   assert.equal(textOf(await room.join("bob")), "new old lost late");
   await allShow("new old lost late", ann, bob, rita);
   assert.equal(rita.error, undefined);
