@@ -23,7 +23,7 @@ async def load(document: Document) -> Doc[Any]:
 
     Raises the same errors as `Document.read`, and ConfigurationInvalid if pycrdt cannot represent every saved edit.
     """
-    return _doc_of(await _content(document), _readable)
+    return await _doc_of(await _content(document), _readable)
 
 
 async def _content(document: Document) -> bytes:
@@ -43,9 +43,9 @@ async def _check_mergeable(document: Document, *updates: bytes) -> None:
         raise ConfigurationInvalid(f"pycrdt cannot represent this content of {document.id}: use moot-client/yjs/backend")
 
 
-def _doc_of(update: bytes, convert: Callable[[int, bytes], bytes]) -> Doc[Any]:
+async def _doc_of(update: bytes, convert: Callable[[int, bytes], bytes]) -> Doc[Any]:
     doc: Doc[Any] = Doc()
-    doc.apply_update(Outline(update).converted(convert))
+    doc.apply_update(await asyncio.to_thread(lambda: Outline(update).converted(convert)))
     return doc
 
 
@@ -97,7 +97,7 @@ async def restore(document: Document, version: bytes) -> None:
     Outline(version)  # raises ValueError if it is malformed
     content = await _content(document)
     await _check_mergeable(document, version, content)
-    doc, past, updates = _doc_of(content, mask), _doc_of(version, mask), []
+    doc, past, updates = await _doc_of(content, mask), await _doc_of(version, mask), []
     # Undoing all later changes leaves the unchanged parts alone, so cursors and concurrent edits keep their places.
     undo = UndoManager(scopes=[past.get(name, type=Text) for name in {*doc.keys(), *past.keys()}])
     past.apply_update(doc.get_update())

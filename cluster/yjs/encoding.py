@@ -35,13 +35,14 @@ class Reader:
         return self.data[self.at - size : self.at]
 
     def number(self) -> int:
-        found = 0
-        for shift in range(0, 56, 7):
-            (byte,) = self.take(1)
+        found = shift = 0
+        for byte in self.data[self.at : self.at + 8]:
             found |= (byte & 0x7F) << shift
+            shift += 7
             if byte < 0x80:
+                self.at += shift // 7
                 return found
-        raise ValueError("a number is too large")
+        raise ValueError("a number is truncated or too large")
 
     def chunk(self) -> bytes:
         return self.take(self.number())

@@ -23,7 +23,7 @@ import pycrdt
 from cluster.yjs.encoding import ANY, EMBED, FORMAT, SUBDOCUMENT, TYPE, Outline, Reader, covers, joined
 
 CPU_S: Final = 3.0
-CPU_S_PER_BYTE: Final = 1e-5
+CPU_S_PER_BYTE: Final = 2e-5
 """A merge is limited in CPU time rather than in elapsed time, so that a busy machine never makes an update look unusable."""
 MEMORY_BYTES_MAX: Final = 4 << 30
 INTERRUPTIONS: Final = (-2, -9, -15)
@@ -107,8 +107,9 @@ def _merged(updates: Sequence[bytes], gc: bool) -> bytes:
         return b""
     masked = [outline.converted(mask) for outline in outlines]
     doc: pycrdt.Doc[pycrdt.Text] = pycrdt.Doc(skip_gc=not gc)
-    for update in masked:
-        doc.apply_update(update)
+    with doc.transaction():  # a single one, as in js/snapshot.js
+        for update in masked:
+            doc.apply_update(update)
     # `Doc.get_update` omits updates whose predecessors are missing, and `merge_updates` alone would keep deleted content.
     state = doc.get_state()
     merged = Outline(pycrdt.merge_updates(doc.get_update(), *(pycrdt.get_update(update, state) for update in masked)))

@@ -114,10 +114,10 @@ async def test_a_restore_reverts_rich_text_to_any_version(note, seed):
 
 
 async def test_base64_is_read_as_a_browser_reads_it(note):
-    data = b64encode(Doc({"default": Text("ab")}, client_id=1).get_update()).decode()
+    data = b64encode(Doc({"default": Text("abc")}, client_id=1).get_update()).decode()
     assert data.endswith("=")
     await document_of(note).send("push", {"data": f"{data.rstrip('=')}\n"})
-    assert await read_text(document_of(note)) == "ab"
+    assert await read_text(document_of(note)) == "abc"
 
 
 def test_the_compactor_merges_files_and_skips_invalid_updates(note):

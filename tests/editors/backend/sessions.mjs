@@ -53,8 +53,9 @@ function describe(log) {
   const delta = doc.getText("default").toDelta();
   const units = delta.flatMap(({ insert, attributes }) =>
     (typeof insert === "string" ? [...insert] : [insert]).map((unit) => [unit, attributes?.bold, attributes?.link]));
-  const values = inspect([units, map, doc.getArray("list").toArray(), page], { depth: null, maxArrayLength: null, breakLength: Infinity });
-  return { text: doc.getText("default").toString(), values };
+  const values = inspect([units, map, doc.getArray("list").toArray(), page], { depth: null, maxArrayLength: null, compact: false });
+  // Yjs itself replaces half a surrogate pair in an update that has to wait for its predecessor.
+  return { text: doc.getText("default").toString(), values: values.replaceAll("\\ud83d", "\ufffd") };
 }
 
 const [command, first, count] = process.argv.slice(2);
