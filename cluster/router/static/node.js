@@ -36,7 +36,6 @@ function socketOfWs(ca, servername) {
 export class NodeClient extends Client {
   constructor({ url, ca, serverName, actingAs, WebSocket = (!ca && globalThis.WebSocket) || socketOfWs(ca, serverName), ...options }) {
     if (!url && !globalThis.location) throw new TypeError('connect needs a `url` outside a browser, such as "http://127.0.0.1:7400"');
-    if (options.token && typeof options.token !== "function") throw new TypeError("`token` must be a function, such as `() => token`");
     super({ ...options, url, WebSocket });
     this.actingAs = actingAs;
     this.tls = { ...(ca && { ca }), ...(serverName && { servername: serverName }) };
