@@ -275,6 +275,7 @@ scenario("opening a note with redundant formatting stores nothing", async (room)
     await remote.send("push", { data: base64(Y.encodeStateAsUpdate(doc)) });
   }
   const [bob, rita] = ["bob", "rita"].map((user) => room.provider(room.remote(user)));
+  for (const { doc } of [bob, rita]) doc.getText(); // as an editor does. Yjs cleans up only the types that it knows to be texts
   await allShow("bold", bob, rita);
   assert.equal((await remote.read()).last, 2);
   bob.doc.getText().format(0, 4, { bold: null });
