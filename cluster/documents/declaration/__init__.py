@@ -10,6 +10,7 @@ link_uses.py       the links that each operation and export can read
 reachability.py    the definitions that a function can reach
 aggregates.py      queries that combine the exports of all documents of a class
 overrides.py       detects overrides of fields and handlers that expose more than they appear to
+base_check.py      verifies that Moot's base classes admit only principals that the author named
 stateless_gate.py  gates that are evaluated without a document
 presence.py        Presence fields: ephemeral values that connections share
 sent_tables.py     detects tables in the types of messages and results

@@ -19,12 +19,12 @@ from typing import Any, Final
 
 import msgspec
 
+from cluster.documents.declaration.base_check import may_contain_base, typescript_exposures
 from cluster.documents.declaration.class_reader import read_class
 from cluster.documents.declaration.class_source import ClassSource
 from cluster.documents.declaration.declaration import Declaration, InvalidDeclaration
 from cluster.documents.deploy.analysis import filename_of, namespace_of
 from cluster.documents.deploy.bundle import Bundle
-from cluster.documents.deploy.checks.base_check import may_contain_base, typescript_exposures
 from cluster.documents.deploy.checks.findings import Finding, invalid
 from cluster.documents.deploy.checks.typescript_terms import spelt
 from cluster.documents.state import Record

@@ -18,7 +18,6 @@ subclasses.py         rejects code that stores a record in a field of its base c
 used_names.py         attributes refusals and events to the document classes that use them
 record_strings.py     finds conversions of records with hidden fields to strings
 filled_fields.py      finds the fields that an upgrade may fill
-base_check.py         verifies that Moot's base classes admit only principals that the author named
 link_check.py         checks links against the exports of other spaces
 send_check.py         checks messages to other spaces against their handlers
 viewer_check.py       warns of view parameters that look like the viewer but are chosen by the caller

@@ -15,8 +15,8 @@ from itertools import count
 import msgspec
 
 from cluster.documents.api.policies import RESOLVING_SEMANTICS
+from cluster.documents.declaration.base_check import may_contain_base
 from cluster.documents.deploy.bundle import MANIFEST, Bundle, decode, format_of
-from cluster.documents.deploy.checks.base_check import may_contain_base
 from cluster.documents.deploy.checks.typescript_terms import spelt_for
 from cluster.documents.deploy.edition_choice import choose
 from cluster.documents.deploy.editions import EDITIONS

@@ -8,14 +8,15 @@ from __future__ import annotations
 
 import inspect
 import re
-from collections.abc import Callable, Iterator
-from typing import Final
+from collections.abc import Callable, Collection, Iterator
+from typing import TYPE_CHECKING, Final
 
 from cluster.documents.api.document import anyone, is_policy, marks_of
 from cluster.documents.declaration.declaration import Declaration
-from cluster.documents.deploy.checks.findings import Finding
-from cluster.documents.deploy.vendoring import BASES
 from cluster.documents.state import FieldOptions
+
+if TYPE_CHECKING:
+    from cluster.documents.deploy.checks.findings import Finding
 
 STRICT_SEMANTICS: Final = 6
 """The first runtime version that rejects every shadowed member, and every default that admits anyone."""
@@ -27,21 +28,25 @@ _CHAT_OPTIONS: Final = re.compile(rb"= chatHandlers\(\w+, \{(?![^;]*(\bmayChat\b
 _YJS_OPTIONS: Final = re.compile(rb"= yjsParts\(\w+, \{[^;]*\bmayRead\b|yjsVisible\((?![^}]*[{,]\s*(mayRead\b|\.))\{[^}(]*,")
 """Calls, as esbuild prints them, in which release 0.5 ignored a misplaced or misspelled policy."""
 
-Place = Callable[[type, str], tuple[str, int]]
-
 
 def may_contain_base(bundle: bytes) -> bool:
     """Whether an encoded bundle may contain a base. Unlike loading it, this is cheap."""
     return any(name in bundle for name in _HANDLERS)
 
 
-def check_python_bases(declaration: Declaration, place_of: Place) -> None:
-    """Add the findings about a class's use of the bases to its declaration."""
+def check_python_bases(
+    declaration: Declaration, modules: Collection[str], located: Callable[[tuple[object, str, str, str]], Finding]
+) -> None:
+    """Add the findings about a class's use of the bases to its declaration.
+
+    modules: the names of the modules that define the bases.
+    """
     cls, is_strict = declaration.cls, declaration.semantics >= STRICT_SEMANTICS
-    for base, mixin, name in _shadowed(cls):
+    bases = [kind for kind in cls.__mro__ if kind.__module__.partition(".")[2] in modules]
+    for base, mixin, name in _shadowed(cls, bases):
         reason = f"{base.__name__}.{name} overrides {mixin.__name__}.{name}"
         instead = f"list {mixin.__name__} before {base.__name__} among the base classes, or rename {mixin.__name__}.{name}"
-        finding = Finding(*place_of(mixin, name), "policy", reason, instead)
+        finding = located(((mixin, name), "policy", reason, instead))
         if _restricts(mixin, name, vars(base)[name]):
             declaration.exposures.append(f"{finding.file}:{finding.line}: {reason}")
             declaration.undeployable.append(finding)
@@ -50,10 +55,10 @@ def check_python_bases(declaration: Declaration, place_of: Place) -> None:
         else:
             declaration.doubts.append(str(finding))
     holder = next((kind for kind in cls.__mro__ if _OPEN_DEFAULT in vars(kind)), None)
-    if is_strict and holder is not None and _is_base(holder) and not declaration.undeployable:
+    if is_strict and holder in bases and not declaration.undeployable:
         reason = f"{cls.__name__} does not override {_OPEN_DEFAULT}, which admits everyone who passes the gate"
         instead = f"write the @read.policy {_OPEN_DEFAULT}, and return True from it if that is intended"
-        declaration.undeployable.append(Finding(*place_of(cls, ""), "policy", reason, instead))
+        declaration.undeployable.append(located(((cls, ""), "policy", reason, instead)))
 
 
 def typescript_exposures(declaration: Declaration, program: bytes) -> Iterator[str]:
@@ -66,18 +71,13 @@ def typescript_exposures(declaration: Declaration, program: bytes) -> Iterator[s
         yield "yjsVisible has no mayRead, so everyone who passes the gate may read the content"
 
 
-def _is_base(kind: type) -> bool:
-    return kind.__module__.partition(".")[2] in BASES
-
-
-def _shadowed(cls: type) -> Iterator[tuple[type, type, str]]:
+def _shadowed(cls: type, bases: list[type]) -> Iterator[tuple[type, type, str]]:
     """Yield (base, mixin, name) for each member of an author's class that a base takes precedence over."""
     order = cls.__mro__
-    for at, base in enumerate(order):
-        if not _is_base(base):
-            continue
+    for base in bases:
+        at = order.index(base)
         for mixin in order[at + 1 :]:
-            if mixin in base.__mro__ or _is_base(mixin):
+            if mixin in base.__mro__ or mixin in bases:
                 continue
             for name in vars(base):
                 is_member = not name.startswith("_") and (name in vars(mixin) or name in inspect.get_annotations(mixin))
