@@ -212,9 +212,7 @@ async def test_typing_and_a_reply_survive_a_killed_leader_and_a_reload(
 
 async def until_copies(tab: Tab, count: int) -> None:
     """Wait until the browser has this many copies of notes."""
-    async with asyncio.timeout(TIMEOUT_S):
-        while len(await tab.run(COPIES)) != count:
-            await asyncio.sleep(0.05)
+    await tab.run(f"(async () => {{ while ((await {COPIES}).length !== {count}); }})()")
 
 
 @pytest.mark.extended
