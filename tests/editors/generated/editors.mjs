@@ -22,7 +22,8 @@ class Editor {
     const editor = this;
     this.Socket = class extends WebSocket {
       constructor(url, protocols) {
-        super(url, protocols, { ca: editor.site.ca, perMessageDeflate: false });
+        if (editor.isOffline && editor.acknowledges) throw new Error("the network is down"); // y-websocket would not catch this
+        super(url, protocols, { secureContext: editor.site.secureContext, perMessageDeflate: false });
         editor.sockets.add(this);
         this.on("error", () => {}).on("close", () => editor.sockets.delete(this));
         if (editor.isOffline) queueMicrotask(() => this.terminate());

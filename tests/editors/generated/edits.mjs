@@ -7,7 +7,7 @@ const HALF_AN_EMOJI = "😀".slice(0, 1);
 
 export const PLAIN = { words: ["a", "hello ", "the plan", "\n"], values: [true, 7, "blue"] };
 export const UNUSUAL = {
-  words: [...PLAIN.words, "😀", "a👩‍👩‍👧b", "e\u0301", "日本語", "\0", HALF_AN_EMOJI],
+  words: [...PLAIN.words, "😀", "a👩‍👩‍👧b", "e\u0301", "日本語", "\0"], // with half an emoji in a text, Yjs itself diverges
   values: [null, "", HALF_AN_EMOJI, 0.1 + 0.2, 1e19, -0, 2 ** 53, { z: 1, a: { y: [], b: null }, m: 3 }, [1, [2.5, "😀"]]],
   // Yjs stores formats as JSON, which lacks these.
   beyondJson: [() => [7n], () => NaN, () => -Infinity, () => new Uint8Array([0, 255]), () => [undefined], () => new Y.Doc({ guid: "sub", meta: { a: 1 } })],

@@ -57,14 +57,18 @@ export class Oracle {
     return [...edits].find((edit) => edit.label && !present.has(edit))?.label;
   }
 
-  /** Shows where a document differs from a plain Y.Doc that received these edits, if it does. */
-  difference(doc, edits) {
-    // An author keeps half an emoji, which Yjs replaces when it encodes it.
-    const actual = contentOf(docOf([Y.encodeStateAsUpdate(doc)])), expected = contentOf(docOf([...edits].map(({ update }) => update)));
-    if (actual === expected) return undefined;
-    let at = 0;
-    while (actual[at] === expected[at]) at++;
-    const [has, wants] = [actual, expected].map((content) => content.slice(Math.max(0, at - 40), at + 60));
-    return `has «${has}» instead of «${wants}»`;
+  /** The content of a plain Y.Doc that received these edits. */
+  contentWith(edits) {
+    return contentOf(docOf([...edits].map(({ update }) => update)));
   }
+}
+
+/** Shows where a document differs from the expected content, if it does. */
+export function difference(doc, expected) {
+  const actual = contentOf(docOf([Y.encodeStateAsUpdate(doc)])); // an author keeps half an emoji, which Yjs replaces when it encodes it
+  if (actual === expected) return undefined;
+  let at = 0;
+  while (actual[at] === expected[at]) at++;
+  const [has, wants] = [actual, expected].map((content) => content.slice(Math.max(0, at - 40), at + 60));
+  return `has «${has}» instead of «${wants}»`;
 }

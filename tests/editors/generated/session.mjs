@@ -14,8 +14,8 @@ import { bool, create, int32, oneOf, real53, uint32 } from "lib0/prng";
 import * as Y from "yjs";
 import { MootEditor, StockEditor } from "./editors.mjs";
 import { cursor, edit, PLAIN, UNUSUAL } from "./edits.mjs";
-import { docOf, Oracle } from "./oracle.mjs";
-import { untilNo } from "./site.mjs";
+import { difference, docOf, Oracle } from "./oracle.mjs";
+import { nextCollection, untilNo } from "./site.mjs";
 
 const STEPS = 30;
 /** The weights of the steps. A session has the basic ones and a random share of the events, so that one fault does not mask another. */
@@ -71,11 +71,11 @@ export class Session {
       await this[name](editor);
     }
     for (const editor of this.editors) editor.close();
-    await untilNo(() => {
-      gc();
+    await untilNo(async () => {
+      await nextCollection();
       const keeper = this.editors.find(({ handle }) => handle?.deref());
       return keeper && `the client of ${keeper.name} keeps the handle of a note that it has left`;
-    }, 1200);
+    });
   }
 
   async #begin() {
@@ -231,24 +231,36 @@ export class Session {
     const open = this.editors.filter(({ provider }) => provider);
     for (const each of this.editors) each.isOffline = false;
     await untilNo(async () => {
-      for (const { doc } of open) for (const each of this.oracle.editsIn(doc)) this.owed.add(each);
-      const { view } = this.remote, stored = await this.#load(view);
+      const waiting = open.find(({ obstacle }) => obstacle);
+      if (waiting) return waiting.obstacle;
+      const { view, position } = this.remote, stored = await this.#load(view);
       if (!stored) return "the note's files cannot be read";
-      const lack = this.oracle.lack(stored, this.owed), edits = this.oracle.editsIn(stored);
-      if (lack) return `the note lacks ${lack}${this.oracle.lack(stored, this.saved) ? ", and an edit that was reported as saved" : ""}`;
-      const difference = this.oracle.difference(stored, edits);
-      if (difference) return `the note ${difference}`;
-      for (const each of open) {
-        const lack = this.oracle.lack(each.doc, edits), difference = lack ? `lacks ${lack}` : this.oracle.difference(each.doc, edits);
-        if (each.obstacle || difference) return each.obstacle || `${each.name} ${difference}`;
-      }
+      const edits = this.oracle.editsIn(stored), disagreement = this.#disagreement(stored, edits, open);
+      if (disagreement) return disagreement;
       this.checked = edits;
-      this.moments.push({ position: this.remote.position, checked: edits });
+      this.moments.push({ position, checked: edits });
     }, 50);
     this.isRewound = false;
   }
 
   // Parts of steps
+
+  /** Compares the stored content, which has these edits, and the open editors with the oracle. The cheap comparisons come first. */
+  #disagreement(stored, edits, open) {
+    const { oracle } = this, copies = [{ name: "the note", doc: stored }, ...open];
+    const lost = oracle.lack(stored, this.saved);
+    if (lost) return `the note lacks ${lost}, which was reported as saved`;
+    const wanted = [...this.owed, ...edits, ...open.flatMap(({ doc }) => [...oracle.editsIn(doc)])];
+    for (const { name, doc } of copies) {
+      const lack = oracle.lack(doc, wanted);
+      if (lack) return `${name} lacks ${lack}`;
+    }
+    const expected = oracle.contentWith(edits);
+    for (const { name, doc } of copies) {
+      const found = difference(doc, expected);
+      if (found) return `${name} ${found}`;
+    }
+  }
 
   #note(detail) {
     this.steps.push(`${this.steps.pop()}, ${detail}`);

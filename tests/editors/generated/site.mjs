@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
+import { createSecureContext } from "node:tls";
 import { connect } from "moot-client";
 
 const PATIENCE_MS = 90_000;
@@ -17,9 +18,20 @@ export async function untilNo(obstacle, delayMs = 20) {
   }
 }
 
+let collection;
+
+/** Waits for a garbage collection. It is expensive, so the sessions share it. */
+export function nextCollection() {
+  return (collection ??= sleep(DELAY_MAX_MS).then(() => {
+    collection = undefined;
+    gc();
+  }));
+}
+
 export class Site {
   constructor(addresses) {
     Object.assign(this, addresses);
+    this.secureContext = createSecureContext({ ca: this.ca });
   }
 
   async post(route, parameters) {
