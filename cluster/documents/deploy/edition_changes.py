@@ -98,6 +98,11 @@ def _adoptions(program: DocumentProgram) -> list[SourceLine]:
     return [*_nodes(ast.Attribute, r"on\.adopt$", containing="adopt")(program), *_manifest(r'"adopt": ?\{')(program)]
 
 
+def _restricted_presence(program: DocumentProgram) -> list[SourceLine]:
+    field = program.declaration.presence
+    return [program.place_of(field.name)] if field is not None and field.policy is not None else []
+
+
 def _json_bodies(program: DocumentProgram) -> list[SourceLine]:
     return [*_nodes(ast.Call, r"request\.json\(")(program), *_manifest(r'"body": ?"(?!form"|")')(program)]
 
@@ -169,6 +174,7 @@ CHANGES: Final = (
         lambda program: [program.place_of(each.export) for each in program.declaration.aggregates.values() if each.indexes],
         before="a write that makes an export too large for its index succeeds, and the document leaves the index",
     ),
+    EditionChange(6, "only the viewers that may see a presence field appear in it", _restricted_presence),
 )
 
 

@@ -30,7 +30,7 @@ Answer = Callable[[str, Row, str], Awaitable[Row]]
 """Runs a method of AdminService for a principal. Raises ClusterError."""
 
 
-ANSWERS: Final = 4
+ANSWERS: Final = 5
 """The version of the admin response schema. Incremented by each release that adds response fields."""
 ADDED: Final = {
     "GetStatus": {

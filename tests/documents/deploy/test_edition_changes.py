@@ -9,7 +9,7 @@ import pytest
 from cluster.documents.deploy.edition_changes import CHANGES
 from tests.documents.conftest import Stage, loaded
 
-HEAD = """from cluster import Command, Document, Maybe, Principal, Record, Request, Table, anyone, field, on, read
+HEAD = """from cluster import Command, Document, Maybe, Presence, Principal, Record, Request, Table, anyone, field, on, read
 class Open(Record):
     option: str = ""
 class Vote(Record):
@@ -54,6 +54,9 @@ SAMPLES = {
     + "class Polls(Aggregate, source=Poll.count):\n    gate = anyone\n    every = measure.index()\n",
     "`import a.b`": PASS + "import collections.abc\n",
     "an HTTP body": "        request = Request('POST')\n        request.json()\n",
+    "presence field": PASS
+    + "    @read.policy\n    def sees(self, who: Principal) -> bool:\n        return True\n"
+    + "    here: Presence[Open] = field.visible(sees)\n",
     "an adoption": PASS + "    @on.adopt\n    def take(self, ctx: Command, guest: Principal) -> None:\n" + PASS,
 }
 (RECORD_STRINGS,) = [change for change in CHANGES if "string of a record" in change.what]

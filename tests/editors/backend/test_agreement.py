@@ -14,7 +14,7 @@ from pycrdt import Array, Doc, Map, Text
 from cluster.errors import ConfigurationInvalid
 from cluster.simulate import load as load_class
 from cluster.workers import worker
-from cluster.yjs import compact, compaction, compactor, edit, merging, read_text, restore
+from cluster.yjs import compact, compactor, edit, merging, read_text, restore
 from cluster.yjs.log import read_stored
 from tests.documents.typescript.project import needs_node
 from tests.foreign import packages
@@ -101,8 +101,7 @@ def test_an_edit_and_a_restore_keep_the_values_of_others(note, has_node, seed):
     assert restored == expected
 
 
-def test_an_update_that_only_yjs_can_merge_is_merged_by_yjs_or_reported(note, has_node, caplog):
-    compaction._warn_once.cache_clear()
+def test_an_update_that_only_yjs_can_merge_is_merged_by_yjs_or_reported(note, has_node, capsys):
     push(note, [PADDING, *HALF_AN_EMOJI_DELETED])
     if has_node:
         assert asyncio.run(read_text(document_of(note))) == "a\ufffdb"
@@ -113,7 +112,7 @@ def test_an_update_that_only_yjs_can_merge_is_merged_by_yjs_or_reported(note, ha
     push(note, [PADDING, PADDING])
     note.advance(timedelta(minutes=3))
     assert note.visitor("ann@acme").view()["through"] in ((4, 5) if has_node else (2,))
-    assert caplog.text.count("npm install yjs") == (0 if has_node else 1)
+    assert ("npm install yjs" in "".join(capsys.readouterr())) != has_node
     assert described(stored(note))[0]["text"] == "a\ufffdb"
 
 
