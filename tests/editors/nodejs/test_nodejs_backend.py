@@ -15,7 +15,7 @@ from chaos.live.processes import LiveCluster
 from cluster.tools.local.cluster_secrets import LocalClusterSecrets
 from cluster.tools.projects.npm_package import NAME, write_package
 from tests.cli.terminal import called
-from tests.editors.nodejs.test_nodejs_workers import running, succeeds
+from tests.editors.nodejs.processes import running, succeeds
 from tests.end_to_end.clusters import kept_running
 from tests.foreign.packages import install
 

@@ -20,6 +20,7 @@ from cluster.documents.deploy.bundle import from_path
 from cluster.tools.local.cluster_secrets import LocalClusterSecrets
 from cluster.tools.projects.npm_package import NAME, write_package
 from tests.cli.terminal import called, environment
+from tests.editors.nodejs.processes import running, succeeds
 from tests.end_to_end.clusters import kept_running
 from tests.foreign.packages import install
 from tests.workers import parcels
@@ -65,23 +66,8 @@ def secure(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LiveCluster]:
         yield live
 
 
-@contextmanager
-def running(*command: str | Path, **options) -> Iterator[subprocess.Popen[str]]:
-    pipe = subprocess.PIPE
-    with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT, text=True, **options) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
-
-
 def scenario(project: Path, name: str, **settings):
     return running("node", project / "scenarios.mjs", name, json.dumps({"space": "shop", **settings}))
-
-
-def succeeds(process: subprocess.Popen[str]) -> None:
-    said, _ = process.communicate(timeout=90)
-    assert process.returncode == 0, said
 
 
 async def access(live: LiveCluster) -> dict[str, object]:
