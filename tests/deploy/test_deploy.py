@@ -34,9 +34,9 @@ class Unit(configparser.RawConfigParser):
         return optionstr
 
 
-def unit() -> Unit:
+def unit(name: str = "moot@.service") -> Unit:
     parsed = Unit(strict=False, delimiters=("=",), comment_prefixes=("#",))
-    parsed.read(DEPLOY / "moot@.service")
+    parsed.read(DEPLOY / name)
     return parsed
 
 
@@ -311,14 +311,15 @@ def test_the_manual_quotes_the_load_balancer_example() -> None:
 
 @pytest.mark.slow
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd-analyze is not installed")
-def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
-    copy = tmp_path / "moot@n1.service"
-    text = (DEPLOY / "moot@.service").read_text().replace("/opt/moot/bin/moot", shutil.which("true") or "/bin/true")
+@pytest.mark.parametrize("name", ["moot@", "moot-worker@"])
+def test_systemd_accepts_the_unit(name: str, tmp_path: Path) -> None:
+    copy = tmp_path / f"{name}n1.service"
+    text = re.sub(r"(?<=ExecStart=)\S+", shutil.which("true") or "/bin/true", (DEPLOY / f"{name}.service").read_text())
     copy.write_text(text.replace("User=moot\nGroup=moot\n", ""))
     run = subprocess.run(
         ["systemd-analyze", "verify", "--man=no", str(copy)], capture_output=True, text=True, timeout=30, check=False
     )
-    assert (run.returncode, [line for line in run.stderr.splitlines() if "moot@n1" in line]) == (0, [])
+    assert (run.returncode, [line for line in run.stderr.splitlines() if copy.stem in line]) == (0, [])
 
 
 def test_configuration_samples_of_the_manual_are_legal(tmp_path: Path) -> None:
@@ -336,7 +337,7 @@ def test_configuration_samples_of_the_manual_are_legal(tmp_path: Path) -> None:
     assert set(nodes[1].join) < listed, "a later node joins the cluster of the first sample"
 
 
-@pytest.mark.parametrize("name", ["compose.yaml", "kubernetes.yaml"])
+@pytest.mark.parametrize("name", ["compose.yaml", "kubernetes.yaml", "worker.compose.yaml", "worker.kubernetes.yaml"])
 def test_no_mapping_repeats_a_key(name):
     """PyYAML keeps the last value, but kubectl and Compose reject the file."""
     pending = list(yaml.compose_all((DEPLOY / name).read_text()))

@@ -39,6 +39,7 @@ CANNOT_RUN: Final = {
     "pip install": "installs packages",
     "/opt/moot/bin/pip install": "installs packages",
     "npm install": "installs packages; tests/foreign does so",
+    "npm ci": "installs packages",
     **dict.fromkeys(
         ("npm run", "npm test", "moot space deploy kudos ."),
         "needs what `npm install` installs; tests/cli/project/test_new.py runs it",
@@ -50,7 +51,8 @@ CANNOT_RUN: Final = {
     "docker ": "needs Docker; tests/end_to_end/test_hosts.py uses the same files",
     "moot up --detach --traces": "nodes would send traces there; tests/end_to_end/test_traces.py has a collector",
     "kubectl ": "needs Kubernetes; tests/deploy checks the same file",
-    "python3 -m venv /opt/moot": ROOT_AND_SYSTEMD,
+    **dict.fromkeys(("(umask 077; docker ", "(umask 077; kubectl "), "needs a node in a container"),
+    **dict.fromkeys(("python3 -m venv /opt/moot", "python3 -m venv /srv/"), ROOT_AND_SYSTEMD),
     "useradd ": ROOT_AND_SYSTEMD,
     "install -": ROOT_AND_SYSTEMD,
     "systemctl ": ROOT_AND_SYSTEMD,
