@@ -1,0 +1,61 @@
+// Compares scenarios, several at a time: `node run.mjs JOB`.
+//
+// It prints lines of JSON: the URL at which Python workers reach their agents, and then the outcome of each scenario.
+
+import { convertToModelMessages } from "ai";
+import { connect } from "moot-client";
+import { replyWith } from "moot-client/ai/worker";
+import { serve, worker } from "moot-client/worker";
+
+import { Agent } from "./agent.mjs";
+import { compare, Difference } from "./comparison.mjs";
+import { lineOf, listen, respond } from "./model.mjs";
+import { scenarioOf } from "./scenario.mjs";
+
+const ASSISTANT = "assistant@service";
+const { url, version, scenarios, atOnce } = JSON.parse(process.argv[2]);
+globalThis.AI_SDK_LOG_WARNINGS = false;
+
+/** The agents by name. Those behind Moot have the key of their document. */
+const agents = new Map();
+const modelUrl = await listen((name, prompt, response) => respond(agents.get(name), prompt, response));
+
+function agentNamed(name) {
+  agents.set(name, new Agent(`${modelUrl}/${name}`));
+  return agents.get(name);
+}
+
+/** Runs an agent for a Python worker, which sends the history that it was given, and perhaps its own prompt. */
+async function relay(name, { uiMessages, prompt }, response) {
+  const agent = agents.get(name), closed = new AbortController();
+  response.on("close", () => closed.abort());
+  try {
+    const messages = prompt ?? (await convertToModelMessages(uiMessages, { tools: agent.tools, ignoreIncompleteToolCalls: true }));
+    for await (const chunk of agent.generate({ messages, uiMessages, abortSignal: closed.signal }).toUIMessageStream()) response.write(lineOf(chunk));
+  } catch (error) {
+    response.write(lineOf({ type: "exception", message: error.message }));
+  }
+  response.end();
+}
+
+const reply = worker(ASSISTANT, (request, ask) => {
+  const agent = agents.get(ask.document.key);
+  return replyWith(ask, (options) => agent.generate(options), { tools: agent.tools });
+});
+serve(connect({ url, principal: ASSISTANT }), "typescript", [reply], { log() {} });
+process.stdout.write(lineOf({ relay: await listen(relay) }));
+
+async function work() {
+  const client = connect({ url, principal: "ann@acme" });
+  while (scenarios.length > 0) {
+    const { seed, space } = scenarios.shift(), key = `${space}-${seed}`, turns = [];
+    const scenario = scenarioOf(seed, { version, isPlain: space === "python_text" });
+    const sides = { direct: agentNamed(`direct-${key}`), moot: agentNamed(key) };
+    const difference = await compare(scenario, client.document(`${space}/${key}`), sides, (turn) => turns.push(turn))
+      .catch((error) => (error instanceof Difference ? error.message : error.stack));
+    process.stdout.write(lineOf({ seed, space, difference, turns }));
+  }
+}
+
+await Promise.all(Array.from({ length: atOnce }, work));
+process.stdout.write("", () => process.exit());
