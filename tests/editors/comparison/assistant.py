@@ -1,27 +1,32 @@
-"""The Python workers of the comparison. They get their chunks from the agent that the other side calls directly."""
+"""The Python workers of the comparison. They get their chunks from an agent, through the relay in run.mjs."""
 
+import asyncio
 import json
+from contextlib import closing
 
 from cluster.ai import reply, text_of
 from cluster.workers import Ask, worker
 
 ASSISTANT = "assistant@service"
+LINE_BYTES_MAX = 1 << 20
 FRAMING = ("start", "start-step", "text-start", "text-end", "finish-step", "finish")
 """The chunks that a worker omits if it yields strings."""
 
 
-def workers(agents):
-    """Return the worker function of each space. agents: an HTTP client for the relay in run.mjs."""
+def workers(relay_port):
+    """Return the worker function of each space."""
 
-    async def chunks(ask, **body):
-        async with agents.stream("POST", f"/{ask.document[1]}", content=json.dumps(body)) as response:
-            rest = b""
-            async for received in response.aiter_bytes():  # `aiter_lines` would also split at U+2028
-                *lines, rest = (rest + received).split(b"\n")
-                for chunk in map(json.loads, lines):
-                    if chunk["type"] == "exception":
-                        raise ConnectionError(chunk["message"])
-                    yield chunk
+    async def chunks(ask, **members):
+        body = json.dumps(members)
+        reader, writer = await asyncio.open_connection("127.0.0.1", relay_port, limit=LINE_BYTES_MAX)
+        with closing(writer):
+            writer.write(f"POST /{ask.document[1]} HTTP/1.0\r\ncontent-length: {len(body)}\r\n\r\n{body}".encode())
+            await reader.readuntil(b"\r\n\r\n")
+            async for line in reader:
+                chunk = json.loads(line)
+                if chunk["type"] == "exception":
+                    raise ConnectionError(chunk["message"])
+                yield chunk
 
     @worker(ASSISTANT)
     async def yield_chunks(request: str, ask: Ask) -> bool:

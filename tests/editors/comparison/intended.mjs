@@ -1,17 +1,43 @@
-// The intended differences. Each rule is an entry of "Differences from the SDK alone" in docs/authoring/ai-chat.md.
+// The intended differences. Each export is an entry of "Differences from the SDK alone" in docs/authoring/ai-chat.md.
 
-/** Removes the ids and the metadata that the document assigns. */
+import { isToolUIPart } from "ai";
+
+/** The document assigns the ids of replies, and three members of each message's metadata. */
 export function anonymous(messages) {
   return messages.map(({ id, metadata: { author, status, error, ...metadata } = {}, ...message }) => ({ ...message, metadata }));
 }
 
-/** Returns what Moot stores of the messages that the SDK alone has built. */
-export function asStored(messages) {
-  return messages.map(settled).filter(({ parts }) => parts.some(hasContent));
+/** A reply that ends early has its open parts closed. cutOff: the ids of such replies. */
+export function closed(messages, cutOff) {
+  const close = (part) => {
+    if (!isToolUIPart(part)) return part.state === "streaming" ? { ...part, state: "done" } : part;
+    if (part.state.startsWith("output-") && !part.preliminary) return part;
+    const { approval, output, preliminary, rawInput, ...call } = part;
+    return { ...call, state: "output-error", input: part.input ?? {}, errorText: "The tool call was interrupted." };
+  };
+  return messages.map((message) => (cutOff.has(message.id) ? { ...message, parts: message.parts.map(close) } : message));
 }
 
-const hasContent = (part) => part.type !== "step-start" && part.text !== "";
+/** A step or reply without parts is not stored. */
+export function withoutEmpty(messages) {
+  const trimmed = (parts) => parts.slice(0, parts.findLastIndex(({ type }) => type !== "step-start") + 1);
+  return messages.map((message) => ({ ...message, parts: trimmed(message.parts) })).filter(({ parts }) => parts.length > 0);
+}
 
-function settled(message) {
-  return { ...message, parts: message.parts.map((part) => (part.state === "streaming" ? { ...part, state: "done" } : part)) };
+const isSaid = (part) => (part.type === "text" ? part.text.trim() !== "" : part.type === "file" || "toolCallId" in part);
+
+/** A Python worker's history, and any worker's prompt, omits the assistant's messages that have no text, file or tool call. */
+export const withContent = (messages) => messages.filter(({ role, parts, content }) => role !== "assistant" || (parts ?? content).some(isSaid));
+
+/** A Python worker's history has U+FFFD in place of half a character, at which a reply was cut off. */
+export function wellFormed(messages) {
+  return messages.map((message) => ({ ...message, parts: message.parts.map((part) => (part.text ? { ...part, text: part.text.toWellFormed() } : part)) }));
+}
+
+/** The text of a tool's exception is hidden. This is an option of `toUIMessageStream`. */
+export const onError = () => "An error occurred.";
+
+/** A reply cannot be removed if one of its tools may have run. Returns whether it has no such call for certain. */
+export function isRemovable({ parts }) {
+  return parts.filter(isToolUIPart).every(({ state, approval }) => state === "input-streaming" || (approval && !approval.approved));
 }

@@ -4,12 +4,12 @@ import { once } from "node:events";
 import { createServer, request } from "node:http";
 import { json } from "node:stream/consumers";
 
-/** Serves `handle(name, body, response)` for each `POST /name`, and returns the URL. */
+/** Serves `handle(name, body, response)` for each `POST /name`, and returns the port. */
 export async function listen(handle) {
   const server = createServer(async (incoming, response) => handle(incoming.url.slice(1), await json(incoming), response));
   server.keepAliveTimeout = 0; // a busy client could otherwise reuse a connection that the server is closing
   await once(server.listen(0, "127.0.0.1"), "listening");
-  return `http://127.0.0.1:${server.address().port}`;
+  return server.address().port;
 }
 
 export const lineOf = (value) => `${JSON.stringify(value)}\n`;

@@ -1,14 +1,14 @@
 // Compares scenarios, several at a time: `node run.mjs JOB`.
 //
-// It prints lines of JSON: the URL at which Python workers reach their agents, and then the outcome of each scenario.
+// It prints lines of JSON: the port at which Python workers reach their agents, and then the outcome of each scenario.
 
-import { convertToModelMessages } from "ai";
 import { connect } from "moot-client";
 import { replyWith } from "moot-client/ai/worker";
 import { serve, worker } from "moot-client/worker";
 
 import { Agent } from "./agent.mjs";
-import { compare, Difference } from "./comparison.mjs";
+import { compare, Difference, promptOf } from "./comparison.mjs";
+import { onError } from "./intended.mjs";
 import { lineOf, listen, respond } from "./model.mjs";
 import { scenarioOf } from "./scenario.mjs";
 
@@ -18,10 +18,10 @@ globalThis.AI_SDK_LOG_WARNINGS = false;
 
 /** The agents by name. Those behind Moot have the key of their document. */
 const agents = new Map();
-const modelUrl = await listen((name, prompt, response) => respond(agents.get(name), prompt, response));
+const modelPort = await listen((name, prompt, response) => respond(agents.get(name), prompt, response));
 
 function agentNamed(name) {
-  agents.set(name, new Agent(`${modelUrl}/${name}`));
+  agents.set(name, new Agent(`http://127.0.0.1:${modelPort}/${name}`));
   return agents.get(name);
 }
 
@@ -30,8 +30,9 @@ async function relay(name, { uiMessages, prompt }, response) {
   const agent = agents.get(name), closed = new AbortController();
   response.on("close", () => closed.abort());
   try {
-    const messages = prompt ?? (await convertToModelMessages(uiMessages, { tools: agent.tools, ignoreIncompleteToolCalls: true }));
-    for await (const chunk of agent.generate({ messages, uiMessages, abortSignal: closed.signal }).toUIMessageStream()) response.write(lineOf(chunk));
+    const messages = prompt ?? (await promptOf(uiMessages, agent));
+    const result = agent.generate({ messages, uiMessages, abortSignal: closed.signal });
+    for await (const chunk of result.toUIMessageStream({ onError })) response.write(lineOf(chunk));
   } catch (error) {
     response.write(lineOf({ type: "exception", message: error.message }));
   }
@@ -43,7 +44,7 @@ const reply = worker(ASSISTANT, (request, ask) => {
   return replyWith(ask, (options) => agent.generate(options), { tools: agent.tools });
 });
 serve(connect({ url, principal: ASSISTANT }), "typescript", [reply], { log() {} });
-process.stdout.write(lineOf({ relay: await listen(relay) }));
+process.stdout.write(lineOf({ relayPort: await listen(relay) }));
 
 async function work() {
   const client = connect({ url, principal: "ann@acme" });
@@ -51,7 +52,8 @@ async function work() {
     const { seed, space } = scenarios.shift(), key = `${space}-${seed}`, turns = [];
     const scenario = scenarioOf(seed, { version, isPlain: space === "python_text" });
     const sides = { direct: agentNamed(`direct-${key}`), moot: agentNamed(key) };
-    const difference = await compare(scenario, client.document(`${space}/${key}`), sides, (turn) => turns.push(turn))
+    const room = client.document(`${space}/${key}`), isPython = space !== "typescript";
+    const difference = await compare(scenario, { room, agents: sides, isPython, log: (turn) => turns.push(turn) })
       .catch((error) => (error instanceof Difference ? error.message : error.stack));
     process.stdout.write(lineOf({ seed, space, difference, turns }));
   }

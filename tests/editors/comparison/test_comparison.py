@@ -11,7 +11,6 @@ from asyncio.subprocess import PIPE
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-import httpx2
 import pytest
 
 from chaos.live.processes import LiveCluster, patient_client
@@ -30,7 +29,6 @@ SPACES = ("typescript", "python", "typescript", "python", "typescript", "python"
 """A seed selects one of these. Each space is named after its worker."""
 SEEDS_IN_CI, SEEDS_IN_FULL = 14, 200
 SCENARIOS_AT_ONCE = 14
-LINE_BYTES_MAX = 1 << 20
 STOP_TIMEOUT_S = 5
 RERUN = "CHAT_SEEDS={seed} .venv/bin/pytest tests/editors/comparison -k 'sample and sdk{version}'"
 
@@ -62,13 +60,10 @@ async def live(tmp_path):
 
 
 @asynccontextmanager
-async def python_workers(live, relay):
-    async with (
-        patient_client(live.addresses, {"principal": ASSISTANT}) as client,
-        httpx2.AsyncClient(base_url=relay, timeout=None, trust_env=False) as agents,
-    ):
+async def python_workers(live, relay_port):
+    async with patient_client(live.addresses, {"principal": ASSISTANT}) as client:
         pool = WorkerPool(4 * SCENARIOS_AT_ONCE, print)  # a stopped reply keeps its slot until the next heartbeat
-        for space, function in workers(agents).items():
+        for space, function in workers(relay_port).items():
             pool.serve(client, space, [function])
         try:
             yield
@@ -83,10 +78,10 @@ async def test_a_chat_equals_that_of_the_sdk_alone(project, version, live, in_fu
     scenarios = [{"seed": seed, "space": SPACES[seed % len(SPACES)]} for seed in seeds]
     url = f"http://127.0.0.1:{live.nodes[0].http_port}"
     job = json.dumps({"url": url, "version": version, "scenarios": scenarios, "atOnce": SCENARIOS_AT_ONCE})
-    run = await asyncio.create_subprocess_exec("node", "run.mjs", job, cwd=project, stdout=PIPE, limit=LINE_BYTES_MAX)
+    run = await asyncio.create_subprocess_exec("node", "run.mjs", job, cwd=project, stdout=PIPE)
     played, reports = [], []
     try:
-        async with python_workers(live, json.loads(await run.stdout.readline())["relay"]):
+        async with python_workers(live, json.loads(await run.stdout.readline())["relayPort"]):
             async for line in run.stdout:
                 outcome = json.loads(line)
                 played.append(outcome["seed"])
