@@ -8,6 +8,8 @@ collected before it was cancelled.
 
 Many asks are open concurrently. Those with a long timeout are answered only if they are dispatched again after every failure,
 so an ask that a leader loses prevents the run from converging.
+
+One ask crashes its workers. It must soon run alone and be reported, and leaders must not invent lost attempts.
 """
 
 from __future__ import annotations
@@ -20,6 +22,8 @@ from chaos.checkers.history import Name
 from chaos.checkers.violation import Violation
 
 SPACE = "kiosk"
+CRASHES_MAX = 12
+"""Isolating an ask takes four crashes. Each change of leader restarts the count."""
 
 
 class Kiosks(WorkloadChecker):
@@ -34,6 +38,7 @@ class Kiosks(WorkloadChecker):
             raise Violation("kiosks", f"a function ran again for {min(repeated)}, because its answer was not delivered")
         if overlapping := self.world.cashiers.provider.overlapping:
             raise Violation("kiosks", f"a process called a function for {min(overlapping)} while it was still running")
+        self._check_crashes()
         return [
             f"{'/'.join(name)} has open asks"
             for node in self.world.running()
@@ -41,6 +46,15 @@ class Kiosks(WorkloadChecker):
             for name in (self.world.documents_of(shard) if replica.serves else ())
             if name[0] == SPACE and waiting(replica, name).due_ms is not None
         ]
+
+    def _check_crashes(self) -> None:
+        provider = self.world.cashiers.provider
+        if provider.crowded:
+            raise Violation("kiosks", f"{min(provider.crowded)} ran beside another ask, although it kept losing attempts")
+        if provider.miscounted:
+            raise Violation("kiosks", f"a leader counted more lost attempts for {min(provider.miscounted)} than had started")
+        if provider.calm_crashes > CRASHES_MAX:
+            raise Violation("kiosks", f"{self.world.cashiers.fatal} crashed {provider.calm_crashes} workers without a backoff")
 
     def finished(self) -> None:
         for name, view in self.world.final_views().items():

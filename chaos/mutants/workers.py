@@ -9,6 +9,7 @@ from typing import Any
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.seed_filters import KIOSKS
 from cluster.client import worker_runner
+from cluster.client.worker_slots import Slots
 from cluster.documents.handlers.flows import runtime as flows
 from cluster.documents.handlers.flows.held_answers import HeldAnswers
 from cluster.documents.handlers.open_asks import OpenAsks
@@ -107,3 +108,16 @@ def worker_forgets_its_delivery(patch: Patch) -> None:
 @mutant("a worker calls a function again for an ask that it is still running", KIOSKS, checker="kiosks")
 def running_ask_runs_again(patch: Patch) -> None:
     patch.set(Entry, "call", lambda entry: nullcontext())
+
+
+@mutant("a leader does not count the attempts that crashed workers have lost", KIOSKS, checker="kiosks")
+def lost_attempts_not_counted(patch: Patch) -> None:
+    def give_back(leases: AskLeases, *lease: Any, lost: bool = False, **how: Any) -> Any:
+        return original(leases, *lease, **how)
+
+    original = patch.set(AskLeases, "give_back", give_back)
+
+
+@mutant("an ask that keeps losing attempts runs beside others", KIOSKS, checker="kiosks")
+def crashing_ask_not_isolated(patch: Patch) -> None:
+    original = patch.set(Slots, "held", lambda slots, lost=0: original(slots))

@@ -1,15 +1,15 @@
 """Worker processes whose `@worker` functions charge payments for `kiosk` documents, with failures, retries and refunds.
 
 Everything except the payment provider is production code: the worker, the gateway's work streams, and the leaders' leases on
-asks. Processes are killed or stopped gracefully. Some receipts are undeliverable, and the client fakes aborted commands and
-frozen documents. `chaos.checkers.kiosks` compares the buyers' tickets with their payments.
+asks. Processes are killed or stopped gracefully, and one ask crashes them. Some receipts are undeliverable, and the client
+fakes aborted commands and frozen documents. `chaos.checkers.kiosks` compares the buyers' tickets with their payments.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections import deque
-from collections.abc import AsyncGenerator, Callable
+from collections import Counter, deque
+from collections.abc import AsyncGenerator, Callable, Iterable
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
@@ -22,6 +22,7 @@ from chaos.plans.faults import SAFETY_MS
 from chaos.sim.clients import UnaryCall
 from chaos.sim.gateway import LIMITS, Stream, _Backend, _NodeStream
 from cluster.client.asks import Ask as LeasedAsk
+from cluster.client.asks import reference_to
 from cluster.client.worker_runner import WorkerPool
 from cluster.documents.runtime import UNDO_PREFIX
 from cluster.errors import BudgetExceeded, ClusterError, DocumentFrozen, HandlerRefused, InvalidPayload, RetryableError
@@ -35,6 +36,7 @@ from cluster.router.sessions import codec
 from cluster.v1 import documents_pb2 as wire
 from cluster.workers import Ask, Backoff, Function, worker
 from cluster.workers import Final as Declined
+from cluster.workers.attempts import ALONE_AFTER, CRASHED
 
 if TYPE_CHECKING:
     import random
@@ -52,6 +54,8 @@ POSTPONED_MS_MAX: Final = 3_000
 """The longest that a process postpones an ask. Like leases, it is shortened to fit in a run."""
 FROZEN: Final = 0.03
 """Share of the calls that find their document frozen."""
+FATAL_NUMBER: Final = 9
+"""The first ask with this number crashes every process that runs it, until a worker reports that."""
 
 
 class PaymentProvider:
@@ -62,6 +66,9 @@ class PaymentProvider:
     repeated: the asks for which a process wrongly ran the worker function. Either the process still held an undelivered receipt
     for the ask, or the ask was an undo ask (a request to compensate for an earlier answer).
     overlapping: the asks for which a process called the worker function while it was still running.
+    crowded: the asks that ran beside another function although they had lost enough attempts to run alone.
+    miscounted: the asks for which a leader reported more lost attempts than workers had announced.
+    calm_crashes: how many processes the fatal ask has crashed since the end of failure injection.
     """
 
     def __init__(self) -> None:
@@ -70,6 +77,9 @@ class PaymentProvider:
         self.lost: set[str] = set()
         self.repeated: set[str] = set()
         self.overlapping: set[str] = set()
+        self.crowded: set[str] = set()
+        self.miscounted: set[str] = set()
+        self.calm_crashes = 0
         self.receipts: list[dict[str, object]] = []
         """For each process: the receipts that it has returned and not passed to `undo`, by ask."""
 
@@ -93,6 +103,10 @@ class PaymentWorkers(Observer):
         self.calm = False
         self.sent: set[str] = set()
         """The asks for which an answer or refusal was really sent. A frozen document would return its stored outcome."""
+        self.announced: Counter[str] = Counter()
+        self.fatal = ""
+        """The ask that crashes processes."""
+        self.is_mended = False
         self._processes: list[_Process] = []
         self._all: list[_Process] = []
         """All processes, including those that have ended."""
@@ -117,6 +131,14 @@ class PaymentWorkers(Observer):
             self._processes.append(self._start())
             self.world.after(self.source.expovariate(1 / LIVES_MS), "call", self._replace)
 
+    def crash(self, process: _Process) -> None:
+        """Kill a process that is running the fatal ask, and replace it unless it was stopping."""
+        if not process.killed:
+            process.kill()
+            self.provider.calm_crashes += self.calm
+            if process in self._processes:
+                self._processes[self._processes.index(process)] = self._start()
+
     def heal(self) -> None:
         """Stop injecting failures."""
         self.calm = True
@@ -137,6 +159,7 @@ class _Process:
         self.loop = world.new_loop()
         self._taken: set[str] = set()
         self._running: set[str] = set()
+        self._alone: set[str] = set()
         self._receipts: dict[str, object] = {}
         cashiers.provider.receipts.append(self._receipts)
         self._client = _Client(cashiers)
@@ -152,6 +175,9 @@ class _Process:
 
     def _told(self, text: str) -> None:
         self._world.marks["cashiers_failed"] += 1
+        if text.endswith(CRASHED) and not self._cashiers.is_mended:
+            self._cashiers.is_mended = True
+            self._world.marks["crashing_asks_isolated"] += 1
         if text.startswith(("it is unknown whether", "the worker stops")):
             for ask in [ask for ask in self._taken if ask in text]:
                 self._cashiers.provider.lost.add(ask)
@@ -183,10 +209,24 @@ class _Process:
             if ask.id in self._running:
                 provider.overlapping.add(ask.id)
             self._running.add(ask.id)
+            if self._client.lost.get((ask.id, ask.attempt), 0) >= ALONE_AFTER:
+                self._alone.add(ask.id)
+            if len(self._running) > 1:
+                provider.crowded |= self._alone
             try:
+                await crash_if_fatal(number, ask)
                 return await pay(number, ask)
             finally:
                 self._running.discard(ask.id)
+                self._alone.discard(ask.id)
+
+        async def crash_if_fatal(number: int, ask: Ask) -> None:
+            cashiers = self._cashiers
+            if number == FATAL_NUMBER:
+                cashiers.fatal = cashiers.fatal or ask.id
+            if ask.id == cashiers.fatal and not cashiers.is_mended:
+                self._world.after(source.choice((0.0, 20.0)), "call", partial(cashiers.crash, self))
+                await asyncio.Event().wait()
 
         async def pay(number: int, ask: Ask) -> object:
             waits = self._world.true_wall_ms < ask.deadline.timestamp() * 1000
@@ -227,6 +267,7 @@ class _Client:
     """A simulated client with the subset of `cluster.client.Client` that a worker uses.
 
     closed: the asks that a response has shown to be closed.
+    lost: the count of lost attempts, by ask and attempt. A new leader repeats attempt numbers, so it is the lowest one.
     """
 
     def __init__(self, cashiers: PaymentWorkers) -> None:
@@ -234,12 +275,19 @@ class _Client:
         self._world = cashiers.world
         self._source = cashiers.source
         self.closed: set[str] = set()
+        self.lost: dict[tuple[str, int], int] = {}
 
     def asks(self, space: str, *, take: int, lease: timedelta, undoes: bool) -> _Asks:
         opening = wire.WorkRequest()
         opening.open.space, opening.open.take, opening.open.undoes = space, take, undoes
         opening.open.lease_ms = self._source.choice((1_000, 3_000))
-        return _Asks(self._world, self._source, opening)
+        return _Asks(self._cashiers, opening, self._received)
+
+    def _received(self, leased: wire.LeasedAsk) -> None:
+        attempt = (leased.ask, leased.attempt)
+        self.lost[attempt] = min(leased.lost, self.lost.get(attempt, leased.lost))
+        if leased.lost > self._cashiers.announced[leased.ask]:
+            self._cashiers.provider.miscounted.add(leased.ask)
 
     async def answer(self, space: str, key: str, ask: str, value: bytes, *, idempotency_key: str) -> None:
         if ask.startswith(UNDO_PREFIX):
@@ -276,10 +324,13 @@ class _Client:
 class _Asks:
     """A simulated stream of leased asks that reconnects after a failure, like `cluster.client.asks.Asks`."""
 
-    def __init__(self, world: World, source: random.Random, opening: wire.WorkRequest) -> None:
-        self._world = world
-        self._source = source
+    def __init__(self, cashiers: PaymentWorkers, opening: wire.WorkRequest, received: Callable[[wire.LeasedAsk], None]) -> None:
+        self._cashiers = cashiers
+        self._world = cashiers.world
+        self._source = cashiers.source
         self._opening = opening
+        self._received = received
+        self._unconfirmed: dict[str, asyncio.Event] = {}
         self._arrived: deque[wire.WorkResponse | None] = deque()
         """Received responses. None marks the end of the stream."""
         self._news = asyncio.Event()
@@ -291,11 +342,18 @@ class _Asks:
 
     def _finish(self, ask: LeasedAsk, after_ms: int) -> None:
         if self._stream is not None:
-            frame = wire.WorkRequest()
-            reference = frame.finished.add()
-            reference.ask, reference.after_ms = ask.id, min(after_ms, POSTPONED_MS_MAX)
-            reference.document.space, reference.document.key = ask.document.space, ask.document.key
+            frame = wire.WorkRequest(finished=[reference_to(ask, min(after_ms, POSTPONED_MS_MAX))])
             self._stream.send(frame)  # type: ignore[arg-type]
+
+    async def _announce(self, ask: LeasedAsk) -> None:
+        if self._stream is not None:
+            self._cashiers.announced[ask.id] += 1
+            self._stream.send(wire.WorkRequest(starting=[reference_to(ask)]))  # type: ignore[arg-type]
+            await self._unconfirmed.setdefault(ask.id, asyncio.Event()).wait()
+
+    def _confirm(self, ids: Iterable[str]) -> None:
+        for id in ids:
+            self._unconfirmed.pop(id, asyncio.Event()).set()
 
     async def __aiter__(self) -> AsyncGenerator[LeasedAsk, None]:
         unused: Any = None
@@ -310,10 +368,13 @@ class _Asks:
             stream.send(self._opening)  # type: ignore[arg-type]
             try:
                 while (response := await self._next()) is not None:
+                    self._confirm(response.confirmed)
                     for leased in response.asks:
+                        self._received(leased)
                         yield LeasedAsk(leased, unused, unused, self._finish)
             finally:
                 self._stream = None
+                self._confirm(list(self._unconfirmed))
                 stream.close()
             await asyncio.sleep(0.05)
 

@@ -11,7 +11,7 @@ client. Its ID stays the same, so use the ID as an idempotency key.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import Any, Final, overload
@@ -57,6 +57,8 @@ class Ask:
     __slots__ = (
         "_answer",
         "_finish",
+        "_interrupted",
+        "_lost",
         "_refuse",
         "age",
         "attempt",
@@ -85,6 +87,7 @@ class Ask:
         self.attempt = leased.attempt
         self.age = timedelta(milliseconds=leased.age_ms)
         self.traceparent = leased.traceparent
+        self._lost, self._interrupted = leased.lost, leased.interrupted  # for `worker_runner`
         self._answer = answer
         self._refuse: Reply = refuse
         self._finish: Callable[[Ask, int], None] = finish
@@ -168,6 +171,9 @@ class Asks:
         self._postpones = False  # whether the gateway supports delays; if not, the client holds the ask meanwhile
         self._newer_token = ""
         self._news = asyncio.Event()
+        self._confirms_starts = False
+        self._starting: list[Ask] = []
+        self._unconfirmed: dict[str, asyncio.Event] = {}
 
     def _finish(self, ask: Ask, after_ms: int) -> None:
         self._connection.check_use()
@@ -176,6 +182,21 @@ class Asks:
             return
         self._finished.append((ask, after_ms))
         self._news.set()
+
+    async def _announce(self, ask: Ask) -> None:
+        """Tell the gateway that an attempt starts, so that it counts as lost if this process dies.
+
+        Returns when the gateway has confirmed it or the stream has ended. Another task must be iterating.
+        """
+        if self._confirms_starts:
+            self._starting.append(ask)
+            self._news.set()
+            await self._unconfirmed.setdefault(ask.id, asyncio.Event()).wait()
+
+    def _confirm(self, ids: Iterable[str]) -> None:
+        for id in ids:
+            if (confirmed := self._unconfirmed.pop(id, None)) is not None:
+                confirmed.set()
 
     def _renewed(self, token: str) -> None:
         self._newer_token = token
@@ -223,11 +244,15 @@ class Asks:
                 if response is None:
                     raise Unavailable("the stream ended")
                 self._postpones = self._postpones or response.postpones
+                self._confirms_starts = self._confirms_starts or response.confirms_starts
+                self._confirm(response.confirmed)
                 if response.answers_probes:
                     tasks.append(asyncio.ensure_future(monitor(call, lambda: call.write_nowait(wire.WorkRequest(probe=True)))))
                 for leased in response.asks:
                     yield Ask(leased, self._answer, self._refuse, self._finish)
         finally:
+            self._confirms_starts, self._starting = False, []
+            self._confirm(list(self._unconfirmed))
             self._connection.renewal.further.discard(self._renewed)
             self._connection.on_end.discard(call.cancel)
             for task in tasks:
@@ -236,20 +261,23 @@ class Asks:
             call.cancel()
 
     async def _tell(self, call: StreamCall) -> None:
-        """Send refreshed tokens to the gateway, and report finished asks so that it delivers more."""
+        """Send refreshed tokens to the gateway, announce attempts, and report finished asks so that it delivers more."""
         while True:
             await self._news.wait()
             self._news.clear()
-            finished, token = self._finished, self._newer_token
-            self._finished, self._newer_token = [], ""
-            if finished or token:
+            finished, starting, token = self._finished, self._starting, self._newer_token
+            self._finished, self._starting, self._newer_token = [], [], ""
+            if finished or starting or token:
                 frame = wire.WorkRequest(token=token)
-                for ask, after_ms in finished:
-                    reference = frame.finished.add()
-                    reference.after_ms = after_ms
-                    reference.ask = ask.id
-                    reference.document.space, reference.document.key = ask.document.space, ask.document.key
+                frame.finished.extend(reference_to(*each) for each in finished)
+                frame.starting.extend(map(reference_to, starting))
                 await call.write(frame)
+
+
+def reference_to(ask: Ask, after_ms: int = 0) -> wire.AskReference:
+    """Return the reference to an ask in a `WorkRequest`."""
+    document = wire.Document(space=ask.document.space, key=ask.document.key)
+    return wire.AskReference(document=document, ask=ask.id, after_ms=after_ms)
 
 
 async def _cannot_refuse(space: str, key: str, ask: str, reason: str) -> None:

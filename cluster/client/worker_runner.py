@@ -24,8 +24,10 @@ from typing import Any, Final
 
 from cluster.client import traces
 from cluster.client.asks import Ask as LeasedAsk
+from cluster.client.asks import Asks
 from cluster.client.client import Client
 from cluster.client.failures import is_inconclusive
+from cluster.client.worker_slots import Slots
 from cluster.errors import Applied, AskClosed, ClusterError, OutcomeUnknown
 from cluster.foundation.session.forgotten_keys import KEPT_MS
 from cluster.workers.attempts import DispatchedAsk, attempt
@@ -65,7 +67,7 @@ class WorkerPool:
         self.clock_ms = clock_ms
         self.source = source or random.Random()
         self.concurrency = concurrency
-        self.slots = asyncio.Semaphore(concurrency)
+        self.slots = Slots(concurrency)
         self.stopping = False
         self._streams: list[asyncio.Task[None]] = []
         self._ledgers: list[Ledger] = []
@@ -124,7 +126,8 @@ class _TaskBackend:
 
     async def run(self) -> None:
         """Receive and dispatch asks until cancelled."""
-        lease = max(function.timeout for function in self._functions) + LEASE_SPARE
+        timeout = max(function.timeout for function in self._functions)
+        lease = timeout + LEASE_SPARE
         refused = ""
         while True:
             try:
@@ -132,27 +135,32 @@ class _TaskBackend:
                 async with aclosing(asked.__aiter__()) as questions:
                     async for leased in questions:
                         if self._working.stopping:
-                            await asyncio.Event().wait()  # closing the stream releases any asks that arrive now
+                            continue  # closing the stream releases it
                         self._leased[leased.id] = leased
-                        self._working.begin(self._work(leased, self.now() + LEASE_SPARE / 2))
+                        # An ask that needs many slots must be able to outwait the attempts that hold them.
+                        patience = LEASE_SPARE / 2 + (timeout if leased._lost else timedelta())
+                        self._working.begin(self._work(asked, leased, self.now() + patience))
             except ClusterError as error:
                 if error.message != refused:  # report a persistent error only once
                     refused = error.message
                     self.told(f"{self._functions[0].principal} cannot receive asks from {self._space}: {refused}")
             await asyncio.sleep(AGAIN_S)
 
-    async def _work(self, leased: LeasedAsk, begins_before: datetime) -> None:
+    async def _work(self, stream: Asks, leased: LeasedAsk, begins_before: datetime) -> None:
         ask = _shown(leased)
+        question = DispatchedAsk(ask, leased.request, leased.age, leased._lost, leased._interrupted)
         entry = self.ledger.acquire(ask)  # an earlier attempt may close the ask while this one waits for a slot
         try:
             if entry.running:
                 return  # waiting for a slot could end in releasing the lease, which the running attempt needs
-            async with self._working.slots:
+            async with self._working.slots.held(0 if question.has_crashed else question.lost):
                 if self._working.stopping or self.now() > begins_before:
                     self.give_back(ask, timedelta())
                     return
+                if ask.attempt > 1 and not question.has_crashed:  # a first attempt saves the round trip
+                    await stream._announce(leased)
                 with traces.continued(leased.traceparent, space=self._space, handler=leased.handler):
-                    await attempt(self._functions, DispatchedAsk(ask, leased.request, leased.age), self)
+                    await attempt(self._functions, question, self)
         finally:
             self.ledger.release(ask)
 
@@ -242,7 +250,7 @@ class _TaskBackend:
 
     async def _after(self, wait: Callable[[], Awaitable[object]], step: Step) -> None:
         await wait()
-        async with self._working.slots:
+        async with self._working.slots.held():
             await step()
 
 

@@ -1117,6 +1117,7 @@ class WorkRequest(_message.Message):
     FINISHED_FIELD_NUMBER: _builtins.int
     TOKEN_FIELD_NUMBER: _builtins.int
     PROBE_FIELD_NUMBER: _builtins.int
+    STARTING_FIELD_NUMBER: _builtins.int
     token: _builtins.str
     """A renewed token for the same principal, as in `SessionRequest.token`."""
     probe: _builtins.bool
@@ -1131,6 +1132,12 @@ class WorkRequest(_message.Message):
         `WorkOpen.take`. If a released ask is unanswered, it is available to other workers immediately, or after its `after_ms`.
         """
 
+    @_builtins.property
+    def starting(self) -> _containers.RepeatedCompositeFieldContainer[Global___AskReference]:
+        """The asks on which the worker is about to start. If the stream breaks before the worker has finished one of them, that counts
+        in `LeasedAsk.lost`. Supported only if the gateway sets `WorkResponse.confirms_starts`.
+        """
+
     def __init__(
         self,
         *,
@@ -1138,10 +1145,11 @@ class WorkRequest(_message.Message):
         finished: _abc.Iterable[Global___AskReference] | None = ...,
         token: _builtins.str = ...,
         probe: _builtins.bool = ...,
+        starting: _abc.Iterable[Global___AskReference] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["open", b"open"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["finished", b"finished", "open", b"open", "probe", b"probe", "token", b"token"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["finished", b"finished", "open", b"open", "probe", b"probe", "starting", b"starting", "token", b"token"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1230,13 +1238,23 @@ class WorkResponse(_message.Message):
     ASKS_FIELD_NUMBER: _builtins.int
     POSTPONES_FIELD_NUMBER: _builtins.int
     ANSWERS_PROBES_FIELD_NUMBER: _builtins.int
+    CONFIRMS_STARTS_FIELD_NUMBER: _builtins.int
+    CONFIRMED_FIELD_NUMBER: _builtins.int
     postpones: _builtins.bool
     """In the first frame, whether the gateway supports `AskReference.after_ms`."""
     answers_probes: _builtins.bool
     """In the first frame, whether the gateway supports `WorkRequest.probe`."""
+    confirms_starts: _builtins.bool
+    """In the first frame, whether the gateway supports `WorkRequest.starting`."""
     @_builtins.property
     def asks(self) -> _containers.RepeatedCompositeFieldContainer[Global___LeasedAsk]:
         """The asks that are newly leased to the worker."""
+
+    @_builtins.property
+    def confirmed(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The IDs of the asks in `WorkRequest.starting` that the gateway has recorded. A worker waits for this before it starts,
+        because a crash could lose its frame.
+        """
 
     def __init__(
         self,
@@ -1244,10 +1262,12 @@ class WorkResponse(_message.Message):
         asks: _abc.Iterable[Global___LeasedAsk] | None = ...,
         postpones: _builtins.bool = ...,
         answers_probes: _builtins.bool = ...,
+        confirms_starts: _builtins.bool = ...,
+        confirmed: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["answers_probes", b"answers_probes", "asks", b"asks", "postpones", b"postpones"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["answers_probes", b"answers_probes", "asks", b"asks", "confirmed", b"confirmed", "confirms_starts", b"confirms_starts", "postpones", b"postpones"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1267,6 +1287,8 @@ class LeasedAsk(_message.Message):
     ATTEMPT_FIELD_NUMBER: _builtins.int
     AGE_MS_FIELD_NUMBER: _builtins.int
     TRACEPARENT_FIELD_NUMBER: _builtins.int
+    LOST_FIELD_NUMBER: _builtins.int
+    INTERRUPTED_FIELD_NUMBER: _builtins.int
     ask: _builtins.str
     """The ID of the ask. It is globally unique and is the same in every delivery."""
     request: _builtins.bytes
@@ -1281,6 +1303,12 @@ class LeasedAsk(_message.Message):
     """The time since the shard's current leader first dispatched the ask, in milliseconds."""
     traceparent: _builtins.str
     """The W3C Trace Context `traceparent` of the command that issued the ask. Empty if that command was not traced."""
+    lost: _builtins.int
+    """How many times a stream broke while its worker had announced this ask in `WorkRequest.starting`. The count restarts when the
+    shard's leader changes.
+    """
+    interrupted: _builtins.bool
+    """Whether no worker has postponed the ask since the last attempt that `lost` counts."""
     @_builtins.property
     def document(self) -> Global___Document:
         """The document that issued the ask."""
@@ -1296,10 +1324,12 @@ class LeasedAsk(_message.Message):
         attempt: _builtins.int = ...,
         age_ms: _builtins.int = ...,
         traceparent: _builtins.str = ...,
+        lost: _builtins.int = ...,
+        interrupted: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["document", b"document"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["age_ms", b"age_ms", "ask", b"ask", "attempt", b"attempt", "deadline_ms", b"deadline_ms", "document", b"document", "handler", b"handler", "request", b"request", "traceparent", b"traceparent"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["age_ms", b"age_ms", "ask", b"ask", "attempt", b"attempt", "deadline_ms", b"deadline_ms", "document", b"document", "handler", b"handler", "interrupted", b"interrupted", "lost", b"lost", "request", b"request", "traceparent", b"traceparent"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -2,6 +2,9 @@
 
 Invariant: a function is retried only if it fails or times out. A value that it returns after its timeout is delivered like any
 other: the document consumes it if the ask is still open, and otherwise it is passed to `undo`.
+
+An attempt that was lost with its process counts as failed only if it ran alone. Otherwise another ask may have caused the
+crash.
 """
 
 from __future__ import annotations
@@ -9,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import timedelta
 from operator import itemgetter
 from typing import Any, Final
 
@@ -27,6 +30,9 @@ UNKNOWN_AGAIN: Final = timedelta(seconds=30)
 """The delay before an ask that matches no function is dispatched again, possibly to a worker with newer code."""
 ABANDONED_MAX: Final = 200
 """Once this many threads of a function are stuck, its attempts fail immediately, so that other functions still get threads."""
+ALONE_AFTER: Final = 2
+"""An ask that has lost this many attempts runs alone in its process (see `cluster.client.worker_slots`)."""
+CRASHED: Final = "the worker's process ended while it was running only this ask"
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,11 +41,19 @@ class DispatchedAsk:
 
     request: the request in JSON form.
     age: the time since the first attempt began, as far as the cluster knows.
+    lost, interrupted: see `LeasedAsk` in documents.proto.
     """
 
     ask: Ask
     request: Any
     age: timedelta = timedelta()
+    lost: int = 0
+    interrupted: bool = False
+
+    @property
+    def has_crashed(self) -> bool:
+        """Whether the last attempt ran alone and was lost, so that the retry policy must be applied in place of an attempt."""
+        return self.interrupted and self.lost > ALONE_AFTER
 
 
 def chosen(functions: Sequence[Function[..., Any]], request: Any) -> tuple[Function[..., Any], Any] | None:
@@ -69,10 +83,15 @@ async def attempt(functions: Sequence[Function[..., Any]], question: DispatchedA
             return
         if entry.closed:
             backend.finish(ask)
+        elif entry.deliveries:
+            return  # this is a duplicate dispatch, and the delivery in progress releases the ask
+        elif question.has_crashed:
+            age = None if is_undo else question.age
+            await _failed(Job(*found, ask, entry, backend), CRASHED, ask.attempt - 1, question.lost, age)
         elif is_undo:
             with entry.call():
                 await undo_dropped(Job(*found, ask, entry, backend), question.request["value"])
-        elif not entry.deliveries:  # otherwise this is a duplicate dispatch, and the delivery in progress releases the ask
+        else:
             await _attempt(Job(*found, ask, entry, backend), question.age)
     finally:
         backend.ledger.release(ask)
@@ -86,7 +105,12 @@ async def _attempt(job: Job, age: timedelta) -> None:
     except End as end:
         await give_up(job, str(end) or "there is no answer", undoes=False)
     except Exception as error:
-        await _failed(job, error, began, age)
+        cause, number = traceback_of(error), job.ask.attempt
+        if (late_s := (began - job.ask.deadline).total_seconds()) >= 1:
+            cause += (
+                f"\nthe ask had expired {late_s:.0f} s earlier by the local clock; check whether this machine's clock is ahead"
+            )
+        await _failed(job, cause, number, number, age + (job.backend.now() - began))
     else:
         await deliver(job, value)
 
@@ -119,18 +143,19 @@ def _await_late(job: Job, thread: Future[ThreadOutcome]) -> None:
     job.backend.when_done(thread, job.deferred(ended))
 
 
-async def _failed(job: Job, error: Exception, began: datetime, age: timedelta) -> None:
-    """Report a failed attempt, and schedule a retry or close the ask. age: the ask's age when the attempt began."""
+async def _failed(job: Job, cause: str, number: int, failures: int, age: timedelta | None) -> None:
+    """Report that the attempt `number` has failed, and schedule a retry or close the ask.
+
+    failures: the count that determines the backoff. A crash takes two dispatches, so it can be lower than `number`.
+    age: the ask's age, or None for an undo ask, which is never given up.
+    """
     function, ask, backend = job.function, job.ask, job.backend
-    now = backend.now()
-    pause = function.pause(ask.attempt, age + (now - began), backend.draw())
-    if pause is not None and pause >= ask.deadline - now:
+    pause = function.pause(failures, age, backend.draw())
+    if pause is not None and age is not None and pause >= ask.deadline - backend.now():
         pause = None
     again = "no more attempts" if pause is None else f"retrying in {pause.total_seconds():.1f} s"
-    if (late_s := (began - ask.deadline).total_seconds()) >= 1:
-        again += f": the ask had expired {late_s:.0f} s earlier by the local clock; check whether this machine's clock is ahead"
-    backend.told(f"{function.name} failed for {ask.document}, attempt {ask.attempt}, {again}\n{traceback_of(error)}")
+    backend.told(f"{function.name} failed for {ask.document}, attempt {number}, {again}\n{cause}")
     if pause is None:
-        await give_up(job, f"no answer after {ask.attempt} attempts", undoes=True)
+        await give_up(job, f"no answer after {number} attempts", undoes=True)
     else:
         backend.give_back(ask, pause)

@@ -165,14 +165,14 @@ class Function(Generic[P, R]):
         """Return the arguments with which to call the function."""
         return (request, ask) if self._takes_ask else (request,)
 
-    def pause(self, attempt: int, age: timedelta, draw: float) -> timedelta | None:
+    def pause(self, attempt: int, age: timedelta | None, draw: float) -> timedelta | None:
         """Return the delay after a failed attempt, or None if a retry would exceed `within`.
 
         attempt: the number of the failed attempt.
-        age: the time since the first attempt began.
+        age: the time since the first attempt began, or None if `within` does not apply.
         """
         pause = timedelta(seconds=self.retry.pause_s(attempt, draw))
-        return None if self.within is not None and age + pause >= self.within else pause
+        return None if self.within is not None and age is not None and age + pause >= self.within else pause
 
 
 def worker(

@@ -10,6 +10,7 @@ import pytest
 
 from cluster.client.asks import Ask as LeasedAsk
 from cluster.client.worker_runner import WorkerPool
+from cluster.client.worker_slots import Slots
 from cluster.errors import Applied, AskClosed, BudgetExceeded, DocumentFrozen, Poisoned, Unauthenticated, Unavailable
 from cluster.simulate.document_time import DocumentTimeLoop
 from cluster.v1 import documents_pb2 as wire
@@ -169,7 +170,7 @@ async def test_a_function_with_too_many_hung_threads_gets_no_more_asks(monkeypat
 @pytest.mark.parametrize(("fails", "events"), [(False, ["run", 'answer "r17"']), (True, ["run"])])
 def test_a_second_dispatch_joins_the_running_call(slots, again_after, fails, events):
     cluster = Cluster()
-    cluster.working.slots = asyncio.Semaphore(slots)
+    cluster.working.slots = Slots(slots)
 
     @worker("payments@acme")
     async def charge(cents: int) -> str:

@@ -122,7 +122,7 @@ class Deleted:
     async def worked_on_by(self, function: Function[..., Any]) -> None:
         backend = _TaskBackend(WorkerPool(1, print, lambda: 0), self, "shop", [function])
         backend._leased[self.ask.id] = self.ask
-        await backend._work(self.ask, backend.now() + timedelta(seconds=1))
+        await backend._work(None, self.ask, backend.now() + timedelta(seconds=1))
 
 
 async def test_an_answer_to_a_deleted_document_is_undone() -> None:

@@ -19,7 +19,7 @@ from chaos.live.processes import LiveCluster, until
 from cluster.client import connect
 from cluster.tools.local.local_cluster import LocalCluster, environment_of_children
 from tests.cli.terminal import called, environment
-from tests.workers import parcels
+from tests.workers import crashes, parcels
 
 ROOT = Path(__file__).parents[2]
 WORKERS = """
@@ -135,3 +135,33 @@ def test_moot_up_runs_the_projects_workers_and_reports_why_they_cannot_answer(tm
         finally:
             running.terminate()
     assert running.returncode == 0
+
+
+CRASHING = """
+import asyncio, os, signal
+from datetime import timedelta
+from pathlib import Path
+from moot.workers import Ask, worker
+from shop import Order, Receipt
+
+@worker("payments@acme", within=timedelta(seconds=1))
+async def charge(order: Order) -> Receipt:
+    if not order.cents:
+        os.kill(os.getpid(), signal.SIGKILL)
+    await asyncio.sleep(0.1)
+    return Receipt(str(order.cents))
+
+@charge.undo
+def refund(receipt: Receipt | None, order: Order, ask: Ask) -> None:
+    Path(__file__).with_name(f"undone-{order.cents}").touch()
+"""
+
+
+async def test_an_ask_that_kills_its_process_fails_at_its_limit_and_the_others_are_answered(tmp_path: Path) -> None:
+    shop = project(tmp_path)
+    (shop / "workers.py").write_text(CRASHING)
+    async with LiveCluster(tmp_path / "cluster", 1, shards=2) as live:
+        await live.deploy("shop", shop)
+        await crashes.place_orders(live)
+        with working(live, shop, "--reload"):  # which starts a supervisor
+            await crashes.check_outcomes(live, shop)

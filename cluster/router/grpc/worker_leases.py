@@ -5,7 +5,7 @@ backend). When a shard has asks, the gateway leases as many as the worker has ca
 therefore never queued in the gateway.
 
 Invariant: the worker never holds more than `take` unfinished asks, and all are released when the stream ends. The worker sends
-its answers through other calls.
+its answers through other calls. If the worker ends the stream, the asks that it was starting are reported as lost.
 """
 
 from __future__ import annotations
@@ -35,7 +35,9 @@ RETRY_S: Final = 0.05
 UNDO_AGAIN_MS: Final = 60_000
 """How long an undo ask is postponed if the client does not support undo asks and would mistake it for new work."""
 FINISHED_MAX: Final = 10_000
-"""How many asks one frame may report as finished."""
+"""How many asks one frame may report as finished, and how many as starting."""
+ID_CHARACTERS_MAX: Final = 256
+"""The longest ask ID that the gateway repeats to a worker. Real IDs are far shorter."""
 FRAME_BYTES: Final = 1024 * 1024
 """The target size of a frame of asks. gRPC clients accept 4 MiB by default."""
 
@@ -54,6 +56,8 @@ class _LeasedAsk(msgspec.Struct):
     attempt: int
     age_ms: int = 0
     traceparent: str = ""
+    lost: int = 0
+    interrupted: bool = False
 
 
 class _LeaseReply(msgspec.Struct):
@@ -98,6 +102,10 @@ class Worker:
         self._lease_ms = LEASE_MS_DEFAULT
         self._held: dict[Ask, int] = {}
         """The worker's unfinished asks, each with its shard."""
+        self._started: set[Ask] = set()
+        """The unfinished asks on which the worker has announced an attempt."""
+        self._confirmed: list[str] = []
+        """The IDs of the announced asks that the next frame confirms."""
         self._released: dict[int, list[Ask]] = {}
         """The finished or returned asks whose leases must be released, by shard."""
         self._postponed: dict[int, list[tuple[str, str, int]]] = {}
@@ -122,7 +130,7 @@ class Worker:
         if first is None or not first.HasField("open"):
             raise InvalidRequest("the first frame of a worker must carry `open`")
         self._open(first.open)
-        await self._call.write(wire.WorkResponse(postpones=True, answers_probes=True))
+        await self._call.write(wire.WorkResponse(postpones=True, answers_probes=True, confirms_starts=True))
         self._stream = self._backend.open(self._deliver, self._caller.principal)
         tasks = [asyncio.ensure_future(self._read()), asyncio.ensure_future(self._write())]
         try:
@@ -139,6 +147,7 @@ class Worker:
 
     def leave(self) -> None:
         """End the stream, so that the worker uses another gateway."""
+        self._started.clear()  # the worker is not at fault
         self._done = True
         self._arrived.set()
 
@@ -158,8 +167,10 @@ class Worker:
 
     async def _read(self) -> None:
         while (frame := await self._call.read()) is not None:
-            if frame.HasField("open") or len(frame.finished) > FINISHED_MAX:
-                raise InvalidRequest(f"`open` is allowed only once, and a frame may finish at most {FINISHED_MAX} asks")
+            if frame.HasField("open") or max(len(frame.finished), len(frame.starting) + len(self._confirmed)) > FINISHED_MAX:
+                raise InvalidRequest(
+                    f"`open` is allowed only once, and a frame may start or finish at most {FINISHED_MAX} asks"
+                )
             if frame.token and self._proof is not None:
                 self._proof.renew(frame.token)
             if frame.probe:
@@ -171,19 +182,30 @@ class Worker:
                 if finished.after_ms > LEASE_MS_MAX:
                     raise InvalidRequest(f"an ask can be postponed by at most {LEASE_MS_MAX} ms")
                 part = self._held.pop(ask, None)
+                self._started.discard(ask)
                 if part is not None and finished.after_ms:
                     self._postponed.setdefault(part, []).append((*ask, finished.after_ms))
                 elif part is not None:
                     self._released.setdefault(part, []).append(ask)
+            for starting in frame.starting:
+                self._start((starting.document.key, starting.ask))
             self._request_work()
+
+    def _start(self, ask: Ask) -> None:
+        if ask in self._held:
+            self._started.add(ask)
+        elif len(ask[1]) > ID_CHARACTERS_MAX:
+            raise InvalidRequest(f"the ID of an ask has at most {ID_CHARACTERS_MAX} characters")
+        self._confirmed.append(ask[1])  # even if it was leased on an earlier stream, because the worker waits
+        self._arrived.set()
 
     async def _write(self) -> None:
         while not self._done:
             await self._arrived.wait()
             self._arrived.clear()
-            while self._outgoing or self._is_probed:
-                self._is_probed = False
-                await self._call.write(wire.WorkResponse(asks=self._take_asks()))
+            while self._outgoing or self._confirmed or self._is_probed:
+                confirmed, self._confirmed, self._is_probed = self._confirmed, [], False
+                await self._call.write(wire.WorkResponse(asks=self._take_asks(), confirmed=confirmed))
         raise Unavailable("this gateway is shutting down")
 
     def _take_asks(self) -> list[wire.LeasedAsk]:
@@ -274,6 +296,8 @@ class Worker:
                 attempt=work.attempt,
                 age_ms=work.age_ms,
                 traceparent=work.traceparent,
+                lost=work.lost,
+                interrupted=work.interrupted,
             )
             leased.document.space, leased.document.key = self._space, work.key
             self._outgoing.append(leased)
@@ -286,9 +310,14 @@ class Worker:
 
     def _close(self) -> None:
         """Release all unfinished asks for other workers. Called again after a lease request in flight has completed."""
+        lost: dict[int, list[Ask]] = {}
         for ask, part in self._held.items():
             self._released.setdefault(part, []).append(ask)
+            if ask in self._started:
+                lost.setdefault(part, []).append(ask)
         self._held = {}
+        for part, asks in lost.items():
+            self._submit(part, {"lost": asks})  # sent separately, because leaders before 0.6 reject it
         self._postpone()
         self._closing = self._taking is not None
         for part in list(self._released):

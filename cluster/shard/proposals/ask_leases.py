@@ -33,6 +33,8 @@ class Lease:
     since_ms: when the ask was first leased, in the shard's time.
     stream: the worker's stream, or None while no worker holds the ask.
     until_ms: when the lease expires, or 0 if the ask is available.
+    lost: how many workers have vanished after announcing an attempt.
+    interrupted: whether no worker has postponed the ask since then.
     """
 
     principal: str
@@ -40,6 +42,8 @@ class Lease:
     stream: StreamKey | None = None
     until_ms: float = 0.0
     attempt: int = 0
+    lost: int = 0
+    interrupted: bool = False
 
 
 @dataclass(slots=True)
@@ -123,11 +127,14 @@ class AskLeases:
         self._ends_at(lease.until_ms, name, ask)
         return lease
 
-    def give_back(self, name: Name, ask: str, stream: StreamKey, *, closed: bool, until_ms: float = 0.0) -> bool:
+    def give_back(
+        self, name: Name, ask: str, stream: StreamKey, *, closed: bool, until_ms: float = 0.0, lost: bool = False
+    ) -> bool:
         """Release a worker's lease. Returns whether the ask is now available.
 
         closed: whether the ask is known to be closed.
         until_ms: if set, the ask is postponed until this time.
+        lost: whether the worker has vanished during its attempt.
         """
         known = self._documents.get(name)
         lease = None if known is None else known.leases.get(ask)
@@ -137,10 +144,12 @@ class AskLeases:
             self._drop(name, known, ask)
             return False
         if until_ms:
-            lease.stream = None
-            lease.until_ms = until_ms
+            lease.stream, lease.until_ms, lease.interrupted = None, until_ms, False
             self._ends_at(until_ms, name, ask)
             return False
+        if lost:
+            lease.lost += 1
+            lease.interrupted = True
         self._free(known, ask, lease)
         return True
 
@@ -176,9 +185,14 @@ class AskLeases:
                     yield name, lease
 
     def retried(self, attempts_min: int) -> Iterator[tuple[Name, str, Lease]]:
-        """Yield the document, ID and lease of each ask that has been leased at least `attempts_min` times."""
+        """Yield the document, ID and lease of each ask that has failed at least `attempts_min` times.
+
+        For an interrupted ask, only the lost attempts count, because another ask may have crashed its worker.
+        """
         for name, known in self._documents.items():
-            yield from ((name, ask, lease) for ask, lease in known.leases.items() if lease.attempt >= attempts_min)
+            for ask, lease in known.leases.items():
+                if (lease.lost if lease.interrupted else lease.attempt) >= attempts_min:
+                    yield name, ask, lease
 
     # -- time --------------------------------------------------------------------------------------------------------
 

@@ -35,6 +35,8 @@ export class LeasedAsk {
     this.attempt = leased.attempt;
     this.ageMs = leased.age_ms ?? 0;
     this.traceparent = leased.traceparent;
+    this.lost = leased.lost ?? 0;
+    this.interrupted = leased.interrupted ?? false;
   }
 
   answer = async (value) => this.#finish(await this.sendAnswer(jsonOf(value) ?? null));
@@ -42,6 +44,8 @@ export class LeasedAsk {
   refuse = async (reason) => this.#finish(await this.sendRefusal(reason));
 
   release = (afterMs = 0) => this.#connection.release(this.#leased, afterMs);
+
+  announce = () => this.#connection.announce(this.#leased);
 
   #finish({ error, payload }) {
     if (!error || CLOSED.has(error.reason)) this.release();

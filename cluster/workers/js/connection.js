@@ -19,6 +19,7 @@ const LOST = { reason: "UNAVAILABLE", message: "the connection was lost", applie
 export class WorkConnection extends NodeClient {
   calls = new Map();
   lastCall = FIRST_ID;
+  unconfirmed = new Map();
 
   constructor(client, work, receive) {
     const { gateways, as: principal, token, actingAs, Socket: WebSocket } = client;
@@ -51,6 +52,20 @@ export class WorkConnection extends NodeClient {
     }
   }
 
+  /** Says that an attempt starts, so that it counts as lost if this process dies. Resolves once that is confirmed or impossible. */
+  async announce({ document, ask }) {
+    if (!this.link?.confirmsStarts || this.isOver) return;
+    this.link.socket.send(encode({ work: { starting: [{ document, ask }] } }));
+    await new Promise((resolve) => this.unconfirmed.set(ask, resolve));
+  }
+
+  confirm(ids = [...(this.unconfirmed?.keys() ?? [])]) {
+    for (const id of ids) {
+      this.unconfirmed.get(id)?.();
+      this.unconfirmed.delete(id);
+    }
+  }
+
   /** Ends a lease. The gateway ignores one that it does not hold. */
   release({ document, ask }, afterMs) {
     if (this.link?.isWorking) this.link.socket.send(encode({ work: { finished: [{ document, ask, after_ms: Math.round(afterMs) }] } }));
@@ -71,7 +86,9 @@ export class WorkConnection extends NodeClient {
   take(link, data) {
     if (link !== this.link) return;
     super.take(link, data);
-    const { work: { asks = [], error } = {}, events = [] } = JSON.parse(data);
+    const { work: { asks = [], confirmed = [], confirms_starts, error } = {}, events = [] } = JSON.parse(data);
+    link.confirmsStarts ||= confirms_starts;
+    this.confirm(confirmed);
     for (const ask of asks) this.receive(ask);
     if (error?.retryable) setTimeout(() => this.lost(link), REOPEN_MS).unref();
     else if (error) this.end(error);
@@ -83,11 +100,14 @@ export class WorkConnection extends NodeClient {
 
   drop(link, code) {
     super.drop(link, code);
+    link.confirmsStarts = false;
+    this.confirm();
     for (const call of this.calls?.values() ?? []) if (call.link === link) call.settle({ error: LOST });
   }
 
   end(error) {
     super.end(error);
+    this.confirm();
     for (const { settle } of this.calls?.values() ?? []) settle({ error: { ...error, message: error.message, applied: "no" } });
   }
 }

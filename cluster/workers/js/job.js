@@ -8,6 +8,8 @@ import { jsonOf } from "../json.js";
 import { CLOSED } from "./asks.js";
 
 export const UNDO_PREFIX = "undo:";
+export const ALONE_AFTER = 2; // an ask that has lost this many attempts runs alone in its process
+const CRASHED = "the worker's process ended while it was running only this ask";
 const SHARE = 0.9; // of an ask's remaining time, which leaves time to report the outcome
 const HOLD_MS = 300_000; // how long an ask is withheld from other workers while its result awaits delivery
 const REDELIVERY = { firstMs: 1000, mostMs: 30_000 };
@@ -80,7 +82,8 @@ export class Job {
     const began = this.now();
     const late = (running) => {
       const since = this.now();
-      pool.begin(this.entry, () => running.then((value) => this.deliver(value, since), () => {})); // its timeout was reported
+      const deliver = (value) => pool.inSlot(() => this.deliver(value, since));
+      pool.begin(this.entry, () => running.then(deliver, () => {})); // its timeout was reported
     };
     try {
       const limitMs = Math.max(0, Math.min(worker.timeoutMs, (ask.deadline - began) * SHARE));
@@ -88,17 +91,23 @@ export class Job {
       return () => this.deliver(value);
     } catch (error) {
       pool.over.throwIfAborted();
-      return () => (error instanceof Final ? this.giveUp(error.message, false) : this.failed(error, began));
+      if (error instanceof Final) return () => this.giveUp(error.message, false);
+      return () => this.failed(error?.stack ?? error, ask.attempt, ask.attempt, ask.ageMs + this.now() - began);
     }
   }
 
-  async failed(error, began) {
+  /** Applies the retry policy to the last attempt, which ran alone and was lost. */
+  crashed() {
+    return this.failed(CRASHED, this.ask.attempt - 1, this.ask.lost, this.ask.ageMs);
+  }
+
+  /** Reports that the attempt `number` has failed, and schedules a retry or gives up. `failures` determines the backoff. */
+  async failed(cause, number, failures, ageMs) {
     const { worker, ask } = this;
-    const pause = pauseMs(worker.retry, ask.attempt);
-    const now = this.now();
-    const isLast = ask.ageMs + now - began + pause >= worker.withinMs || now + pause >= ask.deadline;
-    this.log(`failed for ${this.address}, attempt ${ask.attempt}, ${isLast ? "no more attempts" : retrying(pause)}\n${error?.stack ?? error}`);
-    if (isLast) await this.giveUp(`no answer after ${ask.attempt} attempts`, Boolean(worker.undo));
+    const pause = pauseMs(worker.retry, failures);
+    const isLast = !ask.id.startsWith(UNDO_PREFIX) && (ageMs + pause >= worker.withinMs || this.now() + pause >= ask.deadline);
+    this.log(`failed for ${this.address}, attempt ${number}, ${isLast ? "no more attempts" : retrying(pause)}\n${cause}`);
+    if (isLast) await this.giveUp(`no answer after ${number} attempts`, Boolean(worker.undo));
     else this.pool.release(this.entry, pause);
   }
 
@@ -119,26 +128,29 @@ export class Job {
   }
 
   /** Retries `send` until it succeeds or the deadline passes. `send` resolves to the reason to undo the value, if there is one. */
-  async settle(value, send) {
+  async settle(value, send, number = 1) {
     const { entry, pool } = this;
     let why;
-    entry.active++;
-    for (let number = 1; ; number++) {
-      try {
-        why = await send();
-        pool.release(entry);
-        break;
-      } catch (error) {
-        why = error.message;
-        pool.release(entry, HOLD_MS); // holding the lease would occupy a slot that other documents' asks need
-        const leftMs = this.ask.deadline - this.now();
-        if (leftMs <= 0) break;
+    if (number === 1) entry.active++;
+    try {
+      why = await send();
+      pool.release(entry);
+    } catch (error) {
+      why = error.message;
+      pool.release(entry, HOLD_MS); // holding the lease would occupy a slot that other documents' asks need
+      const leftMs = this.ask.deadline - this.now();
+      if (leftMs > 0) {
         if (number === 1) this.log(`will retry delivery for ask ${this.ask.id} of ${this.address}: ${why}`);
-        await pool.sleep(Math.min(pauseMs(REDELIVERY, number), leftMs));
+        return pool.later(entry, Math.min(pauseMs(REDELIVERY, number), leftMs), () => this.settle(value, send, number + 1));
       }
     }
     entry.active--;
-    for (let number = 1, pause; why && (pause = await this.undo(value, why, number)); number++) await pool.sleep(pause);
+    if (why) await this.undoUntilDone(value, why, 1);
+  }
+
+  async undoUntilDone(value, why, number) {
+    const pause = await this.undo(value, why, number);
+    if (pause) this.pool.later(this.entry, pause, () => this.undoUntilDone(value, why, number + 1));
   }
 
   /** Sends an answer. Resolves to the reason why it was not consumed, if that is certain. Throws if it must be sent again. */
@@ -189,7 +201,7 @@ export class Job {
   async undo(value, why, number) {
     const { worker, pool } = this;
     try {
-      if (worker.undo) await pool.inSlot(() => this.call((shown) => worker.undo(value, this.request, shown), worker.timeoutMs));
+      if (worker.undo) await this.call((shown) => worker.undo(value, this.request, shown), worker.timeoutMs);
       else this.log(`the answer to ${this.address} was not applied, and there is no undo function: ${why}`);
       return 0;
     } catch (error) {

@@ -3,17 +3,20 @@
 // Invariants
 // - At most `concurrency` functions run at a time, not counting those that have exceeded their timeout.
 // - An ask that is delivered again while this process works on it joins that work.
+// - An ask takes more slots with each attempt that it has lost, until it runs alone, as in cluster/client/worker_slots.py.
 
 import { setMaxListeners } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { asks } from "./asks.js";
-import { Job, UNDO_PREFIX } from "./job.js";
+import { ALONE_AFTER, Job, UNDO_PREFIX } from "./job.js";
 
 const CONCURRENCY_MAX = 1000;
 const LEASE_SPARE_MS = 60_000; // added to the timeout, to cover waiting for a slot and sending the answer
 const UNKNOWN_AGAIN_MS = 30_000; // a worker with newer code may have a function for the request
 const REOPEN_MS = 5000;
+
+const longestMs = (workers) => Math.ceil(Math.max(...workers.map(({ timeoutMs }) => timeoutMs)));
 
 /**
  * A worker pool with bounded concurrency.
@@ -50,7 +53,7 @@ export class Pool {
   }
 
   async #receive(client, space, workers) {
-    const leaseMs = Math.ceil(Math.max(...workers.map(({ timeoutMs }) => timeoutMs))) + LEASE_SPARE_MS;
+    const leaseMs = longestMs(workers) + LEASE_SPARE_MS;
     let reported;
     do {
       try {
@@ -84,11 +87,27 @@ export class Pool {
       return this.release(entry, UNKNOWN_AGAIN_MS);
     }
     const job = new Job(this, entry, worker, request);
-    const beginsBefore = job.now() + LEASE_SPARE_MS / 2;
-    const attempt = () => (this.isStopping || entry.isClosed || job.now() > beginsBefore ? this.release(entry) : job.attempt());
+    const hasCrashed = lease.interrupted && lease.lost > ALONE_AFTER;
+    // An ask that needs many slots must be able to outwait the attempts that hold them.
+    const beginsBefore = job.now() + LEASE_SPARE_MS / 2 + (lease.lost ? longestMs(workers) : 0);
+    const attempt = async () => {
+      if (this.isStopping || entry.isClosed || job.now() > beginsBefore) return this.release(entry);
+      if (hasCrashed) return () => job.crashed();
+      if (lease.attempt > 1) await entry.lease.announce(); // a first attempt saves the round trip
+      this.over.throwIfAborted();
+      return isUndo ? job.undoDropped(lease.request.value) : job.attempt();
+    };
+    const step = async () => {
+      const conclude = await attempt().finally(() => entry.active--);
+      await conclude?.(); // within the slots, or the next ask could crash the process before the answer is out
+    };
     entry.active++;
-    const conclude = await (isUndo ? job.undoDropped(lease.request.value) : this.inSlot(attempt)).finally(() => entry.active--);
-    await conclude?.();
+    await this.inSlot(step, hasCrashed ? 0 : lease.lost);
+  }
+
+  /** Runs a step for an ask after a delay. It occupies no slot until then. */
+  later(entry, afterMs, step) {
+    this.begin(entry, () => this.sleep(afterMs).then(() => this.inSlot(step)));
   }
 
   /** Starts a task that works on an ask, and that `stop` waits for. */
@@ -108,16 +127,27 @@ export class Pool {
     this.tasks.add(task);
   }
 
-  /** Runs a step as soon as fewer than `concurrency` are running. */
-  async inSlot(step) {
-    if (this.free) this.free--;
-    else await new Promise((resolve) => this.waiting.push(resolve));
+  /** Runs a step once earlier steps have started and enough slots are free. lost: how many attempts its ask has lost. */
+  async inSlot(step, lost = 0) {
+    const needed = lost >= ALONE_AFTER ? this.concurrency : lost ? Math.floor(Math.sqrt(this.concurrency)) : 1;
+    await new Promise((start) => {
+      this.waiting.push({ needed, start });
+      this.#grant();
+    });
     try {
       this.over.throwIfAborted();
       return await step();
     } finally {
-      if (this.waiting.length) this.waiting.shift()();
-      else this.free++;
+      this.free += needed;
+      this.#grant();
+    }
+  }
+
+  #grant() {
+    while (this.waiting[0]?.needed <= this.free) {
+      const { needed, start } = this.waiting.shift();
+      this.free -= needed;
+      start();
     }
   }
 

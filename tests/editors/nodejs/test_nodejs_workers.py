@@ -23,7 +23,7 @@ from tests.cli.terminal import called, environment
 from tests.editors.nodejs.processes import running, succeeds
 from tests.end_to_end.clusters import kept_running
 from tests.foreign.packages import install
-from tests.workers import parcels
+from tests.workers import crashes, parcels
 
 pytestmark = pytest.mark.slow
 
@@ -190,6 +190,42 @@ async def test_moot_worker_replaces_a_crashed_process_and_finishes_started_work(
             await client.document("shop", "signal").create()
             succeeds(process)
             assert (await document.read()).value["log"] == ["a15"]
+
+
+CRASHING = """
+import { writeFileSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+import { worker } from "moot-client/worker";
+
+export const charge = worker("payments@acme", async ({ cents }) => {
+  if (!cents) process.kill(process.pid, "SIGKILL");
+  return sleep(100, { number: `${cents}` });
+}, { withinMs: 1000, undo: (_, { cents }) => writeFileSync(`undone-${cents}`, "") });
+"""
+
+
+@pytest.mark.extended
+async def test_an_ask_that_kills_its_process_fails_at_its_limit_and_the_others_are_answered(shop: Path, tmp_path: Path) -> None:
+    (shop / "workers.ts").write_text(CRASHING)
+    async with LiveCluster(tmp_path / "cluster", 1, shards=2) as live:
+        await live.deploy("shop", SHOP)
+        await crashes.place_orders(live)
+        with moot(shop, "worker", ".", "--address", live.addresses[0]):
+            await crashes.check_outcomes(live, shop)
+
+
+@pytest.mark.extended
+async def test_each_module_of_a_worker_has_its_own_import_meta(secure: LiveCluster, shop: Path) -> None:
+    module = shop.resolve() / "mail" / "render.ts"
+    module.parent.mkdir()
+    module.write_text("""
+        const { url }: { url: string } = import.meta;
+        console.log("meta", JSON.stringify([url, import.meta.dirname, import.meta.resolve("./a.txt"), "import.meta.url"]));
+    """)
+    (shop / "workers.ts").write_text(f'import "./mail/render";{WORKERS}')
+    with moot(shop, "worker", ".", "--data", str(secure.local.folder)) as process:
+        found = json.loads(line_with("meta", process).removeprefix("meta"))
+    assert found == [module.as_uri(), str(module.parent), module.with_name("a.txt").as_uri(), "import.meta.url"]
 
 
 @pytest.mark.extended

@@ -68,6 +68,23 @@ async def test_only_a_worker_that_takes_undo_asks_gets_them(undoes: bool) -> Non
         call.cancel()
 
 
+async def test_only_the_unfinished_asks_that_a_vanished_worker_had_announced_are_reported_as_lost() -> None:
+    backend = Parts()
+    async with serving(backend) as caller:
+        call = await opened(caller, take=3)
+        backend.add(1, "running", "waiting", "failed")
+        await asks(call, 3)
+        await call.write(wire.WorkRequest(starting=finished("running", "failed", "unknown").finished))
+        assert (await call.read()).confirmed == ["running", "failed", "unknown"]
+        await call.write(finished("failed"))
+        await asks(call, 1)
+        call.cancel()
+        async with asyncio.timeout(PATIENCE_S):
+            while backend.given[1]:
+                await asyncio.sleep(0.01)
+        assert [order for _, order in backend.orders if "lost" in order] == [{"lost": [["talk", "running"]]}]
+
+
 async def test_an_order_with_only_a_postponement_postpones_the_ask() -> None:
     """Leaders of the last release refuse it, and must not refuse more."""
     backend = Parts()

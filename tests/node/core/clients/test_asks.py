@@ -295,6 +295,25 @@ def test_an_ask_without_a_worker_is_reported_unless_a_person_may_answer_it(autho
     assert stalled(world, asks.GONE_MS) == []
 
 
+def test_lost_attempts_are_counted_and_only_the_ask_that_keeps_losing_them_is_reported() -> None:
+    world, client = with_clock(shards=1)
+    make(client, "b")
+    fatal, beside, worker = ("a", asked(world, client, "a")), ("b", asked(world, client, "b")), Worker(world, client)
+
+    def history(**order: object) -> list[tuple[int, bool]]:
+        return [(work["lost"], work["interrupted"]) for work in sorted(worker.taken(2, **order), key=lambda work: work["key"])]
+
+    assert history() == history(release=[fatal, beside]) == [(0, False), (0, False)]
+    assert history(lost=[fatal, beside]) == [(1, True), (1, True)]
+    assert history(lost=[fatal, beside, fatal], release=[fatal]) == [(2, True), (2, True)]
+    assert history(lost=[fatal], release=[beside]) == [(3, True), (2, True)]
+    assert stalled(world) == [("a", "bob@acme", 5)]
+    assert history(postpone=[(*fatal, 1)]) == []
+    world.run(200)
+    assert history() == [(3, False)], "the crash was answered with a backoff"
+    assert stalled(world) == [("a", "bob@acme", 6)]
+
+
 def test_an_ask_that_keeps_failing_is_reported_until_it_is_answered() -> None:
     world, client = with_clock(shards=1)
     ask, worker = asked(world, client, "a"), Worker(world, client)
