@@ -1,6 +1,8 @@
 """`ChatDocument`: a base class that stores a conversation with an assistant, and the reply that a worker is streaming.
 
-A reply is a sequence of the AI SDK's UI message chunks, one JSON text per line, which handlers never parse.
+A reply is a sequence of the AI SDK's UI message chunks, one JSON text per line, which handlers never parse. The worker
+streams batches of chunks, and then replaces them with the fewest chunks that build the same parts. Only those count toward the
+size of the conversation. Pages and workers of every release can read this form.
 
 The document holds the lease on a reply. An ask only wakes a worker, and may be delivered twice; the first worker to claim the
 attempt writes it. The lease counts the ticks of an alarm rather than time, so it cannot expire while the shard has no leader.
@@ -18,6 +20,8 @@ from cluster import Command, Document, Maybe, Principal, Record, Refused, Table,
 
 ASSISTANT = Principal("assistant", "service")
 MESSAGE_BYTES_MAX = 512 * 1024
+STREAM_BYTES_MAX = 2 * 1024 * 1024
+"""The limit on the batches of one attempt, which stay in the document's state until the next one."""
 MESSAGE_OVERHEAD_BYTES = 512
 ID_LENGTH_MAX = 100
 NOTE_LENGTH_MAX = 1_000
@@ -28,6 +32,8 @@ CLAIM_TICKS = 30
 ATTEMPTS_MAX = 3
 ASK_TIMEOUT = timedelta(hours=1)
 NOT_RESPONDING = "The assistant is not responding."
+TOO_LONG = "The reply is too long."
+TOOL_HAS_RUN = "A reply in which a tool has run cannot be removed. Send a new message instead."
 
 ChatStatus = Literal["streaming", "done", "stopped", "failed"]
 
@@ -153,9 +159,12 @@ class ChatDocument(Document):
         return self.add_reply(ctx)
 
     @on.message(allow=may_chat)
-    def decide(self, ctx: Command, approval: str, approved: bool, reason: str = "") -> ChatReply | None:
-        """Approve or deny a tool call. The last outstanding decision continues the reply."""
-        if approval not in self.approvals:
+    def decide(self, ctx: Command, approval: str, approved: bool, reason: str = "", attempt: int = 0) -> ChatReply | None:
+        """Approve or deny a tool call. The last outstanding decision continues the reply.
+
+        attempt: the `reply_attempt` of the view that showed the call, because a later call may have the same approval id.
+        """
+        if approval not in self.approvals or attempt not in (0, self.reply_attempt):
             raise UnknownApproval()
         self.approvals.remove(approval)
         message = self.messages[self.reply]
@@ -186,7 +195,7 @@ class ChatDocument(Document):
         self.reply_ticks_left = LEASE_TICKS
         self.reply_bytes_left -= len(chunks.encode())
         if self.reply_bytes_left < 0:
-            self.end_reply(ctx, "failed", "The reply is too long.")
+            self.end_reply(ctx, "failed", TOO_LONG)
             return False
         if chunks:
             self.reply_chunks.append(chunks)
@@ -194,8 +203,16 @@ class ChatDocument(Document):
 
     @on.message(allow=is_assistant)
     def finish_reply(self, ctx: Command, attempt: int, compacted: str, approvals: list[str]) -> bool:
-        """Complete the reply. `compacted` is a shorter equivalent of the attempt's chunks. Returns whether it was stored."""
+        """Complete the reply. `compacted` is a shorter equivalent of the attempt's chunks. Returns whether the reply is done.
+
+        If the attempt has already been stopped or has failed, `compacted` only replaces the batches that were kept.
+        """
         if not self.holds_lease(attempt):
+            if attempt == self.reply_attempt and self.reply_state == "idle":
+                _replace_batches(self, compacted)
+            return False
+        if len((compacted or "".join(self.reply_chunks)).encode()) > _room(self):
+            self.end_reply(ctx, "failed", TOO_LONG)
             return False
         self.end_reply(ctx, "done", chunks=compacted)
         self.approvals = approvals
@@ -203,9 +220,9 @@ class ChatDocument(Document):
 
     @on.message(allow=is_assistant)
     def fail_reply(self, ctx: Command, attempt: int, error: str) -> None:
-        """End the reply with an error, which viewers see."""
+        """End the reply with an error, which viewers see. Without an error, the reply counts as stopped."""
         if self.holds_lease(attempt):
-            self.end_reply(ctx, "failed", error[:NOTE_LENGTH_MAX])
+            self.end_reply(ctx, "failed" if error else "stopped", error[:NOTE_LENGTH_MAX])
 
     @on.alarm
     def check_lease(self, ctx: Command) -> None:
@@ -243,6 +260,8 @@ class ChatDocument(Document):
             message = self.messages.pop(self.reply)
             if message.role == "user" and message.author != ctx.sender:
                 raise NotAuthor()
+            if message.role == "assistant" and _may_have_run_tool(message):
+                raise Refused(TOOL_HAS_RUN)
             self.chat_bytes -= message_bytes(message)
             self.reply = message.previous
 
@@ -261,19 +280,51 @@ class ChatDocument(Document):
         self.reply_attempt += 1
         self.reply_attempts_left -= 1
         self.reply_state, self.reply_ticks_left, self.reply_chunks = "asked", CLAIM_TICKS, []
-        written = len(self.messages[self.reply].content.encode())
-        self.reply_bytes_left = min(MESSAGE_BYTES_MAX - written, self.chat_bytes_max - self.chat_bytes)
+        self.reply_bytes_left = STREAM_BYTES_MAX
         ctx.cancel(self.worker_returned)  # at most one ask is open, and it has the full timeout
         ctx.ask(self.assistant, self.reply, then=self.worker_returned, within=ASK_TIMEOUT)
 
     def end_reply(self, ctx: Command, status: ChatStatus, error: str = "", chunks: str = "") -> None:
-        message = self.messages[self.reply]
+        message, written = self.messages[self.reply], chunks or "".join(self.reply_chunks)
+        kept = _lines_within(written, _room(self))
+        if kept != written:  # `_replace_batches` finds what was kept here
+            self.reply_chunks = [kept]
         self.chat_bytes -= message_bytes(message)
-        message.content += chunks or "".join(self.reply_chunks)
+        message.content += kept
         message.status, message.error = status, error
         self.chat_bytes += message_bytes(message)
         self.reply_state = "idle"
         ctx.cancel(self.check_lease)
+
+
+def _room(chat: ChatDocument) -> int:
+    """Return the number of bytes by which the last reply may grow."""
+    return min(MESSAGE_BYTES_MAX - len(chat.messages[chat.reply].content.encode()), chat.chat_bytes_max - chat.chat_bytes)
+
+
+def _lines_within(text: str, room: int) -> str:
+    encoded = text.encode()
+    return text if len(encoded) <= room else encoded[: encoded.rfind(b"\n", 0, max(room, 0)) + 1].decode()
+
+
+def _replace_batches(chat: ChatDocument, compacted: str) -> None:
+    message, batches = chat.messages.get(chat.reply), "".join(chat.reply_chunks)
+    if message is None or message.status == "done" or not compacted or not message.content.endswith(batches):
+        return
+    growth = len(compacted.encode()) - len(batches.encode())
+    if growth <= max(_room(chat), 0):
+        chat.chat_bytes += growth
+        message.content = message.content.removesuffix(batches) + compacted
+
+
+def _may_have_run_tool(reply: ChatMessage) -> bool:
+    """Whether a reply has a call that needed no approval, or that a user or the worker approved.
+
+    JSON escapes the quotes within a string, so the text of a reply cannot match.
+    """
+    calls, requests = reply.content.count('"tool-input-available"'), reply.content.count('"tool-approval-request"')
+    is_automatic = '"tool-approval-response"' in reply.content and '"approved":true' in reply.content
+    return calls > requests or is_automatic or any(decision.approved for decision in reply.decisions)
 
 
 def _end_abandoned_reply(chat: ChatDocument, ctx: Command) -> None:

@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterable, Callable
+from collections.abc import AsyncIterable, AsyncIterator, Callable
 from contextlib import suppress
+from itertools import accumulate
 from typing import TYPE_CHECKING, Any, Final
 
-from cluster.ai.messages import Chunk, UIMessage, conversation, encode
+from cluster.ai.chat_document import MESSAGE_BYTES_MAX, TOO_LONG
+from cluster.ai.chunks import Chunk, compact, decode, encode
+from cluster.ai.messages import UIMessage, conversation, message_of
 
 if TYPE_CHECKING:
     from cluster.workers import Ask
 
 BATCH_S: Final = 0.05
 """The minimum interval between two writes. Chunks that arrive in between share one."""
+BATCH_BYTES_MAX: Final = 64 * 1024
+"""A write has at most this size, or a single chunk, so that a burst stays below the limit on a message's payload."""
 HEARTBEAT_S: Final = 1.0
 """The interval at which the lease is renewed while the model is silent. It also bounds the delay of a stop."""
 HIDDEN_ERROR: Final = "An error occurred."
@@ -24,65 +29,106 @@ async def reply(ask: Ask, generate: Callable[[list[UIMessage]], AsyncIterable[st
     """Write the reply that a chat document has asked for. Returns whether this call completed it.
 
     generate: receives the conversation, and yields text or UI message chunks. It is not called if another worker is writing the
-    reply, and is cancelled if a user stops the reply. A chunk of the type `error` fails the reply with its `errorText`. An
-    exception fails the reply with a generic message, and propagates.
+    reply, and is cancelled if a user stops the reply. A chunk of the type `error` fails the reply with its `errorText`, and
+    one of the type `abort` stops it. An exception fails the reply with a generic message, and propagates.
     """
     document = ask.client.document(*ask.document)
     attempt = (await document.send("claim_reply")).value
     if not attempt:
         return False
-    chunks: list[Chunk] = []
+    row: dict[str, Any] = {}
+    waiting: list[Chunk] = []
+    stored: list[Chunk] = []
     arrived = asyncio.Event()
 
     async def send(channel: str, **parameters: Any) -> bool:
         return bool((await document.send(channel, {"attempt": attempt, **parameters})).value)
 
     async def produce() -> str | None:
-        """Collect the chunks. Returns the text of an error chunk, if there is one."""
+        """Collect the model's output. Returns the error with which it ended early, which is empty if it was aborted."""
         try:
-            return await _collect(generate(conversation((await document.read()).value)), chunks, arrived)
+            view = (await document.read()).value
+            row.update(view["messages"][view["reply"]])
+            async for chunk in _chunks(generate(conversation(view))):
+                if chunk["type"] in ("error", "abort"):
+                    return str(chunk.get("errorText") or HIDDEN_ERROR) if chunk["type"] == "error" else ""
+                waiting.extend(decode(encode([chunk])))  # the generator may change its objects later
+                arrived.set()
+            return None
         finally:
             arrived.set()
 
+    async def abandon(error: str | None = None) -> bool:
+        """End the reply early, unless the document has done so, and replace the batches that it kept with their stored form."""
+        producer.cancel()
+        if error is not None:
+            await send("fail_reply", error=error)
+        await send("finish_reply", compacted=encode(stored), approvals=[])
+        return False
+
     producer = asyncio.create_task(produce())
     try:
-        sent, is_last = 0, False
-        while not is_last:
-            with suppress(TimeoutError):
-                await asyncio.wait_for(arrived.wait(), HEARTBEAT_S)
+        while waiting or not producer.done():
+            if not waiting:
+                with suppress(TimeoutError):
+                    await asyncio.wait_for(arrived.wait(), HEARTBEAT_S)
             arrived.clear()
-            batch, sent, is_last = chunks[sent:], len(chunks), producer.done()
-            if not await send("append_reply", chunks=encode(batch)):
-                return False
+            batch = _take_batch(waiting)
+            longer = compact(chunk for chunk in stored + batch if not chunk.get("transient"))
+            if max(_bytes(batch), _bytes(longer)) > MESSAGE_BYTES_MAX:  # the document can apply this limit only at the end
+                return await abandon(TOO_LONG)
+            is_accepted = await send("append_reply", chunks=encode(batch))
+            if is_accepted or any("toolCallId" in chunk for chunk in batch):  # a tool may have run since the stop
+                stored = longer
+            if not is_accepted:
+                return await abandon()
             await asyncio.wait([producer], timeout=BATCH_S)
         if (error := producer.result()) is not None:
-            return await send("fail_reply", error=error)
-        approvals = [chunk["approvalId"] for chunk in chunks if chunk["type"] == "tool-approval-request"]
-        return await send("finish_reply", compacted=encode(chunks), approvals=approvals)
+            return await abandon(error)
+        compacted = encode(stored)
+        parts = message_of(row | {"content": row["content"] + compacted}, is_strict=True)["parts"]
+        approvals = [part["approval"]["id"] for part in parts if part.get("state") == "approval-requested"]
+        return await send("finish_reply", compacted=compacted, approvals=approvals)
     except Exception:
-        await send("fail_reply", error=HIDDEN_ERROR)
+        await abandon(HIDDEN_ERROR)
         raise
     finally:
         producer.cancel()
         await asyncio.gather(producer, return_exceptions=True)
 
 
-async def _collect(output: AsyncIterable[str | Chunk], chunks: list[Chunk], arrived: asyncio.Event) -> str | None:
-    """Append a model's output to `chunks`, with each run of strings as one text part. Returns the text of an error chunk."""
-    chunks.append({"type": "start-step"})
-    text_id = ""
+def _bytes(chunks: list[Chunk]) -> int:
+    return len(encode(chunks).encode())
+
+
+def _take_batch(waiting: list[Chunk]) -> list[Chunk]:
+    """Remove the chunks of the next write from `waiting`, and return them."""
+    chunks = compact(waiting)
+    sizes = accumulate(_bytes([chunk]) for chunk in chunks)
+    count = next((max(index, 1) for index, size in enumerate(sizes) if size > BATCH_BYTES_MAX), len(chunks))
+    waiting[:] = chunks[count:]
+    return chunks[:count]
+
+
+async def _chunks(output: AsyncIterable[str | Chunk]) -> AsyncIterator[Chunk]:
+    """Yield a model's output as chunks. Each run of strings is one text part, and the first new part begins a step."""
+    runs, text_id, has_step = 0, "", False
     async for item in output:
+        kind = "text-delta" if isinstance(item, str) else item["type"]
+        if not has_step and kind.startswith(("text-", "reasoning-", "tool-input-")):
+            yield {"type": "start-step"}
+            has_step = True
+        has_step |= kind == "start-step"
         if isinstance(item, str):
             if not text_id:
-                text_id = f"text-{len(chunks)}"
-                chunks.append({"type": "text-start", "id": text_id})
-            chunks.append({"type": "text-delta", "id": text_id, "delta": item})
-        elif item["type"] == "error":
-            return str(item["errorText"])
-        else:
-            chunks += [{"type": "text-end", "id": text_id}, item] if text_id else [item]
+                runs += 1
+                text_id = f"moot-text-{runs}"
+                yield {"type": "text-start", "id": text_id}
+            yield {"type": "text-delta", "id": text_id, "delta": item}
+            continue
+        if text_id:
+            yield {"type": "text-end", "id": text_id}
             text_id = ""
-        arrived.set()
+        yield item
     if text_id:
-        chunks.append({"type": "text-end", "id": text_id})
-    return None
+        yield {"type": "text-end", "id": text_id}

@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 
 from cluster import Refused
-from cluster.ai.chat_document import ASK_TIMEOUT
+from cluster.ai.chat_document import ASK_TIMEOUT, STREAM_BYTES_MAX
+from cluster.ai.chunks import encode
 from cluster.documents.typescript.building import build
 from cluster.errors import HandlerRefused, PermissionDenied
 from cluster.replay.timeline import steps
@@ -207,8 +208,77 @@ def test_the_conversation_is_bounded_in_bytes(chat):
         answer(assistant, "x" * 20_000)
     assert refusal(ann.say, id="2", text="é" * 10_000) == "ConversationFull"
     ann.say(id="2", text="short")
-    assert not assistant.append_reply(attempt=assistant.claim_reply(), chunks="é" * 10_000)
-    assert rows(ann, "status", "error")[-1] == ("failed", "The reply is too long.")
+    attempt, content = assistant.claim_reply(), "fits\n" + "é" * 10_000 + "\n"
+    assert assistant.append_reply(attempt=attempt, chunks=content)
+    assert not assistant.finish_reply(attempt=attempt, compacted=content, approvals=["a"])
+    assert rows(ann, "content", "status", "error")[-1] == ("fits\n", "failed", "The reply is too long.")
+    assert ann.view()["approvals"] == []
+
+
+@pytest.mark.parametrize("end", ["finish", "stop", "fail", "abort", "overflow"])
+def test_only_the_stored_form_of_a_reply_counts_toward_the_limit(chat, end):
+    ann, _, assistant = visitors(chat)
+    ann.say(id="1", text="hi")
+    answer(assistant, "call\n", ["a"])
+    ann.decide(approval="a", approved=False)
+    attempt, batch = assistant.claim_reply(), "🙂" * 10_000 + "\n"
+    count = STREAM_BYTES_MAX // len(batch.encode()) if end == "overflow" else 5
+    assert all(assistant.append_reply(attempt=attempt, chunks=batch) for _ in range(count))
+    if end == "stop":
+        ann.stop_reply()
+    elif end == "overflow":
+        assert not assistant.append_reply(attempt=attempt, chunks=batch)
+    elif end != "finish":
+        assistant.fail_reply(attempt=attempt, error="error" if end == "fail" else "")
+    assert rows(ann, "content")[-1] == ("call\n" + batch * (0 if end == "finish" else 2),), (
+        "whole lines are kept while they fit"
+    )
+    assert assistant.finish_reply(attempt=attempt, compacted="short\n", approvals=[]) == (end == "finish")
+    assert not assistant.finish_reply(attempt=attempt, compacted="again\n", approvals=[])
+    status = {"finish": "done", "stop": "stopped", "abort": "stopped"}.get(end, "failed")
+    assert rows(ann, "content", "status")[-1] == ("call\nshort\n", status)
+    ann.say(id="2", text="x" * 95_000)
+
+
+def test_a_decision_does_not_apply_to_a_later_call_with_the_same_id(chat):
+    ann, bob, assistant = visitors(chat)
+    ann.say(id="1", text="pay")
+    answer(assistant, "5\n", ["call_0"])
+    seen = ann.view()["reply_attempt"]
+    bob.regenerate(after="1")
+    answer(assistant, "5000\n", ["call_0"])
+    assert refusal(ann.decide, approval="call_0", approved=True, attempt=seen) == "UnknownApproval"
+    assert ann.decide(approval="call_0", approved=False, attempt=ann.view()["reply_attempt"])
+
+
+CALL, REQUEST = {"type": "tool-input-available"}, {"type": "tool-approval-request"}
+
+
+@pytest.mark.parametrize(
+    ("chunks", "decision", "has_run"),
+    [
+        ([CALL], None, True),
+        ([CALL, REQUEST], True, True),
+        ([CALL, REQUEST, {"type": "tool-approval-response", "approved": True}], None, True),
+        ([CALL, REQUEST, {"type": "tool-approval-response", "approved": False}], None, False),
+        ([CALL, REQUEST], False, False),
+        ([CALL, REQUEST], None, False),
+        ([{"type": "text-delta", "delta": encode([CALL])}], None, False),
+    ],
+)
+def test_a_reply_can_be_removed_only_if_no_tool_has_run(chat, chunks, decision, has_run):
+    ann, _, assistant = visitors(chat)
+    ann.say(id="1", text="pay")
+    answer(assistant, encode(chunks), ["a"])
+    if decision is not None:
+        ann.decide(approval="a", approved=decision)
+        ann.stop_reply()
+    if has_run:
+        before = ann.view()
+        assert refusal(ann.regenerate, after="1") == refusal(ann.say, id="1", text="edited") == "Refused"
+        assert ann.view() == before
+    else:
+        ann.regenerate(after="1")
 
 
 @pytest.mark.slow

@@ -9,7 +9,8 @@ from types import SimpleNamespace
 import pytest
 
 from cluster import ai
-from cluster.ai.messages import conversation, encode
+from cluster.ai.chunks import compact, encode
+from cluster.ai.messages import conversation
 from cluster.workers import worker
 
 pytestmark = pytest.mark.slow
@@ -146,7 +147,7 @@ def test_a_decision_continues_the_reply(chat, approved, state):
     ann.say(id="1", text="pay")
     ann.decide(approval="approval", approved=approved, reason="Because.")
     assert last(ann) == ("done", "", "May I? Because.")
-    assert [part["state"] for part in conversation(ann.view())[1]["parts"] if "state" in part] == [state]
+    assert [part["state"] for part in conversation(ann.view())[1]["parts"] if "toolCallId" in part] == [state]
 
 
 def test_an_abandoned_tool_call_is_reported_to_the_model_as_interrupted(chat):
@@ -166,7 +167,7 @@ def test_an_abandoned_tool_call_is_reported_to_the_model_as_interrupted(chat):
 def test_only_deltas_of_the_same_part_are_merged():
     deltas = [("text", "a", "1"), ("text", "a", "2"), ("text", "b", "3"), ("reasoning", "b", "4")]
     chunks = [{"type": f"{kind}-delta", "id": id, "delta": delta} for kind, id, delta in deltas]
-    assert encode([*chunks, {"type": "start-step"}, {"type": "start-step"}]).split("\n") == [
+    assert encode(compact([*chunks, {"type": "start-step"}, {"type": "start-step"}])).split("\n") == [
         '{"type":"text-delta","id":"a","delta":"12"}',
         '{"type":"text-delta","id":"b","delta":"3"}',
         '{"type":"reasoning-delta","id":"b","delta":"4"}',

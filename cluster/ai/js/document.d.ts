@@ -40,7 +40,7 @@ export declare function chatHandlers<S extends typeof chatState>(
 ): {
   say: Message<{ id: Str; text: Str }, ChatReply>;
   regenerate: Message<{ after: Str }, ChatReply>;
-  decide: Message<{ approval: Str; approved: Type<boolean>; reason: Defaulted<string> }, ChatReply | null>;
+  decide: Message<{ approval: Str; approved: Type<boolean>; reason: Defaulted<string>; attempt: Defaulted<number> }, ChatReply | null>;
   stop_reply: Message<{ id: Defaulted<string> }, never>;
   claim_reply: Message<{}, number>;
   append_reply: Message<{ attempt: Int; chunks: Str }, boolean>;

@@ -2,10 +2,11 @@
 //
 // It is the equivalent of chat_document.py, which explains the design.
 
-import { bool, hours, int, list, literal, maybe, principal, record, refusal, seconds, str, table } from "../document/document.js";
+import { bool, hours, int, list, literal, maybe, principal, record, refusal, Refused, seconds, str, table } from "../document/document.js";
 import { checkedForBase } from "../document/options.js";
 
 const MESSAGE_BYTES_MAX = 512 * 1024;
+const STREAM_BYTES_MAX = 2 * 1024 * 1024;
 const MESSAGE_OVERHEAD_BYTES = 512;
 const ID_LENGTH_MAX = 100;
 const NOTE_LENGTH_MAX = 1000;
@@ -15,6 +16,8 @@ const CLAIM_TICKS = 30;
 const ATTEMPTS_MAX = 3;
 const ASK_TIMEOUT_MS = hours(1);
 const NOT_RESPONDING = "The assistant is not responding.";
+const TOO_LONG = "The reply is too long.";
+const TOOL_HAS_RUN = "A reply in which a tool has run cannot be removed. Send a new message instead.";
 
 const ChatDecision = record("ChatDecision", { id: str, approved: bool, reason: str, by: principal });
 const ChatMessage = record("ChatMessage", {
@@ -45,12 +48,25 @@ export const chatState = {
 
 export const chatVisible = (policy) => ({ messages: policy, reply: policy, reply_attempt: policy, reply_chunks: policy, approvals: policy });
 
-/** The length of a string in UTF-8. Documents have no TextEncoder, and a loop would cost a step per character. */
-const bytes = (text) => unescape(encodeURIComponent(text)).length;
+/** A string in UTF-8, with one character per byte. Documents have no TextEncoder, and a loop would cost a step per character. */
+const utf8 = (text) => unescape(encodeURIComponent(text));
+const bytes = (text) => utf8(text).length;
+const firstLines = (text, length) => (text.length <= length ? text : text.slice(0, text.lastIndexOf("\n", length - 1) + 1));
 const truncated = (note) => Array.from(note.slice(0, 2 * NOTE_LENGTH_MAX)).slice(0, NOTE_LENGTH_MAX).join("");
 const messageBytes = ({ content, error, decisions }) =>
   [error, ...decisions.map(({ reason }) => reason)].reduce((sum, note) => sum + MESSAGE_OVERHEAD_BYTES + bytes(note), bytes(content));
 const holdsLease = (doc, attempt) => doc.reply_state === "claimed" && attempt === doc.reply_attempt;
+
+function linesWithin(text, room) {
+  const lines = firstLines(text, room), encoded = utf8(lines);
+  return encoded.length <= room ? lines : decodeURIComponent(escape(firstLines(encoded, room)));
+}
+
+function mayHaveRunTool({ content, decisions }) {
+  const count = (text) => content.split(text).length - 1;
+  const isAutomatic = content.includes('"tool-approval-response"') && content.includes('"approved":true');
+  return count('"tool-input-available"') > count('"tool-approval-request"') || isAutomatic || decisions.some(({ approved }) => approved);
+}
 
 // TypeScript has no `ctx.due`, so a reply shows that its alarm exists by the time of its last tick. Another field would force a new
 // version on every chat, so `reply_ticks_left` holds that time in whole seconds, with the ticks in place of the milliseconds.
@@ -100,11 +116,11 @@ export function chatHandlers(chat, options) {
   });
 
   const decide = chat.message({
-    args: { approval: str, approved: bool, reason: str.default("") },
+    args: { approval: str, approved: bool, reason: str.default(""), attempt: int.default(0) },
     returns: maybe(ChatReply),
     allow: mayChat,
-    run(doc, ctx, { approval, approved, reason }) {
-      if (!doc.approvals.includes(approval)) throw new UnknownApproval();
+    run(doc, ctx, { approval, approved, reason, attempt }) {
+      if (!doc.approvals.includes(approval) || (attempt !== 0 && attempt !== doc.reply_attempt)) throw new UnknownApproval();
       doc.approvals.splice(doc.approvals.indexOf(approval), 1);
       const message = doc.messages.get(doc.reply);
       doc.chat_bytes -= messageBytes(message);
@@ -142,7 +158,7 @@ export function chatHandlers(chat, options) {
       setTicksLeft(doc, ctx, LEASE_TICKS);
       doc.reply_bytes_left -= bytes(chunks);
       if (doc.reply_bytes_left < 0) {
-        endReply(doc, ctx, "failed", "The reply is too long.");
+        endReply(doc, ctx, "failed", TOO_LONG);
         return false;
       }
       if (chunks) doc.reply_chunks.push(chunks);
@@ -155,7 +171,14 @@ export function chatHandlers(chat, options) {
     returns: bool,
     allow: isAssistant,
     run(doc, ctx, { attempt, compacted, approvals }) {
-      if (!holdsLease(doc, attempt)) return false;
+      if (!holdsLease(doc, attempt)) {
+        if (attempt === doc.reply_attempt && doc.reply_state === "idle") replaceBatches(doc, compacted);
+        return false;
+      }
+      if (bytes(compacted || doc.reply_chunks.join("")) > room(doc)) {
+        endReply(doc, ctx, "failed", TOO_LONG);
+        return false;
+      }
       endReply(doc, ctx, "done", "", compacted);
       doc.approvals = approvals;
       return true;
@@ -166,7 +189,7 @@ export function chatHandlers(chat, options) {
     args: { attempt: int, error: str },
     allow: isAssistant,
     run(doc, ctx, { attempt, error }) {
-      if (holdsLease(doc, attempt)) endReply(doc, ctx, "failed", truncated(error));
+      if (holdsLease(doc, attempt)) endReply(doc, ctx, error ? "failed" : "stopped", truncated(error));
     },
   });
 
@@ -198,6 +221,7 @@ export function chatHandlers(chat, options) {
     while (doc.reply !== last) {
       const message = doc.messages.get(doc.reply);
       if (message.role === "user" && message.author !== ctx.sender) throw new NotAuthor();
+      if (message.role === "assistant" && mayHaveRunTool(message)) throw new Refused(TOOL_HAS_RUN);
       doc.chat_bytes -= messageBytes(message);
       doc.reply = message.previous;
       doc.messages.delete(message.id);
@@ -224,18 +248,32 @@ export function chatHandlers(chat, options) {
     doc.reply_state = "asked";
     setTicksLeft(doc, ctx, CLAIM_TICKS);
     doc.reply_chunks = [];
-    doc.reply_bytes_left = Math.min(MESSAGE_BYTES_MAX - bytes(doc.messages.get(doc.reply).content), bytesMax - doc.chat_bytes);
+    doc.reply_bytes_left = STREAM_BYTES_MAX;
     ctx.cancel(worker_returned);
     ctx.ask(doc.assistant, doc.reply, worker_returned, ASK_TIMEOUT_MS);
   }
 
   function endReply(doc, ctx, status, error = "", chunks = "") {
-    const message = doc.messages.get(doc.reply);
+    const message = doc.messages.get(doc.reply), written = chunks || doc.reply_chunks.join(""), kept = linesWithin(written, room(doc));
+    if (kept !== written) doc.reply_chunks = [kept];
     doc.chat_bytes -= messageBytes(message);
-    Object.assign(message, { content: message.content + (chunks || doc.reply_chunks.join("")), status, error });
+    Object.assign(message, { content: message.content + kept, status, error });
     doc.chat_bytes += messageBytes(message);
     doc.reply_state = "idle";
     ctx.cancel(check_lease);
+  }
+
+  function room(doc) {
+    return Math.min(MESSAGE_BYTES_MAX - bytes(doc.messages.get(doc.reply).content), bytesMax - doc.chat_bytes);
+  }
+
+  function replaceBatches(doc, compacted) {
+    const message = doc.messages.get(doc.reply), batches = doc.reply_chunks.join("");
+    if (!message || message.status === "done" || !compacted || !message.content.endsWith(batches)) return;
+    const growth = bytes(compacted) - bytes(batches);
+    if (growth > Math.max(room(doc), 0)) return;
+    doc.chat_bytes += growth;
+    message.content = message.content.slice(0, message.content.length - batches.length) + compacted;
   }
 
   return {

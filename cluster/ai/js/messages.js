@@ -1,25 +1,8 @@
-// Converts between the AI SDK's UI message chunks, their stored form, and UI messages.
+// Builds UI messages from the rows of a chat document, with the AI SDK's own reader.
 
 import { isToolUIPart, readUIMessageStream } from "ai";
 
-const withoutDelta = (chunk) => JSON.stringify({ ...chunk, delta: "" });
-
-/** Returns the stored form of chunks: one JSON text per line, with consecutive deltas of one part merged. */
-export function encode(chunks) {
-  const merged = [];
-  for (const chunk of chunks) {
-    const last = merged.at(-1);
-    if (last && "delta" in last && "delta" in chunk && withoutDelta(last) === withoutDelta(chunk)) last.delta += chunk.delta;
-    else merged.push({ ...chunk });
-  }
-  return merged.map((chunk) => `${JSON.stringify(chunk)}\n`).join("");
-}
-
-/** The inverse of `encode`. It drops the id in a `start` chunk, because the document assigns the ids of replies. */
-export function decode(stored) {
-  const chunks = stored.split("\n").slice(0, -1).map((line) => JSON.parse(line));
-  return chunks.map((chunk) => (chunk.type === "start" ? { ...chunk, messageId: undefined } : chunk));
-}
+import { compact, decode } from "./chunks.js";
 
 export const metadataOf = ({ author, status, error }) => ({ author, status, error });
 
@@ -34,29 +17,54 @@ export async function conversation(view) {
   return (await Promise.all(rows.reverse().map((row) => built.get(row)))).filter(({ parts }) => parts.length > 0);
 }
 
-async function messageOf(row) {
+/** Returns a row's message. An invalid chunk ends the message, or throws if `isStrict` is set. */
+export async function messageOf(row, { isStrict = false } = {}) {
   const { id, role, content } = row;
   if (role === "user") return { id, role, metadata: metadataOf(row), parts: [{ type: "text", text: content }] };
+  const { chunks, approvals } = withNumberedApprovals(compact(decode(content)), row.decisions);
   let message = { id, role, parts: [] };
   const stream = new ReadableStream({
     start(controller) {
-      for (const chunk of decode(content)) controller.enqueue(chunk);
+      for (const chunk of chunks) controller.enqueue(chunk);
       controller.close();
     },
   });
-  for await (const latest of readUIMessageStream({ message, stream })) message = latest;
-  return { id, role, metadata: { ...message.metadata, ...metadataOf(row) }, parts: message.parts.map((part) => settled(part, row)) };
+  for await (const latest of readUIMessageStream({ message, stream, terminateOnError: isStrict })) message = latest;
+  const parts = message.parts.map((part) => settled(part.approval ? decided(part, approvals[part.approval.id]) : part, row.status));
+  return { id, role, metadata: { ...message.metadata, ...metadataOf(row) }, parts };
 }
 
-/** Applies to a part what no chunk says: the users' decisions, and that a reply has ended early. */
-function settled(part, { decisions, status }) {
-  if (!isToolUIPart(part)) return part.state === "streaming" ? { ...part, state: "done" } : part;
-  const decision = decisions.find(({ id }) => id === part.approval?.id);
-  if (decision) {
-    const state = part.state === "approval-requested" ? "approval-responded" : part.state;
-    part = { ...part, state, approval: { ...part.approval, approved: decision.approved, reason: decision.reason || undefined } };
+/**
+ * Replaces the id of each approval request with its index in `approvals`, which holds the id and the user's decision.
+ *
+ * A worker may use an id again, so a decision belongs only to the first request with its id that has no response yet.
+ */
+function withNumberedApprovals(chunks, decisions) {
+  const approvals = [];
+  const numbered = chunks.map((chunk) => {
+    if (chunk.type === "tool-approval-request") approvals.push({ id: chunk.approvalId });
+    const index = approvals.findLastIndex(({ id }) => id === chunk.approvalId);
+    if (index < 0) return chunk;
+    approvals[index].isAnswered = chunk.type === "tool-approval-response";
+    return { ...chunk, approvalId: `${index}` };
+  });
+  for (const decision of decisions) {
+    const open = approvals.find(({ id, isAnswered }) => id === decision.id && !isAnswered);
+    if (open) Object.assign(open, { isAnswered: true, response: { approved: decision.approved, reason: decision.reason || undefined } });
   }
-  const isInterrupted = (status === "stopped" || status === "failed") && !part.state.startsWith("output-");
-  if (!isInterrupted) return part;
-  return { ...part, state: "output-error", input: part.input ?? {}, errorText: "The tool call was interrupted.", approval: undefined };
+  return { chunks: numbered, approvals };
+}
+
+function decided(part, { id, response }) {
+  const state = response && part.state === "approval-requested" ? "approval-responded" : part.state;
+  return { ...part, state, approval: { ...part.approval, id, ...response } };
+}
+
+/** Closes a part that its reply left open. Otherwise a later reply could run an approved call that was stopped. */
+function settled(part, status) {
+  if (!isToolUIPart(part)) return part.state === "streaming" ? { ...part, state: "done" } : part;
+  const hasResult = part.state.startsWith("output-") && !part.preliminary;
+  if (hasResult || status === "streaming" || status === "done") return part;
+  const { approval, output, preliminary, rawInput, ...call } = part;
+  return { ...call, state: "output-error", input: part.input ?? {}, errorText: "The tool call was interrupted." };
 }

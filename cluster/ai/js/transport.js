@@ -1,18 +1,27 @@
 // A transport for the AI SDK's `useChat`, backed by a chat document: `import { mootTransport } from "moot-client/ai"`.
 
-import { conversation, decode, metadataOf } from "./messages.js";
+import { isToolUIPart } from "ai";
+
+import { decode } from "./chunks.js";
+import { conversation, messageOf, metadataOf } from "./messages.js";
 
 export { conversation };
 
 /** How often `follow` checks whether the chat's own request has ended, for which the AI SDK has no public event. */
 const POLL_MS = 25;
+const pause = () => new Promise((resolve) => setTimeout(resolve, POLL_MS));
 
 export const mootTransport = (document) => new MootTransport(document);
 
 class MootTransport {
   resumeStreamIsReplay = true;
   #document;
-  #followers = 0;
+  /** For each following chat, a function that shows the document's messages again. */
+  #followers = new Set();
+  /** For each open stream, a function that ends it. */
+  #streams = new Set();
+  /** The `error` of the last request, if it failed while a chat was following, and the user's `unsent` message. */
+  #failure;
   /** The last attempt whose failure this transport has reported. */
   #reported = 0;
 
@@ -21,22 +30,31 @@ class MootTransport {
   }
 
   async sendMessages({ trigger, messages, abortSignal }) {
-    const last = messages.at(-1);
+    const last = messages.at(-1), isRetry = last.id === this.#failure?.unsent?.id;
+    const isNew = last.role === "user" && (trigger !== "regenerate-message" || isRetry);
     let reply;
-    if (trigger === "regenerate-message") reply = await this.#document.send("regenerate", { after: last.id });
-    else if (last.role === "user") reply = await this.#document.send("say", { id: last.id, text: textOf(last) });
-    else reply = await this.#decide(last);
+    this.#failure = undefined;
+    try {
+      if (isNew) reply = await this.#document.send("say", { id: last.id, text: textOf(last) });
+      else if (trigger === "regenerate-message") reply = await this.#document.send("regenerate", { after: last.id });
+      else reply = await this.#decide(last);
+    } catch (error) {
+      await this.#fail(error, isNew ? last : undefined);
+      throw error;
+    }
     const stop = () => this.#document.send("stop_reply", { id: reply.id }).catch(console.error);
     if (abortSignal?.aborted) stop();
     else abortSignal?.addEventListener("abort", stop);
-    return this.#stream(reply);
+    return this.#stream({ known: 0, ...reply });
   }
 
   /** Aborting this stream does not stop the reply, because the AI SDK also aborts it to resume again. */
   async reconnectToStream() {
+    const earlier = this.#failure;
     const view = await this.#document.read().catch((error) => {
       if (error.reason !== "UNKNOWN_DOCUMENT") throw error;
     });
+    if (this.#failure && this.#failure !== earlier) throw this.#failure.error; // any result would clear the chat's error
     return view && this.#isResumable(view) ? this.#stream({ id: view.reply, attempt: view.reply_attempt }) : null;
   }
 
@@ -45,31 +63,38 @@ class MootTransport {
   };
 
   follow(chat) {
-    const isBusy = () => chat.status === "submitted" || chat.status === "streaming";
+    const isBusy = () => chat.status === "submitted" || chat.status === "streaming" || this.#failure?.isPending;
+    // A stream would clear the error of the user's request, so while the chat has that error, each batch replaces its messages.
+    const hasFailure = () => this.#failure !== undefined && chat.error === this.#failure.error;
     let shown, isRunning = false, isFollowing = true;
-    const isShown = (view) => view?.reply === undefined || (view.messages === shown?.messages && view.reply_attempt === shown.reply_attempt);
+    const isShown = (view) =>
+      view?.reply === undefined ||
+      (view.messages === shown?.messages && view.reply_attempt === shown.reply_attempt && (!shown.isStatic || view.reply_chunks === shown.reply_chunks));
     const show = async (view) => {
-      const messages = await conversation(view);
-      if (!isFollowing || isBusy() || view.messages !== this.#document.view?.messages) return;
-      shown = view;
-      chat.messages = messages;
-      if (this.#isResumable(view)) await chat.resumeStream();
+      const isStatic = hasFailure(), messages = await conversation(isStatic ? withBatches(view) : view);
+      if (!isFollowing || isBusy() || view.messages !== this.#document.view?.messages || isStatic !== hasFailure()) return;
+      const unsent = isStatic && this.#failure.unsent;
+      shown = { ...view, isStatic };
+      chat.messages = unsent && !view.messages[unsent.id] ? [...messages, unsent] : messages;
+      if (!isStatic && this.#isResumable(view)) await chat.resumeStream();
     };
     const catchUp = async () => {
       if (isRunning) return;
       isRunning = true;
       try {
-        while (isFollowing && !isShown(this.#document.view)) {
-          await (isBusy() ? new Promise((resolve) => setTimeout(resolve, POLL_MS)) : show(this.#document.view));
-        }
+        while (isFollowing && !isShown(this.#document.view)) await (isBusy() ? pause() : show(this.#document.view));
       } finally {
         isRunning = false;
       }
     };
-    this.#followers++;
+    const refresh = () => {
+      shown = undefined;
+      catchUp();
+    };
+    this.#followers.add(refresh);
     const unsubscribe = this.#document.subscribe(catchUp);
     return () => {
-      if (isFollowing) this.#followers--;
+      this.#followers.delete(refresh);
       isFollowing = false;
       unsubscribe();
     };
@@ -80,24 +105,39 @@ class MootTransport {
     return status === "streaming" || (status === "failed" && view.reply_attempt !== this.#reported);
   }
 
-  /** Sends the user's decisions on tool calls. Returns the reply that they continue. */
-  async #decide(message) {
-    const view = await this.#document.read();
-    const decided = message.parts.filter(({ state, approval }) => state === "approval-responded" && view.approvals.includes(approval.id));
-    let reply;
-    for (const { approval: { id, approved, reason = "" } } of decided) {
-      reply = await this.#document.send("decide", { approval: id, approved, reason });
-    }
-    if (!reply) throw new Error("The reply cannot continue: it has no open tool approval, or needs further decisions.");
-    return { ...reply, known: view.messages[reply.id].content.length };
+  /** Prepares following chats for the error of a request: their streams end first, and they restore the messages that it removed. */
+  async #fail(error, unsent) {
+    if (this.#followers.size === 0) return;
+    const failure = (this.#failure = { error, unsent, isPending: true });
+    for (const end of this.#streams) end();
+    await pause();
+    for (const refresh of this.#followers) refresh();
+    failure.isPending = false;
   }
 
-  /** Returns the chunks of a reply, from this attempt or a later one. known: the length of the content that the chat already has. */
-  #stream({ id, attempt, known = 0 }) {
+  /** Sends the user's decisions on those calls that still wait exactly as the chat shows them. Returns the reply that they continue. */
+  async #decide(message) {
+    const view = await this.#document.read(), row = view.messages[view.reply];
+    const stored = message.id === view.reply && view.approvals.length > 0 ? (await messageOf(row)).parts.filter(isToolUIPart) : [];
+    let reply;
+    for (const [index, part] of message.parts.filter(isToolUIPart).entries()) {
+      if (part.state !== "approval-responded" || stored[index]?.state !== "approval-requested" || callOf(part) !== callOf(stored[index])) continue;
+      const { id: approval, approved, reason = "" } = part.approval, decision = { approval, approved, reason };
+      reply = await this.#document.send("decide", { ...decision, attempt: view.reply_attempt }).catch((error) => {
+        if (error.details?.parameters !== "other") throw error;
+        return this.#document.send("decide", decision); // the base of release 0.5 has no parameter `attempt`
+      });
+    }
+    if (!reply) throw new Error("The reply cannot continue: it has no open tool approval, or needs further decisions.");
+    return { ...reply, known: row.content.length };
+  }
+
+  /** Returns the chunks of a reply, from this attempt or a later one. known: for the chat's own request, the length of the content that it has. */
+  #stream({ id, attempt, known }) {
     const document = this.#document, earlierError = document.error;
-    let unsubscribe, batches, isOpen = true;
+    let unsubscribe, close, batches;
     const leave = () => {
-      isOpen = false;
+      this.#streams.delete(close);
       queueMicrotask(() => unsubscribe());
     };
     const update = (controller, view) => {
@@ -110,8 +150,7 @@ class MootTransport {
           controller.enqueue({ type: "message-metadata", messageMetadata: metadataOf(row) });
         }
         if (errorText) controller.enqueue({ type: "error", errorText }); // `controller.error` would discard the queued chunks
-        controller.close();
-        leave();
+        close();
       };
       if (document.error && document.error !== earlierError) return end(document.error.message);
       if (!view || view.reply_attempt < attempt) return;
@@ -119,25 +158,41 @@ class MootTransport {
       const isStreaming = row.status === "streaming";
       if (batches === undefined) {
         if (isStreaming && view.reply_chunks.length === 0) return;
+        // Once a reply has ended, its content replaces the batches. Only they have the transient data parts that the asker expects.
+        const isReplayed = !isStreaming && known !== undefined && view.reply_attempt === attempt && view.reply_chunks.length > 0;
         attempt = view.reply_attempt;
-        batches = isStreaming ? 0 : view.reply_chunks.length; // once a reply has ended, its content includes them
+        batches = isStreaming || isReplayed ? 0 : view.reply_chunks.length;
         controller.enqueue({ type: "start", messageId: id, messageMetadata: metadataOf(row) });
-        enqueue(row.content.slice(known));
+        if (!isReplayed) enqueue(row.content.slice(known));
       }
       // A stream cannot retract chunks, so a new attempt needs a new stream, which `follow` opens.
-      if (view.reply_attempt !== attempt) return end(this.#followers > 0 ? "" : "The reply was restarted. Resume the stream.");
+      if (view.reply_attempt !== attempt) return end(this.#followers.size > 0 ? "" : "The reply was restarted. Resume the stream.");
       while (batches < view.reply_chunks.length) enqueue(view.reply_chunks[batches++]);
       if (isStreaming) return;
       this.#reported = attempt;
       end(row.error);
     };
     return new ReadableStream({
-      start(controller) {
-        unsubscribe = document.subscribe((view) => isOpen && update(controller, view));
+      start: (controller) => {
+        close = () => {
+          controller.close();
+          leave();
+        };
+        this.#streams.add(close);
+        unsubscribe = document.subscribe((view) => this.#streams.has(close) && update(controller, view));
       },
       cancel: leave,
     });
   }
+}
+
+const callOf = ({ type, toolName, toolCallId, input, approval }) => JSON.stringify([type, toolName, toolCallId, input, approval.id]);
+
+/** Returns a view whose last reply includes the batches that have been streamed so far. */
+function withBatches(view) {
+  const row = view.messages[view.reply];
+  if (row?.status !== "streaming") return view;
+  return { ...view, messages: { ...view.messages, [row.id]: { ...row, content: row.content + view.reply_chunks.join("") } } };
 }
 
 function textOf({ parts }) {

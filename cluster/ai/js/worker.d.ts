@@ -1,6 +1,6 @@
 // Type declarations for "moot-client/ai/worker".
 
-import type { ModelMessage, UIMessageChunk } from "ai";
+import type { ModelMessage, ToolSet, UIMessageChunk } from "ai";
 import type { ChatHandle, MootMessage } from "./transport.js";
 
 export interface ReplyRequest {
@@ -17,10 +17,11 @@ export type ReplyOutput = { toUIMessageStream(): AsyncIterable<UIMessageChunk> }
 
 /**
  * Writes the reply that a chat document has asked for, and resolves to whether this call completed it. `generate` is not called if
- * another worker is writing the reply. An `error` chunk fails the reply with its text. An exception fails the reply with a generic
- * message, and propagates.
+ * another worker is writing the reply. An `error` chunk fails the reply with its text, and an `abort` chunk stops it. An exception
+ * fails the reply with a generic message, and propagates. Pass the `tools`, so that their `toModelOutput` applies to earlier results too.
  */
 export declare function replyWith(
   ask: { document: ChatHandle; signal: AbortSignal },
   generate: (request: ReplyRequest) => ReplyOutput | PromiseLike<ReplyOutput>,
+  options?: { tools?: ToolSet },
 ): Promise<boolean>;

@@ -1,60 +1,92 @@
 // Streams a model's output into a chat document, under the document's lease: `import { replyWith } from "moot-client/ai/worker"`.
+//
+// replies.py is its equivalent in Python.
 
 import { convertToModelMessages } from "ai";
 
-import { conversation, encode } from "./messages.js";
+import { compact, encode } from "./chunks.js";
+import { conversation, messageOf } from "./messages.js";
 
 /** The minimum interval between two writes. Chunks that arrive in between share one. */
 const BATCH_MS = 50;
+/** A write has at most this size, or a single chunk, so that a burst stays below the limit on a message's payload. */
+const BATCH_BYTES_MAX = 64 * 1024;
 /** The interval at which the lease is renewed while the model is silent. It also bounds the delay of a stop. */
 const HEARTBEAT_MS = 1000;
+/** The document's limit on a reply. The document can apply it only at the end, so the worker stops the model earlier. */
+const MESSAGE_BYTES_MAX = 512 * 1024;
+const TOO_LONG = "The reply is too long.";
 /** What viewers see of an exception, whose message may hold secrets. */
 const HIDDEN_ERROR = "An error occurred.";
 
-export async function replyWith({ document, signal }, generate) {
+const bytesOf = (chunks) => new TextEncoder().encode(encode(chunks)).length;
+const storedForm = (chunks) => compact(chunks.filter(({ transient }) => !transient));
+
+export async function replyWith({ document, signal }, generate, { tools } = {}) {
   const attempt = await document.send("claim_reply");
   if (!attempt) return false;
   const send = (channel, parameters) => document.send(channel, { attempt, ...parameters });
-  const stopped = new AbortController(), chunks = [];
-  let isDone = false;
-  const produced = produce(document, generate, stopped.signal, chunks).finally(() => (isDone = true));
+  const stopped = new AbortController(), arrived = [];
+  let row, stored = [], isDone = false;
+
+  /** Collects the model's output. Returns the error with which it ended early, which is empty if it was aborted. */
+  async function produce() {
+    const view = await document.read(), uiMessages = await conversation(view);
+    row = view.messages[view.reply];
+    const messages = (await convertToModelMessages(uiMessages, { tools, ignoreIncompleteToolCalls: true })).filter(hasContent);
+    const output = await generate({ messages, uiMessages, abortSignal: stopped.signal });
+    for await (const chunk of output.toUIMessageStream?.({ onError: () => HIDDEN_ERROR }) ?? output) {
+      if (chunk.type === "error") return chunk.errorText || HIDDEN_ERROR;
+      if (chunk.type === "abort" || stopped.signal.aborted) return "";
+      arrived.push(JSON.parse(JSON.stringify(chunk))); // the generator may change its objects later
+    }
+  }
+
+  /** Ends the reply early, unless the document has done so, and replaces the batches that the document kept with their stored form. */
+  async function abandon(error) {
+    stopped.abort();
+    if (error !== undefined) await send("fail_reply", { error });
+    await send("finish_reply", { compacted: encode(stored), approvals: [] });
+    return false;
+  }
+
+  const produced = produce().finally(() => (isDone = true));
   produced.catch(() => {}); // awaited below, unless the reply is stopped first
   try {
-    for (let sent = 0, silentMs = 0, isLast = false; !isLast; ) {
+    for (let waiting = [], silentMs = 0; !isDone || arrived.length + waiting.length > 0; ) {
       await new Promise((resolve) => setTimeout(resolve, BATCH_MS));
       if (signal.aborted) return false; // the lease will expire, and another attempt will begin
-      isLast = isDone;
+      waiting = compact(waiting.concat(arrived.splice(0)));
       silentMs += BATCH_MS;
-      if (sent === chunks.length && silentMs < HEARTBEAT_MS) continue;
-      const batch = chunks.slice(sent);
-      sent = chunks.length;
+      if (waiting.length === 0 && silentMs < HEARTBEAT_MS) continue;
       silentMs = 0;
-      if (!(await send("append_reply", { chunks: encode(batch) }))) return false;
+      const batch = takeBatch(waiting), longer = storedForm(stored.concat(batch));
+      if (Math.max(bytesOf(batch), bytesOf(longer)) > MESSAGE_BYTES_MAX) return await abandon(TOO_LONG);
+      const isAccepted = await send("append_reply", { chunks: encode(batch) });
+      if (isAccepted || batch.some(({ toolCallId }) => toolCallId)) stored = longer; // a tool may have run since the stop
+      if (!isAccepted) return await abandon();
     }
     const error = await produced;
-    if (error !== undefined) {
-      await send("fail_reply", { error });
-      return false;
-    }
-    const approvals = chunks.filter(({ type }) => type === "tool-approval-request").map(({ approvalId }) => approvalId);
-    return await send("finish_reply", { compacted: encode(chunks), approvals });
+    if (error !== undefined) return await abandon(error);
+    const compacted = encode(stored), { parts } = await messageOf({ ...row, content: row.content + compacted }, { isStrict: true });
+    const approvals = parts.filter(({ state }) => state === "approval-requested").map(({ approval }) => approval.id);
+    return await send("finish_reply", { compacted, approvals });
   } catch (error) {
-    stopped.abort();
-    await send("fail_reply", { error: HIDDEN_ERROR });
+    await abandon(HIDDEN_ERROR);
     throw error;
   } finally {
     stopped.abort();
   }
 }
 
-/** Appends a model's output to `chunks`. Returns the text of an error chunk, if there is one. */
-async function produce(document, generate, abortSignal, chunks) {
-  const uiMessages = await conversation(await document.read());
-  const messages = await convertToModelMessages(uiMessages, { ignoreIncompleteToolCalls: true });
-  const output = await generate({ messages, uiMessages, abortSignal });
-  for await (const chunk of output.toUIMessageStream?.({ onError: () => HIDDEN_ERROR }) ?? output) {
-    if (chunk.type === "error") return chunk.errorText || HIDDEN_ERROR;
-    if (abortSignal.aborted) break;
-    chunks.push(chunk);
-  }
+/** Removes the chunks of the next write from `waiting`, and returns them. */
+function takeBatch(waiting) {
+  let bytes = 0;
+  const excess = waiting.findIndex((chunk) => (bytes += bytesOf([chunk])) > BATCH_BYTES_MAX);
+  return waiting.splice(0, excess < 0 ? waiting.length : Math.max(excess, 1));
+}
+
+/** Model APIs reject an assistant's message that is empty or has only reasoning, which an interrupted step leaves behind. */
+function hasContent({ role, content }) {
+  return role !== "assistant" || content.some(({ type, text }) => (type === "text" ? text.trim() : !type.startsWith("reasoning")));
 }
