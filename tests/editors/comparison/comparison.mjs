@@ -12,6 +12,8 @@ const SHOWN_LENGTH_MAX = 700;
 
 export class Difference extends Error {}
 
+const comparable = (messages) => intended.anonymous(intended.withoutEmpty(messages));
+
 export async function promptOf(uiMessages, { tools }) {
   return intended.withContent(await convertToModelMessages(uiMessages, { tools, ignoreIncompleteToolCalls: true }));
 }
@@ -19,7 +21,7 @@ export async function promptOf(uiMessages, { tools }) {
 /** Returns the page of an application without Moot. */
 function directPage(agent, isPython) {
   async function sendMessages({ messages, abortSignal }) {
-    const history = page.normalized(messages), uiMessages = isPython ? intended.wellFormed(intended.withContent(history)) : history;
+    const history = page.closed(messages), uiMessages = isPython ? intended.wellFormed(intended.withContent(history)) : history;
     return agent.generate({ messages: await promptOf(uiMessages, agent), uiMessages, abortSignal }).toUIMessageStream({ onError: intended.onError });
   }
   // After a timeout in an approved call, the SDK alone would repeat the request without end.
@@ -49,14 +51,14 @@ export async function compare({ follows, turns }, { room, agents, isPython, log 
       for (const agent of Object.values(agents)) agent.begin(turn);
       await Promise.all([direct.play(turn), moot.play(turn)]);
 
-      const expected = intended.anonymous(direct.normalized(direct.chat.messages));
+      const expected = comparable(direct.closed(direct.chat.messages));
       same("prompts that the model rejected", [], agents.moot.rejected);
       same("prompts", agents.direct.prompts, agents.moot.prompts);
-      same("worker's histories", agents.direct.histories.map(intended.anonymous), agents.moot.histories.map(intended.anonymous));
+      same("worker's histories", agents.direct.histories.map(comparable), agents.moot.histories.map(comparable));
       same("executed calls", agents.direct.executed, agents.moot.executed);
-      same("stored messages", expected, intended.anonymous(await conversation(view)));
+      same("stored messages", expected, comparable(await conversation(view)));
       same("stored status", direct.outcome, view.messages[view.reply].status);
-      same("page's messages", expected, intended.anonymous(moot.normalized(moot.chat.messages)));
+      same("page's messages", expected, comparable(moot.closed(moot.chat.messages)));
       same("page's status", [direct.chat.status, direct.chat.error && intended.onError()], [moot.chat.status, moot.chat.error?.message]);
       same("transient data", direct.transient, moot.transient);
     }

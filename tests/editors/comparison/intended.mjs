@@ -18,7 +18,7 @@ export function closed(messages, cutOff) {
   return messages.map((message) => (cutOff.has(message.id) ? { ...message, parts: message.parts.map(close) } : message));
 }
 
-/** A step or reply without parts is not stored. */
+/** A reply without parts, or a last step without any, may be absent. In the SDK, that depends on which chunk came last. */
 export function withoutEmpty(messages) {
   const trimmed = (parts) => parts.slice(0, parts.findLastIndex(({ type }) => type !== "step-start") + 1);
   return messages.map((message) => ({ ...message, parts: trimmed(message.parts) })).filter(({ parts }) => parts.length > 0);

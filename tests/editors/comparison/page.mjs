@@ -4,7 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { Chat } from "@ai-sdk/react";
 
-import { closed, withoutEmpty } from "./intended.mjs";
+import { closed } from "./intended.mjs";
 import { HELD } from "./scenario.mjs";
 
 const POLL_MS = 10;
@@ -32,8 +32,8 @@ export class Page {
     return this.chat.error ? "failed" : this.agent.ending ? "stopped" : "done";
   }
 
-  normalized(messages) {
-    return withoutEmpty(closed(messages, this.#cutOff));
+  closed(messages) {
+    return closed(messages, this.#cutOff);
   }
 
   async play({ action, text, steps }) {
