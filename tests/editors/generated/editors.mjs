@@ -49,7 +49,8 @@ class Editor {
     if (keepsCopy && this.doc) Y.applyUpdate(doc, Y.encodeStateAsUpdate(this.doc));
     this.doc = doc;
     this.entered = [];
-    this.history = new Y.UndoManager([doc.getText("text"), doc.getXmlFragment("xml"), doc.getMap("map")], { captureTimeout: 0, trackedOrigins: new Set([this]) });
+    const undoable = [doc.getText("text"), doc.getXmlFragment("xml"), doc.getMap("map")];
+    this.history = new Y.UndoManager(undoable, { captureTimeout: 0, trackedOrigins: new Set([this]) });
     doc.on("update", (update, origin) => {
       const { oracle, steps } = this.session;
       if (origin === null) oracle.recordCleanup(update);

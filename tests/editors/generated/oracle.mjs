@@ -47,7 +47,8 @@ export class Oracle {
     const deleted = Y.createDeleteSetFromStructStore(store).clients;
     const isInserted = ({ id, length }) => id.clock + length <= Y.getState(store, id.client);
     const isDeleted = (client, { clock, len }) => deleted.get(client)?.some((range) => range.clock <= clock && clock + len <= range.clock + range.len);
-    const has = ({ structs, ds }) => structs.every(isInserted) && [...ds.clients].every(([client, ranges]) => ranges.every((range) => isDeleted(client, range)));
+    const has = ({ structs, ds }) => structs.every(isInserted)
+      && [...ds.clients].every(([client, ranges]) => ranges.every((range) => isDeleted(client, range)));
     return new Set(this.#edits.filter(has));
   }
 

@@ -347,7 +347,7 @@ export class Session {
 
   /** The content of a view, or undefined if a compaction has removed one of its files. */
   async #load({ snapshot, updates }) {
-    const bytesOf = async ({ file, data }) => (file ? new Uint8Array(await (await this.#download(file)).arrayBuffer()) : new Uint8Array(Buffer.from(data, "base64")));
+    const bytesOf = async ({ file, data }) => (file ? await this.#download(file) : new Uint8Array(Buffer.from(data, "base64")));
     try {
       return docOf(await Promise.all([...(snapshot ? [{ file: snapshot }] : []), ...Object.values(updates)].map(bytesOf)));
     } catch (error) {
@@ -356,7 +356,7 @@ export class Session {
   }
 
   async #download(file) {
-    if (!this.#files.has(file.hash)) this.#files.set(file.hash, await this.remote.blob(file));
+    if (!this.#files.has(file.hash)) this.#files.set(file.hash, new Uint8Array(await (await this.remote.blob(file)).arrayBuffer()));
     return this.#files.get(file.hash);
   }
 }
