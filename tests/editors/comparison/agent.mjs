@@ -7,7 +7,7 @@ import { dynamicTool, streamText, tool } from "ai";
 import { z } from "zod";
 
 import { provider } from "./model.mjs";
-import { HELD } from "./scenario.mjs";
+import { HELD, pieces } from "./scenario.mjs";
 
 const inputSchema = z.looseObject({});
 /** Version 6 ignores this option, and its scenarios do not call these tools. */
@@ -22,8 +22,9 @@ export class Agent {
   /** Tools wait for the end of the model's response, so that their results do not race with a fault. */
   #responded;
 
-  constructor(modelUrl) {
-    this.modelUrl = modelUrl;
+  /** inputPiece: the length of the deltas in which it passes on a tool's input. */
+  constructor(modelUrl, inputPiece) {
+    Object.assign(this, { modelUrl, inputPiece });
     const returning = (result) => (input, options) => this.#execute(options, () => result(input));
     const execute = returning((input) => ({ found: input.value, secret: "s3cret" }));
     this.tools = {
@@ -77,18 +78,21 @@ export class Agent {
     return { toUIMessageStream: (options) => ReadableStream.from(this.#chunks(result.toUIMessageStream({ ...options, sendSources: true }), timer)) };
   }
 
-  /** Unpacks the application's own chunks, and causes a timeout or a disconnect at its place. The page causes a stop. */
+  /** Unpacks the application's own chunks. */
   async *#chunks(stream, timer) {
     for await (let chunk of stream) {
       if (chunk.sourceId === "carrier") chunk = JSON.parse(chunk.title);
-      if (chunk.type !== HELD.type && chunk.output?.type !== HELD.type) {
-        yield chunk;
-        continue;
-      }
-      this.ending = this.turn.fault.kind;
-      if (this.ending === "stop") yield HELD;
-      else if (this.ending === "timeout") timer.abort(new DOMException("The operation timed out.", "TimeoutError"));
-      else this.disconnect();
+      if (chunk.type === HELD.type || chunk.output?.type === HELD.type) yield* this.#cutOff(timer);
+      else if (chunk.type !== "tool-input-delta") yield chunk;
+      else yield* pieces(chunk.inputTextDelta, this.inputPiece).map((inputTextDelta) => ({ ...chunk, inputTextDelta }));
     }
+  }
+
+  /** Causes the turn's fault. The page causes a stop, once it has received every chunk. */
+  *#cutOff(timer) {
+    this.ending = this.turn.fault.kind;
+    if (this.ending === "stop") yield HELD;
+    else if (this.ending === "timeout") timer.abort(new DOMException("The operation timed out.", "TimeoutError"));
+    else this.disconnect();
   }
 }

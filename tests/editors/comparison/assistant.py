@@ -9,7 +9,7 @@ from cluster.workers import Ask, worker
 
 ASSISTANT = "assistant@service"
 LINE_BYTES_MAX = 1 << 20
-FRAMING = ("start", "start-step", "text-start", "text-end", "finish-step", "finish")
+FRAMING = ("start", "start-step", "text-end", "finish-step", "finish")
 """The chunks that a worker omits if it yields strings."""
 
 
@@ -39,8 +39,10 @@ def workers(relay_port):
         async def generate(messages):
             prompt = [{"role": each["role"], "content": text_of(each)} for each in messages]
             async for chunk in chunks(ask, uiMessages=messages, prompt=prompt):
-                if chunk["type"] not in FRAMING:
-                    yield chunk["delta"] if chunk["type"] == "text-delta" else chunk
+                if chunk["type"] in ("text-start", "text-delta"):
+                    yield chunk.get("delta", "")
+                elif chunk["type"] not in FRAMING:
+                    yield chunk
 
         return await reply(ask, generate)
 

@@ -12,6 +12,7 @@ const SHOWN_LENGTH_MAX = 700;
 
 export class Difference extends Error {}
 
+const statusOf = ({ id, metadata }) => [id, metadata?.status];
 const comparable = (messages) => intended.anonymous(intended.withoutEmpty(messages));
 
 export async function promptOf(uiMessages, { tools }) {
@@ -21,7 +22,7 @@ export async function promptOf(uiMessages, { tools }) {
 /** Returns the page of an application without Moot. */
 function directPage(agent, isPython) {
   async function sendMessages({ messages, abortSignal }) {
-    const history = page.closed(messages), uiMessages = isPython ? intended.wellFormed(intended.withContent(history)) : history;
+    const uiMessages = isPython ? intended.withContent(page.closed(intended.inPython(messages))) : page.closed(messages);
     return agent.generate({ messages: await promptOf(uiMessages, agent), uiMessages, abortSignal }).toUIMessageStream({ onError: intended.onError });
   }
   // After a timeout in an approved call, the SDK alone would repeat the request without end.
@@ -35,10 +36,15 @@ function directPage(agent, isPython) {
  * agents: the `direct` one, and the one that `moot` calls for the asks of `room`.
  * log: called with a description of each turn.
  */
-export async function compare({ follows, turns }, { room, agents, isPython, log }) {
+export async function compare({ follows, stopper, turns }, { room, agents, isPython, log }) {
   let view;
-  const transport = mootTransport(room), hasEnded = async () => (view = await room.read()).messages[view.reply].status !== "streaming";
-  const direct = directPage(agents.direct, isPython), moot = new Page(agents.moot, { transport, sendAutomaticallyWhen }, hasEnded);
+  async function hasEnded() {
+    view = await room.read();
+    if (view.messages[view.reply].status === "streaming") return false;
+    return !follows || isDeepStrictEqual(moot.chat.messages.map(statusOf), (await conversation(view)).map(statusOf));
+  }
+  const transport = mootTransport(room), direct = directPage(agents.direct, isPython);
+  const moot = new Page(agents.moot, { transport, sendAutomaticallyWhen, hasEnded, stopper: { transport }[stopper] });
   const unfollow = follows && transport.follow(moot.chat);
   try {
     for (let turn of turns) {

@@ -29,9 +29,14 @@ const isSaid = (part) => (part.type === "text" ? part.text.trim() !== "" : part.
 /** A Python worker's history, and any worker's prompt, omits the assistant's messages that have no text, file or tool call. */
 export const withContent = (messages) => messages.filter(({ role, parts, content }) => role !== "assistant" || (parts ?? content).some(isSaid));
 
-/** A Python worker's history has U+FFFD in place of half a character, at which a reply was cut off. */
-export function wellFormed(messages) {
-  return messages.map((message) => ({ ...message, parts: message.parts.map((part) => (part.text ? { ...part, text: part.text.toWellFormed() } : part)) }));
+/** A Python worker's history has no partial input or half of a character, a `reason` in each decision, and no `rawInput`. */
+export function inPython(messages) {
+  const converted = ({ rawInput, ...part }) => {
+    if (part.text) part.text = part.text.toWellFormed();
+    if (part.approval?.approved !== undefined && !part.approval.isAutomatic) part.approval = { ...part.approval, reason: part.approval.reason ?? "" };
+    return { ...part, input: part.state === "input-streaming" ? {} : (part.input ?? rawInput) };
+  };
+  return messages.map((message) => ({ ...message, parts: message.parts.map(converted) }));
 }
 
 /** The text of a tool's exception is hidden. This is an option of `toUIMessageStream`. */

@@ -14,10 +14,10 @@ const HANG_MS = 60_000;
 export class Page {
   #cutOff = new Set();
 
-  /** options: those of the chat. hasEnded: says whether the reply has also ended outside the page. */
-  constructor(agent, options, hasEnded = () => true) {
+  /** hasEnded: says whether the reply has ended beyond the chat's own request. stopper: what to call `stop` on, if not the chat. */
+  constructor(agent, { hasEnded = () => true, stopper, ...options }) {
     const onData = (part) => {
-      if (part.type === HELD.type) this.chat.stop();
+      if (part.type === HELD.type) (stopper ?? this.chat).stop();
       else if (part.transient) this.transient.push(part);
     };
     Object.assign(this, { agent, hasEnded, chat: new Chat({ ...options, onData }) });

@@ -13,6 +13,8 @@ import { lineOf, listen, respond } from "./model.mjs";
 import { scenarioOf } from "./scenario.mjs";
 
 const ASSISTANT = "assistant@service";
+/** Models stream a tool's input in tokens. The SDK alone parses it again after each, which takes a minute for a large one. */
+const INPUT_PIECE = { moot: 4, direct: 10_000 };
 const { url, version, scenarios, atOnce } = JSON.parse(process.argv[2]);
 globalThis.AI_SDK_LOG_WARNINGS = false;
 
@@ -20,8 +22,8 @@ globalThis.AI_SDK_LOG_WARNINGS = false;
 const agents = new Map();
 const modelPort = await listen((name, prompt, response) => respond(agents.get(name), prompt, response));
 
-function agentNamed(name) {
-  agents.set(name, new Agent(`http://127.0.0.1:${modelPort}/${name}`));
+function agentNamed(name, inputPiece) {
+  agents.set(name, new Agent(`http://127.0.0.1:${modelPort}/${name}`, inputPiece));
   return agents.get(name);
 }
 
@@ -51,7 +53,7 @@ async function work() {
   while (scenarios.length > 0) {
     const { seed, space } = scenarios.shift(), key = `${space}-${seed}`, turns = [];
     const scenario = scenarioOf(seed, { version, isPlain: space === "python_text" });
-    const sides = { direct: agentNamed(`direct-${key}`), moot: agentNamed(key) };
+    const sides = { direct: agentNamed(`direct-${key}`, INPUT_PIECE.direct), moot: agentNamed(key, INPUT_PIECE.moot) };
     const room = client.document(`${space}/${key}`), isPython = space !== "typescript";
     const difference = await compare(scenario, { room, agents: sides, isPython, log: (turn) => turns.push(turn) })
       .catch((error) => (error instanceof Difference ? error.message : error.stack));

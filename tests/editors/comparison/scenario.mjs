@@ -13,7 +13,8 @@ export const carrying = (chunk) => ({ type: "source", sourceType: "url", id: "ca
 export const HELD = { type: "data-held", data: null, transient: true };
 
 /**
- * Returns `{ follows, turns }`. A turn has an `action`, the model's `steps`, and perhaps a `fault`.
+ * Returns whether the page `follows` the document, the `stopper` whose `stop` it calls, and the `turns`. A turn has an
+ * `action`, the model's `steps`, and perhaps a `fault`.
  *
  * isPlain: whether the model writes only text, for a worker that yields strings.
  */
@@ -43,7 +44,7 @@ class Generator {
   metadata = () => (!this.isPlain && this.oneIn(3) ? { providerMetadata: { mock: { signature: `s${this.#ids++}` } } } : {});
 
   scenario() {
-    return { follows: this.oneIn(2), turns: this.several(2, 4, (index) => this.turn(index)) };
+    return { follows: this.oneIn(2), stopper: this.oneOf(["chat", "transport"]), turns: this.several(2, 4, (index) => this.turn(index)) };
   }
 
   turn(index) {
@@ -116,10 +117,9 @@ class Generator {
   }
 
   partsOf({ id, name: toolName }) {
-    const isLarge = this.oneIn(25), value = isLarge ? "tea ".repeat(7000) : this.oneOf(VALUES);
+    const isLarge = this.oneIn(40), value = isLarge ? "tea ".repeat(7000) : this.oneOf(VALUES);
     const input = this.oneIn(15) ? '{"value": ' : JSON.stringify({ value, note: this.words() });
-    // The SDK parses the whole input again after each piece, so a large input rarely comes in tokens.
-    const deltas = pieces(input, isLarge && !this.oneIn(20) ? 2000 : 4 + this.below(isLarge ? 1 : 20));
+    const deltas = pieces(input, isLarge ? 10_000 : 4 + this.below(20));
     const flags = toolName === "search" ? { providerExecuted: true } : {};
     const streamed = [
       { type: "tool-input-start", id, toolName, ...flags, ...this.metadata() },
@@ -134,4 +134,4 @@ class Generator {
   }
 }
 
-const pieces = (text, size) => Array.from({ length: Math.ceil(text.length / size) }, (_, index) => text.slice(index * size, (index + 1) * size));
+export const pieces = (text, size) => Array.from({ length: Math.ceil(text.length / size) }, (_, index) => text.slice(index * size, (index + 1) * size));
