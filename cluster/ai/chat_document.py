@@ -20,8 +20,8 @@ from cluster import Command, Document, Maybe, Principal, Record, Refused, Table,
 
 ASSISTANT = Principal("assistant", "service")
 MESSAGE_BYTES_MAX = 512 * 1024
-STREAM_BYTES_MAX = 2 * 1024 * 1024
-"""The limit on the batches of one attempt, which stay in the document's state until the next one."""
+STREAM_BYTES_MAX = 768 * 1024
+"""The limit on the batches of one attempt. A handler in TypeScript rewrites all of them, and may write at most 1 MiB."""
 MESSAGE_OVERHEAD_BYTES = 512
 ID_LENGTH_MAX = 100
 NOTE_LENGTH_MAX = 1_000
@@ -33,7 +33,6 @@ ATTEMPTS_MAX = 3
 ASK_TIMEOUT = timedelta(hours=1)
 NOT_RESPONDING = "The assistant is not responding."
 TOO_LONG = "The reply is too long."
-TOOL_HAS_RUN = "A reply in which a tool has run cannot be removed. Send a new message instead."
 
 ChatStatus = Literal["streaming", "done", "stopped", "failed"]
 
@@ -52,6 +51,10 @@ class InvalidMessage(Refused):
 
 class NotAuthor(Refused):
     """Only its author can replace or remove a message."""
+
+
+class ToolHasRun(Refused):
+    """A reply in which a tool has run cannot be removed. Send a new message instead."""
 
 
 class UnknownApproval(Refused):
@@ -130,7 +133,7 @@ class ChatDocument(Document):
     reply_state: Literal["idle", "asked", "claimed"] = field.private("idle")
     reply_ticks_left: int = field.private(0)
     reply_attempts_left: int = field.private(0)
-    reply_bytes_left: int = field.private(0)
+    reply_bytes_left: int = field.private(0)  # after the attempt: how many characters of its batches `content` has kept
 
     @on.message(allow=may_chat)
     def say(self, ctx: Command, id: str, text: str) -> ChatReply:
@@ -261,7 +264,7 @@ class ChatDocument(Document):
             if message.role == "user" and message.author != ctx.sender:
                 raise NotAuthor()
             if message.role == "assistant" and _may_have_run_tool(message):
-                raise Refused(TOOL_HAS_RUN)
+                raise ToolHasRun()
             self.chat_bytes -= message_bytes(message)
             self.reply = message.previous
 
@@ -285,10 +288,8 @@ class ChatDocument(Document):
         ctx.ask(self.assistant, self.reply, then=self.worker_returned, within=ASK_TIMEOUT)
 
     def end_reply(self, ctx: Command, status: ChatStatus, error: str = "", chunks: str = "") -> None:
-        message, written = self.messages[self.reply], chunks or "".join(self.reply_chunks)
-        kept = _lines_within(written, _room(self))
-        if kept != written:  # `_replace_batches` finds what was kept here
-            self.reply_chunks = [kept]
+        message, kept = self.messages[self.reply], _lines_within(chunks or "".join(self.reply_chunks), _room(self))
+        self.reply_bytes_left = -1 if status == "done" else len(kept)
         self.chat_bytes -= message_bytes(message)
         message.content += kept
         message.status, message.error = status, error
@@ -308,11 +309,12 @@ def _lines_within(text: str, room: int) -> str:
 
 
 def _replace_batches(chat: ChatDocument, compacted: str) -> None:
-    message, batches = chat.messages.get(chat.reply), "".join(chat.reply_chunks)
-    if message is None or message.status == "done" or not compacted or not message.content.endswith(batches):
+    batches = "".join(chat.reply_chunks)[: chat.reply_bytes_left]
+    if not compacted or len(batches) != chat.reply_bytes_left or chat.reply not in chat.messages:
         return
+    message, chat.reply_bytes_left = chat.messages[chat.reply], -1
     growth = len(compacted.encode()) - len(batches.encode())
-    if growth <= max(_room(chat), 0):
+    if message.content.endswith(batches) and growth <= max(_room(chat), 0):
         chat.chat_bytes += growth
         message.content = message.content.removesuffix(batches) + compacted
 

@@ -19,6 +19,9 @@ BATCH_S: Final = 0.05
 """The minimum interval between two writes. Chunks that arrive in between share one."""
 BATCH_BYTES_MAX: Final = 64 * 1024
 """A write has at most this size, or a single chunk, so that a burst stays below the limit on a message's payload."""
+PREVIEW_BYTES_MAX: Final = 192 * 1024
+"""Once the batches have this size, the worker saves space, so that they stay below the document's limit in a long reply."""
+SAVING_BATCH_S: Final = 0.5
 HEARTBEAT_S: Final = 1.0
 """The interval at which the lease is renewed while the model is silent. It also bounds the delay of a stop."""
 HIDDEN_ERROR: Final = "An error occurred."
@@ -68,21 +71,29 @@ async def reply(ask: Ask, generate: Callable[[list[UIMessage]], AsyncIterable[st
 
     producer = asyncio.create_task(produce())
     try:
+        skipped: list[Chunk] = []
+        sent_bytes = 0
         while waiting or not producer.done():
             if not waiting:
                 with suppress(TimeoutError):
                     await asyncio.wait_for(arrived.wait(), HEARTBEAT_S)
             arrived.clear()
-            batch = _take_batch(waiting)
-            longer = compact(chunk for chunk in stored + batch if not chunk.get("transient"))
-            if max(_bytes(batch), _bytes(longer)) > MESSAGE_BYTES_MAX:  # the document can apply this limit only at the end
+            shown = batch = _take_batch(waiting)
+            longer = _stored_form(stored + batch)
+            if is_saving := sent_bytes > PREVIEW_BYTES_MAX:
+                shown = [chunk for chunk in batch if not _is_preview(chunk) and not _replaces_data(chunk, stored)]
+                skipped = _stored_form(skipped + [chunk for chunk in batch if _replaces_data(chunk, stored)])
+            if max(_bytes(shown), _bytes(longer)) > MESSAGE_BYTES_MAX:  # the document can apply this limit only at the end
                 return await abandon(TOO_LONG)
-            is_accepted = await send("append_reply", chunks=encode(batch))
+            sent_bytes += _bytes(shown)
+            is_accepted = await send("append_reply", chunks=encode(shown))
             if is_accepted or any("toolCallId" in chunk for chunk in batch):  # a tool may have run since the stop
                 stored = longer
             if not is_accepted:
                 return await abandon()
-            await asyncio.wait([producer], timeout=BATCH_S)
+            await asyncio.wait([producer], timeout=SAVING_BATCH_S if is_saving else BATCH_S)
+        if skipped and not await send("append_reply", chunks=encode(skipped)):
+            return await abandon()
         if (error := producer.result()) is not None:
             return await abandon(error)
         compacted = encode(stored)
@@ -99,6 +110,19 @@ async def reply(ask: Ask, generate: Callable[[list[UIMessage]], AsyncIterable[st
 
 def _bytes(chunks: list[Chunk]) -> int:
     return len(encode(chunks).encode())
+
+
+def _stored_form(chunks: list[Chunk]) -> list[Chunk]:
+    return compact(chunk for chunk in chunks if not chunk.get("transient"))
+
+
+def _is_preview(chunk: Chunk) -> bool:
+    return bool(chunk.get("transient") or chunk.get("preliminary") or chunk["type"] == "tool-input-delta")
+
+
+def _replaces_data(chunk: Chunk, stored: list[Chunk]) -> bool:
+    is_named = chunk["type"].startswith("data-") and chunk.get("id") is not None
+    return is_named and any((each["type"], each.get("id")) == (chunk["type"], chunk["id"]) for each in stored)
 
 
 def _take_batch(waiting: list[Chunk]) -> list[Chunk]:

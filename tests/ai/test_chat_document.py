@@ -275,7 +275,7 @@ def test_a_reply_can_be_removed_only_if_no_tool_has_run(chat, chunks, decision, 
         ann.stop_reply()
     if has_run:
         before = ann.view()
-        assert refusal(ann.regenerate, after="1") == refusal(ann.say, id="1", text="edited") == "Refused"
+        assert refusal(ann.regenerate, after="1") == refusal(ann.say, id="1", text="edited") == "ToolHasRun"
         assert ann.view() == before
     else:
         ann.regenerate(after="1")

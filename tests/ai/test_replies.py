@@ -10,7 +10,7 @@ import pytest
 
 from cluster import ai
 from cluster.ai.chunks import compact, encode
-from cluster.ai.messages import conversation
+from cluster.ai.messages import conversation, message_of
 from cluster.workers import worker
 
 pytestmark = pytest.mark.slow
@@ -162,6 +162,89 @@ def test_an_abandoned_tool_call_is_reported_to_the_model_as_interrupted(chat):
     ann.say(id="1", text="pay")
     ann.say(id="2", text="never mind")
     assert states == ["output-error"]
+
+
+@pytest.mark.parametrize(
+    "chunk",
+    [
+        {"type": "data-progress", "id": "p", "data": "x" * 30_000},
+        {"type": "data-progress", "transient": True, "data": "x" * 30_000},
+        {"type": "tool-output-available", "toolCallId": "call", "preliminary": True, "output": "x" * 30_000},
+        {"type": "tool-input-delta", "toolCallId": "call", "inputTextDelta": "x" * 10_000},
+    ],
+    ids=["replaced", "transient", "preliminary", "delta"],
+)
+def test_what_a_later_chunk_replaces_costs_nothing(chat, chunk):
+    ending = [{"type": "data-progress", "id": "p", "data": "done"}, {"type": "tool-output-available", **CALL, "output": 1}]
+
+    async def generate(messages):
+        yield {"type": "tool-input-start", **CALL}
+        for _ in range(40):
+            yield chunk
+            await asyncio.sleep(0.6)
+        for item in (*REQUEST[: "inputTextDelta" in chunk], *ending):
+            yield item
+
+    ann = serve(chat, generate)
+    ann.say(id="1", text="go")
+    view = ann.view()
+    row = view["messages"][view["reply"]]
+    assert (row["status"], len(row["content"]) < 1000) == ("done", True)
+    assert message_of(row | {"content": "".join(view["reply_chunks"])}) == message_of(row), "viewers get the same message"
+
+
+def test_a_stopped_reply_is_stored_compactly(chat):
+    async def generate(messages):
+        for number in range(20):
+            yield "word "
+            await asyncio.sleep(0.1)
+            if number == 10:
+                chat.visitor("bob@acme").stop_reply()
+
+    ann = serve(chat, generate)
+    reply = ann.say(id="1", text="go")["id"]
+    assert last(ann) == ("stopped", "", "word " * 11)
+    assert ann.view()["messages"][reply]["content"].count("text-delta") == 1
+
+
+@pytest.mark.parametrize(
+    ("items", "expected"),
+    [
+        (["a\ud83d", "\ude42"], ("done", "", "a🙂")),
+        (["a\ud83d", {"type": "abort"}], ("stopped", "", "a\ufffd")),
+        (["a", {"type": "text-delta", "id": "unknown", "delta": "b"}], ("failed", "An error occurred.", "a")),
+        ([{"type": "reasoning-start", "id": "r"}, " ", {"type": "error", "errorText": "No."}], ("failed", "No.", "go")),
+    ],
+    ids=["divided character", "abort", "invalid chunk", "no content"],
+)
+def test_an_unusual_reply_leaves_a_valid_prompt(chat, items, expected):
+    async def generate(messages):
+        for item in items:
+            yield item
+            await asyncio.sleep(0.1)
+
+    ann = serve(chat, generate)
+    ann.say(id="1", text="go")
+    assert last(ann) == expected
+
+
+@pytest.mark.parametrize("has_result", [True, False])
+def test_a_decision_does_not_approve_the_next_request_with_its_id(chat, has_result):
+    async def generate(messages):
+        if has_result and messages[-1]["role"] == "assistant":
+            yield {"type": "tool-output-available", "toolCallId": "call", "output": 1}
+        for chunk in REQUEST:
+            yield chunk
+
+    ann = serve(chat, generate)
+    ann.say(id="1", text="pay")
+    ann.decide(approval="approval", approved=True)
+    part = conversation(ann.view())[-1]["parts"][-1]
+    assert (part["state"], part["approval"], ann.view()["approvals"]) == (
+        "approval-requested",
+        {"id": "approval"},
+        ["approval"],
+    )
 
 
 def test_only_deltas_of_the_same_part_are_merged():

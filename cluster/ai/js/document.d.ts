@@ -48,4 +48,4 @@ export declare function chatHandlers<S extends typeof chatState>(
   fail_reply: Message<{ attempt: Int; error: Str }, never>;
   check_lease: Alarm<{}>;
   worker_returned: Answer<boolean>;
-} & Record<"ReplyInProgress" | "ConversationFull" | "InvalidMessage" | "NotAuthor" | "UnknownApproval", RefusalClass<{}>>;
+} & Record<"ReplyInProgress" | "ConversationFull" | "InvalidMessage" | "NotAuthor" | "ToolHasRun" | "UnknownApproval", RefusalClass<{}>>;

@@ -2,11 +2,11 @@
 //
 // It is the equivalent of chat_document.py, which explains the design.
 
-import { bool, hours, int, list, literal, maybe, principal, record, refusal, Refused, seconds, str, table } from "../document/document.js";
+import { bool, hours, int, list, literal, maybe, principal, record, refusal, seconds, str, table } from "../document/document.js";
 import { checkedForBase } from "../document/options.js";
 
 const MESSAGE_BYTES_MAX = 512 * 1024;
-const STREAM_BYTES_MAX = 2 * 1024 * 1024;
+const STREAM_BYTES_MAX = 768 * 1024;
 const MESSAGE_OVERHEAD_BYTES = 512;
 const ID_LENGTH_MAX = 100;
 const NOTE_LENGTH_MAX = 1000;
@@ -17,7 +17,6 @@ const ATTEMPTS_MAX = 3;
 const ASK_TIMEOUT_MS = hours(1);
 const NOT_RESPONDING = "The assistant is not responding.";
 const TOO_LONG = "The reply is too long.";
-const TOOL_HAS_RUN = "A reply in which a tool has run cannot be removed. Send a new message instead.";
 
 const ChatDecision = record("ChatDecision", { id: str, approved: bool, reason: str, by: principal });
 const ChatMessage = record("ChatMessage", {
@@ -83,6 +82,8 @@ export function chatHandlers(chat, options) {
   const ConversationFull = refusal("The conversation has reached its size limit.");
   const InvalidMessage = refusal("The message is too long, or its id is invalid.");
   const NotAuthor = refusal("Only its author can replace or remove a message.");
+  const ToolHasRun = refusal("A reply in which a tool has run cannot be removed. Send a new message instead.");
+  ToolHasRun.unlessExported = NotAuthor; // programs of release 0.5 do not export it
   const UnknownApproval = refusal("No such tool call is waiting for approval.");
 
   const say = chat.message({
@@ -221,7 +222,7 @@ export function chatHandlers(chat, options) {
     while (doc.reply !== last) {
       const message = doc.messages.get(doc.reply);
       if (message.role === "user" && message.author !== ctx.sender) throw new NotAuthor();
-      if (message.role === "assistant" && mayHaveRunTool(message)) throw new Refused(TOOL_HAS_RUN);
+      if (message.role === "assistant" && mayHaveRunTool(message)) throw new ToolHasRun();
       doc.chat_bytes -= messageBytes(message);
       doc.reply = message.previous;
       doc.messages.delete(message.id);
@@ -254,8 +255,8 @@ export function chatHandlers(chat, options) {
   }
 
   function endReply(doc, ctx, status, error = "", chunks = "") {
-    const message = doc.messages.get(doc.reply), written = chunks || doc.reply_chunks.join(""), kept = linesWithin(written, room(doc));
-    if (kept !== written) doc.reply_chunks = [kept];
+    const message = doc.messages.get(doc.reply), kept = linesWithin(chunks || doc.reply_chunks.join(""), room(doc));
+    doc.reply_bytes_left = status === "done" ? -1 : kept.length;
     doc.chat_bytes -= messageBytes(message);
     Object.assign(message, { content: message.content + kept, status, error });
     doc.chat_bytes += messageBytes(message);
@@ -268,16 +269,17 @@ export function chatHandlers(chat, options) {
   }
 
   function replaceBatches(doc, compacted) {
-    const message = doc.messages.get(doc.reply), batches = doc.reply_chunks.join("");
-    if (!message || message.status === "done" || !compacted || !message.content.endsWith(batches)) return;
+    const message = doc.messages.get(doc.reply), batches = doc.reply_chunks.join("").slice(0, doc.reply_bytes_left);
+    if (!compacted || batches.length !== doc.reply_bytes_left || !message) return;
+    doc.reply_bytes_left = -1;
     const growth = bytes(compacted) - bytes(batches);
-    if (growth > Math.max(room(doc), 0)) return;
+    if (!message.content.endsWith(batches) || growth > Math.max(room(doc), 0)) return;
     doc.chat_bytes += growth;
     message.content = message.content.slice(0, message.content.length - batches.length) + compacted;
   }
 
   return {
     say, regenerate, decide, stop_reply, claim_reply, append_reply, finish_reply, fail_reply, check_lease, worker_returned,
-    ReplyInProgress, ConversationFull, InvalidMessage, NotAuthor, UnknownApproval,
+    ReplyInProgress, ConversationFull, InvalidMessage, NotAuthor, ToolHasRun, UnknownApproval,
   };
 }

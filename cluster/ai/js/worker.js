@@ -11,6 +11,9 @@ import { conversation, messageOf } from "./messages.js";
 const BATCH_MS = 50;
 /** A write has at most this size, or a single chunk, so that a burst stays below the limit on a message's payload. */
 const BATCH_BYTES_MAX = 64 * 1024;
+/** Once the batches have this size, the worker saves space, so that they stay below the document's limit however long the reply takes. */
+const PREVIEW_BYTES_MAX = 192 * 1024;
+const SAVING_BATCH_MS = 500;
 /** The interval at which the lease is renewed while the model is silent. It also bounds the delay of a stop. */
 const HEARTBEAT_MS = 1000;
 /** The document's limit on a reply. The document can apply it only at the end, so the worker stops the model earlier. */
@@ -21,6 +24,8 @@ const HIDDEN_ERROR = "An error occurred.";
 
 const bytesOf = (chunks) => new TextEncoder().encode(encode(chunks)).length;
 const storedForm = (chunks) => compact(chunks.filter(({ transient }) => !transient));
+const isPreview = ({ type, transient, preliminary }) => transient || preliminary || type === "tool-input-delta";
+const replacesData = ({ type, id }, stored) => type.startsWith("data-") && id != null && stored.some((each) => each.type === type && each.id === id);
 
 export async function replyWith({ document, signal }, generate, { tools } = {}) {
   const attempt = await document.send("claim_reply");
@@ -53,19 +58,25 @@ export async function replyWith({ document, signal }, generate, { tools } = {}) 
   const produced = produce().finally(() => (isDone = true));
   produced.catch(() => {}); // awaited below, unless the reply is stopped first
   try {
-    for (let waiting = [], silentMs = 0; !isDone || arrived.length + waiting.length > 0; ) {
-      await new Promise((resolve) => setTimeout(resolve, BATCH_MS));
+    let waiting = [], skipped = [], sentBytes = 0, silentMs = 0;
+    while (!isDone || arrived.length + waiting.length > 0) {
+      const isSaving = sentBytes > PREVIEW_BYTES_MAX, intervalMs = isSaving && !isDone ? SAVING_BATCH_MS : BATCH_MS;
+      await new Promise((resolve) => setTimeout(resolve, intervalMs));
       if (signal.aborted) return false; // the lease will expire, and another attempt will begin
       waiting = compact(waiting.concat(arrived.splice(0)));
-      silentMs += BATCH_MS;
+      silentMs += intervalMs;
       if (waiting.length === 0 && silentMs < HEARTBEAT_MS) continue;
       silentMs = 0;
       const batch = takeBatch(waiting), longer = storedForm(stored.concat(batch));
-      if (Math.max(bytesOf(batch), bytesOf(longer)) > MESSAGE_BYTES_MAX) return await abandon(TOO_LONG);
-      const isAccepted = await send("append_reply", { chunks: encode(batch) });
+      const shown = isSaving ? batch.filter((chunk) => !isPreview(chunk) && !replacesData(chunk, stored)) : batch;
+      if (Math.max(bytesOf(shown), bytesOf(longer)) > MESSAGE_BYTES_MAX) return await abandon(TOO_LONG);
+      if (isSaving) skipped = storedForm(skipped.concat(batch.filter((chunk) => replacesData(chunk, stored))));
+      sentBytes += bytesOf(shown);
+      const isAccepted = await send("append_reply", { chunks: encode(shown) });
       if (isAccepted || batch.some(({ toolCallId }) => toolCallId)) stored = longer; // a tool may have run since the stop
       if (!isAccepted) return await abandon();
     }
+    if (skipped.length > 0 && !(await send("append_reply", { chunks: encode(skipped) }))) return await abandon();
     const error = await produced;
     if (error !== undefined) return await abandon(error);
     const compacted = encode(stored), { parts } = await messageOf({ ...row, content: row.content + compacted }, { isStrict: true });

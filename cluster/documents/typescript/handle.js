@@ -86,7 +86,7 @@ export function handler(module, others = {}) {
     return reads ? { ok } : { ok, patch: changes(), effects: call.effects };
   };
   const refused = (error) => {
-    const name = names.get(error.constructor);
+    const name = names.get(error.constructor) ?? names.get(error.constructor.unlessExported);
     if (name === undefined) {
       error.message = `export this refusal, because its export is its name: ${error.message}`;
       throw error;
