@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import configparser
 import re
 import shutil
 import subprocess
@@ -13,31 +12,16 @@ from typing import Any
 
 import pytest
 import yaml
-from typer.main import get_command
 
 from cluster import health
 from cluster.foundation import config
 from cluster.foundation.command_errors import Exit
 from cluster.router.http.health import LIVE, READY
 from cluster.tools.supervisor.supervisor import STOP_S
+from tests.deploy.files import DEPLOY, ROOT, command_exists, instructions, unit
 
-ROOT = Path(__file__).parents[2]
-DEPLOY = ROOT / "deploy"
 KNOWN_VARIABLES = {config.ENVIRONMENT_PREFIX + setting.name.upper() for setting in config.settings()}
 DEFAULTS = {setting.name: setting.default for setting in config.settings()}
-
-
-class Unit(configparser.RawConfigParser):
-    """A systemd unit: like an INI file, but keys are case-sensitive and may repeat; the values of one are joined by lines."""
-
-    def optionxform(self, optionstr: str) -> str:
-        return optionstr
-
-
-def unit(name: str = "moot@.service") -> Unit:
-    parsed = Unit(strict=False, delimiters=("=",), comment_prefixes=("#",))
-    parsed.read(DEPLOY / name)
-    return parsed
 
 
 def unit_lines(key: str) -> list[str]:
@@ -47,12 +31,6 @@ def unit_lines(key: str) -> list[str]:
 def compose() -> dict[str, Any]:
     parsed: dict[str, Any] = yaml.safe_load((DEPLOY / "compose.yaml").read_text())
     return parsed
-
-
-def instructions(name: str) -> list[str]:
-    """Arguments of every such instruction of the Dockerfile, continuation lines joined."""
-    text = (DEPLOY / "Dockerfile").read_text().replace("\\\n", " ")
-    return [match.strip() for match in re.findall(rf"^{name}\s+(.*)$", text, flags=re.MULTILINE)]
 
 
 @cache
@@ -243,18 +221,6 @@ def test_image_copies_only_what_exists() -> None:
             continue
         for source in arguments.split()[:-1]:
             assert (ROOT / source).exists(), source
-
-
-def command_exists(arguments: list[str]) -> bool:
-    """Whether `moot ARGUMENTS` names a command of the real command line and every option it is given."""
-    from cluster.cli.app import app
-
-    command: Any = get_command(app)
-    rest = list(arguments)
-    while rest and hasattr(command, "commands") and rest[0] in command.commands:
-        command = command.commands[rest.pop(0)]
-    options = {name for parameter in command.params for name in parameter.opts}
-    return not hasattr(command, "commands") and {part for part in rest if part.startswith("--")} <= options
 
 
 def test_health_check_and_start_exist() -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import re
 import shlex
-import subprocess
 import sys
 from pathlib import Path, PurePath
 
@@ -18,7 +17,7 @@ from cluster.client import connect
 from cluster.errors import PermissionDenied
 from cluster.tools.projects.node_workers import STOP_S
 from tests.cli.terminal import called, environment
-from tests.deploy.test_deploy import DEPLOY, ROOT, command_exists, instructions, unit
+from tests.deploy.files import DEPLOY, ROOT, command_exists, instructions, unit
 from tests.end_to_end.clusters import kept_running
 
 PAGE = (ROOT / "docs" / "workers.md").read_text()
@@ -130,19 +129,21 @@ async def test_each_setup_answers_as_both_principals_and_stops_on_sigterm(operat
     token = operator / "worker.toml"
     arguments = [str(token) if each == context_of(setup) else each for each in ARGUMENTS[setup]]
     variables = environment(PYTHONPATH=f"{ROOT}:{DEPLOY / 'checkout'}")
-    with subprocess.Popen([sys.executable, "-m", "cluster", *arguments], cwd=operator, env=variables) as process:
-        try:
-            async with connect(context=token) as client:
-                await client.create("notes", setup)
+    process = await asyncio.create_subprocess_exec(sys.executable, "-m", "cluster", *arguments, cwd=operator, env=variables)
+    try:
+        async with connect(context=token) as client:
+            await client.create("notes", setup)
 
-                async def answered():
-                    return sorted((await client.read("notes", setup)).value["answers"]) == ["assistant", "compactor"]
+            async def answered():
+                return sorted((await client.read("notes", setup)).value["answers"]) == ["assistant", "compactor"]
 
-                await until(answered, "both answers")
-            process.terminate()
-            assert await asyncio.to_thread(process.wait, UNIT.getint("Service", "TimeoutStopSec")) == 0
-        finally:
+            await until(answered, "both answers")
+        process.terminate()
+        assert await asyncio.wait_for(process.wait(), UNIT.getint("Service", "TimeoutStopSec")) == 0
+    finally:
+        if process.returncode is None:
             process.kill()
+            await process.wait()
 
 
 @pytest.mark.extended

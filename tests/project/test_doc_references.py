@@ -27,6 +27,7 @@ EXCEPTIONS = {
     *("CLOCK_BOOTTIME", "Date", "HashKV", "INCR"),  # names in other systems
     "ARGS",  # an argument of make
     *("box.py", "deploy/moot.secrets", "shop/profiles.py", "tests/game.py"),  # the user's files
+    *("deploy/worker.secrets", "deploy/worker-env.secrets"),  # the operator's files
     "cluster.audit",  # a logger
     "cluster.py",  # a file of the wheel
 }
