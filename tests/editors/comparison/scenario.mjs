@@ -118,9 +118,10 @@ class Generator {
 
   partsOf({ id, name: toolName }) {
     const isLarge = this.oneIn(40), value = isLarge ? "tea ".repeat(7000) : this.oneOf(VALUES);
-    const input = this.oneIn(15) ? '{"value": ' : JSON.stringify({ value, note: this.words() });
-    const deltas = pieces(input, isLarge ? 10_000 : 4 + this.below(20));
     const flags = toolName === "search" ? { providerExecuted: true } : {};
+    const isInvalid = this.oneIn(15) && !flags.providerExecuted; // a provider runs only valid calls
+    const input = isInvalid ? '{"value": ' : JSON.stringify({ value, note: this.words() });
+    const deltas = pieces(input, isLarge ? 10_000 : 4 + this.below(20));
     const streamed = [
       { type: "tool-input-start", id, toolName, ...flags, ...this.metadata() },
       ...deltas.map((delta) => ({ type: "tool-input-delta", id, delta })),
