@@ -24,6 +24,8 @@ class MootTransport {
   #failure;
   /** The last attempt whose failure this transport has reported. */
   #reported = 0;
+  /** The attempt that a chat has stopped. Until the document has ended it, `follow` neither clears nor resumes it. */
+  #stopping;
 
   constructor(document) {
     this.#document = document;
@@ -42,7 +44,7 @@ class MootTransport {
       await this.#fail(error, isNew ? last : undefined);
       throw error;
     }
-    const stop = () => this.#document.send("stop_reply", { id: reply.id }).catch(console.error);
+    const stop = () => this.#stopOwn(reply);
     if (abortSignal?.aborted) stop();
     else abortSignal?.addEventListener("abort", stop);
     return this.#stream({ known: 0, ...reply });
@@ -69,6 +71,7 @@ class MootTransport {
     let shown, isRunning = false, isFollowing = true;
     const isShown = (view) =>
       view?.reply === undefined ||
+      (view.reply_attempt === this.#stopping && view.messages[view.reply]?.status === "streaming") ||
       (view.messages === shown?.messages && view.reply_attempt === shown.reply_attempt && (!shown.isStatic || view.reply_chunks === shown.reply_chunks));
     const show = async (view) => {
       const isStatic = hasFailure(), messages = await conversation(isStatic ? withBatches(view) : view);
@@ -98,6 +101,17 @@ class MootTransport {
       isFollowing = false;
       unsubscribe();
     };
+  }
+
+  async #stopOwn({ id, attempt }) {
+    this.#stopping = attempt;
+    try {
+      await this.#document.send("stop_reply", { id });
+    } catch (error) {
+      console.error(error);
+      this.#stopping = undefined;
+      for (const refresh of this.#followers) refresh();
+    }
   }
 
   #isResumable(view) {

@@ -1,5 +1,6 @@
 // Plays a scenario through Moot and through the SDK alone, turn by turn, until the two differ.
 
+import { setTimeout as sleep } from "node:timers/promises";
 import { isDeepStrictEqual } from "node:util";
 
 import { convertToModelMessages, lastAssistantMessageIsCompleteWithApprovalResponses as sendAutomaticallyWhen } from "ai";
@@ -9,6 +10,7 @@ import * as intended from "./intended.mjs";
 import { Page } from "./page.mjs";
 
 const SHOWN_LENGTH_MAX = 700;
+const STOP_LATENCY_MS = 100;
 
 export class Difference extends Error {}
 
@@ -38,18 +40,18 @@ function directPage(agent, isPython) {
  */
 export async function compare({ follows, stopper, turns }, { room, agents, isPython, log }) {
   let view;
+  /** A page that follows the document must also have caught up with it. */
   async function hasEnded() {
     view = await room.read();
     if (view.messages[view.reply].status === "streaming") return false;
     return !follows || isDeepStrictEqual(moot.chat.messages.map(statusOf), (await conversation(view)).map(statusOf));
   }
-  const transport = mootTransport(room), direct = directPage(agents.direct, isPython);
+  const transport = mootTransport(withSlowStops(room)), direct = directPage(agents.direct, isPython);
   const moot = new Page(agents.moot, { transport, sendAutomaticallyWhen, hasEnded, stopper: { transport }[stopper] });
-  const unfollow = follows && transport.follow(moot.chat);
+  const unfollow = follows ? transport.follow(moot.chat) : () => {};
   try {
     for (let turn of turns) {
-      const last = direct.chat.lastMessage;
-      if (turn.action !== "say" && !intended.isRemovable(last)) {
+      if (turn.action !== "say" && !intended.isRemovable(direct.chat.lastMessage)) {
         if (agents.direct.executed.length > 0) same("refusal to remove a call that has run", true, await refuses(room, turn, moot.question));
         turn = { ...turn, action: "say" };
       }
@@ -69,8 +71,14 @@ export async function compare({ follows, stopper, turns }, { room, agents, isPyt
       same("transient data", direct.transient, moot.transient);
     }
   } finally {
-    if (unfollow) unfollow();
+    unfollow();
   }
+}
+
+/** On loopback, a stop arrives before the page can do anything wrong with the reply that is still streaming. */
+function withSlowStops(room) {
+  const send = room.send.bind(room);
+  return Object.assign(room, { send: (name, ...rest) => (name === "stop_reply" ? sleep(STOP_LATENCY_MS).then(() => send(name, ...rest)) : send(name, ...rest)) });
 }
 
 function refuses(room, { action, text }, { id }) {

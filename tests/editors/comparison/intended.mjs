@@ -1,4 +1,4 @@
-// The intended differences. Each export is an entry of "Differences from the SDK alone" in docs/authoring/ai-chat.md.
+// The intended differences. docs/authoring/ai-chat.md states them, under "Differences from the SDK alone".
 
 import { isToolUIPart } from "ai";
 
@@ -42,7 +42,7 @@ export function inPython(messages) {
 /** The text of a tool's exception is hidden. This is an option of `toUIMessageStream`. */
 export const onError = () => "An error occurred.";
 
-/** A reply cannot be removed if one of its tools may have run. Returns whether it has no such call for certain. */
+/** A reply cannot be removed if one of its tools may have run. Returns true if it certainly has no such call. */
 export function isRemovable({ parts }) {
   return parts.filter(isToolUIPart).every(({ state, approval }) => state === "input-streaming" || (approval && !approval.approved));
 }
