@@ -54,8 +54,8 @@ POSTPONED_MS_MAX: Final = 3_000
 """The longest that a process postpones an ask. Like leases, it is shortened to fit in a run."""
 FROZEN: Final = 0.03
 """Share of the calls that find their document frozen."""
-FATAL_NUMBER: Final = 9
-"""The first ask with this number crashes every process that runs it, until a worker reports that."""
+FATAL_LEFT_MS: Final = 60_000
+"""The first ask with this much time left crashes every process that runs it, until a worker reports that."""
 
 
 class PaymentProvider:
@@ -222,7 +222,8 @@ class _Process:
 
         async def crash_if_fatal(number: int, ask: Ask) -> None:
             cashiers = self._cashiers
-            if number == FATAL_NUMBER:
+            is_patient = ask.deadline.timestamp() * 1000 - self._world.true_wall_ms > FATAL_LEFT_MS
+            if is_patient and number % 5 not in (2, 4):  # flows cancel those asks
                 cashiers.fatal = cashiers.fatal or ask.id
             if ask.id == cashiers.fatal and not cashiers.is_mended:
                 self._world.after(source.choice((0.0, 20.0)), "call", partial(cashiers.crash, self))

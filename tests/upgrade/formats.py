@@ -51,9 +51,6 @@ _SINCE_3: Mapping[str, str] = {
     "SpaceSettings.asks_bytes_max": "0.3.0: left out until it is set; after that, older releases are refused",
     "Configure.asks_bytes_max": "0.3.0: sent only while all nodes know it; after that, older releases are refused",
     "WorkOrder.postpone": "0.3.0: an older leader refuses the order, which has nothing else, and the lease ends by itself",
-    "WorkOrder.lost": "0.6.0: an older leader refuses the order, which has nothing else, and the next one releases the asks",
-    "Work.lost": "0.6.0: 0 from an older leader, so a worker retries at once; an older gateway ignores it",
-    "Work.interrupted": "0.6.0: likewise",
     "Work.age_ms": "0.3.0: 0 from an older leader; an older gateway ignores it",
     "Delta.code": "0.3.0: empty from an older leader, so pages do not hear of new code; an older gateway ignores it",
     "SpaceSettings.file*_bytes_max": "0.3.0: left out until one is set; after that, older releases are refused",
@@ -149,6 +146,12 @@ _SINCE_5 = {
     "FilesReply.healthy_at": "0.5.0: older releases ignore it or omit it; their learners count as healthy",
     "RetiredHistory*": "0.5.0: a pull responds only to a query with a label, and a chunk only to a pull",
 }
+_SINCE_6: Mapping[str, str] = {
+    "WholeState.rewinds": "0.6.0: left out until log semantics 6, which older releases refuse",
+    "WorkOrder.lost": "0.6.0: an older leader refuses the order, which has nothing else, and the next one releases the asks",
+    "Work.lost": "0.6.0: 0 from an older leader, so a worker retries at once; an older gateway ignores it",
+    "Work.interrupted": "0.6.0: likewise",
+}
 ADDED: Mapping[str, Mapping[str, str]] = {
     "0.1.0": {
         "ClusterMetadata.access": (
@@ -224,11 +227,12 @@ ADDED: Mapping[str, Mapping[str, str]] = {
         **_SINCE_3,
         **_SINCE_4,
         **_SINCE_5,
+        **_SINCE_6,
     },
-    "0.2.0": {**_SINCE_3, **_SINCE_4, **_SINCE_5},
-    "0.3.0": {**_SINCE_4, **_SINCE_5},
-    "0.4.0": _SINCE_5,
-    "0.5.0": {"WholeState.rewinds": "0.6.0: left out until log semantics 6, which older releases refuse"},
+    "0.2.0": {**_SINCE_3, **_SINCE_4, **_SINCE_5, **_SINCE_6},
+    "0.3.0": {**_SINCE_4, **_SINCE_5, **_SINCE_6},
+    "0.4.0": {**_SINCE_5, **_SINCE_6},
+    "0.5.0": _SINCE_6,
 }
 """What a release does not know: the release that it needs, and how the old one does without. Names: `Type.field`, which must be
 the last one of an array; `Type`, as a member of a union; `Enum.MEMBER`; the name of a format. `*` stands for any text."""

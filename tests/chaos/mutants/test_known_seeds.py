@@ -40,6 +40,8 @@ SEEDS = {
     "cluster_time_follows_clocks_back": 83,
     "worker_forgets_its_delivery": 4,
     "running_ask_runs_again": 4,
+    "lost_attempts_not_counted": 4,
+    "crashing_ask_not_isolated": 4,
     "not_created_on_first_use": 15,
     "answers_pass_a_broken_lane": 4,
     "entry_begins_without_its_code": 2,

@@ -8,6 +8,7 @@ from typing import Any
 import grpc
 import pytest
 
+from chaos.live.processes import until
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.v1 import documents_pb2 as wire
 from tests.router.ask_backend import Parts
@@ -76,12 +77,14 @@ async def test_only_the_unfinished_asks_that_a_vanished_worker_had_announced_are
         await asks(call, 3)
         await call.write(wire.WorkRequest(starting=finished("running", "failed", "unknown").finished))
         assert (await call.read()).confirmed == ["running", "failed", "unknown"]
-        await call.write(finished("failed"))
-        await asks(call, 1)
+        await call.write(wire.WorkRequest(finished=finished("failed").finished, probe=True))
+        await call.read()
         call.cancel()
-        async with asyncio.timeout(PATIENCE_S):
-            while backend.given[1]:
-                await asyncio.sleep(0.01)
+
+        async def released() -> bool:
+            return not backend.given[1]
+
+        await until(released, "the release")
         assert [order for _, order in backend.orders if "lost" in order] == [{"lost": [["talk", "running"]]}]
 
 
