@@ -396,7 +396,7 @@ class LinkUses(Struct, frozen=True):
     gate: those that the gate can read.
     view: those that the gate, a policy of a field, or a per-viewer view can read.
     watch: those of `view`, and those that the policy of an event can read.
-    answer: those that the handler of any ask can read.
+    answer: those that the handler of any ask can read, and those of the gate if asks can be gated.
     of_request: returns those that a message or HTTP request can read through the gate, its policy and its handler. It takes the
     channel and the payload, which need not be valid.
     access: all of the above.
@@ -633,6 +633,10 @@ class Pending(Protocol):
 
     def flow_waits(self, error_id: str) -> bool:
         """Whether a flow is blocked on a segment that failed with this error. Call only between commands."""
+        ...
+
+    def is_gated(self, id: str) -> bool:
+        """Whether the gate admitted an ask's recipient when it was made. They then have the ask only while it still does."""
         ...
 
     def answer_type(self, ask: str) -> StateType | None:

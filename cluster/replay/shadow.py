@@ -21,7 +21,7 @@ from typing import overload
 import msgspec
 
 from cluster.documents.execution.instance import DocumentInstance
-from cluster.documents.handlers.alarms import ALARMS_FIELD, ASKS_FIELD, FLOWS_FIELD
+from cluster.documents.handlers.alarms import ALARMS_FIELD, ASKS_FIELD, FLOWS_FIELD, GATED_FIELD
 from cluster.documents.handlers.connections import CONNECTIONS_FIELD
 from cluster.documents.handlers.flows.held_answers import ANSWERS_FIELD
 from cluster.documents.handlers.flows.runtime import WAITS_FIELD
@@ -405,6 +405,7 @@ _KEPT = {
     CONNECTIONS_FIELD: "connections",
     DELIVERIES_FIELD: "IDs of webhook deliveries",
     FLOWS_FIELD: "suspended flows",
+    GATED_FIELD: "asks whose recipients must pass the gate",
     WAITS_FIELD: "wait conditions of flows",
     LINKS_FIELD: "links",
     OUTBOX_FIELD: "pending outgoing messages",

@@ -457,7 +457,8 @@ class RequestTracker:
 
     def _dispatcher(self) -> Asks:
         if self._asks is None:
-            self._asks = Asks(self._batcher.cache, self._shared.metadata, self._shared.usage, self._shared.traces)
+            shared, batcher = self._shared, self._batcher
+            self._asks = Asks(batcher.cache, shared.metadata, shared.usage, shared.traces, batcher.admits_recipient)
         return self._asks
 
     def stalled_asks(self, wall_ms: float) -> list[StalledAsk]:

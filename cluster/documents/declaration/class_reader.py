@@ -36,7 +36,7 @@ from cluster.documents.declaration.presence import Unreadable, is_presence, read
 from cluster.documents.declaration.routes import read_route
 from cluster.documents.declaration.sent_tables import table_warning
 from cluster.documents.declaration.stateless_gate import StatelessGate
-from cluster.documents.handlers.alarms import hidden_fields
+from cluster.documents.handlers.alarms import gated_field, hidden_fields
 from cluster.documents.handlers.connections import connection_fields, do_nothing
 from cluster.documents.handlers.context import Command, Maybe
 from cluster.documents.handlers.flows.runtime import flow_fields, flows_of, resumes_flow, with_answer
@@ -226,7 +226,7 @@ class _ClassReader:
         for view in declaration.views:
             if view.name in declaration.fields or (declaration.presence and view.name == declaration.presence.name):
                 self._refuse(view.function, "view", f"view {view.name} has the name of a field", "choose another name")
-        declaration.fields |= outbox_field()  # older code needs it too: a downgrade may have items in flight
+        declaration.fields |= outbox_field() | gated_field()  # older code needs them too: a downgrade may have items in flight
 
     def read_aggregates(self, classes: tuple[type[Aggregate], ...]) -> None:
         """Read the bundle's aggregates over this class."""

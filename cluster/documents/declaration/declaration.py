@@ -125,6 +125,8 @@ class Declaration:
     """Whether heuristics reject the code (see `Bundle.is_strict`)."""
     conflict_semantics: int = SEMANTICS
     """The runtime version that applies where editions conflict (see `Bundle.conflict_semantics`)."""
+    gates_asks: bool = True
+    """See `Bundle.gates_asks`."""
     doubts: list[str] = field(default_factory=list)
     """The findings of those heuristics in code of format 5 or later that they do not reject."""
 

@@ -42,6 +42,8 @@ def link_uses(declaration: Declaration) -> LinkUses:
     watch = view | reader.links(reader.event_policies())
     handlers = _HandlerLinks(declaration, reader, gate)
     answer = reader.links(each.function for name, each in declaration.answers.items() if name not in declaration.after_sends)
+    if declaration.gates_asks and declaration.answers.keys() - declaration.after_sends:
+        answer |= gate
     access = watch | answer | handlers.all
     export_policies = reader.links(export.to for export in declaration.exports)
     exported = reader.links(export.function for export in declaration.exports) | export_policies

@@ -120,6 +120,11 @@ class Bundle:
         return 4 if self.format > self.semantics else self.semantics
 
     @property
+    def gates_asks(self) -> bool:
+        """Whether the recipient of an ask loses it when the gate no longer admits them. It does not need a pin."""
+        return self.format >= 6
+
+    @property
     def is_strict(self) -> bool:
         """Whether the heuristics of release 0.4 reject this code, instead of warning about it.
 

@@ -103,6 +103,12 @@ def _restricted_presence(program: DocumentProgram) -> list[SourceLine]:
     return [program.place_of(field.name)] if field is not None and field.policy is not None else []
 
 
+def _asks_behind_a_gate(program: DocumentProgram) -> list[SourceLine]:
+    if program.declaration.gate is anyone:
+        return []
+    return [*_nodes(ast.Call, r"ctx\.ask\(", containing="ctx.ask")(program), *_manifest(r'"answers": ?\{\s*"')(program)]
+
+
 def _json_bodies(program: DocumentProgram) -> list[SourceLine]:
     return [*_nodes(ast.Call, r"request\.json\(")(program), *_manifest(r'"body": ?"(?!form"|")')(program)]
 
@@ -175,6 +181,7 @@ CHANGES: Final = (
         before="a write that makes an export too large for its index succeeds, and the document leaves the index",
     ),
     EditionChange(6, "only the viewers that may see a presence field appear in it", _restricted_presence),
+    EditionChange(6, "the recipient of an ask loses it when the gate no longer admits them", _asks_behind_a_gate),
 )
 
 

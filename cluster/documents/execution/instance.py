@@ -106,10 +106,13 @@ if TYPE_CHECKING:
 _OK: Final = Code.OK
 _DENIED: Final = b"{}"
 _DENIED_BY_ALLOW: Final = b'{"by":"allow"}'
+_STRANGER: Final = "moot-stranger"
+"""The name of a principal that no gate knows."""
 _EXEMPT_FROM_INDEX_LIMIT: Final = (UPGRADE_CHANNEL, LINK_CHANNEL, DELETE_CHANNEL)
 _NO_ROOM: Final = b'{"limit":"outbox"}'
 _TAKES_UPDATES: Final = Channel(LINK_CHANNEL, do_nothing, (), None)
 _ENDS_UNDO: Final = Channel(ANSWER_CHANNEL, do_nothing, (), None)
+_GATE_ONLY: Final = Channel(ANSWER_CHANNEL, do_nothing, (), None)
 _TELLS_NOBODY: Final = Channel(SENT_CHANNEL, do_nothing, (), None)
 
 
@@ -131,7 +134,7 @@ class Trigger:
 
     id: the ID of the alarm, ask or connection. It becomes `ctx.cause`.
     consume: performs the write that completes the alarm or ask, or that adds or removes the connection.
-    gated: whether the gate is checked, as for a message.
+    gated: whether the gate is checked, as for a message. A denial consumes nothing.
     undone_by_refusal: whether a refusal also rolls back the write of `consume`.
     kept_on_failure: whether the write of `consume` persists when the handler fails with an error other than a refusal.
     refused: for an ask or sent message that ended without an answer, the worker's reason or the target document's refusal. It
@@ -362,7 +365,7 @@ class DocumentInstance:
         if trigger.unheard is not None:
             outcome = trigger.unheard(outcome)
         if (
-            outcome.code is Code.OK
+            outcome.code in (Code.OK, Code.DENIED)
             or not trigger.kept_on_failure
             or (outcome.code is Code.REFUSED and trigger.undone_by_refusal)
         ):
@@ -422,11 +425,10 @@ class DocumentInstance:
             armed.flows.answers.arrive(id, ask, invocation.payload)
         run = msgspec.structs.replace(invocation, channel=ask.handler)
         given = canonical_json.decode(invocation.payload)
-        return (
-            declaration.answers.get(ask.handler),
-            run,
-            Trigger(id, partial(armed.conclude, id), undone_by_refusal="value" in given, refused=given.get("refused", "")),
-        )
+        gated = ("value" in given or "refused" in given) and armed.is_gated(id)  # a timeout has neither
+        conclude, refused = partial(armed.conclude, id), given.get("refused", "")
+        trigger = Trigger(id, conclude, gated=gated, undone_by_refusal="value" in given, refused=refused)
+        return declaration.answers.get(ask.handler), run, trigger
 
     def _connection(self, invocation: Invocation) -> tuple[Channel | None, Trigger]:
         """Resolve the handler and trigger for a connect or disconnect."""
@@ -701,6 +703,8 @@ class DocumentInstance:
                 self._drop_unlinked(self.links, outcome, invocation.index)
             if meter.emitted:
                 outcome.emitted = events.take(self._evaluator)
+            if changes is not None and self.pending is not None and (made := self.pending.take_made()):
+                self._gate_asks(self.pending, made, outcome, invocation)
             return self._end(outcome, invocation) if self._deletes else outcome
         except BaseException as error:
             meter.emitted = []
@@ -739,6 +743,41 @@ class DocumentInstance:
             return
         self._journal.begin(index=index)
         links.drop(unlinked)
+        self._commit_into(outcome, index)
+
+    def _gate_asks(
+        self, pending: PendingHandlers, made: dict[Principal, list[str]], outcome: Outcome, invocation: Invocation
+    ) -> None:
+        """Mark as gated those asks of a committed command whose recipients the gate admits, and add that to its outcome.
+
+        Other recipients, such as most workers, hold their asks without the gate. So does a recipient in edition 0.5 that is
+        admitted like any stranger, because such code may close its gate to everyone and still expect a worker's answer.
+        The gate has its own budget. Once all calls together have spent it, the remaining asks are not gated.
+        """
+        if self._command_gate is None or self._deletes:
+            return
+        printed, steps, gated = METER.printed, 0, []
+
+        def admits(who: Principal) -> bool:
+            nonlocal steps
+            denied, used = self._ask_gate(_GATE_ONLY, invocation, who)
+            steps += used
+            return denied is None
+
+        for who, ids in made.items():
+            if steps >= self._settings_of(invocation).steps_max:
+                break
+            if admits(who) and (self._program.semantics >= 6 or not admits(Principal(_STRANGER, who.authority))):
+                gated += ids
+        METER.printed = printed
+        outcome.steps += steps
+        if gated:
+            self._journal.begin(index=invocation.index)
+            pending.gate(gated)
+            self._commit_into(outcome, invocation.index)
+
+    def _commit_into(self, outcome: Outcome, index: int) -> None:
+        """Commit a transaction that follows a command, and add its writes to the command's outcome."""
         changes = self._journal.commit()
         self._evaluator.invalidate(changes)
         if (own := outcome.changes) is not None:

@@ -14,7 +14,7 @@ import heapq
 import itertools
 import sys
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Final
 
@@ -52,6 +52,7 @@ if TYPE_CHECKING:
 
 ALARMS_FIELD: Final = "-alarms"
 ASKS_FIELD: Final = "-asks"
+GATED_FIELD: Final = "-gated"
 FLOWS_FIELD: Final = "-flows"
 """These are not valid attribute names, so document code can neither declare nor access them."""
 
@@ -233,6 +234,14 @@ def hidden_fields() -> dict[str, FieldSpec]:
     }
 
 
+def gated_field() -> dict[str, FieldSpec]:
+    """The hidden field with the IDs of the gated asks. It is unset until there is one, so other states keep their bytes."""
+    return {GATED_FIELD: _GATED}
+
+
+_GATED: Final = replace(field_spec(GATED_FIELD, dict[str, bool], owner=Ask), has_default=False)
+
+
 class PendingHandlers:
     """The pending alarms and asks of one document. Implements `runtime.Pending`.
 
@@ -240,7 +249,7 @@ class PendingHandlers:
     flows: the document's flows, or None if its class declares none.
     """
 
-    __slots__ = ("_declaration", "_heap", "_journal", "_open", "_order", "_root", "_settings", "flows", "serial")
+    __slots__ = ("_declaration", "_heap", "_journal", "_made", "_open", "_order", "_root", "_settings", "flows", "serial")
 
     def __init__(self, root: StateRoot, journal: Journal, declaration: Declaration, settings: Settings) -> None:
         self._root = root
@@ -253,6 +262,8 @@ class PendingHandlers:
         """The sequence number of the newest ask."""
         self._open: OpenAsks | None = None
         """None until the document makes its first ask."""
+        self._made: dict[str, Principal] | None = None
+        """The recipients of the asks that `take_made` will return."""
         self.serial = next(_SERIALS)
 
     def reload(self) -> None:
@@ -355,6 +366,10 @@ class PendingHandlers:
         if not old and (0 if self._open is None else self._open.bytes) + ASK_BYTES + len(told) > bytes_max:
             METER.exhaust("asks")
         self._put_ask(asks, id, Ask(to, channel.name, told, due_ms))
+        if self._declaration.gates_asks:
+            made = self._made = self._made or {}
+            made[id] = to
+            self._journal.undo.append((made.pop, id))
 
     def ask_to_undo(self, id: str, to: Principal, request: bytes, due_ms: int) -> None:
         """Store the undo ask for the answer to the ask `id`. The limits on asks do not apply."""
@@ -404,6 +419,10 @@ class PendingHandlers:
         if self._open is not None:
             for ask in filter(None, map(self._asks.get, ids)):
                 self._open.drop(ask)
+        if self._root.is_set(GATED_FIELD):
+            with uncounted():  # closing an ask costs the same steps in every format
+                for id in filter(self.is_gated, ids):
+                    del self._root.get(GATED_FIELD)[id]
         return self._disarm(self._asks, ids)
 
     def _handler(self, handler: Callable[..., object], known: dict[str, Any], what: str) -> Channel:
@@ -524,6 +543,28 @@ class PendingHandlers:
         ) - {""}
         pending |= _zones_needed(self._alarms.values())
         return pending if self.flows is None else pending | self.flows.names
+
+    # Gated asks, whose recipients must keep passing the gate
+
+    def take_made(self) -> dict[Principal, list[str]]:
+        """Return the IDs of the open asks that the last committed command has made, by recipient."""
+        made, self._made = self._made or {}, None
+        found: dict[Principal, list[str]] = {}
+        for id, to in made.items():
+            if id in self._asks:
+                found.setdefault(to, []).append(id)
+        return found
+
+    def gate(self, ids: list[str]) -> None:
+        """Mark open asks as gated. The caller has begun a transaction."""
+        if not self._root.is_set(GATED_FIELD):
+            self._root.set(GATED_FIELD, {})
+        for id in ids:
+            self._root.get(GATED_FIELD)[id] = True
+
+    def is_gated(self, id: str) -> bool:
+        """See runtime.Pending."""
+        return self._root.is_set(GATED_FIELD) and id in self._root.get(GATED_FIELD)
 
     # Open asks
 

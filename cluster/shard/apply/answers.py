@@ -36,12 +36,14 @@ Origin = tuple[StreamKey, int]
 DENIED_BY: Final = {
     "": "the document's gate denied access",
     "allow": NOT_ALLOWED,
+    "ask": "the document's gate no longer admits the recipient of this ask",
     "delete": "you are not allowed to delete this document",
     "guests": "the document's code does not admit guests",
 }
 _FAILED: Final = {
     "": "the document's gate raised an error",
     "allow": "you have access to the document, but this handler's `allow` policy raised an error",
+    "ask": "the document's gate raised an error",
 }
 
 _KEPT: Final = "; your answer was stored, and the document will retry processing it"
@@ -64,6 +66,8 @@ def failure_of_outcome(kind: int, code: int, answer: bytes) -> Failure | None:
     elif code == Code.DENIED:
         failed = {"error_id": body["error_id"]} if "error_id" in body else {}
         by = "delete" if kind == CommandKind.DELETE and not failed else body.get("by", "")
+        if kind == CommandKind.ANSWER:
+            by = "ask"  # so that it is not disguised as a closed ask, whose answer a worker would undo
         error = PermissionDenied((_FAILED if failed else DENIED_BY)[by], consumed="yes", **failed)
         if by:
             error.details["by"] = by

@@ -399,9 +399,10 @@ class LiveDocument:
         return PendingWork(first_due_ms(due_ms, self.lifetime), asked, bool(instance.connections), woken, self.sends, files)
 
     def open_asks(self, who: Principal) -> list[OpenAsk]:
-        """Return the open asks addressed to a principal, oldest first."""
-        pending = None if self.instance is None else self.instance.pending
-        return [] if pending is None else pending.open_asks(who)
+        """Return the open asks that a principal may answer, oldest first."""
+        if (instance := self.instance) is None or (pending := instance.pending) is None:
+            return []
+        return [ask for ask in pending.open_asks(who) if not pending.is_gated(ask.id) or instance.admits(who)]
 
     @property
     def sends(self) -> bool:

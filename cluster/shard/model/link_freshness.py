@@ -70,11 +70,12 @@ class LinkFreshness:
     changed: the documents whose freshness may have changed.
     confirming: the links in that state.
     queued: the principals whose commands wait for each document.
+    asking: the documents whose asks wait for the links of their gates.
     hurry: opens a document's watches first, if they are waiting for their turn.
     keeps: returns whether a document's links must stay current while it is not in memory.
     """
 
-    __slots__ = ("_due", "_followed", "_untimed", "changed", "confirming", "hurry", "keeps", "queued", "requested")
+    __slots__ = ("_due", "_followed", "_untimed", "asking", "changed", "confirming", "hurry", "keeps", "queued", "requested")
 
     def __init__(self) -> None:
         self._followed: dict[Name, dict[str, _Pending]] = {}
@@ -85,6 +86,7 @@ class LinkFreshness:
         self.changed: OrderedDict[Name, None] = OrderedDict()
         self.confirming: set[tuple[Name, str]] = set()
         self.queued: dict[Name, set[str]] = {}
+        self.asking: set[Name] = set()
         self.hurry: Callable[[Name], None] = lambda name: None
         self.keeps: Callable[[Name], bool] = lambda name: False
 

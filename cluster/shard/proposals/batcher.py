@@ -757,6 +757,19 @@ class Batcher:
                 raise PermissionDenied(DENIED_BY["allow"], by="allow")
             raise PermissionDenied(DENIED_BY[""])
 
+    def admits_recipient(self, live: LiveDocument, principal: str) -> bool | None:
+        """Return whether a document's gate admits the recipient of an ask, or None if that cannot be decided yet."""
+        who, instance = Principal.parse(principal), live.instance
+        assert instance is not None, "a document with asks exists"
+        if instance.links is not None and (read := instance.links.uses.gate) and self.cache.get_freshness().doubt(live, read):
+            self.cache.get_freshness().asking.add(live.id)
+            return None
+        with suppress(Overloaded), self._shared.scheduler.inline(live.id.space):
+            admitted = instance.admits(who)
+            settle_reads(self._shared.on_failure, self._shared.usage, live, who, self._now_ms)
+            return admitted
+        return None
+
     def check_asked(self, operation: Operation) -> None:
         """See `Leader`."""
         if len(operation.payload) < SMALL_BYTES:

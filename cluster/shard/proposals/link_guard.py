@@ -104,10 +104,11 @@ class LinkGuard:
         return bool(self._freshness.requested) and len(self._freshness.confirming) < OPENED_AT_ONCE
 
     def _is_needed(self, name: Name) -> bool:
-        """Return whether an operation, another document or an aggregate may depend on a document's links."""
+        """Return whether an operation, an ask, another document or an aggregate may depend on a document's links."""
         totals, subscribers = self._cache.totals, self._fanout.subscribers
         counted = totals is not None and bool(totals.counted_links(name[0]))
-        return counted or name in self.waiting or (subscribers is not None and subscribers.depends_on_links(name))
+        waits = name in self.waiting or name in self._freshness.asking
+        return counted or waits or (subscribers is not None and subscribers.depends_on_links(name))
 
     def _follow(self, name: Name) -> None:
         """Start following a document's links, loading it if necessary."""
