@@ -86,7 +86,7 @@ def forget(path: Path) -> None:
     root = _root(path)
     # Iterate over a copy, because garbage collection may unload old bundles during the loop.
     for name, module in sys.modules.copy().items():
-        if _is_below(module, root) and name.partition(".")[0] not in _OWN_NAMES and "site-packages" not in str(module.__file__):
+        if _is_below(module, root) and name.partition(".")[0] not in _OWN_NAMES:
             del sys.modules[name]
     invalidate_caches()
 
@@ -134,8 +134,11 @@ def _from_file(name: str, file: Path) -> ModuleType:
 
 
 def _is_below(module: ModuleType, root: Path) -> bool:
+    """Return whether a module is one of a project's own, unlike those in a virtual environment inside the project."""
     file = getattr(module, "__file__", None)
-    return isinstance(file, str) and Path(file).is_relative_to(root)
+    return (
+        isinstance(file, str) and Path(file).is_relative_to(root) and "site-packages" not in Path(file).relative_to(root).parts
+    )
 
 
 def _spaces(root: Path) -> Iterator[str]:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from cluster import Document
 from cluster.workers.loading import forget, load
 
 TILL = """# Für die Kasse
@@ -66,6 +67,12 @@ def test_files_below_import_those_at_the_top(root: Path) -> None:
     (root / "jobs" / "till.py").write_text(f"import price_list\n{TILL}")
     (root / "price_list.py").touch()
     assert names(root) == ["till.charge"]
+
+
+def test_a_virtual_environment_in_the_project_adds_no_spaces(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (root / "till.py").write_text(TILL)
+    monkeypatch.setattr(sys.modules[Document.__module__], "__file__", str(root / ".venv/lib/site-packages/document.py"))
+    assert load(root).spaces == ()
 
 
 def test_a_package_may_be_mounted_as_links(root: Path) -> None:
