@@ -18,7 +18,7 @@ const toolApproval = { allowed: "approved", forbidden: { type: "denied", reason:
  * the model `rejected`, and the calls that it `executed`. `ending` is the kind of fault that the turn has reached.
  */
 export class Agent {
-  #ids = 0;
+  #requests = 0;
   /** Tools wait for the end of the model's response, so that their results do not race with a fault. */
   #responded;
 
@@ -60,20 +60,24 @@ export class Agent {
   /** Returns what `streamText` does, as far as transports and workers use it. */
   generate({ messages, uiMessages, abortSignal }) {
     this.histories.push(structuredClone(uiMessages));
-    const timer = new AbortController();
-    let finish;
+    const timer = new AbortController(), request = this.#requests++;
+    let finish, hasFailed = false, ids = 0;
+    const onPart = ({ type }) => {
+      if (type === "finish") finish(nextTask());
+      hasFailed ||= type === "error";
+    };
     this.#responded = undefined; // approved calls run before the first step
     const result = streamText({
-      model: provider(this.modelUrl, ({ type }) => type === "finish" && finish(nextTask())),
+      model: provider(this.modelUrl, onPart),
       messages,
       tools: this.tools,
       toolApproval,
       abortSignal: AbortSignal.any([abortSignal, timer.signal]), // which is how the SDK applies its option `timeout`
       maxRetries: 0,
-      stopWhen: () => false,
+      stopWhen: () => hasFailed, // a further step would race with the reader, who leaves at the error
       prepareStep: () => void (this.#responded = new Promise((resolve) => (finish = resolve))),
       onError() {},
-      _internal: { generateId: () => `id-${this.#ids++}` },
+      _internal: { generateId: () => `id-${request}-${ids++}` },
     });
     return { toUIMessageStream: (options) => ReadableStream.from(this.#chunks(result.toUIMessageStream({ ...options, sendSources: true }), timer)) };
   }
