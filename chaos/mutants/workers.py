@@ -120,4 +120,7 @@ def lost_attempts_not_counted(patch: Patch) -> None:
 
 @mutant("an ask that keeps losing attempts runs beside others", KIOSKS, checker="kiosks")
 def crashing_ask_not_isolated(patch: Patch) -> None:
-    original = patch.set(Slots, "held", lambda slots, lost=0: original(slots))
+    def held(slots: Slots, lost: int = 0) -> Any:
+        return original(slots)
+
+    original = patch.set(Slots, "held", held)

@@ -11,6 +11,7 @@ editor.py            `TextEditor`: collaborative text editing
 local_text.py        the editor's local copy of a text, including unacknowledged edits
 asks.py              `Asks`: receives the requests that documents address to users and workers
 worker_runner.py     runs worker functions that answer asks
+worker_slots.py      the concurrency limit of a worker, which isolates an ask that crashes it
 handle.py            `Handle`: the base class of generated typed clients
 connection/          connections to gateways: streams, pooling, failure detection and failover
 failures.py          converts protocol errors to exceptions
