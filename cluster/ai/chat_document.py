@@ -290,10 +290,9 @@ class ChatDocument(Document):
     def end_reply(self, ctx: Command, status: ChatStatus, error: str = "", chunks: str = "") -> None:
         message, kept = self.messages[self.reply], _lines_within(chunks or "".join(self.reply_chunks), _room(self))
         self.reply_bytes_left = -1 if status == "done" else len(kept)
-        self.chat_bytes -= message_bytes(message)
+        self.chat_bytes += len(kept.encode()) + len(error.encode())
         message.content += kept
         message.status, message.error = status, error
-        self.chat_bytes += message_bytes(message)
         self.reply_state = "idle"
         ctx.cancel(self.check_lease)
 
@@ -314,7 +313,7 @@ def _replace_batches(chat: ChatDocument, compacted: str) -> None:
         return
     message, chat.reply_bytes_left = chat.messages[chat.reply], -1
     growth = len(compacted.encode()) - len(batches.encode())
-    if message.content.endswith(batches) and growth <= max(_room(chat), 0):
+    if message.content.endswith(batches) and (growth <= 0 or growth <= _room(chat)):
         chat.chat_bytes += growth
         message.content = message.content.removesuffix(batches) + compacted
 
@@ -324,7 +323,10 @@ def _may_have_run_tool(reply: ChatMessage) -> bool:
 
     JSON escapes the quotes within a string, so the text of a reply cannot match.
     """
-    calls, requests = reply.content.count('"tool-input-available"'), reply.content.count('"tool-approval-request"')
+    calls = reply.content.count('"tool-input-available"')
+    if calls == 0:
+        return False
+    requests = reply.content.count('"tool-approval-request"')
     is_automatic = '"tool-approval-response"' in reply.content and '"approved":true' in reply.content
     return calls > requests or is_automatic or any(decision.approved for decision in reply.decisions)
 

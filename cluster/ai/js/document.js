@@ -56,15 +56,18 @@ const messageBytes = ({ content, error, decisions }) =>
   [error, ...decisions.map(({ reason }) => reason)].reduce((sum, note) => sum + MESSAGE_OVERHEAD_BYTES + bytes(note), bytes(content));
 const holdsLease = (doc, attempt) => doc.reply_state === "claimed" && attempt === doc.reply_attempt;
 
+/** Returns the first lines of a text that fit into `room` bytes, and their size. It encodes them only once, because that is expensive. */
 function linesWithin(text, room) {
-  const lines = firstLines(text, room), encoded = utf8(lines);
-  return encoded.length <= room ? lines : decodeURIComponent(escape(firstLines(encoded, room)));
+  const lines = firstLines(text, room), encoded = utf8(lines), fitting = firstLines(encoded, room);
+  if (fitting.length === encoded.length) return [lines, encoded.length];
+  return [[...lines.split("\n", fitting.split("\n").length - 1), ""].join("\n"), fitting.length];
 }
 
 function mayHaveRunTool({ content, decisions }) {
-  const count = (text) => content.split(text).length - 1;
+  const count = (text) => content.split(text).length - 1, calls = count('"tool-input-available"');
+  if (calls === 0) return false;
   const isAutomatic = content.includes('"tool-approval-response"') && content.includes('"approved":true');
-  return count('"tool-input-available"') > count('"tool-approval-request"') || isAutomatic || decisions.some(({ approved }) => approved);
+  return calls > count('"tool-approval-request"') || isAutomatic || decisions.some(({ approved }) => approved);
 }
 
 // TypeScript has no `ctx.due`, so a reply shows that its alarm exists by the time of its last tick. Another field would force a new
@@ -176,11 +179,12 @@ export function chatHandlers(chat, options) {
         if (attempt === doc.reply_attempt && doc.reply_state === "idle") replaceBatches(doc, compacted);
         return false;
       }
-      if (bytes(compacted || doc.reply_chunks.join("")) > room(doc)) {
+      const content = compacted || doc.reply_chunks.join(""), size = bytes(content);
+      if (size > room(doc)) {
         endReply(doc, ctx, "failed", TOO_LONG);
         return false;
       }
-      endReply(doc, ctx, "done", "", compacted);
+      endReply(doc, ctx, "done", "", [content, size]);
       doc.approvals = approvals;
       return true;
     },
@@ -254,12 +258,11 @@ export function chatHandlers(chat, options) {
     ctx.ask(doc.assistant, doc.reply, worker_returned, ASK_TIMEOUT_MS);
   }
 
-  function endReply(doc, ctx, status, error = "", chunks = "") {
-    const message = doc.messages.get(doc.reply), kept = linesWithin(chunks || doc.reply_chunks.join(""), room(doc));
+  function endReply(doc, ctx, status, error = "", [kept, size] = linesWithin(doc.reply_chunks.join(""), room(doc))) {
+    const message = doc.messages.get(doc.reply);
     doc.reply_bytes_left = status === "done" ? -1 : kept.length;
-    doc.chat_bytes -= messageBytes(message);
+    doc.chat_bytes += size + bytes(error);
     Object.assign(message, { content: message.content + kept, status, error });
-    doc.chat_bytes += messageBytes(message);
     doc.reply_state = "idle";
     ctx.cancel(check_lease);
   }
@@ -273,7 +276,7 @@ export function chatHandlers(chat, options) {
     if (!compacted || batches.length !== doc.reply_bytes_left || !message) return;
     doc.reply_bytes_left = -1;
     const growth = bytes(compacted) - bytes(batches);
-    if (!message.content.endsWith(batches) || growth > Math.max(room(doc), 0)) return;
+    if (!message.content.endsWith(batches) || (growth > 0 && growth > room(doc))) return;
     doc.chat_bytes += growth;
     message.content = message.content.slice(0, message.content.length - batches.length) + compacted;
   }

@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -12,10 +11,10 @@ from cluster.client import Blob, Refusal, connect
 from cluster.documents.deploy.bundle import from_path, from_source
 from cluster.documents.deploy.edition_choice import choose
 from cluster.documents.deploy.loader import BundleLoader
-from cluster.documents.deploy.vendoring import BASES
 from cluster.documents.typescript.building import build
 from cluster.errors import CodeMissing, InvalidBundle
 from cluster.yjs.ydocument import YDocument
+from tests.documents.declaration.released_bases import with_released_bases
 from tests.documents.typescript.project import needs_node, project, with_packages
 from tests.node.membership.founding import a_cluster
 from tests.upgrade.release import files, packed
@@ -158,12 +157,6 @@ def test_correct_options_are_accepted_and_not_reported(packages, code):
 def test_edition_0_6_requires_the_readers(packages):
     with pytest.raises(InvalidBundle, match="needs the policy `mayRead`"):
         built(packages[1], HEAD + NOTE % ("{ mayEdit }", "{}"), "0.6")
-
-
-def with_released_bases(bundle, released):
-    paths = {f"{name.replace('.', '/')}.py": f"cluster/{path}" for name, path in BASES.items()}
-    own = tuple((path, released[paths[path]] if path in paths else content) for path, content in bundle.files)
-    return replace(bundle, files=own, format=5)
 
 
 @pytest.fixture(params=["python", pytest.param("typescript", marks=needs_node)])

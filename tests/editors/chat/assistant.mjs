@@ -16,8 +16,8 @@ const pay = tool({
   needsApproval: true,
   execute: ({ cents }, { abortSignal }) => (cents > 0 ? `paid ${cents}` : once(abortSignal, "abort")),
 });
-const reply = worker(principal, (request, ask) =>
-  replyWith(ask, ({ messages, abortSignal }) => streamText({ model, messages, abortSignal, tools: { pay }, onError() {} })));
+const options = { model, tools: { pay }, onError() {}, _internal: { generateId: () => "call_0" } }; // every approval has this id
+const reply = worker(principal, (request, ask) => replyWith(ask, ({ messages, abortSignal }) => streamText({ ...options, messages, abortSignal })));
 
 serve(connect({ url, principal }), "chats", [reply]);
 process.on("disconnect", () => process.exit());

@@ -1,4 +1,4 @@
-// Drives the AI SDK's chat class against a cluster: node scenarios.mjs NODE_URL...
+// Drives the AI SDK's chat class against a cluster: node scenarios.mjs SCENARIO,... WORKER_FOLDER NODE_URL...
 //
 // It prints "ok NAME" for each scenario that passes. "kill KEY" asks the caller to kill a document's leader, and to reply with a line.
 
@@ -15,8 +15,8 @@ import { mootTransport } from "moot-client/ai";
 import { mockModel } from "./model.mjs";
 
 const TIMEOUT_MS = 60_000;
-const url = process.argv.slice(2), model = await mockModel(), { calls } = model;
-const startWorkers = () => [0, 1].map(() => fork("assistant.mjs", [model.url, ...url]));
+const [names, cwd, ...url] = process.argv.slice(2), model = await mockModel(), { calls } = model;
+const startWorkers = () => [0, 1].map(() => fork("assistant.mjs", [model.url, ...url], { cwd }));
 let workers = startWorkers(), key, tabs = [];
 
 async function until(condition) {
@@ -109,6 +109,35 @@ const scenarios = {
     assert.deepEqual([calls.length, authors(ann).length], [4, 4]);
   },
 
+  async outdated() {
+    const ann = open("ann@acme", { follows: false }), bob = open("bob@acme");
+    await ann.chat.sendMessage({ text: "pay 5" });
+    await until(() => bob.has("done"));
+    await bob.chat.regenerate();
+    assert.equal(call(ann).approval.id, call(bob).approval.id);
+    await ann.chat.addToolApprovalResponse({ id: call(ann).approval.id, approved: true });
+    await until(() => ann.chat.error);
+    assert.deepEqual([calls.length, call(bob).state], [2, "approval-requested"]);
+  },
+
+  async refusal() {
+    const ann = open("ann@acme"), bob = open("bob@acme");
+    ann.chat.sendMessage({ text: "long" });
+    await until(bob.text);
+    await bob.chat.sendMessage({ text: "pay 5" });
+    const reply = () => bob.chat.messages[1], { length } = calls[0].text;
+    await until(() => reply().parts.at(-1).text.length > length);
+    await complete(ann);
+    await until(() => reply().metadata.status === "done");
+    assert.deepEqual([bob.chat.error?.name, bob.chat.lastMessage.parts[0].text], ["ReplyInProgress", "pay 5"]);
+    await bob.chat.regenerate();
+    await bob.chat.addToolApprovalResponse({ id: call(bob).approval.id, approved: true });
+    await until(() => calls.length === 3 && bob.has("done"));
+    await bob.chat.regenerate();
+    await until(() => call(bob)?.state === "output-available");
+    assert.equal(bob.chat.error?.name, "ToolHasRun");
+  },
+
   async interruption() {
     const ann = open("ann@acme");
     await ann.chat.sendMessage({ text: "pay 0" }); // this call runs until it is aborted
@@ -155,7 +184,7 @@ const scenarios = {
   },
 };
 
-for (key of Object.keys(scenarios)) {
+for (key of names.split(",")) {
   calls.length = 0;
   const client = connect({ url, principal: "ann@acme" });
   await client.document(`chats/${key}`).create();

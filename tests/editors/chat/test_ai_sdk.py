@@ -6,13 +6,16 @@ from pathlib import Path
 
 import pytest
 
-from chaos.live.processes import LiveCluster
+from chaos.live.processes import LiveCluster, patient_client
+from cluster.documents.deploy.bundle import from_path
+from tests.documents.declaration.released_bases import with_released_bases
 from tests.editors.chat.project import chat_project
+from tests.upgrade.release import files, packed
 
 pytestmark = pytest.mark.slow
 
 DOCUMENT = Path(__file__).parents[2] / "ai" / "chats.py"
-SCENARIOS = ["shared", "reload", "stop", "regenerate", "approval", "interruption", "error", "leader", "worker"]
+SCENARIOS = ["shared", "reload", "stop", "regenerate", "approval", "interruption", "error"]
 
 
 @pytest.fixture(scope="module")
@@ -20,27 +23,48 @@ def project(tmp_path_factory):
     return chat_project(tmp_path_factory.mktemp("chat"))
 
 
+async def play(live, scenarios, pages, workers):
+    urls = [f"http://127.0.0.1:{node.http_port}" for node in live.nodes]
+    script = await asyncio.create_subprocess_exec(
+        "node", "scenarios.mjs", ",".join(scenarios), workers, *urls, cwd=pages, stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    )
+    printed = []
+    try:
+        async for line in script.stdout:
+            if line.startswith(b"kill "):
+                await live.kill(await live.leader_of("chats", line.split()[1].decode()))
+                script.stdin.write(b"killed\n")
+            else:
+                printed.append(line.decode().strip())
+        await script.wait()
+    finally:
+        if script.returncode is None:
+            script.kill()
+    assert printed == [f"ok {name}" for name in scenarios]
+
+
 @pytest.mark.timeout(300)
 async def test_every_tab_shows_each_reply_exactly(project, tmp_path):
     async with LiveCluster(tmp_path, shards=1, http=True) as live:
         await live.deploy("chats", DOCUMENT)
-        urls = [f"http://127.0.0.1:{node.http_port}" for node in live.nodes]
-        script = await asyncio.create_subprocess_exec(
-            "node", "scenarios.mjs", *urls, cwd=project, stdin=subprocess.PIPE, stdout=subprocess.PIPE
-        )
-        printed = []
-        try:
-            async for line in script.stdout:
-                if line.startswith(b"kill "):
-                    await live.kill(await live.leader_of("chats", line.split()[1].decode()))
-                    script.stdin.write(b"killed\n")
-                else:
-                    printed.append(line.decode().strip())
-            await script.wait()
-        finally:
-            if script.returncode is None:
-                script.kill()
-    assert printed == [f"ok {name}" for name in SCENARIOS]
+        await play(live, [*SCENARIOS, "outdated", "refusal", "leader", "worker"], project, project)
+
+
+@pytest.mark.extended
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("older", ["page", "worker", "base"])
+async def test_each_part_of_0_5_0_works_with_the_current_others(project, tmp_path, tmp_path_factory, older):
+    released = files(next(each for each in packed() if each.version == "0.5.0").archive.read_bytes())
+    old, bundle = chat_project(tmp_path_factory.mktemp("old")), from_path(DOCUMENT).pinned(5)
+    if older == "base":
+        bundle = with_released_bases(bundle, released)
+    for path, content in released.items():
+        if Path(path).parent == Path("cluster/ai/js"):
+            (old / "node_modules/moot-client/ai" / Path(path).name).write_bytes(content)
+    async with LiveCluster(tmp_path, nodes=1, shards=1, http=True) as live:
+        async with patient_client(live.addresses, {"principal": "ann@acme"}) as client:
+            await client.admin("DeploySpace", space="chats", bundle=bundle.encode())
+        await play(live, SCENARIOS, old if older == "page" else project, old if older == "worker" else project)
 
 
 @pytest.mark.extended

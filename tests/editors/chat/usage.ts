@@ -18,7 +18,7 @@ useChat({ transport, resume: true, messages: await conversation(await typed.read
 transport.follow(new Chat({ transport }));
 export const author: string | undefined = useMootChat(typed, { onError: console.error }).messages[0].metadata?.author;
 export const reply = worker("assistant@service", (request, ask) =>
-  replyWith(ask, ({ messages, abortSignal }) => streamText({ model, messages, abortSignal })));
+  replyWith(ask, ({ messages, abortSignal }) => streamText({ model, messages, abortSignal }), { tools: {} }));
 
 // @ts-expect-error: a message needs an id
 typed.send("say", { text: "hi" });
