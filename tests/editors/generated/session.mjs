@@ -47,7 +47,7 @@ export class Session {
   #failure = new Promise((_, reject) => (this.fail = (message) => reject(new assert.AssertionError({ message }))));
 
   constructor(site, space, seed) {
-    Object.assign(this, { site, space, seed, random: create(seed) });
+    Object.assign(this, { site, space, seed, random: create(1 + (seed % 2 ** 31)) }); // with the seed 0, lib0 yields only zeros
     this.palette = oneOf(this.random, [PLAIN, UNUSUAL]);
     const kinds = [MootEditor, oneOf(this.random, [MootEditor, StockEditor]), oneOf(this.random, [MootEditor, StockEditor])];
     this.editors = kinds.map((Kind, number) => new Kind(this, `${Kind === MootEditor ? "moot" : "stock"}${number}`));
@@ -61,9 +61,10 @@ export class Session {
     const share = oneOf(this.random, [0.25, 0.5, 0.9]);
     const weights = [...Object.entries(BASICS), ...Object.entries(EVENTS).filter(() => real53(this.random) < share)];
     const names = weights.flatMap(([name, weight]) => Array(weight).fill(name));
-    const plan = Array.from({ length: STEPS }, () => [oneOf(this.random, names), oneOf(this.random, this.editors), uint32(this.random, 0, 2 ** 31)]);
+    const step = (name) => [name, oneOf(this.random, this.editors), uint32(this.random, 1, 2 ** 31)];
+    const plan = [...Array.from({ length: STEPS }, () => step(oneOf(this.random, names))), step("check")];
     await this.#begin();
-    for (const [name, editor, seed] of [...plan, ["check", this.editors[0], 0]]) {
+    for (const [name, editor, seed] of plan) {
       assert.ok(!this.isOver);
       this.random = create(seed); // how many numbers a step draws depends on timing, which must not change the later steps
       this.steps.push(`${this.steps.length + 1}. ${editor.name}: ${name}`);
