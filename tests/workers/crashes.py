@@ -3,6 +3,7 @@
 The worker's function dies on 0 cents, has a limit of one second, and leaves the file `undone-CENTS` from its undo function.
 """
 
+import asyncio
 from pathlib import Path
 
 from chaos.live.processes import LiveCluster, until
@@ -33,6 +34,6 @@ async def check_outcomes(live: LiveCluster, folder: Path) -> None:
         assert fatal.startswith("unpaid: no answer after"), "the worker gave up, long before the ask's deadline"
 
     async def undone() -> list[str]:
-        return [path.name for path in folder.glob("undone-*")]
+        return await asyncio.to_thread(lambda: [path.name for path in folder.glob("undone-*")])
 
     assert await until(undone, "the undo") == [f"undone-{FATAL}"]

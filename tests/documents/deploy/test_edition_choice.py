@@ -168,13 +168,13 @@ def test_no_later_edition_reaches_unpinned_code(code, monkeypatch):
     for format in range(6, FORMAT + 1):  # also a bundle that a program has encoded itself
         declaration = BundleLoader().load(replace(from_source(source), format=format).encode()).declaration
         assert (declaration.semantics, declaration.conflict_semantics, declaration.is_strict) == (5, 4, False)
+        assert declaration.gates_asks
     assert seen == {5}
 
 
-def test_the_format_of_a_bundle_selects_no_rule():
-    """A rule that compared the format with 6 or more would reach unpinned code. It has to read `Bundle.semantics`."""
-    comparison = re.compile(
-        r"(\bformat|format_of\(\w+\)) *(<|>=) *([6-9]|\d\d)|(\bformat|format_of\(\w+\)) *(<=|>) *([5-9]|\d\d)"
-    )
+def test_no_further_rule_depends_on_the_format_of_a_bundle():
+    """A rule that compares the format with 6 or more reaches unpinned code. A new one has to read `Bundle.semantics`."""
+    comparison = re.compile(r"(?:\bformat|format_of\(\w+\)) *(?:(?:<|>=) *(?:[6-9]|\d\d)|(?:<=|>) *(?:[5-9]|\d\d))")
     sources = Path(cluster.__file__).parent.rglob("*.py")
-    assert [str(path) for path in sources if comparison.search(path.read_text())] == []
+    found = [(path.name, each) for path in sources for each in comparison.findall(path.read_text())]
+    assert found == [("bundle.py", "format >= 6")], "`gates_asks` is part of what format 6 has fixed for unpinned code"

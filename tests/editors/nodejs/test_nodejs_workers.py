@@ -216,7 +216,7 @@ async def test_an_ask_that_kills_its_process_fails_at_its_limit_and_the_others_a
 
 @pytest.mark.extended
 async def test_each_module_of_a_worker_has_its_own_import_meta(secure: LiveCluster, shop: Path) -> None:
-    module = shop.resolve() / "mail" / "render.ts"
+    module = await asyncio.to_thread(shop.resolve) / "mail" / "render.ts"
     module.parent.mkdir()
     module.write_text("""
         const { url }: { url: string } = import.meta;
