@@ -159,8 +159,8 @@ class MootTransport {
       const row = view?.messages?.[id];
       const end = (errorText) => {
         if (row && batches !== undefined) {
-          // If a continuation ends before its tool's result, `sendAutomaticallyWhen` must not find the decisions in the last step again.
-          if (known > 0 && row.status !== "done") controller.enqueue({ type: "start-step" });
+          // If a reply ends before an approved call's result, `sendAutomaticallyWhen` must not find the decisions in the last step again.
+          if (row.status !== "done") controller.enqueue({ type: "start-step" });
           controller.enqueue({ type: "message-metadata", messageMetadata: metadataOf(row) });
         }
         if (errorText) controller.enqueue({ type: "error", errorText }); // `controller.error` would discard the queued chunks
