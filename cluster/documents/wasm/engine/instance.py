@@ -115,9 +115,13 @@ class Instance:
         self.address: int | None = None
         self.memory = memoryview(b"")
 
-    def __del__(self, _store_delete: Any = _store_delete) -> None:
+    def close(self, _store_delete: Any = _store_delete) -> None:
+        """Free the store and its engine slot. The instance must not be used afterward."""
         if self._store:
             _store_delete(self._store)
+            self._store = None
+
+    __del__ = close
 
     def begin(self, fuel: int) -> None:
         """Instantiate the module ahead of its first call. Raises Trapped or Fault."""

@@ -50,13 +50,14 @@ class JavaScript(Program):
         globals = open_globals(module)
         assert globals is not None, "the interpreter was built so that it can be kept"
         new = partial(ProgramInstance, reads=self._reads, on_read=OnRead(self._reads.on_read))
+        first = new(address_of(core_engine()), address_of(module))
         try:
-            left = new(address_of(core_engine()), address_of(module)).run(
-                text, globals, START_STEPS_MAX * PROGRAM_FUEL_PER_STEP
-            )
+            left = first.run(text, globals, START_STEPS_MAX * PROGRAM_FUEL_PER_STEP)
         except Trapped as error:
             told = f"it takes more than {START_STEPS_MAX} steps or recurses too deeply" if error.limit else error
             raise UnfitModule(f"the program failed to start: {told}") from None
+        finally:
+            first.close()  # the traceback of an error would keep its engine slot
         self._instances = InstanceCache(core_engine(), module, globals, partial(new, left=left))
 
     @staticmethod

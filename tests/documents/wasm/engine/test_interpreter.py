@@ -13,6 +13,7 @@ pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
 from cluster.documents.meter import Exhausted
 from cluster.documents.wasm.engine import instance_cache
+from cluster.documents.wasm.engine.core_module import SLOTS
 from cluster.documents.wasm.engine.engine import compile_module, load_native, native_name
 from cluster.documents.wasm.engine.instance_cache import KEPT_MAX
 from cluster.documents.wasm.engine.interpreter import INTERPRETERS, START_STEPS_MAX, JavaScript, interpreter
@@ -200,6 +201,11 @@ def test_calls_are_compared_with_fresh_instances(monkeypatch: pytest.MonkeyPatch
 
 @pytest.mark.slow
 def test_programs_share_the_cached_instances() -> None:
+    rejections = []  # they exist until the end, and must hold no slot
+    for _ in range(SLOTS - KEPT_MAX + 1):
+        with pytest.raises(UnfitModule) as rejected:
+            program("Date.now()")
+        rejections.append(rejected)
     guests = [program(f"() => '{number}'") for number in range(KEPT_MAX + 3)]
     for _ in range(2):
         assert [int(guest.call(b"", FUEL, nothing).answer) for guest in guests] == list(range(KEPT_MAX + 3))
