@@ -190,7 +190,7 @@ async def test_a_page_follows_an_index(tmp_path: Path) -> None:
     (static.parent / "__init__.py").write_text(market)
     (static / "page.js").write_text(f"{example}\nObject.assign(window, {{ connect, cheapest }});\n")
     shown = "document.querySelector('pre').textContent"
-    async with serving(static.parent) as server, browsing(address(server, "ann"), tmp_path, ready="window.cheapest") as ann:
+    async with serving(static.parent) as server, browsing(address(server, "ann"), tmp_path, ready="!!window.cheapest") as ann:
         await ann.run("window.auction = (key) => connect().document(`auctions/${key}`)")
         await ann.run("Promise.all(['b', 'a'].map((key) => auction(key).create({ title: key })))")
         await ann.until(f"{shown} === 'a: 0\\nb: 0\\nmain: 0'")

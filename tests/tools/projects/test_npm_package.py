@@ -43,6 +43,9 @@ def test_the_package_is_packed_and_imported(tmp_path: Path) -> None:
         "./ai/document",
         "./ai/react",
         "./ai/worker",
+        "./backend",
+        "./yjs/backend",
+        "./yjs/worker",
         "./yjs",
         "./yjs/document",
     }
