@@ -145,8 +145,7 @@ class Instance:
         except BaseException:
             # Free the store now: the traceback may keep this object alive, and the engine has few slots.
             self.memory.release()
-            _store_delete(self._store)
-            self._store = None
+            self.close()
             raise
         self._get_fuel()
         return CallOutcome(answer, trap, limit, fuel - self._room.fuel)
