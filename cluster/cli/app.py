@@ -169,7 +169,8 @@ COMMANDS: Final[dict[str, LazyCommand | Group]] = {
         "Operating",
         "Test clusters under injected faults, in simulation or with real processes.",
         {
-            ".chaos.sim": "sim shrink mutants",
+            ".chaos.sim": "sim shrink",
+            ".chaos.mutants": "mutants",
             ".chaos.gossip": "gossip",
             ".chaos.privacy": "privacy",
             ".chaos.days": "days",

@@ -1,6 +1,7 @@
 """`moot chaos`: the commands that run the simulator and the fault-injection harnesses in chaos/.
 
-sim.py       `moot chaos sim`, `shrink`, `mutants`
+sim.py       `moot chaos sim`, `shrink`
+mutants.py   `moot chaos mutants`
 authored.py  `moot chaos sim FILE::CLASS`
 days.py      `moot chaos days`
 disks.py     `moot chaos disks`

@@ -1,4 +1,4 @@
-"""`moot chaos sim`, `shrink`, `mutants`: deterministic simulation testing of clusters under faults.
+"""`moot chaos sim`, `shrink`: deterministic simulation testing of clusters under faults.
 
 The simulator is in chaos/sim/.
 """
@@ -6,18 +6,15 @@ The simulator is in chaos/sim/.
 from __future__ import annotations
 
 import time
-from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from cluster.cli.output import command, err, if_json, out, progress, say, styled, table
+from cluster.cli.output import command, if_json, out, progress, say, styled, table
 from cluster.foundation.command_errors import Exit, WrongUsage
 from cluster.foundation.humanize import counted
 
 if TYPE_CHECKING:
-    from chaos.mutants.results import Results, SeedRange
-    from chaos.mutants.runner import MutantResult
     from chaos.sim.batch import Suite
     from chaos.sim.run import Outcome
 
@@ -284,109 +281,3 @@ def shrink(
         f"\n{counted(len(before.faults), 'fault')} and {counted(len(before.work), 'call')} became "
         f"{len(after.faults)} and {len(after.work)} in {counted(small.runs, 'run')}"
     )
-
-
-@command
-def mutants(
-    only: Annotated[list[str] | None, typer.Option("--only", help="Mutant to test. Can be repeated. Default: all.")] = None,
-    seeds_max: Annotated[
-        int, typer.Option("--seeds-max", help="Number of seeds after which a mutant counts as missed.", min=1)
-    ] = 300,
-    first: Annotated[int, typer.Option("--first", help="First seed.", min=0)] = 1,
-    jobs: Jobs = 2,
-    output: Annotated[
-        Path | None, typer.Option("--output", help="File to which each result is written immediately, as one JSON line.")
-    ] = None,
-    resume: Annotated[
-        Path | None, typer.Option("--resume", help="Earlier --output file to resume; only the missing mutants are tested.")
-    ] = None,
-    as_markdown: Annotated[bool, typer.Option("--markdown", help="Print a Markdown table.")] = False,
-) -> Exit:
-    """Check that the simulator detects known bugs (mutants).
-
-    The command applies one mutant at a time and counts the seeds until the simulator catches it. A seed catches a mutant if it
-    fails with the mutant and passes without it. Seeds that cannot trigger a mutant are skipped, for example seeds without
-    leases for a lease bug. Each result is printed to stderr immediately. --json prints a list with name, caught, seeds,
-    seconds, and the seed and checker that caught the mutant.
-
-    Exit codes: 0 all were caught. 1 one was missed, or a seed fails without a mutant. 2 no such mutant, or the --resume file
-    was written with different seeds.
-
-    Example: moot chaos mutants --only replay_off_by_one; moot chaos mutants --output found.jsonl --jobs 4
-    """
-    from chaos.mutants.results import SeedRange, markdown
-    from chaos.mutants.runner import MUTANTS, hunt_all
-
-    names = list(dict.fromkeys(only)) if only else list(MUTANTS)
-    unknown = [name for name in names if name not in MUTANTS]
-    if unknown:
-        raise WrongUsage(f"there is no mutant {unknown[0]!r}", next_step="moot chaos mutants")
-    began = time.monotonic()
-    results, known = _results(output, resume, SeedRange(first, seeds_max))
-    left = [name for name in names if name not in known]
-
-    def tell(one: MutantResult) -> None:
-        known[one.name] = one
-        if results is not None:
-            results.add(one)
-        behind = sum(name in known for name in names)
-        how = f"{one.name}: {_how_caught(one)}, {one.seconds:.0f} s, {len(names) - behind} left"
-        err.print(how, soft_wrap=True)
-
-    try:
-        hunt_all(left, jobs, first, seeds_max, tell)
-    finally:
-        if results is not None:
-            results.close()
-    found = [known[name] for name in names]
-    if_json([one.row() for one in found])
-    if as_markdown:
-        say(markdown(found))
-    else:
-        _show_mutants(found, time.monotonic() - began)
-    sound = all(one.caught and not one.sick for one in found)
-    return Exit.DONE if sound else Exit.NO
-
-
-def _results(output: Path | None, resume: Path | None, conditions: SeedRange) -> tuple[Results | None, dict[str, MutantResult]]:
-    """Return the results file, if any, and the results that it already contains."""
-    from chaos.mutants.results import Results
-
-    if output is not None and resume is not None:
-        raise WrongUsage(
-            "--resume and --output cannot be combined: new results are appended to the --resume file", next_step="omit --output"
-        )
-    try:
-        if resume is not None:
-            results, found = Results.resume(resume, conditions)
-            return results, {one.name: one for one in found}
-        return (Results.begin(output, conditions) if output is not None else None), {}
-    except (OSError, ValueError) as error:
-        raise WrongUsage(str(error), next_step="start a new file with --output FILE") from None
-
-
-def _how_caught(one: MutantResult) -> str:
-    if not one.caught:
-        return f"missed by {counted(one.seeds, 'seed')}"
-    others = f" (other checkers failed in {', '.join(map(str, one.stumbled))})" if one.stumbled else ""
-    return f"caught by {one.checker} after {counted(one.seeds, 'seed')}{others}, the last {one.seed}"
-
-
-def _show_mutants(found: list[MutantResult], seconds: float) -> None:
-    from chaos.mutants.runner import MUTANTS
-
-    shown = table("mutant", "caught by", ">seeds", ">seconds", "story")
-    for one in found:
-        by = styled(one.checker, "green") if one.caught else styled("missed", "red")
-        shown.add(one.name, by, one.seeds, f"{one.seconds:.1f}", one.story)
-    out.print(shown)
-    caught = [one for one in found if one.caught]
-    counts = sorted(one.seeds for one in caught)
-    style = "green" if len(caught) == len(found) else "red"
-    say(styled(f"\n{len(caught)} of {counted(len(found), 'mutant')}", f"bold {style}") + f" caught in {seconds:.0f} s")
-    if counts:
-        slowest = max(caught, key=lambda one: one.seeds)
-        say(f"seeds needed: median {counts[len(counts) // 2]}, at most {slowest.seeds} ({slowest.name})", "dim")
-    sick = {(seed, MUTANTS[one.name].replay_command(seed)) for one in found for seed in one.sick}
-    for seed, replay in sorted(sick):
-        say(styled(f"seed {seed} fails without a mutant:", "red") + f" {replay}")
