@@ -111,12 +111,16 @@ class Step:
 
 
 def next_step(
-    status: ConfigurationStatus, leaving: NodeId | None, joining: NodeId | None, avoided: Collection[NodeId] = ()
+    status: ConfigurationStatus,
+    leaving: NodeId | None,
+    joining: NodeId | None,
+    avoided: Collection[NodeId] = (),
+    unreachable: Collection[NodeId] = (),
 ) -> Step:
     """Return the next step of moving the replica on `leaving` to `joining`.
 
-    Omit `joining` to remove a replica, or `leaving` to add one. The nodes in `avoided` receive leadership only as a last
-    resort.
+    Omit `joining` to remove a replica, or `leaving` to add one. The nodes in `avoided` receive leadership only if every other
+    voter is avoided too, or `unreachable`.
 
     Raises InvalidRequest if there is nothing to move, if both nodes or neither have a voter, or if no voter would remain. An
     interrupted move never leaves such a state, so another move must have changed one of the two replicas.
@@ -148,7 +152,7 @@ def next_step(
         learners.add(old.replica)
         if not voters:
             raise InvalidRequest(f"cannot remove the replica on {old.node}: it is the only voter of shard {status.shard}")
-        successor = _successor(status, old, avoided)
+        successor = _successor(status, old, avoided, unreachable)
         if status.leader == old.node and successor is not None:
             return Step(Action.TRANSFER, f"{old.node} must transfer leadership before it is removed", to=successor.node)
     if voters != set(status.voters):
@@ -205,10 +209,14 @@ def _change(why: str, voters: set[ReplicaId], learners: set[ReplicaId], places: 
     return Step(Action.CHANGE, why, tuple(sorted(voters)), tuple(sorted(learners)), places)
 
 
-def _successor(status: ConfigurationStatus, leaving: Member, avoided: Collection[NodeId]) -> Member | None:
-    """Return the most up-to-date other voter, preferring one that is not in `avoided`."""
+def _successor(
+    status: ConfigurationStatus, leaving: Member, avoided: Collection[NodeId], unreachable: Collection[NodeId]
+) -> Member | None:
+    """Return the most up-to-date other voter, preferring first a reachable one, and then one that is not avoided."""
     others = [member for member in status.members if member.replica in status.voters and member.replica != leaving.replica]
-    return max(others, key=lambda member: (member.node not in avoided, member.match, -member.replica), default=None)
+    return min(
+        others, key=lambda each: (each.node in unreachable, each.node in avoided, -each.match, each.replica), default=None
+    )
 
 
 class Stage(enum.Enum):

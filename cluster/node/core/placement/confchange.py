@@ -196,7 +196,8 @@ class ConfigurationChanges:
             # If a move took the replacement as its new replica, the lost replica would not be replaced.
             return Step(Action.WAIT, f"{joining} is replacing a replica that it lost")
         status = status_of(replica)
-        step = next_step(status, leaving, joining, avoided)
+        unreachable = [member.node for member in status.members if not self._reaches(member.node)]
+        step = next_step(status, leaving, joining, avoided, unreachable)
         new = status.on(joining)
         if new is not None and new.replica in status.learners and not self._vouched(replica, new.node):
             # A new leader may not know yet that the node has lost a replica.
@@ -223,6 +224,10 @@ class ConfigurationChanges:
         except (ChangePending, LearnerBehind, Transferring, Unavailable) as wait:
             return Step(Action.WAIT, wait.message)
         return step
+
+    def _reaches(self, node: NodeId) -> bool:
+        """Return whether a node responds. The connection to a node that hangs or has lost power stays open for a while."""
+        return node == self._node or (node in self._connected and self._liveness.acknowledges(node))
 
     def _waits_for_history(self, replica: ShardReplica, status: ConfigurationStatus, leaving: NodeId | None) -> bool:
         """Return whether a replica's removal must wait for history to be transferred.

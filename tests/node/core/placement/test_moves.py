@@ -63,6 +63,20 @@ def test_the_leaders_own_replica_can_be_moved() -> None:
     assert leaving not in holders(world)
 
 
+@pytest.mark.parametrize("is_avoided", [False, True])
+def test_the_leader_of_an_idle_shard_hands_over_to_the_voter_that_is_running(is_avoided: bool) -> None:
+    """The log of a stopped voter is just as long. Even a drained node is a better successor."""
+    world = started()
+    leader = leader_of(world)
+    stopped, running = map(NodeId, followers(world))
+    step_of(world, leader.name, "n4")
+    world.run_until(lambda: not any(member.lag for member in status(world).members))
+    world.nodes[stopped].crash()
+    changes, avoided = leader.core.replica_set.changes, [running] if is_avoided else []
+    world.run_until(lambda: changes.move_step(SHARD, leader.name, NodeId("n4"), world.now_ms, avoided).to == running)
+    move(world, leader.name, "n4")
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("stage", range(STAGES))
 @pytest.mark.parametrize("leader_leaves", [False, True])
