@@ -7,6 +7,9 @@ One run:
     scenario.py             generates everything that a seed determines: limits, operations, faults
     run.py                  the phases of a run and its outcome
     world.py                simulated time, the event queue, and the components of a run
+    warm_up.py              starts the cluster and deploys the code
+    safety_phase.py         schedules the operations and faults, and heals the cluster afterwards
+    convergence.py          waits until all work has finished
     quiescence.py           the last phase before the audit: every replica must quiesce
 
 The simulated cluster:

@@ -18,14 +18,15 @@ from chaos.determinism.guard import sealed
 from chaos.plans.faults import ClockJump, ReadsFail
 from chaos.plans.operations import ScheduledOperation
 from chaos.sim.bounds import bounded
+from chaos.sim.convergence import converge
 from chaos.sim.counted_work import _WorkBoundPhase, count_work
 from chaos.sim.feed_consumer import FeedConsumer
 from chaos.sim.lone_node import LoneNode
 from chaos.sim.node import SimulatedNode
 from chaos.sim.restoring import restore_archive
-from chaos.sim.run import _converge, _warm_up
 from chaos.sim.scenario import Scenario, draw
 from chaos.sim.store import ArchivePlan
+from chaos.sim.warm_up import warm_up
 from chaos.sim.world import World
 from cluster.documents.deploy.bundle import code_hash
 from cluster.foundation.access import Access
@@ -50,7 +51,7 @@ def cluster(*work: ScheduledOperation, shards: int = 1, **more: Any) -> Iterator
     scenario = Scenario(SEED, limits, 2, (), work, sites=False, **more)
     with sealed(), bounded(scenario.bounds):
         world = World(scenario)
-        _warm_up(world)
+        warm_up(world)
         for each in work:
             world.after(each.at_ms, "work", each)
         yield world
@@ -71,7 +72,7 @@ def rot_at_leader(world: World, name: Name) -> None:
     value = leader.disk.peek(Family.RECORDS, key)
     assert value is not None
     leader.disk.corrupt(Family.RECORDS, key, value[:-1] + bytes([value[-1] ^ 1]))
-    _converge(world)
+    converge(world)
 
 
 def test_a_tally_is_counted_despite_a_corrupt_record_at_the_leader() -> None:
@@ -145,7 +146,7 @@ def test_a_link_into_an_oscillating_cycle_may_remain_pending() -> None:
         work.append(ScheduledOperation(50.0, 0, Kind.WATCH, "mirror", key))
     with cluster(*work, ScheduledOperation(9_000.0, 0, Kind.SEND, "echo", "e", "listen", b'{"near":"spin0"}')) as world:
         world.run_until(world.now_ms + 9_100.0)
-        _converge(world)
+        converge(world)
         world.links.finished()
         world.links._latest.clear()
         with pytest.raises(Violation, match="echo/e reads None"):
@@ -212,7 +213,7 @@ def test_a_survivor_with_a_log_gap_is_lost_only_once_it_has_a_base_after_the_gap
     plan = ArchivePlan(ArchiveConfig(every_ms=1_000.0), 1.0, 0.0, (), restored=True, outlived=True, late=False)
     with cluster(archive=plan) as world:
         world.run_until(world.now_ms + 5_000.0)
-        _converge(world)
+        converge(world)
         restore_archive(world)
         assert world.marks["archive_lines_begun"] == world.marks["archives_restored"] == 1
 

@@ -11,8 +11,8 @@ from chaos.determinism.guard import sealed
 from chaos.plans.operations import ScheduledOperation
 from chaos.sim.faulty_leader import LeaderFault, begin_leader_fault, keeps_state
 from chaos.sim.node import SimulatedNode
-from chaos.sim.run import _warm_up
 from chaos.sim.scenario import draw
+from chaos.sim.warm_up import warm_up
 from chaos.sim.world import World
 from cluster.foundation.session.operations import Kind
 from cluster.ids import ShardId
@@ -31,7 +31,7 @@ def world() -> Iterator[World]:
     """A running cluster whose shard has records."""
     with sealed():
         world = World(draw(SEED))
-        _warm_up(world)
+        warm_up(world)
         world.after(0.0, "work", ScheduledOperation(0.0, 0, Kind.CREATE, "ledger", "a"))
         world.run_until(world.now_ms + 500.0)
         write(world)

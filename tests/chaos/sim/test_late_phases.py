@@ -13,13 +13,15 @@ from chaos.determinism.guard import sealed
 from chaos.plans.faults import SAFETY_MS, ClockJump
 from chaos.plans.operations import ScheduledOperation
 from chaos.sim.bounds import bounded
+from chaos.sim.convergence import converge
 from chaos.sim.days import MembershipScenario, draw_story
 from chaos.sim.operator import OperatorTask
 from chaos.sim.randomness import Streams
-from chaos.sim.run import _converge, _warm_up, run
+from chaos.sim.run import run
 from chaos.sim.scenario import Scenario, draw
 from chaos.sim.steering import steer_pages
 from chaos.sim.store import ArchivePlan
+from chaos.sim.warm_up import warm_up
 from chaos.sim.world import World
 from cluster.foundation.session.operations import Kind
 from cluster.node.core.archiving.config import ArchiveConfig
@@ -42,7 +44,7 @@ def cluster(given: Scenario) -> Iterator[World]:
     """A cluster that has done its work."""
     with sealed(), bounded(given.bounds):
         world = World(given)
-        _warm_up(world)
+        warm_up(world)
         for each in given.work:
             world.after(each.at_ms, "work", each)
         world.run_until(world.now_ms + 1_000.0)
@@ -55,7 +57,7 @@ def test_settings_need_not_overtake_a_frame_delayed_on_a_slow_link() -> None:
         system, other = (next(node for node in world.running() if node.core.replicas[shard].serves) for shard in (0, 1))
         assert system is not other
         world.network.links[system.name, other.name].arrives_ms[Lane.RAFT] = world.now_ms + 3_000.0
-        _converge(world)
+        converge(world)
         world.space_settings.count()
 
 
@@ -86,12 +88,12 @@ def test_the_run_waits_for_the_write_after_a_long_idle_period() -> None:
         world.following.begin()
         world.run_until(world.now_ms + SAFETY_MS)
         world.watchers.rest_and_write()
-        _converge(world)
+        converge(world)
         assert [view["number"] for view in world.live_pages.documents().values()] == [1_000_000]
 
 
 def test_pages_at_both_followers_are_steered() -> None:
     with cluster(scenario(LEDGER)) as world:
         steer_pages(world)
-        _converge(world)
+        converge(world)
         assert world.marks["pages_steered"] == 2

@@ -8,8 +8,8 @@ import pytest
 
 from chaos.determinism.guard import sealed
 from chaos.sim.node import SimulatedNode
-from chaos.sim.run import _warm_up
 from chaos.sim.scenario import draw
+from chaos.sim.warm_up import warm_up
 from chaos.sim.world import World
 from cluster.ids import ShardId
 from tests.seeds import share
@@ -25,7 +25,7 @@ def world(request: pytest.FixtureRequest) -> Iterator[World]:
     with sealed():
         world = World(draw(request.param))
         world.sites.disarm()
-        _warm_up(world)
+        warm_up(world)
         world.run_until(world.now_ms + 2_000.0)
         yield world
 
