@@ -43,6 +43,7 @@ What clients see:
     listings.py              listings of documents
     watches.py               views and patches
     routers.py               members serve running routers, and forget the others
+    open_watches.py          gateways end the watches that a returning client does not reopen
     orphans.py               leaders release watches that have ended
     own_writes.py            read-your-writes for watches
     full_disks.py            writes are rejected while all disks are full, but reads are not

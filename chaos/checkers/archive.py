@@ -23,7 +23,7 @@ from cluster.shard.archive.bases import decode_records
 from cluster.shard.archive.erasure_markers import parse_erased_name
 from cluster.shard.archive.logs import LogPart, decode_log
 from cluster.shard.archive.names import BASES, CODE, ERASED, LOGS, PACKS, parse_base_name, parse_log_name
-from cluster.shard.archive_progress import LogHold
+from cluster.shard.archive_progress import ArchiveProgress
 from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.replica import ShardReplica
 from cluster.shard.system.program import SYSTEM_CODE
@@ -57,6 +57,8 @@ class Archive(Checker):
         self._released: set[ReplicaKey] = set()
         """Replicas that could drop unarchived entries after their last turn. A restart clears the node's own flag."""
         self._released_once: set[ShardId] = set()
+        self._claims: dict[tuple[NodeId, ShardId], ArchiveProgress] = {}
+        """For each replica: the archiving progress that was checked last."""
         self._codes = {SYSTEM_CODE}
         """The code that is available to a restore."""
         self._needed_ms: dict[bytes, dict[NodeId, float]] = {}
@@ -127,6 +129,19 @@ class Archive(Checker):
                 "archive", f"{name} was archived without the code {code.hex()[:12]}, after waiting only {waited_ms:.0f} ms"
             )
 
+    # -- reported progress -------------------------------------------------------------------------------------------
+
+    def turned(self, node: SimulatedNode) -> None:
+        """Check a replica's archiving progress whenever it changes, because the next base would hide a mistake."""
+        for shard, replica in node.core.replicas.items():
+            if replica.archive is None or replica.archive.archived is self._claims.get((node.name, shard)):
+                continue
+            claim = self._claims[node.name, shard] = replica.archive.archived
+            if claim.base and (lacking := set(range(claim.base + 1, claim.through + 1)) - self._there.get(shard, set())):
+                raise Violation(
+                    "archive", f"{node.name} does not report that the archive is missing {_span(lacking)} of shard {shard}"
+                )
+
     # -- log retention -----------------------------------------------------------------------------------------------
 
     def applied(self, node: SimulatedNode) -> None:
@@ -167,8 +182,8 @@ class Archive(Checker):
                 raise Violation("archive", f"{_span(lacking)} of shard {shard} were never archived")
         for node in self.world.running():
             for replica in node.core.replicas.values():
-                if replica.serves and replica.archive is not None:
-                    self._check_hold(node, replica.id, replica.archive)
+                if replica.serves and replica.archive is not None and replica.archive.released:
+                    raise Violation("archive", f"{node.name} still discards the unarchived log of shard {replica.id}")
         for key in self.world.erased.secrets:
             self._check_marker(key)
 
@@ -184,19 +199,6 @@ class Archive(Checker):
         markers = map(parse_erased_name, self.world.archiving.store.names(ERASED))
         if not any(marker is not None and (marker.shard, marker.entry) in logged for marker in markers):
             raise Violation("archive", f"the erasure of {erasures.SPACE}/{key} has no marker")
-
-    def _check_hold(self, node: SimulatedNode, shard: ShardId, hold: LogHold) -> None:
-        """Check a leader's view of the archive, once the archive has caught up."""
-        if hold.released:
-            raise Violation(
-                "archive", f"{node.name} still discards the unarchived log of shard {shard}, although the cause is gone"
-            )
-        base, through = hold.archived.base, hold.archived.through
-        lacking = set(range(base + 1, through + 1)) - self._there[shard]
-        if base and lacking:
-            raise Violation(
-                "archive", f"{node.name} does not report that the archive is missing {_span(lacking)} of shard {shard}"
-            )
 
 
 def _lacking(replica: ShardReplica) -> str:

@@ -12,10 +12,12 @@ import random
 from abc import abstractmethod
 from collections import Counter
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from chaos.checkers.open_watches import OpenWatches
 from chaos.checkers.violation import Violation
 from cluster.client.connection.codec import encode_frame
 from cluster.errors import ClusterError
@@ -135,12 +137,20 @@ class SessionStream(Stream):
         """Whether this stream resumes the session of the earlier stream."""
         session = kept or Session(_Backend(self.node), LIMITS, Caller(self._principal), lambda: ANY_TIME_MS)
         self._session: Session | None = session
+        self._open_watches = OpenWatches(self.node.name)
         first = encode_frame(Frame(name, [], []))
         first.open.resumes = is_balanced
         self._inside(lambda session: session.open(first, Dependencies(), lambda: self._write(session), self._failed))
         if self.resumes:
-            left = session.left
-            self._world.after(GRACE_MS, "call", self._inside, lambda session: session.end_left(left))
+            self._inside(self._begin_grace)
+
+    def _begin_grace(self, session: Session) -> None:
+        self._world.after(GRACE_MS, "call", self._inside, partial(self._end_grace, session.left))
+
+    def _end_grace(self, left: set[int], session: Session) -> None:
+        session.end_left(left)
+        if self.open:
+            self._open_watches.grace_ended(session)
 
     def hand_over(self, node: SimulatedNode) -> Session | None:
         """Release the session to the client's next stream. Returns None if it has ended or belongs to another node."""
@@ -156,6 +166,7 @@ class SessionStream(Stream):
             self.node.run(lambda: action(session))
 
     def _take(self, frame: Frame) -> None:
+        self._open_watches.arrived(frame.operations)
         request = encode_frame(frame)
         self._inside(lambda session: session.take(request))
 

@@ -7,6 +7,7 @@ to its document.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -18,7 +19,9 @@ from chaos.plans.faults import SAFETY_MS
 from chaos.sim.clients import UnaryCall
 from cluster.errors import BalanceExhausted, DocumentExists
 from cluster.foundation.session.operations import Kind, Operation, Reply
+from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.usage import ACCOUNTS
+from cluster.shard.system.program import FUND_CHANNEL
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
@@ -48,6 +51,9 @@ class Payments(Observer):
         self.needed = any(work.space == SPACE for work in world.scenario.work)
         self._answers: list[Reply] = []
         self._begun = 0
+        self._acknowledged_steps = 0
+        self._logged_steps = 0
+        """The steps of all committed requests. The operator sends no idempotency key, so a retry may pay twice."""
 
     def booted(self, node: SimulatedNode) -> None:
         """Give a new process small leases on the balance, so that it renews them often."""
@@ -63,9 +69,31 @@ class Payments(Observer):
         """Payments in flight. One that arrived while the balance is being exhausted would make paid messages look unpaid."""
         return ["a payment is in flight"] if len(self._answers) < self._begun else []
 
-    def _pay(self, messages: int, paid: object) -> None:
-        request = msgspec.json.encode({"space": SPACE, "steps": messages * cost_of("ring")})
-        self.world.operate("fund", Kind.SEND, request, paid)  # type: ignore[arg-type]
+    def entry_committed(self, commands: list[LogCommand]) -> None:
+        self._logged_steps += sum(
+            msgspec.json.decode(each.payload)["steps"] for each in commands if each.channel == FUND_CHANNEL
+        )
+
+    def finished(self) -> None:
+        self._check_total()
+
+    def _pay(self, messages: int, on_reply: Callable[[Reply], None]) -> None:
+        steps = messages * cost_of("ring")
+
+        def answered(reply: Reply) -> None:
+            if reply.failure is None:
+                self._acknowledged_steps += steps
+            on_reply(reply)
+
+        self.world.operate(FUND_CHANNEL, Kind.SEND, msgspec.json.encode({"space": SPACE, "steps": steps}), answered)
+
+    def _check_total(self) -> None:
+        """Compare each node's total of payments with the operator's own, once the nodes have had time to learn of all."""
+        least, most = self._acknowledged_steps, self._logged_steps
+        for node in self.world.running():
+            paid = sum(each.paid for each in node.core.metadata.current.balances if each.space == SPACE)
+            if not least <= paid <= most:
+                raise Violation("balances", f"{node.name} knows of {paid} paid steps, but {least} to {most} were paid")
 
     def use_up(self) -> None:
         """Set an alarm, write until the balance is exhausted, read, pay, wait for the alarm, and write again.
@@ -80,8 +108,7 @@ class Payments(Observer):
             self._paid(10)
         due_ms = world.now_ms + DUE_MS
         account = world.final_view((ACCOUNTS, SPACE), world.clients[0].name) or {"paid": 0, "left": 0}
-        paid = max(each.paid for node in world.running() for each in node.core.metadata.current.balances)
-        most = max(0, account["left"] + paid - account["paid"]) + 2 * LEASE_STEPS * len(world.running())
+        most = max(0, account["left"] + self._logged_steps - account["paid"]) + 2 * LEASE_STEPS * len(world.running())
         taken = 0
         while self._ask(Kind.SEND, "ring").failure is None:
             taken += 1
@@ -117,6 +144,7 @@ class Payments(Observer):
         if not replies or replies[0].failure is not None:
             raise Violation("balances", f"no node accepted a payment: {replies}")
         self.world.run_until(self.world.now_ms + NOTICED_MS)
+        self._check_total()
 
     def _ask(self, kind: Kind, channel: str) -> Reply:
         """Run one operation. Raises Violation for any error except an exhausted balance or an existing document."""

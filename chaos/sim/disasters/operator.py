@@ -228,6 +228,7 @@ class DisasterOperator:
         if plan.done:
             return False
         self._types(f"moot shards recover --lost {names}: " + "; ".join(map(_described, plan.shards)))
+        self._check_shard_ids(lost, plan.next_shard)
         for each in plan.shards:
             self._check_reserves(each)
             self._check_history(each)
@@ -247,6 +248,13 @@ class DisasterOperator:
         world.marks.update(f"recovered_from_{each.origin}" for each in plan.shards)
         world.marks.update("ranges_ceded" for each in plan.shards if each.cessions)
         return True
+
+    def _check_shard_ids(self, lost: frozenset[NodeId], first: int) -> None:
+        """Fail if a plan starts new shard IDs where a lost node would have, whether or not that node has split a shard."""
+        for name in sorted(lost):
+            node = self._world.nodes[name]
+            if node.generation and 0 < first <= node.core.metadata.current.next_shard:
+                raise Violation("meanings", f"new shard IDs start at {first}, which {name} may have used")
 
     def _check_reserves(self, order: ShardRecovery) -> None:
         """Fail if the plan restarts a shard empty although a node has a reserve of its range that the plan does not mention."""
