@@ -33,6 +33,7 @@ Raft and apply:
     deletions.py             every deletion leaves `replication_factor` copies on other disks
     authorized_deletions.py  the deletions that may leave fewer
     disk_contents.py         the commands and large files that a disk holds
+    survivors.py             the loss of one node destroys no history
     kept.py                  history and code survive moves, splits and node removals
 
 What clients see:

@@ -3,6 +3,7 @@
 operations.py  the operations of clients, and the spaces of generated workloads
 faults.py      all kinds of faults
 aimed.py       the triggers of a run with aimed faults
+focus.py       the subjects of a focused run
 disasters.py   the disasters of a run
 journal.py     the commands that clients send during a disaster run
 large.py       the machines of a large cluster

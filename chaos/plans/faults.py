@@ -243,6 +243,14 @@ class Break(Fault):
 
 
 @dataclass(frozen=True, slots=True)
+class Starve(Fault):
+    """A fault that withholds one kind of message from a node (`chaos.sim.starvation`)."""
+
+    node: NodeId
+    messages: str
+
+
+@dataclass(frozen=True, slots=True)
 class ClientBreak(Fault):
     """A fault that breaks a client's stream to its gateway."""
 

@@ -31,6 +31,7 @@ The simulated cluster:
 Faults:
     fault_plan.py           generates the faults of a seed
     injector.py             starts and ends faults
+    starvation.py           withholds one kind of message from a node
     buggify.py              makes nodes do routine work early, late or in small pieces
     bounds.py               shrinks limits that only thousands of shards or documents would otherwise reach
     divergence.py           documents whose replicas diverge on purpose
@@ -95,6 +96,7 @@ Failures that only an operator can repair:
 
 Faults at particular steps:
     aimed/                  runs in which splits, moves, uploads and other mechanisms trigger the faults
+    focused/                short runs of a few mechanisms, with branches that destroy a node at rare moments
 
 Large clusters:
     large/                  25 to 50 nodes that lose hosts and zones

@@ -16,6 +16,7 @@ from chaos.sim.aimed.draw import AIMED_MARKS, draw_aimed
 from chaos.sim.coverage import DISASTER_MARKS, MARKS
 from chaos.sim.disasters.draw import draw_composed, draw_custody, draw_disasters, draw_episode
 from chaos.sim.disasters.episodes import EPISODES
+from chaos.sim.focused.draw import FOCUSED_MARKS, draw_focused
 from chaos.sim.large.draw import LARGE_MARKS, draw_growth, draw_large, draw_maintenance
 from chaos.sim.privacy.draw import draw_privacy
 from chaos.sim.privacy.paths import PAIRS
@@ -60,8 +61,11 @@ COMPOSED = Suite(draw_composed, "--composed", ("recoveries", "restores", "source
 _CUSTODY_MARKS = ("deletions_judged", "retired_copies_expired", "retired_copies_given_up", "retired_copies_kept")
 CUSTODY = Suite(draw_custody, "--custody", (*_CUSTODY_MARKS, *[action.mark for action in CUSTODY_ACTIONS]))
 AIMED = Suite(draw_aimed, "--aimed", AIMED_MARKS)
+FOCUSED = Suite(draw_focused, "--focused", FOCUSED_MARKS)
 LARGE = Suite(draw_large, "--large", LARGE_MARKS)
 PRIVACY = Suite(draw_privacy, "--privacy", PAIRS, exhaustive=True)
+SUITES = {suite.option: suite for suite in (DISASTERS, COMPOSED, CUSTODY, AIMED, FOCUSED, LARGE, PRIVACY)}
+"""The suites that an option selects."""
 SCRIPTED = {name: Suite(partial(draw_episode, name), f"--episode {name}", ("episodes",)) for name in EPISODES}
 """The suite of each episode, by its name."""
 ROUTINES = {

@@ -316,7 +316,7 @@ def _divergences(source: random.Random, names: list[NodeId], _: int) -> list[Fau
     return [replace(fault, everywhere=source.random() < TORN) for fault in found]
 
 
-_MAKERS: dict[str, FaultGenerator] = {
+GENERATORS: dict[str, FaultGenerator] = {
     "crash": _crashes,
     "leader_crash": _leader_crashes,
     "leader_cut": _leader_cuts,
@@ -392,7 +392,7 @@ def draw_faults(streams: Streams, names: list[NodeId], clients: int, theme: Them
     steady: every clock keeps its own rate, because leases rely on that.
     """
     found: list[Fault] = []
-    for kind, maker in _MAKERS.items():
+    for kind, maker in GENERATORS.items():
         stream = streams.named(f"faults/{kind}")
         likelihood = _LIKELIHOOD.get(kind, 0.35)
         if theme is not Theme.MIXED:

@@ -78,6 +78,8 @@ class Injector:
                 node.kill(fault.keep, host_down=True)
         elif isinstance(fault, faults.LeaderCrash | faults.LeaderCut | faults.LeaderPause | faults.LeaderSlow):
             self._begin_leader(fault)
+        elif isinstance(fault, faults.Starve):
+            world.starvation.start(fault)
         elif isinstance(fault, faults.Divergence):
             world.divergences.cause(fault)
         elif isinstance(fault, faults.ClocksAhead):
@@ -319,6 +321,8 @@ class Injector:
         elif isinstance(fault, faults.PowerLoss):
             for node in self._world.nodes.values():
                 node.restart()
+        elif isinstance(fault, faults.Starve):
+            self._world.starvation.end(fault)
         elif isinstance(fault, faults.Divergence):
             self._world.divergences.end_cause(fault)
         elif isinstance(fault, faults.Break | faults.ClientBreak | faults.ClientRestart):

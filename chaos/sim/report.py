@@ -29,6 +29,8 @@ def lines_of(scenario: Scenario, outcome: Outcome) -> list[str]:
     if scenario.aimed is not None:
         lines += ["", f"triggers that fired during {', '.join(scenario.aimed.mechanisms)}"]
         lines += [f"  {trigger}" for trigger in scenario.aimed.triggers if trigger.mark in outcome.marks]
+    if scenario.focus is not None:
+        lines += ["", "focus", f"  {', '.join(scenario.focus.subjects)}"]
     if scenario.large is not None:
         lines += ["", "nodes"] + [f"  {member}" for member in scenario.large.members]
     if scenario.disasters is not None:

@@ -5,7 +5,7 @@ safety              client operations and faults; only the safety invariants mus
 heal                every fault ends, but data that a disk has lost stays lost
 gateway partition   in some seeds: a gateway cannot reach a leader; its clients must be served elsewhere
 faulty leader       in some seeds: one leader stays faulty; the others must finish all work without it
-converge            within HEAL_MS, every accepted operation completes, viewers catch up, and replicas are equal
+converge            within a minute, every accepted operation completes, viewers catch up, and replicas are equal
 maintenance         in one episode: a host is powered off under maintenance; its replicas must not be rebuilt
 gathering           in some seeds: all clients connect to one gateway; they must be rebalanced
 steering            in the same seeds: pages connect to all gateways; they must be sent to the leader of their room
@@ -19,8 +19,8 @@ quiescence          every replica must quiesce
 audit               all checkers examine the final state
 restore             in some seeds: a new cluster is restored from the archive, and must have every document
 
-After the warm-up, runs with disasters (`chaos.sim.disasters.run`) and privacy runs (`chaos.sim.privacy.run`) have their own
-phases.
+After the warm-up, runs with disasters (`chaos.sim.disasters.run`), privacy runs (`chaos.sim.privacy.run`) and focused runs
+(`chaos.sim.focused.branches`) have their own phases.
 """
 
 from __future__ import annotations
@@ -52,6 +52,8 @@ from chaos.sim.disasters.world import DisasterWorld
 from chaos.sim.endings import ExpiryPhase, has_endings
 from chaos.sim.faulty_leader import SICK_SHARD, LeaderFault, begin_leader_fault, end_leader_fault
 from chaos.sim.filled_disks import elect_on_full_disks
+from chaos.sim.focused.branches import run_with_branches
+from chaos.sim.focused.world import FocusedWorld
 from chaos.sim.gateway_partition import partition_gateway
 from chaos.sim.guests import Guests, has_guests
 from chaos.sim.large.maintenance import maintain_host
@@ -122,8 +124,10 @@ def run(scenario: Scenario, *, detailed: bool = False, on_violation: Callable[[V
 
     if scenario.aimed is not None:
         return outcome_of(AimedWorld)
+    if scenario.disasters is not None:
+        return outcome_of(DisasterWorld)
     if scenario.privacy is None:
-        return outcome_of(World if scenario.disasters is None else DisasterWorld)
+        return outcome_of(World if scenario.focus is None else FocusedWorld)
     checker = Noninterference()
     first, second = (partial(PrivacyWorld, variant=variant, checker=checker) for variant in (0, 1))
     if (outcome := outcome_of(first)).failed:
@@ -202,6 +206,8 @@ def _run_phases(world: World) -> float:
     if isinstance(world, DisasterWorld):
         run_disasters(world)
         return 0.0
+    if isinstance(world, FocusedWorld):
+        return run_with_branches(world)
     if isinstance(world, PrivacyWorld):
         run_episodes(world)
         return 0.0

@@ -29,6 +29,15 @@ def schedule(world: World) -> None:
         observer.begin()
 
 
+def cut_short(world: World) -> None:
+    """Cancel the operations and faults that have not begun, and end the active faults."""
+    world.cancel("work", "upgrade", "errand", "split")
+    future = world.cancel("begin")
+    for arguments in world.cancel("end"):
+        if arguments not in future:
+            world.injector.end(*arguments)
+
+
 def heal(world: World) -> None:
     """End every fault. A node with a corrupt log or metadata cannot recover, so the operator removes it."""
     scenario = world.scenario

@@ -18,6 +18,7 @@ from chaos.checkers.own_writes import CREDIT_BYTES_MIN
 from chaos.plans.aimed import AimedPlan
 from chaos.plans.disasters import SPARES, DisasterPlan
 from chaos.plans.faults import COSTLY, SAFETY_MS, ClocksAhead, Divergence, Fault, LeaderCut, WrongClock
+from chaos.plans.focus import Focus
 from chaos.plans.large import LargePlan
 from chaos.plans.operations import ScheduledOperation
 from chaos.plans.privacy import PrivacyPlan
@@ -245,6 +246,7 @@ class Scenario:
     bounds: the production constants that this run overrides with smaller values.
     rollouts: staged deployments and rollbacks (`chaos.sim.rollouts`).
     aimed: faults that the steps of running mechanisms trigger (`chaos.sim.aimed`).
+    focus: the few things that a focused run exercises (`chaos.sim.focused`).
     large: the hosts, zones and joins of a cluster with dozens of nodes (`chaos.sim.large`).
     disasters: failures that only an operator can recover from. Such a run has its own workload (`chaos.sim.disasters`).
     privacy: scripts that run twice with different secrets, as the only workload (`chaos.sim.privacy`).
@@ -282,6 +284,7 @@ class Scenario:
     bounds: tuple[Bound, ...] = ()
     rollouts: tuple[Rollout, ...] = ()
     aimed: AimedPlan | None = None
+    focus: Focus | None = None
     large: LargePlan | None = None
     disasters: DisasterPlan | None = None
     privacy: PrivacyPlan | None = None

@@ -42,7 +42,7 @@ class Splits(Observer):
 
     def begin(self) -> None:
         for at_ms in self.world.scenario.splits_ms:
-            self.world.after(at_ms, "call", self.split)
+            self.world.after(at_ms, "split")
 
     def unfinished(self) -> list[str]:
         """Splits that are not yet acknowledged, executed, or known to every node."""

@@ -6,6 +6,7 @@ import base64
 
 import msgspec
 
+from chaos.checkers import erasures
 from chaos.checkers.violation import Violation
 from chaos.plans import journal
 from chaos.plans.operations import RANDOM_SPACE, WASM_SPACES
@@ -22,7 +23,7 @@ OPTIONAL_SPACES = (
     *("till", "work", "dear", "errand", "kiosk", "album", ACCOUNTS),
     *transfers.SPACES,
 )
-"""Deployed only if the scenario uses them."""
+"""Deployed only if the scenario uses them. A focused run treats all spaces that way."""
 WARM_UP_MS = 30_000.0
 
 
@@ -77,7 +78,9 @@ def _spaces(world: World) -> dict[str, bytes]:
     asked |= {counted_work.SPACE} if world.scenario.work_counted else set()
     asked |= set(transfers.SPACES) if world.scenario.transfers else set()
     asked |= {overload.SPACE} if world.scenario.overload else set()
-    spaces = {name: bundle for name, bundle in SPACES.items() if name not in OPTIONAL_SPACES or name in asked}
+    asked |= {erasures.SPACE} if world.scenario.erasures else set()
+    asked |= SPACES.keys() - OPTIONAL_SPACES if world.scenario.focus is None else set()
+    spaces = {name: bundle for name, bundle in SPACES.items() if name in asked}
     if RANDOM_SPACE in asked:
         spaces[RANDOM_SPACE] = random_documents.bundle(world.streams.named("drawn/class"))
     if WASM_SPACES[0] in asked:

@@ -107,6 +107,7 @@ from chaos.sim.routers import RouterTier
 from chaos.sim.scenario import Scenario, node_names
 from chaos.sim.space_settings import SpaceSettings
 from chaos.sim.splits import Splits
+from chaos.sim.starvation import Starvation
 from chaos.sim.store import SimulatedArchiveIo
 from chaos.sim.thaws import Thaws
 from chaos.sim.uploading import UploadWorkload
@@ -274,6 +275,7 @@ class World:
         self.principals: dict[str, str] = {}
         self.clients = [SessionClient(self, number) for number in range(scenario.clients)]
         self.injector = Injector(self)
+        self.starvation = Starvation(self)
         self.operator = Operator(self)
         self.late_deployment = LateDeployment(self)
         self.older_code = OlderCode(self, SPACES["counter"])
@@ -316,6 +318,7 @@ class World:
             "begin": self.injector.begin,
             "end": self.injector.end,
             "errand": self.operator.begin,
+            "split": self.splits.split,
             "upgrade": self.upgrades.deploy,
         }
 
@@ -336,6 +339,7 @@ class World:
             self.full_disks,
             self.traces,
             self.coverage,
+            self.starvation,
             self.divergences,
             self.upgrades,
             self.newest_code,
@@ -426,6 +430,12 @@ class World:
         """Schedule an event. kind: a key of `_handlers`."""
         self._order += 1
         heapq.heappush(self._heap, (self.now_ms + delay_ms, self._order, kind, arguments))
+
+    def cancel(self, *kinds: str) -> list[tuple[Any, ...]]:
+        """Cancel the scheduled events of these kinds. Returns their arguments, in the order in which they were due."""
+        events = sorted(self._heap)
+        self._heap[:] = [event for event in events if event[2] not in kinds]  # a sorted list is a heap
+        return [arguments for _, _, kind, arguments in events if kind in kinds]
 
     def new_loop(self, runs: Runs = immediately) -> SimulatedLoop:
         """Create an event loop whose tasks end with the run at the latest."""

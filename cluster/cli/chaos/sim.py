@@ -38,6 +38,9 @@ Privacy = Annotated[
 Aimed = Annotated[
     bool, typer.Option("--aimed", help="Run the aimed suite, which injects faults at the steps of splits, moves and uploads.")
 ]
+Focused = Annotated[
+    bool, typer.Option("--focused", help="Run the focused suite, whose branches destroy one node at rare moments.")
+]
 Large = Annotated[bool, typer.Option("--large", help="Run the large suite, in which 25 to 50 nodes lose hosts and zones.")]
 Episode = Annotated[
     str, typer.Option("--episode", help="Scripted episode to run, such as lost-code. Seeds vary its timing.", metavar="NAME")
@@ -70,6 +73,7 @@ def sim(
     privacy: Privacy = False,
     large: Large = False,
     aimed: Aimed = False,
+    focused: Focused = False,
 ) -> Exit:
     """Simulate clusters under faults, and check their invariants.
 
@@ -93,6 +97,9 @@ def sim(
     With --aimed, each seed runs three mechanisms, such as splits, replica moves and uploads. Their messages, log entries and
     disk writes trigger faults or start other mechanisms.
 
+    With --focused, each seed is a short run of one feature and one or two mechanisms. At its rarest moments, the run forks a
+    branch that destroys one node and must lose nothing.
+
     With FILE::CLASS, the users and checks come from a chaos test of your own document. A failing run is shrunk to the faults
     and user actions that are needed to reproduce the failure, and the command that reproduces it is printed.
 
@@ -101,16 +108,18 @@ def sim(
 
     Example: moot chaos sim --seeds 200 --jobs 2; moot chaos sim --seed 42; moot chaos sim test_cards.py::Table
     """
-    suites = {
-        "--episode": episode,
-        "--disasters": disasters,
-        "--composed": composed,
-        "--custody": custody,
-        "--privacy": privacy,
-        "--large": large,
-        "--aimed": aimed,
-    }
-    if test and (option := next((name for name, given in suites.items() if given), "")):
+    suite = _suite(
+        episode,
+        disasters=disasters,
+        composed=composed,
+        custody=custody,
+        privacy=privacy,
+        large=large,
+        aimed=aimed,
+        focused=focused,
+    )
+    if test and suite.option:
+        option = suite.option.split()[0]
         raise WrongUsage(f"{option} has its own workload and cannot be combined with a test file", next_step="omit one of them")
     if test:
         from cluster.cli.chaos.authored import run_again, run_test
@@ -123,7 +132,6 @@ def sim(
         raise WrongUsage(
             "--only and --pdb apply only when repeating one run of a test file", next_step="add FILE::CLASS and --seed"
         )
-    suite = _suite(episode, disasters=disasters, composed=composed, custody=custody, privacy=privacy, large=large, aimed=aimed)
     if seed is not None:
         return _one(seed, suite)
     from chaos.sim.batch import sweep
@@ -153,25 +161,17 @@ def sim(
     return Exit.NO if totals.failures or incomplete else Exit.DONE
 
 
-def _suite(episode: str, *, disasters: bool, composed: bool, custody: bool, privacy: bool, large: bool, aimed: bool) -> Suite:
-    from chaos.sim.batch import AIMED, COMPOSED, CUSTODY, DISASTERS, LARGE, ORDINARY, PRIVACY, ROUTINES, SCRIPTED
+def _suite(episode: str, **flags: bool) -> Suite:
+    """Return the suite that the options select. flags: the options of the suites, without their dashes."""
+    from chaos.sim.batch import ORDINARY, ROUTINES, SCRIPTED, SUITES
 
-    if custody and (aimed or disasters or composed or episode or privacy or large):
-        raise WrongUsage("--custody cannot be combined with another suite", next_step="omit one of the options")
-    if custody:
-        return CUSTODY
-    if aimed and (disasters or composed or episode or privacy or large):
-        raise WrongUsage("--aimed cannot be combined with another suite", next_step="omit one of the options")
-    if aimed:
-        return AIMED
-    if composed and (disasters or episode or privacy or large):
-        raise WrongUsage("--composed cannot be combined with another suite", next_step="omit one of the options")
-    if large and (disasters or episode or privacy):
-        raise WrongUsage("--large cannot be combined with another suite", next_step="omit one of the options")
-    if privacy and (disasters or episode):
-        raise WrongUsage("--privacy cannot be combined with --disasters or --episode", next_step="omit one of the options")
+    # An episode is a disaster, so it may come with --disasters.
+    given = [f"--{name}" for name, is_set in flags.items() if is_set and not (episode and name == "disasters")]
+    given += ["--episode"] if episode else []
+    if len(given) > 1:
+        raise WrongUsage(f"{given[0]} cannot be combined with {given[1]}", next_step="omit one of the options")
     if not episode:
-        return COMPOSED if composed else LARGE if large else PRIVACY if privacy else DISASTERS if disasters else ORDINARY
+        return SUITES[given[0]] if given else ORDINARY
     episodes = SCRIPTED | ROUTINES
     if episode not in episodes:
         raise WrongUsage(f"there is no episode {episode!r}", next_step=f"choose one of {', '.join(sorted(episodes))}")
@@ -231,6 +231,7 @@ def shrink(
     privacy: Privacy = False,
     large: Large = False,
     aimed: Aimed = False,
+    focused: Focused = False,
 ) -> None:
     """Shrink a failing seed to the faults and calls that are needed to reproduce the failure.
 
@@ -249,7 +250,16 @@ def shrink(
 
     if mutant and mutant not in MUTANTS:
         raise WrongUsage(f"there is no mutant {mutant!r}", next_step="moot chaos mutants")
-    suite = _suite(episode, disasters=disasters, composed=composed, custody=custody, privacy=privacy, large=large, aimed=aimed)
+    suite = _suite(
+        episode,
+        disasters=disasters,
+        composed=composed,
+        custody=custody,
+        privacy=privacy,
+        large=large,
+        aimed=aimed,
+        focused=focused,
+    )
     if mutant and not suite.option:
         suite = MUTANTS[mutant].reach.suite
     scenario = suite.draw(seed)
