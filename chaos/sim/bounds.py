@@ -20,39 +20,6 @@ SHARE: Final = 0.15
 TINY: Final = 0.6
 """The probability that such a seed shrinks each bound."""
 
-_STREAM_NAMES: Final = {
-    "foundation.session.client": "session.client",
-    "node.core.archiving.bases": "pump.archiving.bases",
-    "node.core.archiving.code": "pump.archiving.code",
-    "node.core.archiving.files": "pump.archiving.files",
-    "node.core.archiving.logs": "pump.archiving.logs",
-    "node.core.archiving.pack_fetcher": "pump.archiving.fetching",
-    "node.core.archiving.packing": "pump.archiving.packing",
-    "node.core.clients.feeds": "pump.clients.feeds",
-    "node.core.clients.live_queries": "pump.clients.live_queries",
-    "node.core.clients.streams": "pump.clients.streams",
-    "node.core.clients.watch_failover": "pump.clients.watch_failover",
-    "node.core.files.fetcher": "pump.files.receipts",
-    "node.core.files.reconciler": "pump.files.keeping",
-    "node.core.peers.frames": "pump.frames",
-    "node.core.peers.liveness": "pump.liveness",
-    "node.core.peers.pacing": "pump.pacing",
-    "node.core.replicas.peer_failures": "pump.replicas.peer_failures",
-    "node.core.replicas.unquiesce": "pump.replicas.unquiesce",
-    "node.core.retention.log_age": "pump.replicas.old_logs",
-    "node.core.schedule": "pump.schedule",
-    "node.core.snapshot.history": "pump.snapshot.history",
-    "node.core.snapshot.sender": "pump.snapshot.sender",
-    "shard.apply_loop": "shard.applying",
-    "shard.persistence.pending_work": "shard.persistence.walk",
-    "shard.proposals.dedup_gc": "shard.proposals.forgetting",
-    "shard.request_tracker": "shard.intake",
-    "shard.storage.engine": "storage.engine",
-    "shard.storage.files": "storage.files",
-    "shard.storage.log": "storage.log",
-}
-"""A random stream keeps its name when its module or package is renamed, so that every seed still replays the same run."""
-
 
 @dataclass(frozen=True, slots=True)
 class Bound:
@@ -70,11 +37,6 @@ class Bound:
     @property
     def modules(self) -> list[ModuleType]:
         return [import_module(f"cluster.{place}") for place in (self.place, *self.importers)]
-
-    @property
-    def stream(self) -> str:
-        """The name of the random stream that decides whether a seed uses this bound."""
-        return f"{_STREAM_NAMES.get(self.place, self.place)}.{self.name}"
 
     def __str__(self) -> str:
         return f"{self.place}.{self.name}={self.value}"
@@ -205,10 +167,11 @@ BOUNDS: Final = (
 
 
 def draw_bounds(streams: Streams) -> tuple[Bound, ...]:
-    """Choose the tiny bounds of a seed. Each has its own random stream, so adding a bound does not affect the others."""
-    if streams.named("small bounds/whether").random() >= SHARE:
+    """Choose the tiny bounds of a seed."""
+    source = streams.named("small bounds/whether")
+    if source.random() >= SHARE:
         return ()
-    return tuple(bound for bound in BOUNDS if streams.named(f"small bounds/{bound.stream}").random() < TINY)
+    return tuple(bound for bound in BOUNDS if source.random() < TINY)
 
 
 @contextmanager

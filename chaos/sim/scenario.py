@@ -124,8 +124,6 @@ LEADER_FAULTS = 0.3
 """Share of seeds in which one leader stays faulty after everything else is healed."""
 SMALL_LOGS = 0.12
 """Share of seeds in which the logs reach their budget in bytes."""
-SMALL_LOGS_FROM = 2_000
-"""The first such seed. Tests record lower seeds for the bugs that they detect, and a budget would change those runs."""
 FORGETFUL = 0.2
 """Share of seeds in which nodes delete old history."""
 ROUTED = 0.1
@@ -389,7 +387,7 @@ def draw(seed: int, story: MembershipPlan | None = None) -> Scenario:
     if source.random() < FORGETFUL:
         scenario = replace(scenario, history_ms=source.choice((100.0, 1_000.0, 4_000.0)))
     source = streams.named("log budget")
-    if source.random() < SMALL_LOGS and seed >= SMALL_LOGS_FROM:
+    if source.random() < SMALL_LOGS:
         scenario = replace(scenario, limits=_with_log_budget(limits, source))
     source = streams.named("older code")
     if source.random() < OLDER_CODE_SHARE:

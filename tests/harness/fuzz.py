@@ -67,7 +67,7 @@ def main() -> int:
             break
 
     if failures:
-        print("\nfuzz: each line reproduces a failure. To pin one, add it to tests/pinned_seeds.txt.", *failures, sep="\n")
+        print("\nfuzz: each line reproduces a failure.", *failures, sep="\n")
         return pytest.ExitCode.TESTS_FAILED
     if code == pytest.ExitCode.NO_TESTS_COLLECTED:
         print("\nfuzz: no selected test depends on the seed")

@@ -1,10 +1,9 @@
-"""The shell command that replays one test with one seed. `make fuzz` prints it, and `tests/pinned_seeds.txt` stores it."""
+"""The shell command that replays one test with one seed. `make fuzz` prints it."""
 
 from __future__ import annotations
 
 import shlex
 from dataclasses import dataclass
-from pathlib import Path
 
 from tests.seeds import FUZZ_SEED
 
@@ -26,17 +25,3 @@ class Replay:
     def __str__(self) -> str:
         variables = [f"{name}={value}" for name, value in seed_variables(self.seed).items()]
         return shlex.join([*variables, PYTEST, self.test])
-
-    @classmethod
-    def parse(cls, command: str) -> Replay:
-        """The inverse of `str`. Raises ValueError for any other command."""
-        words = shlex.split(command, comments=True)
-        replay = cls(int(words[0].removeprefix(f"{FUZZ_SEED}=")), words[-1])
-        if words != shlex.split(str(replay)):
-            raise ValueError(f"not a command that `make fuzz` prints: {command}")
-        return replay
-
-
-def read_pinned(path: Path) -> list[Replay]:
-    """The commands in a file, one on each line. `#` starts a comment."""
-    return [Replay.parse(line) for line in path.read_text().splitlines() if shlex.split(line, comments=True)]

@@ -1,13 +1,14 @@
-"""Tests that `make fuzz` finds a planted failure, which can then be reproduced and pinned."""
+"""Tests that `make fuzz` finds a planted failure, which can then be reproduced."""
 
 from __future__ import annotations
 
+import shlex
 import sys
 from pathlib import Path
 
 import pytest
 
-from tests.harness.nested import ROOT, Project
+from tests.harness.nested import Project
 from tests.harness.replay import PYTEST, Replay
 
 FUZZ = (sys.executable, "-m", "tests.harness.fuzz")
@@ -35,7 +36,7 @@ def test_property(number): pass
 
 @pytest.mark.parametrize("seed", seeds([7]))
 def test_planted(seed):
-    assert seed == 7 or "FIXED" in os.environ
+    assert seed == 7
 """
 
 ENDLESS = """
@@ -50,25 +51,19 @@ def test_endless():
 
 @pytest.mark.slow
 @pytest.mark.extended
-def test_a_failure_is_reported_reproduces_and_can_be_pinned(tmp_path: Path) -> None:
+def test_a_failure_is_reported_and_reproduces(tmp_path: Path) -> None:
     project = Project(tmp_path)
     project.write("test_planted.py", PLANTED)
     fuzzed = project.run(*FUZZ, "--minutes=10", "--rounds=2", "--numprocesses=1", "--dist=loadfile")
     assert fuzzed.returncode == 1, fuzzed.stdout
     commands = [line for line in fuzzed.stdout.splitlines() if line.startswith("FUZZ_SEED=")]
-    assert len({Replay.parse(command).seed for command in commands}) == 2, "each round has its own seed"
-    planted = Replay.parse(commands[-1]).test.partition("::")[2]
+    assert len({command.split()[0] for command in commands}) == 2, "each round has its own seed"
+    planted = shlex.split(commands[-1])[-1].partition("::")[2]
     assert project.results().keys() == {"test_through_a_fixture", "test_property", planted}
 
     replayed = project.run("sh", "-c", commands[-1].replace(PYTEST, f'"{sys.executable}" -m pytest'))
     assert replayed.returncode == pytest.ExitCode.TESTS_FAILED, replayed.stdout
     assert project.results().keys() == {planted}
-
-    runner = "tests/harness/test_pinned_seeds.py"
-    project.write(runner, (ROOT / runner).read_text())
-    project.write("tests/pinned_seeds.txt", f"# A planted bug.\n{commands[-1]}\n")
-    assert project.pytest("--tier=slow", runner).returncode == pytest.ExitCode.TESTS_FAILED
-    assert project.pytest("--tier=slow", runner, FIXED="1").returncode == pytest.ExitCode.OK
 
 
 @pytest.mark.slow
@@ -80,12 +75,6 @@ def test_the_deadline_interrupts_a_round_without_failing_it(tmp_path: Path) -> N
     assert fuzzed.stdout.endswith("fuzz: no failures\n")
 
 
-def test_a_replay_survives_printing_and_parsing() -> None:
-    replay = Replay(12, "tests/test_a.py::test_b[it's #1 $HOME]")
-    assert Replay.parse(f"{replay}  # a comment") == replay
-
-
-@pytest.mark.parametrize("command", ["pytest tests", "FUZZ_SEED=1 pytest tests", "FUZZ_SEED=1"])
-def test_other_commands_cannot_be_pinned(command: str) -> None:
-    with pytest.raises(ValueError, match=r"make fuzz|invalid literal"):
-        Replay.parse(command)
+def test_a_replay_quotes_the_name_of_its_test() -> None:
+    test = "tests/test_a.py::test_b[it's #1 $HOME]"
+    assert shlex.split(str(Replay(12, test)), comments=True) == ["FUZZ_SEED=12", "PYTHONHASHSEED=12", PYTEST, test]

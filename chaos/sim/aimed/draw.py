@@ -98,12 +98,10 @@ def _work(streams: Streams) -> tuple[ScheduledOperation, ...]:
 
 
 def _triggers(streams: Streams, phase_ms: float) -> Iterator[Trigger]:
-    """Each step has its own random stream, so a new step leaves the triggers of the others unchanged."""
-    swarm = streams.named("aimed/actions")
-    share, actions = swarm.choice(TRIGGERED), swarm.sample(list(Action), len(Action) // 2)
+    source = streams.named("aimed/triggers")
+    share, actions = source.choice(TRIGGERED), source.sample(list(Action), len(Action) // 2)
     weights = [_WEIGHTS.get(action, 1) for action in actions]
     for step in STEPS:
-        source = streams.named(f"aimed/steps/{step}")
         if source.random() >= share * (FREQUENT_WEIGHT if FREQUENT.search(step) else 1.0):
             continue
         pick = source.choice

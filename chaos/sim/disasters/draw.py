@@ -41,8 +41,6 @@ ARCHIVED = 0.8
 """The fraction of seeds that have an archive."""
 SCRIPTED = 0.2
 """The fraction of seeds that begin with an episode."""
-EPISODES_WHEN_PINNED = 240
-"""The bound of a discarded draw, which keeps the later disasters of pinned seeds independent of the number of episodes."""
 RUNAWAYS = 0.3
 """The fraction of seeds without an episode that have a runaway command."""
 SOURCES_LOST = 0.3
@@ -92,46 +90,37 @@ LOSSES = (
 LAGGING = 0.3
 """The fraction of custody seeds in which a healthy follower misses entries or a large file from the start."""
 BRIEF_CUSTODY = Bound("node.core.replicas.custody", "KEPT_MS", 3_000)
-PINNED_WITHOUT_STOPS = frozenset({7870066, 7870072, 7870148, 7871067, 7871109, 7871120, 7873059})
-"""The regression seeds that reach their bugs only if no replica is stopped."""
 
 
-def draw_disasters(seed: int, episode: str = "") -> Scenario:
-    """Generate the scenario for a seed.
-
-    episode: replaces the episode that the seed draws, if any. That draw changes whenever an episode is added.
-    """
+def draw_disasters(seed: int) -> Scenario:
+    """Generate the scenario for a seed."""
     streams = Streams(seed)
     source = streams.named("disasters")
     limits = _draw_limits(streams, source)
     archive = _draw_archive(source) if source.random() < ARCHIVED else None
     disasters = [_draw_disaster(source, archived=archive is not None) for _ in range(source.choice((1, 2, 2, 3)))]
     disasters[0] = replace(disasters[0], interrupts=False, after_ms=round(source.uniform(300, 2_000)))
-    if (chance := streams.named("runaways")).random() < RUNAWAYS:
-        disasters.insert(chance.randrange(len(disasters) + 1), _draw_runaway(chance))
+    if source.random() < RUNAWAYS:
+        disasters.insert(source.randrange(len(disasters) + 1), _draw_runaway(source))
         disasters[0] = replace(disasters[0], interrupts=False)
     bounds: tuple[Bound, ...] = ()
-    chance = streams.named("sources lost")
     for place, disaster in reversed(list(enumerate(disasters))):
-        if archive is not None and isinstance(disaster, MajorityLost) and chance.random() < SOURCES_LOST:
-            lost = SourceLost(after_ms=0.0, interrupts=True, objects=chance.choice((1, 2, 4)), alone=chance.random() < 0.5)
+        if archive is not None and isinstance(disaster, MajorityLost) and source.random() < SOURCES_LOST:
+            lost = SourceLost(after_ms=0.0, interrupts=True, objects=source.choice((1, 2, 4)), alone=source.random() < 0.5)
             disasters.insert(place + 1, lost)
-            config = replace(archive.config, object_bytes=chance.choice((500, 2_000)))
+            config = replace(archive.config, object_bytes=source.choice((500, 2_000)))
             archive, bounds = replace(archive, config=config, request_ms=min(archive.request_ms, 20.0)), (ENTRY_BY_ENTRY,)
-    chance = streams.named("only voters lost")
-    if isinstance(first := disasters[0], MajorityLost) and chance.random() < ONLY_VOTERS_LOST:
+    if isinstance(first := disasters[0], MajorityLost) and source.random() < ONLY_VOTERS_LOST:
         first = replace(first, behind_ms=700.0, missed=(Change.SPLIT, Change.CHILD_MOVED), more=0)
-        disasters[:1] = first, OnlyVoterLost(after_ms=0.0, interrupts=True, patience_ms=chance.choice((0.0, 100.0, 300.0)))
+        disasters[:1] = first, OnlyVoterLost(after_ms=0.0, interrupts=True, patience_ms=source.choice((0.0, 100.0, 300.0)))
         limits = resized(limits, 4)  # only one replica of the child is outside the parent's voters, so it also loses its quorum
     plan = DisasterPlan(tuple(disasters), RULES, source.random() < 0.7, source.choice((0.0, 0.0, 0.15)))
     drawn = draw_faults(streams, node_names(limits.nodes), 1, Theme.MIXED, steady=False) if source.random() < FAULTY else ()
     ordinary = tuple(fault for fault in drawn if isinstance(fault, ORDINARY))
     scenario = Scenario(seed, limits, 0, ordinary, (), archive=archive, bounds=bounds, disasters=plan)
-    source = streams.named("scripted")
     if source.random() >= SCRIPTED:
         return scenario
-    source.randrange(EPISODES_WHEN_PINNED)
-    episode = episode or streams.named("episode").choice(sorted(EPISODES))
+    episode = source.choice(sorted(EPISODES))
     later = [_draw_disaster(source, archived=EPISODES[episode].archive is not None) for _ in range(source.choice((0, 1)))]
     return _with_episode(scenario, episode, replace(plan, disasters=tuple(later)))
 
@@ -145,11 +134,11 @@ def draw_episode(episode: str, seed: int) -> Scenario:
 def draw_composed(seed: int) -> Scenario:
     """Generate a scenario that composes disasters from small actions."""
     scenario, source = draw_without_stops(seed), Streams(seed).named("composed/stops")
-    if seed in PINNED_WITHOUT_STOPS or source.random() >= STOPPING:
+    if source.random() >= STOPPING:
         return scenario
     assert scenario.disasters is not None
     steps = tuple(_with_stops(scenario.disasters.steps, source))
-    if (source := Streams(seed).named("composed/system stops")).random() < SYSTEM_STOPPING:
+    if source.random() < SYSTEM_STOPPING:
         steps = tuple(_with_system_stops(steps, source))
     # Only the reads after the repair show what a recovery has lost.
     return replace(scenario, disasters=replace(scenario.disasters, steps=steps, repaired=True))
@@ -240,8 +229,8 @@ def draw_custody(seed: int) -> Scenario:
     actions += source.choice(LOSSES)
     actions += source.choices((Action.WAIT, Action.WRITE, Action.KEEP, Action.GIVE_UP), (3, 2, 2, 1), k=source.randint(0, 5))
     steps = tuple([Step(action, source.getrandbits(32)) for action in actions])
-    if (chance := Streams(seed).named("custody/lagging")).random() < LAGGING:
-        steps = (Step(chance.choice((Action.STALL_LOG, Action.STALL_FILE)), chance.getrandbits(32)), *steps)
+    if source.random() < LAGGING:
+        steps = (Step(source.choice((Action.STALL_LOG, Action.STALL_FILE)), source.getrandbits(32)), *steps)
     rules = replace(RULES, dead_after_ms=COMPOSED_DEAD_AFTER_MS)
     plan = DisasterPlan((), rules, uses_archive=False, impatience=0.0, busy=False, steps=steps, checks_custody=True)
     limits = resized(_plain_limits(), source.choice((4, 4, 5)))

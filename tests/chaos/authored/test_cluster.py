@@ -8,6 +8,7 @@ import subprocess
 import sys
 from dataclasses import replace
 from datetime import date, datetime, timedelta
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -24,6 +25,7 @@ from cluster.chaos import Actor, Chaos, Run, eventually, rule
 from cluster.chaos.declaration import read_declaration
 from cluster.examples.visitors import Visitors
 from tests.chaos.authored import planted, planted_documents
+from tests.chaos.sim.scenarios import reaching
 from tests.cli.terminal import environment
 from tests.seeds import first_seed, share
 
@@ -82,14 +84,7 @@ def test_documents_referenced_by_the_tested_one_exist() -> None:
 
 def test_http_requests_reach_the_document() -> None:
     place = f"{HERE.parents[1] / 'examples' / 'test_visitors.py'}::Guests"
-    marks = run(draw_test(place, 1)).marks
-    assert marks[f"{ENDED}POST /sign done"]
-    assert marks[f"{ENDED}GET /feed done"]
-
-
-def test_a_run_waits_until_a_node_learns_that_its_replica_moved_to_a_lost_node() -> None:
-    place = f"{HERE.parents[1] / 'examples' / 'test_counter.py'}::Adders"
-    assert run_seed(load_test(place), 234199172928) is None
+    reaching((draw_test(place, seed) for seed in count(1)), f"{ENDED}POST /sign done", f"{ENDED}GET /feed done")
 
 
 def test_messages_may_have_members_of_any_enum() -> None:
@@ -113,11 +108,9 @@ def test_a_rule_ends_when_the_program_of_its_actor_restarts_during_an_http_reque
             await me.http.post("/sign", form={"text": "hello"})
             assert me.view["owner"]
 
-    scenario = draw_authored(1, plan_of(read_declaration(Readers), 1))
+    scenarios = (draw_authored(seed, plan_of(read_declaration(Readers), seed)) for seed in count(1))
     restarts = tuple(ClientRestart(at_ms, at_ms, client) for at_ms in range(100, 4_000, 100) for client in range(3))
-    outcome = run(replace(scenario, faults=restarts))
-    assert not outcome.failed, outcome.violation
-    assert outcome.marks[f"{ENDED}POST /sign unknown"]
+    reaching((replace(each, faults=restarts) for each in scenarios), f"{ENDED}POST /sign unknown")
 
 
 @pytest.mark.extended
@@ -164,10 +157,11 @@ def moot(*arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
 
 @pytest.mark.extended
 def test_the_command_reports_the_events_the_state_and_how_to_reproduce() -> None:
-    done = moot("planted.py::ChattyPlayers", "--seed", "2", "--jobs", "1")
+    seed = found(planted.ChattyPlayers).seed
+    done = moot("planted.py::ChattyPlayers", "--seed", str(seed), "--jobs", "1")
     assert done.returncode == 1, done.stderr
-    assert "seed 2 FAILED  cards_of_others_are_secret: assert told <= " in done.stdout
-    assert done.stderr.startswith("seed 2 FAILED  cards_of_others_are_secret: "), "it is told before it is reduced"
+    assert f"seed {seed} FAILED  cards_of_others_are_secret: assert told <= " in done.stdout
+    assert done.stderr.startswith(f"seed {seed} FAILED  cards_of_others_are_secret: "), "it is told before it is reduced"
     assert "shrunk from " in done.stdout
     assert re.search(r"draw\(\) (-> done|is in flight)", done.stdout), "others may see it before its sender does"
     assert "@test sees {" in done.stdout
@@ -179,9 +173,9 @@ def test_the_command_reports_the_events_the_state_and_how_to_reproduce() -> None
     assert repeated.returncode == 1, repeated.stderr
     assert repeated.stdout.splitlines()[1:] == done.stdout.splitlines()[2 : len(repeated.stdout.splitlines()) + 1]
 
-    done = moot("planted.py::ChattyPlayers", "--seed", "2", "--jobs", "1", "--json", **fixed)
+    done = moot("planted.py::ChattyPlayers", "--seed", str(seed), "--jobs", "1", "--json", **fixed)
     (failure,) = json.loads(done.stdout)["failures"]
-    assert failure["replay"] == "moot chaos sim planted.py::ChattyPlayers --seed 2"
+    assert failure["replay"] == f"moot chaos sim planted.py::ChattyPlayers --seed {seed}"
 
 
 def test_a_location_without_a_test_is_rejected_with_the_cause(tmp_path: Path) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import count
+
 import pytest
 
 from chaos.authored.coverage import labels_of
@@ -13,6 +15,7 @@ from chaos.sim.shrink import Shrinker
 from cluster.chaos import Actor, Chaos, rule
 from cluster.chaos.declaration import read_declaration
 from tests.chaos.authored.planted import ChattyPlayers, Players
+from tests.chaos.sim.scenarios import failing
 
 pytestmark = pytest.mark.slow
 
@@ -35,13 +38,13 @@ def test_a_step_keeps_its_name_when_others_are_omitted() -> None:
 
 @pytest.mark.extended
 def test_a_failing_run_is_minimized_and_its_step_names_reproduce_it() -> None:
-    whole = drawn(ChattyPlayers)
+    whole, _ = failing(drawn(ChattyPlayers, seed) for seed in count(1))
     small = Shrinker(whole, runs_max=60).shrink()
     assert small.outcome.checker == "cards_of_others_are_secret"
     assert len(small.scenario.authored.steps) <= 3
     assert small.scenario.faults == ()
     names = parts.names_of(small.scenario, whole)
-    assert run(parts.only(drawn(ChattyPlayers), names)).trace == small.outcome.trace
+    assert run(parts.only(drawn(ChattyPlayers, whole.seed), names)).trace == small.outcome.trace
 
 
 def test_the_reachability_labels_of_a_test_are_read_from_its_source() -> None:

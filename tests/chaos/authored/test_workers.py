@@ -109,8 +109,8 @@ def test_a_worker_that_undoes_nothing_is_found_and_the_seed_repeats(runner: Runn
     class Careless(Sale):
         workers = (without_undo(), pack)
 
-    first, again = (runner(read_declaration(Careless), 1) for _ in range(2))
-    assert first is not None
+    first = next(filter(None, (runner(read_declaration(Careless), seed) for seed in range(1, 21))))
+    again = runner(read_declaration(Careless), first.seed)
     assert again is not None
     assert first.check == "who_has_paid_has_something"
     assert first.log == again.log

@@ -1,10 +1,80 @@
-"""Reduced scenarios for tests that examine one aspect of a simulated run."""
+"""Scenarios for tests that examine one aspect of a simulated run.
+
+Any change to Moot turns a seed into another run. A test therefore builds the state that it needs, or searches for it.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
+from itertools import islice
 
-from chaos.sim.scenario import Scenario
+from chaos.sim.node import SimulatedNode
+from chaos.sim.randomness import Streams
+from chaos.sim.run import Outcome, run
+from chaos.sim.scenario import Scenario, draw, draw_limits, resized
+from chaos.sim.world import World
+from cluster.ids import ShardId
+
+DRAWS_MAX = 1_000
+RUNS_MAX = 20
+SMALL = replace(
+    resized(draw_limits(Streams(0), clients=1, leased=0.0), 3),
+    shards=1,
+    election_timeout_ms=300.0,
+    heartbeat_ms=60.0,
+    lease_drift_ms=60.0,
+    append_bytes_max=1 << 20,
+    every_entries=4,
+    kept_entries=2,
+    lagging_entries=2,
+    cache_bytes_max=1 << 20,
+    sessions_max=64,
+    client_window=16,
+    watch_credit_bytes=1 << 18,
+    entry_cost_ms=0.0,
+    drift=(1.0,) * 3,
+    skew_ms=(0.0,) * 3,
+    sync_ms=0.0,
+    checkpoints=True,
+    restarted=False,
+    invariants_checked=False,
+    commands_max=1,
+    snapshot_chunk_bytes=1 << 19,
+)
+"""Three fast nodes with correct clocks, and one data shard whose log is truncated every four entries."""
+
+
+def matching(wanted: Callable[[Scenario], object], generate: Callable[[int], Scenario] = draw) -> Iterator[Scenario]:
+    """The generated scenarios that satisfy a predicate."""
+    return filter(wanted, map(generate, range(1, DRAWS_MAX)))
+
+
+def reaching(scenarios: Iterable[Scenario], *marks: str) -> Outcome:
+    """The first run that reaches all of these marks. Every run up to it must pass."""
+    for outcome in map(run, islice(scenarios, RUNS_MAX)):
+        assert not outcome.failed, f"seed {outcome.seed}, {outcome.checker}: {outcome.violation}"
+        if all(outcome.marks.get(mark) for mark in marks):
+            return outcome
+    raise AssertionError(f"no run reaches {', '.join(marks)}")
+
+
+def failing(scenarios: Iterable[Scenario], violation: str = "", runs_max: int = RUNS_MAX) -> tuple[Scenario, Outcome]:
+    """The first scenario that fails with this text in its violation, and its outcome."""
+    for scenario in islice(scenarios, runs_max):
+        outcome = run(scenario)
+        if outcome.failed and violation in outcome.violation:
+            return scenario, outcome
+    raise AssertionError(f"no run fails with {violation!r}")
+
+
+def make_leader(world: World, shard: ShardId, node: SimulatedNode) -> None:
+    """Transfer the leadership of a shard to a node, unless it has won the election."""
+    leader = next(each for each in world.running() if each.core.replicas[shard].leads)
+    if leader is not node:
+        leader.ask(lambda core, now_ms: core.replica_set.changes.transfer(shard, node.name, now_ms))
+    world.run_until(world.now_ms + 500.0)
+    assert node.core.replicas[shard].serves
 
 
 def trimmed(scenario: Scenario, *, every: int = 1) -> Scenario:

@@ -98,17 +98,3 @@ def test_a_request_that_is_retried_without_a_pause_is_detected(monkeypatch: pyte
     scenario = moving()
     limits = replace(scenario.limits, sync_ms=0.0, snapshot_bytes_per_second=1 << 30)
     assert "repeated sent_history" in run(replace(scenario, limits=limits)).violation
-
-
-FOUND = {
-    9330169: "a checker decoded the copy of a corrupt checkpoint, and crashed the node",
-    9330366: "a triggered read created the document that a fork was about to create",
-}
-"""The regression seeds, each with the bug that it found."""
-
-
-@pytest.mark.slow
-@pytest.mark.extended
-@pytest.mark.parametrize("seed", FOUND)
-def test_a_regression_seed_passes(seed: int) -> None:
-    assert not run(draw_aimed(seed)).violation

@@ -24,8 +24,3 @@ def test_a_deletion_that_leaves_too_few_copies_fails_at_once():
     result = hunt("destroyed_without_witnesses", first_seed(), 30)
     assert result.checker == "copies"
     assert "which leaves too few copies" in result.what
-
-
-def test_a_replica_is_a_witness_again_after_an_abandoned_recovery():
-    outcome = run(CUSTODY.draw(7700991))
-    assert not outcome.failed, "\n".join(failure_lines(outcome, suite=CUSTODY))

@@ -166,12 +166,12 @@ def test_the_operator_repairs_an_episode(episode):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("episode", "seed"), [("named-parent", 3), ("uninformed-survivor", 2)])
+@pytest.mark.parametrize("episode", ["named-parent", "uninformed-survivor"])
 @pytest.mark.extended
-def test_an_episode_expects_only_what_survives_while_random_clients_write(episode, seed, monkeypatch):
+def test_an_episode_expects_only_what_survives_while_random_clients_write(episode, monkeypatch):
     """Random seeds play episodes under load, so the lost nodes have commands that neither a survivor nor the archive has."""
     monkeypatch.setattr(Traffic, "_change", AsyncMock())  # random moves would only prolong the repair
-    scenario = SCRIPTED[episode].draw(seed)
+    scenario = SCRIPTED[episode].draw(first_seed())
     outcome = run(replace(scenario, disasters=replace(scenario.disasters, busy=True)))
     assert not outcome.failed, verdict(outcome)
 
@@ -192,9 +192,10 @@ def test_a_recovery_accepts_every_node_that_status_lists_as_lost():
 
 @pytest.mark.slow
 @pytest.mark.extended
-def test_a_child_returns_to_a_shard_map_that_lost_it_while_its_replica_was_reopening():
+@pytest.mark.parametrize("offset", range(1, 4))
+def test_a_child_returns_to_a_shard_map_that_lost_it_while_its_replica_was_reopening(offset):
     """Only some seeds have this timing."""
-    outcome = run(SCRIPTED["ceded-range-ahead-of-archive"].draw(2))
+    outcome = run(SCRIPTED["ceded-range-ahead-of-archive"].draw(first_seed() + offset))
     assert not outcome.failed, verdict(outcome)
 
 
@@ -211,11 +212,12 @@ def test_the_intended_checker_finds_a_planted_bug(name):
 
 @pytest.mark.slow
 @pytest.mark.extended
-def test_misdated_log_objects_are_not_reported_as_missing(monkeypatch):
-    """In this seed, the survivor has shipped a log object before its clock fell behind."""
+@pytest.mark.parametrize("offset", range(3))
+def test_misdated_log_objects_are_not_reported_as_missing(offset, monkeypatch):
+    """In some seeds, the survivor has shipped a log object before its clock fell behind."""
     problems = []
     monkeypatch.setattr(plan_episodes, "_check_restores", lambda archive, _: problems.append(read_catalog(archive).problems))
-    run(SCRIPTED["survivor-clock-corrected"].draw(3))
+    run(SCRIPTED["survivor-clock-corrected"].draw(first_seed() + offset))
     assert problems == [{}, {}]
 
 

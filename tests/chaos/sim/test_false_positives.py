@@ -24,7 +24,7 @@ from chaos.sim.feed_consumer import FeedConsumer
 from chaos.sim.lone_node import LoneNode
 from chaos.sim.node import SimulatedNode
 from chaos.sim.restoring import restore_archive
-from chaos.sim.scenario import Scenario, draw
+from chaos.sim.scenario import Scenario
 from chaos.sim.store import ArchivePlan
 from chaos.sim.warm_up import warm_up
 from chaos.sim.world import World
@@ -36,19 +36,18 @@ from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.snapshot.history import HistoryPuller
 from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Family
+from tests.chaos.sim.scenarios import SMALL, make_leader
 
 pytestmark = pytest.mark.slow
 
-SEED = 12228
-"""Three nodes and one shard."""
 SHARD = ShardId(1)
 
 
 @contextmanager
 def cluster(*work: ScheduledOperation, shards: int = 1, **more: Any) -> Iterator[World]:
     """A cluster without faults that keeps no document in memory. Its clients are about to do this work."""
-    limits = replace(draw(SEED).limits, shards=shards, cache_bytes_max=1, checkpoints=True, entry_cost_ms=0.0)
-    scenario = Scenario(SEED, limits, 2, (), work, sites=False, **more)
+    limits = replace(SMALL, shards=shards, cache_bytes_max=1)
+    scenario = Scenario(1, limits, 2, (), work, sites=False, **more)
     with sealed(), bounded(scenario.bounds):
         world = World(scenario)
         warm_up(world)
@@ -159,10 +158,9 @@ def test_a_fork_waits_for_a_leader_that_has_not_received_its_code() -> None:
     with cluster(ScheduledOperation(0.0, 0, Kind.CREATE, *name, "", b"{}"), shards=2) as world:
         shard_of = world.splits.shard_map.shard_of
         world.run_until(world.now_ms + 500.0)
-        leaders = {shard: node for node in world.running() for shard, each in node.core.replicas.items() if each.serves}
-        deciding, forking = leaders[SYSTEM_SHARD].name, leaders[shard_of(*flows.FORK)].name
-        leaders[shard_of(*name)].ask(lambda core, now_ms: core.replica_set.changes.transfer(shard_of(*name), deciding, now_ms))
-        world.run_until(world.now_ms + 500.0)
+        deciding, forking, _ = world.names
+        for shard, leader in (SYSTEM_SHARD, deciding), (shard_of(*name), deciding), (shard_of(*flows.FORK), forking):
+            make_leader(world, shard, world.nodes[leader])
         for link in (deciding, forking), (forking, deciding):
             world.network.cut(link, 60_000.0)
         world.flows._deploy()

@@ -11,18 +11,17 @@ from chaos.determinism.guard import sealed
 from chaos.plans.operations import ScheduledOperation
 from chaos.sim.faulty_leader import LeaderFault, begin_leader_fault, keeps_state
 from chaos.sim.node import SimulatedNode
-from chaos.sim.scenario import draw
+from chaos.sim.scenario import Scenario
 from chaos.sim.warm_up import warm_up
 from chaos.sim.world import World
 from cluster.foundation.session.operations import Kind
 from cluster.ids import ShardId
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.storage.engine import Family
+from tests.chaos.sim.scenarios import SMALL
 
 pytestmark = pytest.mark.slow
 
-SEED = 12228
-"""Three nodes, one shard, logs that are cut every four entries."""
 SHARD = ShardId(1)
 
 
@@ -30,7 +29,7 @@ SHARD = ShardId(1)
 def world() -> Iterator[World]:
     """A running cluster whose shard has records."""
     with sealed():
-        world = World(draw(SEED))
+        world = World(Scenario(1, SMALL, 2, (), (), sites=False))
         warm_up(world)
         world.after(0.0, "work", ScheduledOperation(0.0, 0, Kind.CREATE, "ledger", "a"))
         world.run_until(world.now_ms + 500.0)

@@ -18,25 +18,26 @@ from chaos.sim.days import MembershipScenario, draw_story
 from chaos.sim.operator import OperatorTask
 from chaos.sim.randomness import Streams
 from chaos.sim.run import run
-from chaos.sim.scenario import Scenario, draw
+from chaos.sim.scenario import Scenario
 from chaos.sim.steering import steer_pages
 from chaos.sim.store import ArchivePlan
 from chaos.sim.warm_up import warm_up
 from chaos.sim.world import World
 from cluster.foundation.session.operations import Kind
+from cluster.ids import SYSTEM_SHARD, ShardId
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.peers.lanes import Lane
+from tests.chaos.sim.scenarios import SMALL, make_leader
 
 pytestmark = pytest.mark.slow
 
-SEED = 12228
 LEDGER = ScheduledOperation(0.0, 0, Kind.CREATE, "ledger", "a", "", b'{"first":0}')
 
 
 def scenario(*work: ScheduledOperation, nodes: int = 3, shards: int = 1, **more: Any) -> Scenario:
     """One without faults, whose clocks are right."""
-    limits = replace(draw(SEED).limits, nodes=nodes, shards=shards, drift=(1.0,) * nodes, skew_ms=(0.0,) * nodes)
-    return replace(Scenario(SEED, replace(limits, leader_fault=None, restarted=False), 2, (), work, sites=False), **more)
+    limits = replace(SMALL, nodes=nodes, shards=shards, drift=(1.0,) * nodes, skew_ms=(0.0,) * nodes)
+    return replace(Scenario(1, limits, 2, (), work, sites=False), **more)
 
 
 @contextmanager
@@ -54,8 +55,9 @@ def cluster(given: Scenario) -> Iterator[World]:
 def test_settings_need_not_overtake_a_frame_delayed_on_a_slow_link() -> None:
     """Frames keep their order, so one that drew a long delay before healing holds up its lane. Idle replicas are equal."""
     with cluster(scenario(LEDGER)) as world:
-        system, other = (next(node for node in world.running() if node.core.replicas[shard].serves) for shard in (0, 1))
-        assert system is not other
+        system, other, _ = world.running()
+        make_leader(world, SYSTEM_SHARD, system)
+        make_leader(world, ShardId(1), other)
         world.network.links[system.name, other.name].arrives_ms[Lane.RAFT] = world.now_ms + 3_000.0
         converge(world)
         world.space_settings.count()
@@ -70,7 +72,7 @@ def test_a_survivor_need_not_archive_a_shard_to_which_it_was_only_invited() -> N
 
 
 def test_setting_clocks_for_a_joining_node_is_not_reported_as_early_deletion() -> None:
-    story = draw_story(Streams(SEED), MembershipScenario.REPLACE)
+    story = draw_story(Streams(1), MembershipScenario.REPLACE)
     assert story is not None
     work = [
         ScheduledOperation(500.0 + 20.0 * n, 0, Kind.SEND, "ledger", "a", "append", b'{"number":%d}' % n) for n in range(1, 30)

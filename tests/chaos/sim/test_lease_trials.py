@@ -19,9 +19,9 @@ FIRST = first_seed()
 
 
 @cache
-def about_leases(seeds: int, first: int = FIRST) -> list[Scenario]:
+def about_leases(seeds: int) -> list[Scenario]:
     """The next seeds about leases."""
-    tried = (scenario for scenario in map(draw, count(first)) if _tries(scenario))
+    tried = (scenario for scenario in map(draw, count(FIRST)) if _tries(scenario))
     return list(islice(tried, seeds))
 
 
@@ -58,9 +58,11 @@ def test_a_new_lease_seed_passes() -> None:
 @pytest.mark.extended
 def test_lease_seeds_cover_every_kind_of_leader_fault() -> None:
     """A few seeds together have each kind of fault. They need hardly any clients for that."""
-    met: set[str] = set()
-    for scenario in about_leases(4, first=1):
+    unmet = {"leader_cut", "leader_pause", "leader_slow"}
+    for scenario in about_leases(20):
         outcome = run(replace(scenario, work=scenario.work[:10]))
         assert not outcome.failed, f"seed {scenario.seed}: {outcome.violation}"
-        met |= {kind for kind in outcome.faults if kind.startswith("leader_")}
-    assert {"leader_cut", "leader_pause", "leader_slow"} <= met
+        unmet -= outcome.faults.keys()
+        if not unmet:
+            break
+    assert not unmet

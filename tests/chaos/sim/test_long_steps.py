@@ -3,28 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 import pytest
 
 from chaos.determinism.guard import sealed
 from chaos.sim.node import SimulatedNode
-from chaos.sim.scenario import draw
+from chaos.sim.scenario import Scenario
 from chaos.sim.warm_up import warm_up
 from chaos.sim.world import World
 from cluster.ids import ShardId
+from tests.chaos.sim.scenarios import SMALL
 from tests.seeds import share
 
 pytestmark = pytest.mark.slow
 
-SEEDS = (12228, 12229)
 
-
-@pytest.fixture(params=share(SEEDS, 1))
+@pytest.fixture(params=share((True, False), 1), ids="lease_reads={}".format)
 def world(request: pytest.FixtureRequest) -> Iterator[World]:
     """A running cluster without faults."""
     with sealed():
-        world = World(draw(request.param))
-        world.sites.disarm()
+        world = World(Scenario(1, replace(SMALL, lease_reads=request.param), 2, (), (), sites=False))
         warm_up(world)
         world.run_until(world.now_ms + 2_000.0)
         yield world

@@ -9,12 +9,11 @@ from types import SimpleNamespace
 import pytest
 
 from chaos.sim.randomness import Streams
-from chaos.sim.run import run
-from chaos.sim.scenario import draw
 from chaos.sim.store import ArchivePlan, Bucket, SimulatedStore
 from cluster.errors import Unavailable
 from cluster.node.archive.object_store import Created
 from cluster.node.core.archiving.config import ArchiveConfig
+from tests.chaos.sim.scenarios import matching, reaching, trimmed
 
 pytestmark = pytest.mark.slow
 
@@ -57,8 +56,7 @@ def test_acknowledged_objects_are_stored() -> None:
 
 
 def test_a_new_cluster_has_every_document_of_a_lost_one() -> None:
-    outcome = run(replace(draw(62), faults=(), archive=ENDING))
-    assert not outcome.failed, outcome.violation
+    archived = matching(lambda each: each.archive is not None and each.story is None and each.limits.nodes == 3)
+    scenarios = (replace(trimmed(each, every=2), faults=(), archive=ENDING) for each in archived)
+    outcome = reaching(scenarios, "moments_compared", "archive_survivors")
     assert outcome.marks["archive_lines_begun"] == outcome.marks["archives_restored"] == 1
-    assert outcome.marks["moments_compared"]
-    assert outcome.marks["archive_survivors"], "the last machine had been off for a while"

@@ -2,8 +2,6 @@
 
 Acknowledged writes must appear once and in order, reads and watches must be monotonic, and replicas must agree. After all
 faults are healed, every operation must succeed.
-
-`FOUND` lists the regression seeds, each with the bug that it found.
 """
 
 from __future__ import annotations
@@ -20,10 +18,9 @@ ROUNDS = 8
 RACES = 12
 STORM_STEPS = 1_200
 SEEDS = 12
-FOUND: dict[int, str] = {}
 
 
-@pytest.mark.parametrize("seed", seeds([*share(range(SEEDS), 4), *FOUND]))
+@pytest.mark.parametrize("seed", seeds(share(range(SEEDS), 4)))
 def test_acknowledged_writes_survive_random_faults(seed: int) -> None:
     cache_bytes_max = 1 << 24 if seed % 3 else 16_000
     crowds = WatchGroupLimits(1, 1, 1) if seed % 2 else USUAL_CROWDS

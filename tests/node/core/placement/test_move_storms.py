@@ -2,8 +2,6 @@
 
 Acknowledged writes must appear once and in order, replicas must agree, every move must be able to complete, and no node may
 keep the data of a removed replica.
-
-`FOUND` lists the regression seeds, each with the bug that it found.
 """
 
 from __future__ import annotations
@@ -23,7 +21,6 @@ KEYS = ("a", "e")
 """One document a shard."""
 STORM_STEPS = 4_000
 SEEDS = 8
-FOUND: dict[int, str] = {}
 
 
 def leftovers(world: World) -> list[tuple[str, int]]:
@@ -49,7 +46,7 @@ def mapped(world: World) -> bool:
     )
 
 
-@pytest.mark.parametrize("seed", seeds([*share(range(SEEDS), 2), *FOUND]))
+@pytest.mark.parametrize("seed", seeds(share(range(SEEDS), 2)))
 def test_acknowledged_writes_survive_random_replica_moves(seed: int) -> None:
     world, client = tallies(nodes=NODES, shards=SHARDS, seed=seed, compaction=SHORT_LOGS, checkpoints=seed % 5 != 4)
     assert {client.node.core.router.shard_of("tally", key) for key in KEYS} == {1, 2}

@@ -29,7 +29,6 @@ MESSAGES = 400
 STORM_STEPS = 1_500
 SEEDS = 10
 LOST_MAX = 3
-FOUND: dict[int, str] = {}
 
 
 def burn(world: World) -> frozenset[NodeId]:
@@ -98,7 +97,7 @@ class Returning(Actor):
                 node.boot()
 
 
-@pytest.mark.parametrize("seed", seeds([*share(range(SEEDS), 3), *FOUND]))
+@pytest.mark.parametrize("seed", seeds(share(range(SEEDS), 3)))
 def test_the_recovered_state_is_exactly_what_a_survivor_had(seed: int) -> None:
     copies = 5 if seed % 2 else 3  # with five there are two survivors, and their logs differ
     world, _ = tallies(

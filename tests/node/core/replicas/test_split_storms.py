@@ -2,8 +2,6 @@
 
 Acknowledged writes must appear once and in order, each document must be in exactly one shard, replicas must agree, and no stray
 data may remain.
-
-`FOUND` lists the regression seeds, each with the bug that it found.
 """
 
 from __future__ import annotations
@@ -30,7 +28,6 @@ BUSY = KEYS[:4]
 STORM_STEPS = 4_000
 SPLITS = 6
 SEEDS = 8
-FOUND: dict[int, str] = {}
 
 
 class Splitter(Actor):
@@ -85,7 +82,7 @@ def strangers(world: World) -> list[tuple[str, int, str]]:
     return found
 
 
-@pytest.mark.parametrize("seed", seeds([*share(range(SEEDS), 2), *FOUND]))
+@pytest.mark.parametrize("seed", seeds(share(range(SEEDS), 2)))
 def test_acknowledged_writes_survive_split_storms(seed: int) -> None:
     world, client = tallies(*KEYS, nodes=NODES, shards=1, seed=seed, compaction=SHORT_LOGS, checkpoints=seed % 5 != 4)
     writers = [Writer(world, key, number, MESSAGES) for number, key in enumerate([*BUSY, *BUSY])]
