@@ -396,6 +396,13 @@ class HistoryGap(RejectedError):
     """
 
 
+class ReplayDiffers(InvalidRequest):
+    """A replayed command had a different outcome than the log records, so the states after it cannot be reconstructed.
+
+    position: the position of that command.
+    """
+
+
 class NoReplica(RejectedError):
     """The queried node has no replica of the shard.
 
@@ -787,6 +794,7 @@ __all__ = [
     "QuorumStands",
     "RejectedError",
     "ReleaseMismatch",
+    "ReplayDiffers",
     "RetryableError",
     "SequenceGap",
     "StaleConfiguration",

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.runtime import Program
-from cluster.replay.verify import Replay, instance_in, reading
+from cluster.replay.verify import Difference, Replay, instance_in, reading
 from cluster.shard.model.document import LiveDocument
 
 __all__ = ["Cursor"]
@@ -30,7 +30,7 @@ class Cursor:
     def __init__(self, exported: dict[str, Any]) -> None:
         self._commands: list[dict[str, Any]] = exported["commands"]
         self._replay = Replay(exported)
-        self._records: list[tuple[bytes, Program | None]] = []
+        self._records: list[tuple[bytes, Program | None, Difference | None]] = []
         """The checkpoints after 0, 250, 500, ... commands, as far as the cursor has advanced."""
         self.done = 0
 
@@ -42,10 +42,11 @@ class Cursor:
     def go_to(self, place: int) -> None:
         """Seek to the state after `place` commands.
 
-        Raises InvalidRequest if the history is unreadable or does not start at the document's creation.
+        Raises InvalidRequest if the history is unreadable or does not start at the document's creation, and ReplayDiffers
+        if that state depends on a command whose outcome differs from the log. The cursor can then still seek elsewhere.
         """
         assert 0 <= place <= len(self._commands)
-        with reading():
+        with self._replay.checked(), reading():
             if not self._records:
                 self._replay.begin()
                 self._keep()
@@ -59,10 +60,10 @@ class Cursor:
 
     def _keep(self) -> None:
         live = self._replay.live
-        self._records.append((live.record(), live.program if live.alive else None))
+        self._records.append((live.record(), live.program if live.alive else None, self._replay.mismatch))
 
     def _go_back(self, number: int) -> None:
-        record, program = self._records[number]
+        record, program, self._replay.mismatch = self._records[number]
         self._replay.close()
         self._replay.live = LiveDocument.load(self._replay.live.id, record, program)
         self.done = RECORD_EVERY * number

@@ -60,7 +60,7 @@ def regained(exported: dict[str, Any], present: Program, state: bytes, programs:
 
     programs: a cache of loaded code by hash, shared with other documents.
 
-    Raises InvalidRequest if the history is insufficient.
+    Raises InvalidRequest if the history is insufficient, or ReplayDiffers.
     """
     assert isinstance(present, DocumentProgram), "only user documents are replayed"
     replay = Replay(exported, programs)
@@ -75,10 +75,12 @@ def regained(exported: dict[str, Any], present: Program, state: bytes, programs:
     reason = REASON.format(at, ", ".join(sorted(found.fields)))
     if any(_is_done(row, reason) for row in rows[found.place :]):
         return RecoveredValues([], reason)
-    for row in rows[: found.place]:
-        replay.step(row)
+    with replay.checked():
+        for row in rows[: found.place]:
+            replay.step(row)
     wanted = _taken_over(replay, found.before, present)
     replay.step(rows[found.place])
+    replay.check()
     left = _taken_over(replay, found.after, present)
     now = present.load(replay.live.id, state).state()
     left_out: list[str] = []

@@ -41,8 +41,9 @@ from cluster.documents.runtime import (
 )
 from cluster.documents.state.blob_store import BLOBS_FIELD
 from cluster.errors import ClusterError, InvalidRequest
+from cluster.foundation.guests import GUEST_DENIED
 from cluster.ids import MOOT_AUTHORITY, DocumentId, Principal
-from cluster.replay.verify import concerns_memory, run_again
+from cluster.replay.verify import STARTS_STATE, compare_outcome, concerns_memory, run_again
 from cluster.shard.apply.kinds import KINDS, Trait, copied_state, kinds_with
 from cluster.shard.apply.run import Run
 from cluster.shard.model.document import LiveDocument
@@ -63,7 +64,6 @@ JOINS_MAX = 100
 effects of earlier ones.
 """
 _BRINGS_STATE = kinds_with(Trait.BRINGS_STATE)
-_BEGINS = kinds_with(Trait.CREATES) | _BRINGS_STATE
 _CHECKED = (CommandKind.CREATE, CommandKind.SEND)
 _CONNECTIONS = (CommandKind.CONNECT, CommandKind.DISCONNECT)
 UPGRADER = Principal("upgrade", "moot")
@@ -79,6 +79,7 @@ class PastCommand:
     code: the name of the command's result code.
     limits: the space limits under which the command ran.
     aborted: whether the log records that the command was aborted, so that it never ran.
+    answer: the logged response, or None if it is unknown.
     """
 
     kind: str
@@ -93,6 +94,7 @@ class PastCommand:
     code_hash: bytes
     limits: Limits | None = None
     aborted: bool = False
+    answer: str | None = None
 
     @property
     def number(self) -> CommandKind:
@@ -173,9 +175,10 @@ Shadowed = ShadowResult  # releases 0.1 to 0.4
 def shadow(document: DocumentId, history: list[PastCommand], programs: Mapping[bytes, Program], after: Program) -> ShadowResult:
     """Shadow-replay a whole history. `programs` is the old code by hash, and `after` is the new code.
 
-    Raises InvalidRequest if the history does not start at the document's creation, or if code is missing.
+    Raises InvalidRequest if the history does not start at the document's creation, or if code is missing. Raises
+    ReplayDiffers if the old code does not reproduce the logged outcomes.
     """
-    begins = [place for place, past in enumerate(history) if past.number in _BEGINS and past.code == Code.OK.name]
+    begins = [place for place, past in enumerate(history) if past.number in STARTS_STATE and past.code == Code.OK.name]
     if not begins:
         raise InvalidRequest(f"the history of {document} does not reach back to its creation")
     recent = history[begins[-1] :]
@@ -281,7 +284,12 @@ class _Run:
         return program
 
     def _run_old(self, past: PastCommand) -> Outcome:
-        return _run(self._old, past, past.payload, past.code_hash, self._program)
+        # Histories do not record whether the rule for guests applied, but its only effect is a denial.
+        was_denied = past.code == Code.DENIED.name if past.answer is None else GUEST_DENIED.decode() in past.answer
+        outcome = _run(self._old, past, past.payload, past.code_hash, self._program, knows_guests=was_denied)
+        for mismatch in compare_outcome(f"{past.epoch}.{past.index}", past.code, past.answer, outcome):
+            raise mismatch.error(self._document)
+        return outcome
 
     def _taken(self, past: PastCommand, at: str, where: str) -> bytes | None:
         """Return the payload as the new code would accept it, or None if the new code rejects it regardless of state."""
@@ -370,12 +378,19 @@ _CALLED = {HTTP_CHANNEL: "an HTTP request", ADDED_CHANNEL: "an addition"}
 
 
 def _run(
-    live: LiveDocument, past: PastCommand, payload: bytes, code_hash: bytes, program: Callable[[bytes], Program]
+    live: LiveDocument,
+    past: PastCommand,
+    payload: bytes,
+    code_hash: bytes,
+    program: Callable[[bytes], Program],
+    *,
+    knows_guests: bool = True,
 ) -> Outcome:
     """Run one command on a document with the given code, as apply would."""
-    live.epoch, live.index = past.epoch - (past.number in _BEGINS), past.index - 1
+    live.epoch, live.index = past.epoch - (past.number in STARTS_STATE), past.index - 1
     command = LogCommand(past.number, *live.id, past.channel, payload, str(past.sender), b"", 0, 0, code_hash)
-    return run_again(live, Run(command, past.sender, payload, past.now_ms, program, past.seed, past.limits))
+    run = Run(command, past.sender, payload, past.now_ms, program, past.seed, past.limits, knows_guests=knows_guests)
+    return run_again(live, run)
 
 
 def _members(instance: Instance, who: Principal) -> dict[str, bytes]:

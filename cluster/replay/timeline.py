@@ -1,6 +1,7 @@
 """Time travel: reconstructs earlier states of a document by replaying its history up to a position.
 
 Invariant: for the same code and viewer, a position yields the same view as it did when it was the latest position.
+A state that depends on a command whose outcome differs from the log is never returned.
 """
 
 from __future__ import annotations
@@ -74,26 +75,36 @@ class Cause:
 def steps(exported: dict[str, Any]) -> Iterator[Step]:
     """Replay a history one command at a time. All steps share one instance, so use it before advancing the iterator.
 
-    Raises InvalidRequest if the history is unreadable or the state before its first command is unknown.
+    Raises InvalidRequest if the history is unreadable or the state before its first command is unknown, and ReplayDiffers
+    at the first command whose outcome differs from the log.
     """
-    yield from _run(_begun(exported), exported)
+    replay = _begun(exported)
+    for step in _run(replay, exported):
+        replay.check()
+        yield step
 
 
 def states(exported: dict[str, Any]) -> Iterator[tuple[Position, DocumentInstance | None]]:
     """Yield the document before the first command, if it existed, and after each command. Otherwise like `steps`."""
     replay = _begun(exported)
+    for state in _unchecked_states(replay, exported):
+        replay.check()
+        yield state
+
+
+def _unchecked_states(replay: Replay, exported: dict[str, Any]) -> Iterator[tuple[Position, DocumentInstance | None]]:
     if "record" in exported:
         yield replay.live.position, instance_in(replay.live)
     for step in _run(replay, exported):
         yield step.position, step.instance
 
 
-def _states_until(exported: dict[str, Any], epoch: int, index: int) -> Iterator[tuple[Position, DocumentInstance | None]]:
-    """Yield the states up to an index of an epoch, where index 0 means the end of the epoch.
+def _until(exported: dict[str, Any], epoch: int, index: int) -> dict[str, Any]:
+    """Return the history up to an index of an epoch, where index 0 means the end of the epoch.
 
     Later commands must not run, because a shard recovery starts a new epoch on the same instance.
     """
-    return states(cut(exported, Position(epoch, index or sys.maxsize)))
+    return cut(exported, Position(epoch, index or sys.maxsize))
 
 
 def _begun(exported: dict[str, Any]) -> Replay:
@@ -104,7 +115,8 @@ def _begun(exported: dict[str, Any]) -> Replay:
 
 
 def _run(replay: Replay, exported: dict[str, Any]) -> Iterator[Step]:
-    with reading():
+    """Yield each step. Only the final state is checked, so a caller that uses an earlier one must call `Replay.check`."""
+    with replay.checked(), reading():
         for row in exported["commands"]:
             outcome = replay.step(row)
             yield Step(replay.live.position, row, outcome, instance_in(replay.live))
@@ -125,7 +137,8 @@ def at(exported: dict[str, Any], index: int, epoch: int = 0) -> tuple[Position, 
     if "seen" in exported:
         return _seen_at(exported, index, epoch)
     reached: tuple[Position, DocumentInstance | None] | None = None
-    for position, instance in _states_until(exported, wanted, index):
+    history = _until(exported, wanted, index)
+    for position, instance in _unchecked_states(_begun(history), history):
         reached = (position, instance)
     if reached is None or reached[0].epoch != wanted or (index and reached[0].index != index):
         raise _no_position(exported, wanted, index)
@@ -242,9 +255,12 @@ def difference(
     old: tuple[Position, dict[str, Any]] | None = None
     reached: tuple[Position, DocumentInstance | None] | None = None
     start, wanted = Position(epoch or _epoch_at(exported, first), first), epoch or _epoch_at(exported, last)
-    for reached in _states_until(exported, wanted, last):
+    history = _until(exported, wanted, last)
+    replay = _begun(history)
+    for reached in _unchecked_states(replay, history):
         position, instance = reached
         if position == start and instance is not None:
+            replay.check()
             old = (position, shown(instance, who))
     if old is None:
         raise _no_position(exported, start.epoch, first)

@@ -69,6 +69,7 @@ CODES: Final[dict[type[ClusterError], StatusCode]] = {
     errors.RejectedError: StatusCode.INVALID_ARGUMENT,
     errors.InvalidName: StatusCode.INVALID_ARGUMENT,
     errors.InvalidRequest: StatusCode.INVALID_ARGUMENT,
+    errors.ReplayDiffers: StatusCode.INVALID_ARGUMENT,
     errors.InvalidPayload: StatusCode.INVALID_ARGUMENT,
     errors.InvalidArguments: StatusCode.INVALID_ARGUMENT,
     errors.InvalidPatch: StatusCode.INVALID_ARGUMENT,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -10,16 +9,14 @@ import typer
 
 from cluster.cli.cluster_calls import Cluster, document_of
 from cluster.cli.doc.commands import place
-from cluster.cli.doc.history import Source, reading, state_of, warn, write_export
+from cluster.cli.doc.history import Source, reading, state_of, write_export
 from cluster.cli.doc.time_travel import Epoch, Viewer, principal_named
 from cluster.cli.output import changing, if_json, say
 from cluster.foundation.command_errors import WrongUsage
 from cluster.foundation.humanize import counted
-from cluster.ids import DocumentId, Position
+from cluster.ids import DocumentId
 from cluster.replay.timeline import at as position_at
 from cluster.replay.timeline import cut, seen_by
-from cluster.tools.admin.history import exported_state
-from cluster.tools.rpc.calls import NodeRoute
 from cluster.tools.transfer.restoring import Restorer, Snapshot
 
 
@@ -59,7 +56,8 @@ def fork(
         forked, left_out = (forked, []) if who is None else seen_by(forked, who)
     told: dict[str, Any]
     if target is not None:
-        snapshot = _snapshot_at(forked)._replace(seen_by=viewer or "")
+        with reading():
+            snapshot = snapshot_at(forked)._replace(seen_by=viewer or "")
         made = cluster.call(lambda client: Restorer(client.admin).create(target, snapshot)).position
         assert made is not None, "a real run has a position"
         told = {"to": str(target), "made": place(made)}
@@ -79,13 +77,7 @@ def fork(
         say(f"these fields were only partly visible and are omitted: {', '.join(left_out)}", "yellow")
 
 
-def _snapshot_at(exported: dict[str, Any], index: int = 0, epoch: int = 0) -> Snapshot:
-    with reading():
-        position, instance = position_at(exported, index, epoch)
+def snapshot_at(exported: dict[str, Any], index: int = 0, epoch: int = 0) -> Snapshot:
+    """Replay a history up to a position. For the arguments and errors, see `timeline.at`."""
+    position, instance = position_at(exported, index, epoch)
     return Snapshot(DocumentId.parse(exported["document"]), position, instance.code_hash, instance.dump())
-
-
-async def earlier_snapshot(places: Sequence[NodeRoute], document: DocumentId, position: Position) -> Snapshot:
-    """Replay a document's history up to a position, where epoch 0 means the last one. Raises UnknownDocument."""
-    exported = await exported_state(places, document, (position.epoch, position.index), warn)
-    return _snapshot_at(exported, position.index, position.epoch)

@@ -13,8 +13,8 @@ import typer
 
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of, run
 from cluster.cli.doc.commands import Address, place, position_of
-from cluster.cli.doc.fork import earlier_snapshot
-from cluster.cli.doc.history import Source, reading, state_of
+from cluster.cli.doc.fork import snapshot_at
+from cluster.cli.doc.history import Source, reading, state_of, warn
 from cluster.cli.doc.time_travel import show_patch
 from cluster.cli.output import changing, if_json, say
 from cluster.client import Client
@@ -24,6 +24,7 @@ from cluster.foundation.humanize import counted
 from cluster.foundation.text_files import json_of
 from cluster.ids import DocumentId, Position, Principal
 from cluster.replay.timeline import repaired
+from cluster.tools.admin.history import exported_state
 from cluster.tools.local.connections import principal_of
 from cluster.tools.rpc.calls import ask_one
 from cluster.tools.rpc.gateways import gateways
@@ -93,7 +94,9 @@ def repair(
             restorer = Restorer(client.admin, reason, thaw, dry_run)
             if isinstance(model, DocumentId):
                 return await restorer.replace(target, await current_snapshot(client.admin, model), expected)
-            snapshot = await earlier_snapshot(cluster.places, target, model)
+            exported = await exported_state(cluster.places, target, (model.epoch, model.index), warn)
+            with reading():
+                snapshot = snapshot_at(exported, model.index, model.epoch)
             return await (restorer.replace(target, snapshot, expected) if expected else restorer.put_back(target, snapshot))
 
         result = cluster.call(restore, who)

@@ -207,6 +207,7 @@ def _past(row: dict[str, Any]) -> PastCommand:
         bytes.fromhex(row["code_hash"]),
         limits_of(row),
         aborted=abort_of_row(row) is not None,
+        answer=row["answer"],
     )
 
 

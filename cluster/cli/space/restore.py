@@ -14,15 +14,17 @@ import typer
 
 from cluster.cli.backup.commands import moment_ms
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of, reached
-from cluster.cli.doc.fork import earlier_snapshot
+from cluster.cli.doc.fork import snapshot_at
+from cluster.cli.doc.history import warn
 from cluster.cli.output import command, failure_of, if_json, named_file, say
 from cluster.cli.space.commands import SpaceName, checked_space
 from cluster.cli.space.fork import PAGE
 from cluster.client import Client
 from cluster.errors import ClusterError, OutcomeUnknown, RetryableError, UnknownDocument
 from cluster.foundation.command_errors import Exit, WrongUsage
-from cluster.ids import DocumentId
-from cluster.tools.admin.history import position_at_time
+from cluster.ids import DocumentId, Position
+from cluster.replay.file import position_of
+from cluster.tools.admin.history import exported_state, position_at_time
 from cluster.tools.local.connections import way_of_node
 from cluster.tools.rpc.calls import NodeRoute
 from cluster.tools.transfer.calls import Admin, Backoff
@@ -155,11 +157,20 @@ async def _from_history(admin: Admin, places: Sequence[NodeRoute], at_ms: float,
             with suppress(UnknownDocument):
                 if (current := await current_snapshot(admin, document)).position == position:
                     return current  # most documents need no replay
-            return await earlier_snapshot(places, document, position)
+            return await _replayed(places, document, position)
         except UnknownDocument:
             return _ABSENT
         except (RetryableError, OutcomeUnknown) as error:
             await backoff.wait(error)
+
+
+async def _replayed(places: Sequence[NodeRoute], document: DocumentId, position: Position) -> Snapshot | Result:
+    exported = await exported_state(places, document, (position.epoch, position.index), warn)
+    try:
+        return snapshot_at(exported, position.index, position.epoch)
+    except UnknownDocument as error:
+        is_known = position == position_of(exported) or position in map(position_of, exported["commands"])
+        return _ABSENT if is_known else Result("failed", cause=error.message)
 
 
 async def _from_node(origin: Admin, document: DocumentId) -> Snapshot | Result:

@@ -20,6 +20,7 @@ from cluster.ids import DocumentId, Position
 from cluster.replay.audit import BY_HAND, reason_of
 from cluster.replay.file import CODE_BRINGING, command_row, export_of, position_of, starts_by_restore
 from cluster.replay.gaps import Gap, begins, gaps_in, replayable
+from cluster.replay.verify import replay
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
 from cluster.tools.rpc.calls import NodeRoute, ask_one
 from cluster.tools.rpc.gateways import gateways
@@ -352,12 +353,22 @@ async def exported_state(addresses: Sequence[NodeRoute], target: DocumentId, at:
         warn(f"{found.content.message}; using its current state")
     elif not can_start(found.content):
         warn(f"the start of the history of {target} is missing; using its current state")
+    elif failure := _replay_failure(found.content):
+        warn(f"{failure}; using its current state")
     else:
         return found.unwrap(warn)
     inspected = await _inspect(found.ask, target, with_record=True)
     record = decode_record(inspected.record)
     bundles = await _bundles(found.ask, {record.code_hash} if record.alive else set())
     return export_of(target, [], bundles, inspected, whole=False, record=inspected.record)
+
+
+def _replay_failure(exported: dict[str, Any]) -> str:
+    """Return why a replay does not reproduce a history's outcomes and hash chain, or an empty string if it does."""
+    try:
+        return "" if replay(exported).equal else f"the replay of {exported['document']} differs from the log"
+    except ClusterError as error:
+        return f"cannot replay {exported['document']}: {error.message}"
 
 
 def can_start(exported: Mapping[str, Any]) -> bool:

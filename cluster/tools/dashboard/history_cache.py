@@ -12,7 +12,7 @@ from typing import Any, Final
 import msgspec
 
 from cluster.documents.state.patches.differences import diff
-from cluster.errors import ClusterError, HistoryGap, HistoryTrimmed, InvalidRequest, PermissionDenied
+from cluster.errors import ClusterError, HistoryGap, HistoryTrimmed, InvalidRequest, PermissionDenied, ReplayDiffers
 from cluster.ids import DocumentId, Position, Principal
 from cluster.replay.cursor import Cursor
 from cluster.replay.file import CODE_BRINGING, command_row, position_of
@@ -74,10 +74,10 @@ class CachedHistory:
         earliest = 0 if "record" in self.exported else 1
         if not earliest <= step <= self.last:
             raise InvalidRequest(f"the history of {self.target} has no command number {step}")
-        self._cursor.go_to(max(step - 1, 0))
         try:
+            self._cursor.go_to(max(step - 1, 0))
             before = self._shown(who)
-        except PermissionDenied:
+        except (PermissionDenied, ReplayDiffers):
             before = None
         self._cursor.go_to(step)
         after = self._shown(who)

@@ -69,6 +69,7 @@ NEXT_STEPS: Final = {
         "cluster accepts --as agent@authority, but only from the node's own machine"
     ),
     "TOKEN_EXPIRED": "reconnect with a new token",
+    "REPLAY_DIFFERS": "moot doc replay lists the differences; use an earlier position, or the release that ran the command",
     "HISTORY_GAP": "moot status shows whether the history is still arriving; moot doc show prints the current state",
     "HISTORY_TRIMMED": "start at a later position, or try another node with --address",
     "STORAGE_FULL": "free up disk space on that node, then retry",
