@@ -496,6 +496,7 @@ class GetStatusResponse(_message.Message):
     REPLICAS_REPLAYING_FIELD_NUMBER: _builtins.int
     DISK_FULL_FIELD_NUMBER: _builtins.int
     SHARDS_LED_WITHOUT_SPACE_FIELD_NUMBER: _builtins.int
+    DATA_DIRECTORY_MISSING_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     """The cluster's ID, derived from the names and addresses of its initial nodes. Clusters that were created with the same
     settings have the same ID.
@@ -515,8 +516,8 @@ class GetStatusResponse(_message.Message):
     shard_map_version: _builtins.int
     """The version of the shard map."""
     healthy: _builtins.bool
-    """Whether the cluster is healthy. This is true if the serving node has loaded the cluster metadata, and `shards_leaderless`,
-    `shards_under_replicated`, `replicas_lagging`, `replicas_replaying` and `peer_problems` are all empty.
+    """Whether the cluster is healthy. This is true if the serving node has its data directory and the cluster metadata, and
+    `shards_leaderless`, `shards_under_replicated`, `replicas_lagging`, `replicas_replaying` and `peer_problems` are all empty.
     """
     documents_in_memory: _builtins.int
     """The number of documents in memory on the serving node."""
@@ -549,6 +550,10 @@ class GetStatusResponse(_message.Message):
     """Whether the serving node has a replica, running or stopped, or a retired copy. False before release 0.5."""
     disk_full: _builtins.bool
     """Whether the serving node rejects commands because it is out of disk space. Unset before release 0.5."""
+    data_directory_missing: _builtins.bool
+    """Whether the serving node's data directory was deleted, moved or replaced while the node was running. Unset before
+    release 0.6.
+    """
     @_builtins.property
     def shards_leaderless(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The shards for which the serving node knows no leader."""
@@ -688,13 +693,19 @@ class GetStatusResponse(_message.Message):
         replicas_replaying: _abc.Iterable[Global___ReplayingReplica] | None = ...,
         disk_full: _builtins.bool | None = ...,
         shards_led_without_space: _abc.Iterable[_builtins.int] | None = ...,
+        data_directory_missing: _builtins.bool | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_disk_full", b"_disk_full", "archive", b"archive", "disk_full", b"disk_full", "maintenance", b"maintenance", "recent_work", b"recent_work", "secrets", b"secrets"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing", "_disk_full", b"_disk_full", "archive", b"archive", "data_directory_missing", b"data_directory_missing", "disk_full", b"disk_full", "maintenance", b"maintenance", "recent_work", b"recent_work", "secrets", b"secrets"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_disk_full", b"_disk_full", "alarms_held", b"alarms_held", "archive", b"archive", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "disk_full", b"disk_full", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "has_copies", b"has_copies", "healthy", b"healthy", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "replicas_incomplete", b"replicas_incomplete", "replicas_lagging", b"replicas_lagging", "replicas_replaying", b"replicas_replaying", "retired_copies", b"retired_copies", "safety_copies_until_ms", b"safety_copies_until_ms", "secrets", b"secrets", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_leaderless", b"shards_leaderless", "shards_led_without_space", b"shards_led_without_space", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "uptime_ms", b"uptime_ms", "version", b"version", "voter_sets", b"voter_sets", "voters_missing", b"voters_missing"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing", "_disk_full", b"_disk_full", "alarms_held", b"alarms_held", "archive", b"archive", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "data_directory_missing", b"data_directory_missing", "disk_full", b"disk_full", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "has_copies", b"has_copies", "healthy", b"healthy", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "replicas_incomplete", b"replicas_incomplete", "replicas_lagging", b"replicas_lagging", "replicas_replaying", b"replicas_replaying", "retired_copies", b"retired_copies", "safety_copies_until_ms", b"safety_copies_until_ms", "secrets", b"secrets", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_leaderless", b"shards_leaderless", "shards_led_without_space", b"shards_led_without_space", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "uptime_ms", b"uptime_ms", "version", b"version", "voter_sets", b"voter_sets", "voters_missing", b"voters_missing"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__data_directory_missing: _TypeAlias = _typing.Literal["data_directory_missing"]  # noqa: Y015
+    _WhichOneofArgType__data_directory_missing: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing"]  # noqa: Y015
     _WhichOneofReturnType__disk_full: _TypeAlias = _typing.Literal["disk_full"]  # noqa: Y015
     _WhichOneofArgType__disk_full: _TypeAlias = _typing.Literal["_disk_full", b"_disk_full"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__data_directory_missing) -> _WhichOneofReturnType__data_directory_missing | None: ...
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__disk_full) -> _WhichOneofReturnType__disk_full | None: ...
 
 Global___GetStatusResponse: _TypeAlias = GetStatusResponse  # noqa: Y015
@@ -737,7 +748,9 @@ Global___VoterSet: _TypeAlias = VoterSet  # noqa: Y015
 
 @_typing.final
 class ReplayingReplica(_message.Message):
-    """A replica that has yet to apply committed entries from an earlier term, or from before its process started."""
+    """A replica that has yet to apply committed entries from an earlier term, or from before its process started. It may be
+    waiting for their code to be compiled.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 

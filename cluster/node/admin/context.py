@@ -120,6 +120,7 @@ class AdminContext:
     ask_batch: like `ask`, for many operations. It returns the replies that arrive in time.
     leaders: calls the leader of a shard.
     handler_failures: the recent failures on this node, oldest first.
+    is_store_missing: returns whether the open store has disappeared from the data directory.
     peer_refusals: returns the peers for which either side rejects the connection, with the reasons.
     versions, router_versions: return the protocol version of each connected member, and of each connected router.
     node_metrics: see `cluster.node.telemetry.metrics`.
@@ -151,6 +152,7 @@ class AdminContext:
     leaders: LeaderCalls
     handler_failures: Reversible[HandlerFailure]
     ask_batch: Callable[[list[Operation], float], Awaitable[list[Reply]]] = no_replies
+    is_store_missing: Callable[[], bool] = bool
     peer_refusals: Callable[[], Mapping[NodeId, str]] = dict
     versions: Callable[[], Mapping[NodeId, int]] = dict
     router_versions: Callable[[], Mapping[NodeId, int]] = dict

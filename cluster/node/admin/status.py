@@ -66,6 +66,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
     useful = Tolerance(voters, alive, lambda shard: no_help) if no_help else tolerance
     replaying = replaying_replicas(context)
     is_full = bool(core.clients.routes.storage_full or core.files.no_room)
+    is_store_missing = context.is_store_missing()
     ahead_ms, right_in_ms = await documents_ahead(core)
     served = not leaderless and not under_replicated and core.metadata.current.version > 0
     access = core.metadata.current.access
@@ -101,10 +102,11 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "voter_sets": _voter_sets(voters),
         "replicas_replaying": replaying,
         "disk_full": is_full,
+        "data_directory_missing": is_store_missing,
         "shards_led_without_space": sorted(each.id for each in core.replicas.values() if each.leads) if is_full else [],
         "failure_domains": _failure_domains(nodes, useful, _misplaced(context, alive, tolerance)),
         "shard_map_version": core.router.map.version,
-        "healthy": served and not lagging and not replaying and not problems,
+        "healthy": served and not lagging and not replaying and not problems and not is_store_missing,
         "documents_in_memory": sum(len(replica.cache) for replica in core.replicas.values()),
         "uptime_ms": int(context.monotonic_ms() - context.started_ms),
         "shards_changing": shards_changing(core),

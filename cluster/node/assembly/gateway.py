@@ -176,6 +176,7 @@ def build_gateway(
         code=services.code,
         engine=storage.engine,
         safety_copies=storage.safety_copies,
+        is_store_missing=storage.presence.is_missing,
         nodes=network.members.node_statuses,
         explain_node=network.gossip.explain,
         system_document=network.system_document,

@@ -10,7 +10,9 @@ from cluster.node.membership.bootstrap import (
     Bootstrap,
 )
 from cluster.node.membership.cluster_file import ClusterFile
+from cluster.node.membership.data_directory import STORE
 from cluster.node.monitoring.resource_usage import ResourceUsage, measure
+from cluster.node.monitoring.store_presence import StorePresence
 from cluster.node.safety_copies import DiskSafetyCopies
 from cluster.node.watchdogs.last_resort import Watchdog
 from cluster.node.watchdogs.poison import PageMarker
@@ -40,6 +42,7 @@ class Storage:
     watchdog: Watchdog
     stuck_reads: StuckReads
     safety_copies: DiskSafetyCopies
+    presence: StorePresence
 
     @property
     def cluster_id(self) -> bytes:
@@ -59,4 +62,7 @@ def build_storage(opened: Bootstrap, guard: RunawayGuard) -> Storage:
     watchdog = Watchdog(marker, config.watchdog_ms)
     stuck_reads = StuckReads(path, guard, was_stuck=marker.was_stuck)
     safety_copies = DiskSafetyCopies(path, opened.engine.checkpoint)
-    return Storage(path, opened.cluster_file, generation, opened.engine, power, marker, watchdog, stuck_reads, safety_copies)
+    presence = StorePresence(path / STORE)
+    return Storage(
+        path, opened.cluster_file, generation, opened.engine, power, marker, watchdog, stuck_reads, safety_copies, presence
+    )

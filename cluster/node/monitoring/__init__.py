@@ -3,6 +3,7 @@
 call_latency.py      records call latency
 slow_turns.py        logs what the node was doing during a slow turn
 resource_usage.py    measures disk and memory usage
+store_presence.py    detects a deleted data directory
 peer_packets.py      counts TCP retransmissions to each peer
 clock_skew.py        logs the skew of this machine's clock
 halt_log.py          logs each halt of a replica

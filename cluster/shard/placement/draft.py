@@ -214,8 +214,8 @@ class Draft:
         view = self.view.nodes.get(node)
         return view is None or view.liveness.away
 
-    def gone(self, node: NodeId, observer: NodeId) -> tuple[bool, str]:
-        """Return whether a node's replicas should be rebuilt elsewhere, and why. `observer` is the node of the shard's leader.
+    def gone(self, node: NodeId, observer: NodeId, voters: tuple[NodeId, ...]) -> tuple[bool, str]:
+        """Return whether one of a shard's `voters` should be rebuilt elsewhere, and why. `observer` is the leader's node.
 
         Two observations must agree: gossip reports the node as dead, and the shard's leader cannot reach it. The node then gets
         a grace period to return, unless an operator is decommissioning it.
@@ -234,6 +234,8 @@ class Draft:
         due_ms = max(view.since_ms, unheard_ms) + (self.rules.dead_after_ms if expected_back else 0.0)
         if self.now_ms < due_ms:
             self.look_again(due_ms)
+            if all(target in voters for target in self.targets):
+                return False, f"{node} appears dead, and no other node can take its replicas"
             return False, f"{node} appears dead; its replicas will be rebuilt in {(due_ms - self.now_ms) / 1000:.0f} s"
         return True, f"{node} is dead"
 

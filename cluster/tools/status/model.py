@@ -30,6 +30,7 @@ class ClusterModel:
     down: the nodes that their peers do not consider alive.
     silent: the nodes that their peers still consider alive, but that did not respond. They may just have been killed.
     full: the live nodes that are out of disk space.
+    without_directory: the running nodes whose data directory is missing. They still vote, but their copies are not durable.
     voters: the voters of each shard. Empty if no node has reported them.
     without_quorum: the shards that have no majority of live voters.
     missing: the nodes that a recovery must account for.
@@ -51,6 +52,7 @@ class ClusterModel:
         self.down = frozenset(self.nodes) - self.alive
         self.silent = frozenset(node for node in self.alive if self.nodes[node]["gateway_address"] in data["unreachable"])
         self.full = frozenset(node for node in self.alive - self.silent if _is_full(self.nodes[node]))
+        self.without_directory = frozenset(node for node, row in self.nodes.items() if row.get("data_directory_missing"))
         self.archive_options = _archive_options(data["archive"])
 
         self.voters = dict(_voters(data.get("voter_sets", ()))) if self.nodes else {}
@@ -69,7 +71,7 @@ class ClusterModel:
         stuck = [shard for shard in faulty.keys() & self.voters.keys() if self.voters[shard][0] & self.alive <= faulty[shard]]
         self.unavailable = self.without_quorum.union(self.without_space, self.blocked, self.leaderless, replaying, stuck)
 
-        impaired = self.silent | self.full | {row["peer"] for row in data["peer_problems"]}
+        impaired = self.silent | self.full | self.without_directory | {row["peer"] for row in data["peer_problems"]}
         self.tolerance = Tolerance(self.voters.items(), self.alive, lambda shard: impaired.union(faulty.get(shard, ())))
 
         rows = data.get("replicas_incomplete", ())
@@ -153,7 +155,7 @@ class ClusterModel:
     @property
     def able(self) -> frozenset[NodeId]:
         """The nodes that can receive replicas."""
-        usable = self.alive - self.silent - self.full
+        usable = self.alive - self.silent - self.full - self.without_directory
         return frozenset(node for node in usable if self.nodes[node]["standing"] in ("active", "unspecified"))
 
     @cached_property

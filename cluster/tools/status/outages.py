@@ -22,6 +22,7 @@ GOSSIP_OFF_MS_MAX: Final = 60_000
 def outages(model: ClusterModel) -> Iterator[Finding]:
     """Yield the errors about nodes, disks, replicas and shards, causes first."""
     halted = {row["shard"] for row in model.data["halted"]}
+    yield from _missing_directories(model)
     yield from _caused(_nodes_down(model), [*_quorum(model), *_leaderless(model, model.leaderless - halted)])
     yield from _full_disks(model)
     yield from _caused(_halts(model), [*_blocked(model), *_leaderless(model, model.leaderless & halted)])
@@ -95,6 +96,12 @@ def out_of_files(node: NodeId) -> Finding:
     return _error("files", text, "raise its limit: LimitNOFILE of systemd, ulimit -Hn")
 
 
+def _missing_directories(model: ClusterModel) -> Iterator[Finding]:
+    for node in sorted(model.without_directory, key=natural_order):
+        text = f"{node}: its data directory was deleted, moved or replaced, so it loses its replicas when it stops"
+        yield _error("data_directory", text, remedies.for_missing_directory(model, node))
+
+
 def _full_disks(model: ClusterModel) -> Iterator[Finding]:
     """Report one finding for each host. The lag of its replicas and the moves that wait for it are not reported."""
     for _, nodes in model.hosts(model.full):
@@ -142,8 +149,10 @@ def _halts(model: ClusterModel) -> Iterator[Finding]:
 
 
 def _replays(model: ClusterModel) -> Iterator[Finding]:
-    # A full disk suspends a replay, so waiting would not help.
-    if rows := [row for row in model.data.get("replicas_replaying", ()) if row["node_id"] not in model.full]:
+    # A full disk or missing code suspends a replay. Each has its own finding, because waiting may not help.
+    stalled = {(row["shard"], row["node_id"]) for row in model.data["halted"] if row.get("kind") == "stalled"}
+    replaying = model.data.get("replicas_replaying", ())
+    if rows := [row for row in replaying if row["node_id"] not in model.full and (row["shard"], row["node_id"]) not in stalled]:
         waiting = sorted({row["shard"] for row in rows if row["leads"]})
         text = replay_progress(rows) + (f"; requests to {numbers(waiting)} wait until then" if waiting else "")
         yield _error("replay", text, "wait, because a restart only delays it: moot status --wait-healthy")

@@ -28,6 +28,8 @@ async def is_healthy(addresses: Sequence[NodeRoute]) -> str:
         own = address.way.cluster_id
         if own and status.cluster_id != own:
             return f"{address} belongs to another cluster, {status.cluster_id}"
+        if status.data_directory_missing:
+            return f"the data directory of {status.node_id} is missing"
         if status.nodes_alive < status.nodes_total:
             return f"{status.node_id} sees {status.nodes_alive} of {counted(status.nodes_total, 'node')}"
         for lagging in status.replicas_lagging:

@@ -33,6 +33,15 @@ def for_full_disk(model: ClusterModel, nodes: Sequence[NodeId]) -> str:
     return free
 
 
+def for_missing_directory(model: ClusterModel, node: NodeId) -> str:
+    """Return the remedy for a running node whose data directory is missing."""
+    keep = "do not restart it; if the directory was moved, move it back"
+    if not model.can_change_members or model.tolerance.stopped:
+        return f"{keep}; otherwise save each space now: moot space export"
+    first = "add a machine (moot node invite), then: " if model.lacks_nodes_without({node}) else ""
+    return f"{keep}; otherwise: {first}moot node decommission {node}"
+
+
 def for_lost_quorum(model: ClusterModel) -> str:
     """Return the remedy for shards that have no majority of live voters."""
     recovery = _recovery_without(model, model.missing) if model.missing else "moot shards list"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
@@ -28,6 +29,7 @@ from cluster.node.monitoring import resource_usage
 from cluster.node.monitoring.call_latency import LatencyHistogram
 from cluster.node.monitoring.peer_packets import PeerPackets
 from cluster.node.monitoring.resource_usage import MEBIBYTE, coarse, measure
+from cluster.node.monitoring.store_presence import StorePresence
 from cluster.shard.storage.checkpoints import NOT_WAITING, CheckpointStore, PendingWork
 from cluster.shard.storage.engine import Batch
 from tests.node.core.alarm_cluster import clocks, make, send, view
@@ -110,6 +112,7 @@ async def status(node: SimulatedNode, **more: Any) -> dict[str, Any]:
         "wall_ms": lambda: node.world.wall_ms,
         "nodes": lambda: nodes,
         "peer_refusals": dict,
+        "is_store_missing": bool,
         "expiries": dict,
         "settings": {},
         **more,
@@ -196,6 +199,23 @@ async def test_a_voter_reports_what_its_copy_is_missing() -> None:
     assert await missing() == [], "no node has the file"
     del node.core.replicas[SHARD]
     assert await missing() == ["STATE"]
+
+
+async def test_a_node_whose_store_was_moved_or_replaced_is_not_healthy_until_it_is_back(tmp_path: Path) -> None:
+    _, leader, _ = deaf_world()
+    store, elsewhere = tmp_path / "store", tmp_path / "elsewhere"
+    store.mkdir()
+    (store / "LOCK").touch()
+    presence = StorePresence(store)
+    for change, is_missing in (
+        (lambda: store.rename(elsewhere), True),
+        (lambda: shutil.copytree(elsewhere, store), True),
+        (lambda: shutil.rmtree(store), True),
+        (lambda: elsewhere.rename(store), False),
+    ):
+        change()
+        told = await status(leader, is_store_missing=presence.is_missing)
+        assert (told["data_directory_missing"], told["healthy"]) == (is_missing, not is_missing)
 
 
 async def test_nodes_that_refuse_each_other_are_not_healthy() -> None:

@@ -78,6 +78,14 @@ def test_a_dead_node_is_replaced_after_its_time_and_not_before() -> None:
     assert all("c" not in shard.nodes and len(shard.voters) == 3 for shard in cluster.shards.values())
 
 
+def test_no_rebuild_is_promised_if_no_node_can_take_the_replicas() -> None:
+    cluster = Executor(nodes("abc"), {1: list("abc")})
+    cluster.run(1)
+    cluster.kill("c")
+    cluster.run(int(RULES.dead_after_ms / 1000) - 1)
+    assert cluster.why(1) == "waiting: c appears dead, and no other node can take its replicas"
+
+
 def test_a_dead_node_that_is_decommissioned_is_replaced_at_once() -> None:
     cluster = three_of_four()
     cluster.run(1)

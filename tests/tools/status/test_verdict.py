@@ -22,6 +22,7 @@ def status_of(faults, hosts="abc", archive=None, **more):
         node = f"n{number}"
         address = f"{host}:{number}" if host.strip() else f"127.0.0.1:{number}"
         row = {"node_id": node, "gateway_address": address, "labels": {"host": host.strip()}, "disk_full": fault == "full"}
+        row["data_directory_missing"] = fault == "deleted"
         data["nodes"] += cluster_of(**row, state="dead" if fault == "dead" else "alive")["nodes"]
         replica = {"node_id": node, "shard": 1}
         if fault == "silent":
@@ -63,6 +64,20 @@ def test_the_verdict_the_table_and_the_remedies_agree_in_every_combination_of_fa
         assert ("decommission" in advice(status)) == (absent == 1 and "full" not in faults), faults
         assert ("--archive s3://b/moot --dry-run" in advice(status)) == (faults.count("dead") > 1), faults
         assert not {"lagging", "copies"} & {each["about"] for each in found}, faults
+
+
+def test_a_node_without_its_data_directory_serves_but_is_no_copy():
+    status = status_of(["", "", "deleted"])
+    assert (status["state"], status["copies"], status["failures_tolerated"]) == ("degraded", 2, 0)
+    assert not status["shards_unavailable"]
+    assert advice(status).endswith("(moot node invite), then: moot node decommission n3")
+    assert advice(status_of(["deleted"] * 3)).endswith("moot space export")
+
+
+def test_a_replay_that_waits_for_code_is_one_finding():
+    stalled = {"node_id": "n1", "shard": 1, "kind": "stalled", "raft_index": 7, "cause": "the code is being compiled"}
+    status = status_of(["replaying", "", ""], halted=[stalled])
+    assert ([each["about"] for each in status["findings"]], status["shards_unavailable"]) == (["halted"], [1])
 
 
 def test_a_full_disk_is_one_finding_for_all_nodes_of_its_machine():

@@ -7,6 +7,8 @@ from contextlib import suppress
 from cluster.errors import StorageDamaged
 from cluster.ids import LogIndex
 from cluster.node.admin.context import AdminContext, Row
+from cluster.shard.faults.parking import PURGE_WAITS, SPLIT_WAITS
+from cluster.shard.health import HealthEvent
 from cluster.shard.model.entries import SPLIT_MARK, entry_time_ms
 from cluster.shard.replica import ShardReplica
 
@@ -17,8 +19,20 @@ def replaying_replicas(context: AdminContext) -> list[Row]:
     return [
         {"shard_id": each.id, "applied_index": each.applied, "commit_index": each.raft.commit_index, "leads": each.leads}
         for each in context.core.replicas.values()
-        if each.apply_waits and each.health.may_apply and _is_old(each, LogIndex(each.applied + 1), started_ms)
+        if _has_backlog(each) and _is_old(each, LogIndex(each.applied + 1), started_ms)
     ]
+
+
+def _has_backlog(replica: ShardReplica) -> bool:
+    """Return whether a replica has committed entries that it will apply without an operator's help.
+
+    A replay alternates between applying and waiting for compilations. ListHalted reports such a wait too, but a replica that
+    resumes between the two calls would be in neither response.
+    """
+    health = replica.health
+    if replica.applied >= replica.raft.commit_index or health.stalled in (SPLIT_WAITS, PURGE_WAITS):
+        return False
+    return health.may_apply or health.after(HealthEvent.RETRY).may_apply
 
 
 def _is_old(replica: ShardReplica, index: LogIndex, started_ms: float) -> bool:

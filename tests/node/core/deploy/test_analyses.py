@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 
 from cluster.errors import CodeMissing, InvalidBundle
 from cluster.foundation.session.operations import Kind
+from cluster.node.admin.shards.replays import replaying_replicas
 from cluster.node.core.deploy.analyses import ANALYSES_KEPT_MAX, AnalysedLoader
 from cluster.shard.system.program import bundle_hash
 from tests.node.core.deploy.versions import SECOND, code_of, deploy
@@ -78,6 +81,29 @@ def test_a_node_that_restarts_resumes_as_soon_as_its_code_is_analysed() -> None:
     assert cluster.analyse(node) == [bundle_hash(BUNDLE)], "each code is wanted once"
     world.run(20)
     assert len(set(world.records("a"))) == 1
+
+
+@pytest.mark.parametrize("restarts", [True, False])
+def test_a_replica_that_waits_for_code_is_replaying_only_if_the_entries_predate_its_process(restarts: bool) -> None:
+    cluster = _Cluster()
+    world = cluster.world
+    node = next(node for node in world.nodes.values() if node not in (world.leader("a"), cluster.client.node))
+    cluster.held = {node}
+    world.run(100)
+    started_ms = world.now_ms
+    if restarts:
+        node.crash()
+        node.boot()
+    else:
+        deploy(world, cluster.client, SECOND)
+    cluster.add()
+    shard = node.core.router.shard_of("tally", "a")
+    world.run_until(lambda: node.core.replicas[shard].health.stalled)
+    clocks = {"wall_ms": lambda: world.wall_ms, "monotonic_ms": lambda: world.now_ms, "started_ms": started_ms}
+    context = SimpleNamespace(core=node.core, **clocks)
+    assert (shard in [row["shard_id"] for row in replaying_replicas(context)]) == restarts
+    cluster.analyse(node)
+    world.run_until(lambda: not replaying_replicas(context))
 
 
 def test_a_new_leader_that_waits_for_code_yields_to_a_voter_that_has_it() -> None:
