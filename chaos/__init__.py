@@ -7,7 +7,6 @@ documents/    the document types that the simulator deploys
 determinism/  runs code on simulated time, and forbids real clocks, sockets and threads
 mutants/      deliberate bugs in the real code, which verify that the simulator detects them
 model/        a Spin model of the rule for destroying replica data
-detection/    measures how many former bugs the simulator and the generated tests detect
 gossip/       a simulator for gossip alone, with up to a thousand nodes
 privacy/      noninterference tests: generated documents run in two worlds that differ only in hidden values
 programs/     generated document programs, which are compared with CPython and across reloads

@@ -28,7 +28,6 @@ DEVELOPER_TOOLS: Final = (
     "chaos/bench/codec.py",
     "chaos/bench/frames.py",
     "chaos/demo/make_recording.py",
-    "chaos/detection",
     "chaos/model",
     "chaos/programs",
     "chaos/runaways/__main__.py",
