@@ -51,3 +51,6 @@ jobs:
       - name: Run all tests with fresh seeds
         if: github.event_name == 'schedule'
         run: .ci/run make test-all SEED="$(shuf -i 1-4294967295 -n 1)" ARGS=-rfEs
+      - name: Hunt all mutants with fresh seeds
+        if: ${{ github.event_name == 'schedule' && !cancelled() }}
+        run: .venv/bin/moot chaos mutants --jobs 4 --first "$(shuf -i 1-4294967295 -n 1)"

@@ -1,54 +1,36 @@
-"""Mutants in the client side of the session protocol."""
+"""Mutants in clients, gateways, authentication and load shedding."""
 
 from __future__ import annotations
 
 from typing import Any
 
+import msgspec
+
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.seed_filters import GATEWAY_PARTITION
-from cluster.foundation.session import client
-from cluster.foundation.session.client import ClientSession
-from cluster.foundation.session.client_gateways import Gateways
+from chaos.mutants.reach import only
+from chaos.plans import faults
+from chaos.runaways.cells import Cell
+from chaos.sim.guests import has_guests
+from chaos.sim.webhooks import has_webhooks
+from cluster.documents.execution.instance import DocumentInstance
+from cluster.documents.http import webhooks
+from cluster.foundation.access import Access
+from cluster.foundation.session import spreading
 from cluster.foundation.session.client_liveness import Liveness, LivenessAction
 from cluster.foundation.session.client_writes import DocumentWrites, PendingOperation, Verdict
+from cluster.ids import LogIndex, NodeId, ShardId, Term
+from cluster.node.core.clients.directory import DocumentDirectory
+from cluster.router.sessions.session import Session
+from cluster.shard.accounting.traces import Traces
+from cluster.shard.proposals.admission import Admission, IncomingOperations, ShedCommand
+from cluster.shard.scheduling.handler_costs import HandlerCost
+from cluster.shard.system import access
+from cluster.shard.system.access import RevokeTokens
 
 MUTANTS, mutant = collector()
 
 
-@mutant("after a lost connection the client repeats its writes under a new session")
-def client_repeats_under_a_new_session(patch: Patch) -> None:
-    def on_disconnected(session: ClientSession) -> None:
-        original(session)
-        for document in session._documents.values():
-            if document.sent:
-                document.forgotten = True
-                for pending in document.sent:
-                    pending.ambiguous = False
-
-    original = patch.set(ClientSession, "_on_disconnected", on_disconnected)
-
-
-@mutant("the client acknowledges a response that it has not received")
-def client_acks_what_it_waits_for(patch: Patch) -> None:
-    def send_write(session: ClientSession, pending: PendingOperation, acked_through: int) -> None:
-        original(session, pending, acked_through + 1)
-
-    original = patch.set(ClientSession, "_send_write", send_write)
-
-
-@mutant("after a gap the client repeats its writes in reverse order")
-def client_resends_out_of_order(patch: Patch) -> None:
-    def renumber(document: DocumentWrites, make_session: Any) -> list[PendingOperation]:
-        given_up: list[PendingOperation] = original(document, make_session)
-        document.sent.reverse()
-        for place, sequence in enumerate(sorted(pending.sequence for pending in document.sent)):
-            document.sent[place].sequence = sequence
-        return given_up
-
-    original = patch.set(DocumentWrites, "renumber", renumber)
-
-
-@mutant("a write with an unknown outcome is not repeated")
+@mutant("a write with an unknown outcome is not repeated", checker="answers")
 def unknown_outcome_taken_for_final(patch: Patch) -> None:
     def judge(document: DocumentWrites, pending: PendingOperation, failure: Any) -> Verdict:
         verdict: Verdict = original(document, pending, failure)
@@ -57,32 +39,81 @@ def unknown_outcome_taken_for_final(patch: Patch) -> None:
     original = patch.set(DocumentWrites, "judge", judge)
 
 
-@mutant("writes that were in flight when the connection broke are not repeated")
-def client_forgets_what_was_on_the_way(patch: Patch) -> None:
-    def on_disconnected(session: ClientSession) -> None:
-        lost = [pending for pending in session._in_flight.values() if pending.intent.kind != client._READ]
-        original(session)
-        for pending in lost:
-            if pending in pending.document.sent:
-                pending.document.sent.remove(pending)
-
-    original = patch.set(ClientSession, "_on_disconnected", on_disconnected)
-
-
-@mutant("the client never returns credit to the sender of a watch")
-def client_gives_no_credit(patch: Patch) -> None:
-    patch.set(ClientSession, "_give_credit", lambda session, watch, due: None)
-
-
-@mutant("a client stays at a gateway that redirects it", GATEWAY_PARTITION)
-def client_stays_where_it_is_not_served(patch: Patch) -> None:
-    patch.set(Gateways, "open_to", lambda gateways, named, here, now_ms: [])
-
-
-@mutant("a client does not fail over from an unresponsive gateway")
+@mutant(
+    "a client does not fail over from an unresponsive gateway",
+    only("ledger", faults=[faults.Pause], reply_timeout_ms=2_000.0),
+    checker="hanging",
+)
 def client_waits_at_a_gateway_that_hangs(patch: Patch) -> None:
     def look(liveness: Liveness, oldest: PendingOperation, now_ms: float) -> LivenessAction:
         found: LivenessAction = original(liveness, oldest, now_ms)
         return LivenessAction.WAIT if found is LivenessAction.DOUBT else found
 
     original = patch.set(Liveness, "look", look)
+
+
+@mutant("a gateway that has all clients does not rebalance them", only("ledger", "gathering"), checker="spreading")
+def clients_stay_gathered(patch: Patch) -> None:
+    patch.set(spreading, "clients_to_move", lambda *arguments: [])
+
+
+@mutant("a gateway assumes that it is the leader of every room", only("ledger", "gathering"), checker="steering")
+def pages_not_steered(patch: Patch) -> None:
+    patch.set(DocumentDirectory, "leader", lambda directory, document: directory.here)
+
+
+@mutant(
+    "a watch that a client closed while disconnected resumes after the reconnect",
+    only("lobby", faults=[faults.ClientBreak]),
+    checker="connections",
+)
+def given_up_while_away(patch: Patch) -> None:
+    patch.set(Session, "end_left", lambda session, left: None)
+
+
+@mutant("a document relies on the gateway to reject the commands of guests", only(where=has_guests), checker="guests")
+def guest_commands_unchecked(patch: Patch) -> None:
+    patch.set(DocumentInstance, "_excludes_sender", lambda instance, invocation, trigger: False)
+
+
+@mutant("a redelivered webhook runs again", only(where=has_webhooks), checker="webhooks")
+def redelivery_runs_again(patch: Patch) -> None:
+    patch.set(webhooks, "has_run", lambda root, name, id: False)
+
+
+@mutant("a token revocation overwrites the previous one", only(), checker="access")
+def revocation_forgets_others(patch: Patch) -> None:
+    def without_tokens(request: RevokeTokens, before: Access, *rest: object) -> Access:
+        return original(request, msgspec.structs.replace(before, revocations=()), *rest)  # type: ignore[no-any-return]
+
+    original = patch.set(access, "_without_tokens", without_tokens)
+
+
+@mutant("each acknowledgement of a follower is traced for all earlier entries too", only("ledger"), checker="traces")
+def disk_noted_again(patch: Patch) -> None:
+    def stored(traces: Traces, shard: ShardId, term: Term, through: LogIndex, node: NodeId) -> None:
+        for entry in traces.logged.get(shard, ()):
+            entry.lacking.add(node)
+        original(traces, shard, term, through, node)
+
+    original = patch.set(Traces, "stored", stored)
+
+
+@mutant("a command that a leader rejects stays in its queue", only("overload"), checker="overload")
+def refused_commands_run(patch: Patch) -> None:
+    def refuse(admission: Admission, now_ms: float) -> list[ShedCommand]:
+        refused: list[ShedCommand] = original(admission, now_ms)
+        queued: IncomingOperations = [(each.stream, [each.operation]) for each in refused]
+        admission.put_back(queued, now_ms)
+        return refused
+
+    original = patch.set(Admission, "refuse", refuse)
+
+
+@mutant(
+    "a handler of unknown cost may have any number of commands in flight",
+    checker="runaways",
+    cell=Cell("creations", "python", 10),
+)
+def no_slow_start(patch: Patch) -> None:
+    patch.set(HandlerCost, "room", lambda cost, now_ms: 1 << 30)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
+from chaos.mutants.reach import STORMS
 from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.node.core.node_core import NodeCore
 from cluster.raft import core, follower, quorum, replication
@@ -29,7 +30,7 @@ def _send_early(patch: Patch, kind: type[Message]) -> None:
     original = patch.set(State, "send_after_persist", send)
 
 
-@mutant("a vote is sent before it is durable (trap 1)")
+@mutant("a vote is sent before it is durable (trap 1)", checker="durability")
 def vote_told_before_sync(patch: Patch) -> None:
     _send_early(patch, RequestVoteReply)
 
@@ -70,7 +71,7 @@ def snapshot_acked_before_sync(patch: Patch) -> None:
     patch.handler(core.EVENTS, follower.on_snapshot_installed, on_installed)
 
 
-@mutant("the log counts truncated entries as durable (trap 6)")
+@mutant("the log counts truncated entries as durable (trap 6)", STORMS)
 def truncation_keeps_persisted(patch: Patch) -> None:
     def truncate(log: Log, index: LogIndex) -> None:
         persisted = log.persisted
@@ -80,7 +81,7 @@ def truncation_keeps_persisted(patch: Patch) -> None:
     original = patch.set(Log, "truncate_from", truncate)
 
 
-@mutant("the completion of a write counts for the entries that have replaced the written ones (trap 6)")
+@mutant("the completion of a write counts for the entries that have replaced the written ones (trap 6)", STORMS)
 def completion_of_a_replaced_write_counts(patch: Patch) -> None:
     def truncate(state: State, index: LogIndex) -> None:
         writes = list(state.writes)
@@ -117,7 +118,7 @@ def leader_counts_unsynced_self(patch: Patch) -> None:
     _commit(patch, lambda state: _agreed(state, state.log.last_index))
 
 
-@mutant("an entry of an earlier term is committed by counting (paper figure 8, trap 24)")
+@mutant("an entry of an earlier term is committed by counting (paper figure 8, trap 24)", checker="commitment")
 def old_term_committed_by_count(patch: Patch) -> None:
     _commit(patch, lambda state: _agreed(state, state.log.persisted), old_terms=True)
 
@@ -130,7 +131,7 @@ def leader_commits_alone(patch: Patch) -> None:
 # following
 
 
-@mutant("every append truncates the log after its own last entry (trap 25)")
+@mutant("every append truncates the log after its own last entry (trap 25)", STORMS)
 def append_truncates_what_follows(patch: Patch) -> None:
     def on_append(state: State, sender: ReplicaId, message: AppendEntries, now_ms: float) -> None:
         last = message.runs[-1].last_index if message.runs else message.previous_index
@@ -142,12 +143,12 @@ def append_truncates_what_follows(patch: Patch) -> None:
     patch.handler(core.MESSAGES, follower.on_append, on_append)
 
 
-@mutant("entries that the leader contradicts stay in the log (paper 5.3)")
+@mutant("entries that the leader contradicts stay in the log (paper 5.3)", STORMS, checker="log matching")
 def contradicted_entries_kept(patch: Patch) -> None:
     patch.set(Log, "first_conflict", lambda log, run: None)
 
 
-@mutant("the entry before an append is not compared (paper 5.3)")
+@mutant("the entry before an append is not compared (paper 5.3)", STORMS)
 def previous_entry_not_compared(patch: Patch) -> None:
     def matches(log: Log, index: LogIndex, term: Term) -> bool:
         return log.snapshot.index <= index <= log.last_index
@@ -155,7 +156,7 @@ def previous_entry_not_compared(patch: Patch) -> None:
     patch.set(Log, "matches", matches)
 
 
-@mutant("an acknowledgement reports the last entry of the log instead of the last one verified (trap 26)")
+@mutant("an acknowledgement reports the last entry of the log instead of the last one verified (trap 26)", STORMS)
 def ack_of_unverified_tail(patch: Patch) -> None:
     def accepted(state: State, index: LogIndex) -> AppendEntriesReply:
         return AppendEntriesReply(state.term, state.log.last_index, False, state.commit_index, state.term)

@@ -7,7 +7,9 @@ from collections.abc import Callable, Iterable
 from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.seed_filters import CUSTODY, CUSTODY_EXPIRING
+from chaos.mutants.reach import Reach
+from chaos.sim import batch
+from chaos.sim.disasters.draw import BRIEF_CUSTODY
 from cluster.ids import LogIndex, NodeId, ShardId, Term
 from cluster.node.core.node_metadata import ReplicaRecord
 from cluster.node.core.replicas import custody, labels, witnesses
@@ -21,6 +23,9 @@ from cluster.shard.messages.copies import Label
 from cluster.shard.replica import ShardReplica
 
 MUTANTS, mutant = collector()
+
+CUSTODY = Reach("retired copies", batch.CUSTODY)
+CUSTODY_EXPIRING = Reach("retired copies that expire", batch.CUSTODY, lambda scenario: BRIEF_CUSTODY in scenario.bounds)
 
 
 def _covered_if(patch: Patch, is_enough: Callable[[Custody, list[set[NodeId]]], bool]) -> None:
@@ -43,7 +48,7 @@ def _compare(patch: Patch, changed: Callable[[ShardReplica, Label], Label]) -> N
 # -- who must confirm a deletion ---------------------------------------------------------------------------------------
 
 
-@mutant("a retired copy is destroyed without witnesses", CUSTODY)
+@mutant("a retired copy is destroyed without witnesses", CUSTODY, checker="copies")
 def destroyed_without_witnesses(patch: Patch) -> None:
     _covered_if(patch, lambda keeper, covering: True)
 

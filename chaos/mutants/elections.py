@@ -7,7 +7,10 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.seed_filters import DEPLOYMENTS, FAULTY_LEADERS, HUNG_LEADERS, RIVALS, WIPES
+from chaos.mutants.reach import STORMS, has_many_reads, only
+from chaos.plans import faults
+from chaos.sim.days import MembershipScenario
+from chaos.sim.faulty_leader import LeaderFault
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.node.core.heartbeats import Heartbeats
 from cluster.node.core.outbox import Outbox
@@ -21,6 +24,8 @@ from cluster.shard.replica import ShardReplica
 from cluster.shard.storage.log import ShardLog
 
 MUTANTS, mutant = collector()
+
+DEPLOYMENTS = only("ledger", story=MembershipScenario.DEPLOY)
 
 # votes
 
@@ -41,7 +46,7 @@ def term_and_vote_in_memory_only(patch: Patch) -> None:
     patch.set(ShardLog, "_set_hard_state", set_hard_state)
 
 
-@mutant("a replica that steps down within a term forgets its vote in that term (trap 3)")
+@mutant("a replica that steps down within a term forgets its vote in that term (trap 3)", STORMS)
 def vote_cleared_on_stepping_down(patch: Patch) -> None:
     def become_follower(state: State, term: Term, leader: ReplicaId | None, now_ms: float) -> None:
         steps_down = term == state.term and state.role is not Role.FOLLOWER
@@ -52,12 +57,12 @@ def vote_cleared_on_stepping_down(patch: Patch) -> None:
     original = patch.set(roles, "become_follower", become_follower)
 
 
-@mutant("votes are given without comparing logs (paper 5.4.1)")
+@mutant("votes are given without comparing logs (paper 5.4.1)", STORMS, checker="leader completeness")
 def vote_without_log_check(patch: Patch) -> None:
     patch.set(election, "_complete", lambda state, request: True)
 
 
-@mutant("a quorum is one voter short")
+@mutant("a quorum is one voter short", checker="election safety")
 def quorum_one_short(patch: Patch) -> None:
     def majority(voters: int) -> int:
         return max(1, voters // 2)
@@ -82,7 +87,7 @@ def refusal_counted_as_vote(patch: Patch) -> None:
     patch.handler(core.MESSAGES, election.on_candidate_vote, on_vote)
 
 
-@mutant("a wiped node is accepted under its old identity (trap 11)", WIPES)
+@mutant("a wiped node is accepted under its old identity (trap 11)", only("ledger", faults=[faults.Wipe, faults.PowerLoss]))
 def wiped_node_not_fenced(patch: Patch) -> None:
     patch.set(Heartbeats, "_known_store", lambda heartbeats, node, store: True)
 
@@ -90,7 +95,7 @@ def wiped_node_not_fenced(patch: Patch) -> None:
 # terms
 
 
-@mutant("responses from earlier terms are accepted (trap 28)")
+@mutant("responses from earlier terms are accepted (trap 28)", STORMS)
 def stale_answers_believed(patch: Patch) -> None:
     def receive(state: State, sender: ReplicaId, message: Any, now_ms: float) -> None:
         if isinstance(message, AppendEntriesReply | RequestVoteReply) and message.term < state.term:
@@ -111,7 +116,7 @@ def higher_term_in_answer_ignored(patch: Patch) -> None:
     original = patch.set(core, "_receive", receive)
 
 
-@mutant("a pre-vote is granted in the voter's own term, so no candidate ever wins one (trap 17)")
+@mutant("a pre-vote is granted in the voter's own term, so no candidate ever wins one (trap 17)", checker="liveness")
 def pre_vote_granted_in_own_term(patch: Patch) -> None:
     def answer(state: State, sender: ReplicaId, request: RequestVote, now_ms: float) -> None:
         granted = (
@@ -127,7 +132,7 @@ def candidate_tries_once(patch: Patch) -> None:
     patch.handler(core.EVENTS, election.on_candidate_deadline, lambda state, event, now_ms: roles.arm_election(state, now_ms))
 
 
-@mutant("a rejected candidate waits for the dead leader's vote until its timeout", DEPLOYMENTS)
+@mutant("a rejected candidate waits for the dead leader's vote until its timeout", DEPLOYMENTS, checker="days")
 def dead_leaders_vote_awaited(patch: Patch) -> None:
     patch.set(election, "_verdict", lambda state, now_ms: quorum.vote_result(state.configuration, state.votes))
 
@@ -159,7 +164,7 @@ def no_entry_at_the_terms_start(patch: Patch) -> None:
     original = patch.set(roles, "become_leader", become_leader)
 
 
-@mutant("a leader that has lost contact with its quorum does not step down (trap 20)", FAULTY_LEADERS)
+@mutant("a leader that has lost contact with its quorum does not step down (trap 20)", only(leader_fault=LeaderFault.DEAF))
 def leader_without_quorum_goes_on(patch: Patch) -> None:
     def check(state: State, now_ms: float) -> bool:
         state.check_quorum_ms = now_ms + state.config.election_timeout_ms_min
@@ -168,7 +173,7 @@ def leader_without_quorum_goes_on(patch: Patch) -> None:
     patch.set(replication, "check_quorum", check)
 
 
-@mutant("a leader whose disk hangs does not step down (trap 21)", HUNG_LEADERS)
+@mutant("a leader whose disk hangs does not step down (trap 21)", only(leader_fault=LeaderFault.HUNG))
 def leader_with_hung_disk_goes_on(patch: Patch) -> None:
     patch.set(State, "disk_hangs", lambda state, now_ms: False)
     patch.set(State, "oldest_write_ms", lambda state, now_ms: now_ms)
@@ -180,7 +185,10 @@ def lost_leadership_still_listed(patch: Patch) -> None:
     patch.set(liveness.NodeLiveness, "delist", lambda known, shard: None)
 
 
-@mutant("an acknowledged heartbeat counts even for groups in which the peer has a higher term", RIVALS)
+@mutant(
+    "an acknowledged heartbeat counts even for groups in which the peer has a higher term",
+    only("ledger", faults=[faults.LeaderCut], where=has_many_reads),
+)
 def exception_of_a_higher_term_ignored(patch: Patch) -> None:
     def acked_sent_ms(known: liveness.NodeLiveness, node: NodeId, shard: ShardId, term: Term) -> float:
         peer = known._peers.get(node)

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import dataclasses
 from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
-from chaos.mutants.documents import hidden_fields_shown, viewers_share_a_view
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.privacy import rights_assumed_on_resume
-from chaos.mutants.seed_filters import SeedFilter
-from chaos.sim.batch import PRIVACY
+from chaos.mutants.reach import Reach
+from chaos.mutants.reads import hidden_fields_shown, viewers_share_a_view
+from chaos.sim.batch import PRIVACY, Suite
+from chaos.sim.scenario import Scenario
 from cluster.documents.runtime import Emission
 from cluster.documents.views.evaluator import Evaluator
 from cluster.shard.apply.events import EventBuffer
@@ -21,20 +23,37 @@ from cluster.shard.reads.watched import WatchedDocument
 
 MUTANTS, mutant = collector()
 
-TWO_WORLDS = SeedFilter("two worlds", lambda scenario: True, PRIVACY)
+
+def _two_worlds(action: str) -> Reach:
+    """The privacy seeds, with one action and without random faults."""
+
+    def reduced(seed: int) -> Scenario:
+        whole = PRIVACY.draw(seed)
+        assert whole.privacy is not None
+        episodes = tuple(each for each in whole.privacy.episodes if each.action == action)
+        return dataclasses.replace(whole, faults=(), sites=False, privacy=dataclasses.replace(whole.privacy, episodes=episodes))
+
+    return Reach(f"two worlds, {action}", Suite(reduced, "", ()))
 
 
-@mutant("viewers with different rights share the patches of the first", TWO_WORLDS)
+GATES, FIELDS, RECORDS = map(_two_worlds, ("closed_gate", "hidden_field", "hidden_write_in_a_record"))
+
+
+@mutant("viewers with different rights share the patches of the first", FIELDS, checker="noninterference")
 def one_class_for_all_viewers(patch: Patch) -> None:
     viewers_share_a_view(patch)
 
 
-@mutant("the policy of a record's field admits all viewers", TWO_WORLDS)
+@mutant("the policy of a record's field admits all viewers", RECORDS, checker="noninterference")
 def record_policy_admits_all(patch: Patch) -> None:
     hidden_fields_shown(patch)
 
 
-@mutant("viewers who resume together share a patch, although the gate has excluded one of them meanwhile", TWO_WORLDS)
+@mutant(
+    "viewers who resume together share a patch, although the gate has excluded one of them meanwhile",
+    GATES,
+    checker="noninterference",
+)
 def resumed_patch_shared_across_the_gate(patch: Patch) -> None:
     @dataclass(frozen=True)
     class Step:
@@ -52,17 +71,17 @@ def resumed_patch_shared_across_the_gate(patch: Patch) -> None:
     patch.set(fanout, "DeltaKey", Step)
 
 
-@mutant("a viewer who reconnects gets a patch from a position at which the gate excluded it", TWO_WORLDS)
+@mutant("a viewer who reconnects gets a patch from a position at which the gate excluded it", GATES, checker="noninterference")
 def patch_from_behind_the_gate(patch: Patch) -> None:
     patch.set(fanout, "_gate_may_differ", lambda live, viewer: False)
 
 
-@mutant("a patch has the edits of a text from a time when the text was hidden", TWO_WORLDS)
+@mutant("a patch has the edits of a text from a time when the text was hidden", GATES, checker="noninterference")
 def hidden_edits_sent(patch: Patch) -> None:
     patch.set(Evaluator, "was_admitted", lambda evaluator, interval, policy=None: True)
 
 
-@mutant("a gate that closes and reopens within a batch withholds no event", TWO_WORLDS)
+@mutant("a gate that closes and reopens within a batch withholds no event", GATES, checker="noninterference")
 def events_pass_a_closed_gate(patch: Patch) -> None:
     def add(buffer: EventBuffer, live: LiveDocument, emitted: list[Emission]) -> None:
         original(buffer, live, [replace(emission, audience=None) for emission in emitted])
@@ -70,12 +89,12 @@ def events_pass_a_closed_gate(patch: Patch) -> None:
     original = patch.set(EventBuffer, "add", add)
 
 
-@mutant("a viewer who resumes is assumed to have had its present class at its old position", TWO_WORLDS)
+@mutant("a viewer who resumes is assumed to have had its present class at its old position", FIELDS, checker="noninterference")
 def class_assumed_on_resume(patch: Patch) -> None:
     rights_assumed_on_resume(patch)
 
 
-@mutant("a viewer keeps its class when a command changes its rights", TWO_WORLDS)
+@mutant("a viewer keeps its class when a command changes its rights", FIELDS, checker="noninterference")
 def class_outlives_its_rights(patch: Patch) -> None:
     def classify(watched: WatchedDocument) -> None:
         kept = [(each, each.sight) for each in watched.viewers.values() if watched.instance is watched.live.instance]
@@ -86,7 +105,7 @@ def class_outlives_its_rights(patch: Patch) -> None:
     original = patch.set(WatchedDocument, "classify", classify)
 
 
-@mutant("a watch group is not split when a command changes the rights of its members", TWO_WORLDS)
+@mutant("a watch group is not split when a command changes the rights of its members", GATES, checker="noninterference")
 def crowd_outlives_its_rights(patch: Patch) -> None:
     def classify(watched: WatchedDocument) -> None:
         if watched.live.instance is not None:

@@ -5,7 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.seed_filters import LEASES_AND_DEAF_LEADERS, LEASES_AND_DELAYS, LEASES_AND_PAUSES
+from chaos.mutants.reach import only
+from chaos.plans import faults
+from chaos.sim.scenario import deafens
 from cluster.ids import NodeId
 from cluster.node.core.peers.liveness import NodeLiveness
 from cluster.raft import lease
@@ -17,7 +19,7 @@ MUTANTS, mutant = collector()
 
 @mutant(
     "leases and CheckQuorum count from a heartbeat's response, not from when the heartbeat was sent (trap 37)",
-    LEASES_AND_DELAYS,
+    only("ledger", faults=[faults.LeaderSlow, faults.LeaderCut]),
 )
 def lease_counts_from_receipt(patch: Patch) -> None:
     def on_reply(known: NodeLiveness, node: NodeId, reply: Any, now_ms: float) -> float | None:
@@ -31,7 +33,10 @@ def lease_counts_from_receipt(patch: Patch) -> None:
     original = patch.set(NodeLiveness, "on_reply", on_reply)
 
 
-@mutant("a lease stays valid during a leadership transfer (trap 38)", LEASES_AND_DEAF_LEADERS)
+@mutant(
+    "a lease stays valid during a leadership transfer (trap 38)",
+    only("ledger", "errands", faults=[faults.LeaderCut], where=lambda scenario: any(map(deafens, scenario.faults))),
+)
 def lease_kept_while_handing_over(patch: Patch) -> None:
     def holds(state: State, now_ms: float) -> bool:
         transfer_to = state.transfer_to
@@ -47,7 +52,10 @@ def lease_kept_while_handing_over(patch: Patch) -> None:
     original = patch.set(lease, "holds", holds)
 
 
-@mutant("a lease read is served although the lease expired while it was computed", LEASES_AND_PAUSES)
+@mutant(
+    "a lease read is served although the lease expired while it was computed",
+    only("ledger", faults=[faults.LeaderPause, faults.LeaderCut]),
+)
 def lease_not_looked_at_again(patch: Patch) -> None:
     def answer(request_tracker: RequestTracker, reads: Any, now_ms: float, turn: Any, expired: Any, clock: Any) -> None:
         original(request_tracker, reads, now_ms, turn, expired, lambda: now_ms)

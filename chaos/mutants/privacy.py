@@ -7,8 +7,8 @@ from typing import Any
 
 from msgspec import json, structs
 
-from chaos.mutants.documents import hidden_fields_shown, viewers_share_a_view
 from chaos.mutants.mutant import Patch, collector
+from chaos.mutants.reads import hidden_fields_shown, viewers_share_a_view
 from cluster.documents.api import policies
 from cluster.documents.api.policies import ResolvedPolicy
 from cluster.documents.declaration import aggregates, class_reader
@@ -38,6 +38,7 @@ MUTANTS, mutant = collector()
 
 @mutant(
     "viewers who resume together share a patch, although the gate was closed to one of them",
+    checker="patched views",
     case="edited text/gate/plain/read/amend and wipe while hidden/restart together",
 )
 def resumed_viewers_share_a_patch(patch: Patch) -> None:

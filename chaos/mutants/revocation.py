@@ -18,7 +18,9 @@ from cluster.shard.reads.totals import Totals
 MUTANTS, mutant = collector()
 
 
-@mutant("the first read after loading does not wait for the links", case="linked gate/read/healthy/evicted")
+@mutant(
+    "the first read after loading does not wait for the links", checker="revocation", case="linked gate/read/healthy/evicted"
+)
 def first_read_trusts_the_copy(patch: Patch) -> None:
     patch.set(DocumentCache, "check_links", lambda cache, live, operation: None)
 
@@ -38,7 +40,9 @@ def handler_trusts_the_copy(patch: Patch) -> None:
     patch.set(link_uses._HandlerLinks, "of_request", lambda links, channel, payload: links._gate)
 
 
-@mutant("every message waits for the links of all handlers", case="linked handler/http/cut off/in memory")
+@mutant(
+    "every message waits for the links of all handlers", checker="availability", case="linked handler/http/cut off/in memory"
+)
 def message_waits_for_all_links(patch: Patch) -> None:
     patch.set(link_uses._HandlerLinks, "of_request", lambda links, channel, payload: links.all)
 

@@ -1,27 +1,23 @@
-"""Runs the simulator against each mutant, and counts the seeds until a checker detects it. This search is called a hunt.
+"""Runs seeds against each mutant until a checker detects it or a budget of events is spent. This search is called a hunt.
 
-A seed catches a mutant if it passes without the mutant and, with it, fails in one of the expected checkers
-(`expected_checkers.py`). A seed that also fails without the mutant indicates a real bug: the result lists it under `sick`, and
-the hunt continues.
+A seed catches a mutant if it fails with the mutant and passes without it. A seed that fails both ways indicates a real bug: the
+result lists it under `sick`, and the hunt continues. The budget counts events, so the verdict does not depend on the machine.
 
-Seeds run in order. Seeds that cannot expose the mutant (`Mutant.reach`) are skipped and not counted. A mutant with a recorded
-privacy case (`Mutant.case`) is run against that case on `simulate()` instead, and one with a cell of `chaos/runaways/` against
-that cell.
+A mutant that names a case of `chaos/privacy/` or a cell of `chaos/runaways/` runs there instead.
 """
 
 from __future__ import annotations
 
 import multiprocessing
-import time
-from collections.abc import Callable, Iterator
+import os
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from functools import lru_cache
 from itertools import islice
-from typing import Any
+from typing import Any, NamedTuple
 
 from chaos.mutants import CATALOGUE
-from chaos.mutants.expected_checkers import MEANT
 from chaos.mutants.mutant import Mutant
 from chaos.privacy.matrix import Matrix
 from chaos.runaways.cells import Cell
@@ -32,10 +28,10 @@ from chaos.sim.scenario import Scenario
 
 MUTANTS: dict[str, Mutant] = {mutant.name: mutant for mutant in CATALOGUE}
 assert len(MUTANTS) == len(CATALOGUE), "two planted bugs have the same name"
+EVENTS_MAX = 1_500_000
+"""The budget of a hunt. No further seed starts once the runs with the mutant have simulated this many events."""
 SEEDS_MAX = 300
-"""A bug counts as missed after this many seeds."""
-DRAWN_PER_SEED_MAX = 100
-"""Scenarios drawn for each seed that is to be run. So at least one seed in this many must have what a bug needs."""
+"""The default limit on the seeds of a hunt, which allows about as many events."""
 VERDICTS_KEPT = 4096
 """Seeds whose verdict without a planted bug is cached. Most bugs are caught by the same few seeds."""
 
@@ -44,13 +40,15 @@ VERDICTS_KEPT = 4096
 class MutantResult:
     """The result of running simulator seeds against one mutant until a checker detects it.
 
-    reach: the name of the seed filter; empty if all seeds were eligible.
+    reach: a description of the scenarios.
     seeds: the number of seeds run.
     seconds: the CPU time, including the runs without the mutant.
     seed: the seed that detected the mutant, or None if it survived.
     checker, what: the checker that failed, and its message.
     sick: the seeds that also fail without the mutant.
-    stumbled: the seeds that fail with the mutant, but in a checker that is not expected to detect this mutant.
+    stumbled: the seeds that fail with the mutant, but in a checker that does not count for it.
+    events: the number of events simulated with the mutant.
+    sickness: how the first of the `sick` seeds fails without the mutant.
     """
 
     name: str
@@ -65,87 +63,96 @@ class MutantResult:
     what: str
     sick: tuple[int, ...] = ()
     stumbled: tuple[int, ...] = ()
+    events: int = 0
+    sickness: str = ""
 
     def row(self) -> dict[str, Any]:
         """The result as plain values, for JSON. The keys are stable."""
         return {**asdict(self), "seconds": round(self.seconds, 2)}
 
 
+class _Trial(NamedTuple):
+    """One run with a mutant.
+
+    what: the violation; empty if the run passed.
+    control: the violation of the same run without the mutant, if any.
+    """
+
+    seed: int
+    checker: str
+    what: str
+    control: str
+    events: int = 0
+
+
 def hunt(name: str, first: int = 1, seeds_max: int = SEEDS_MAX) -> MutantResult:
-    """Run seeds with one bug planted until a seed fails that passes without it."""
-    mutant = MUTANTS[name]
+    """Run seeds with one bug planted, until a seed fails that passes without it or the budget is spent."""
+    mutant, began = MUTANTS[name], _cpu_seconds()
+    reach = mutant.case or str(mutant.cell or mutant.reach.name)
+    result = MutantResult(name, mutant.layer, mutant.story, reach, False, 0, 0.0, None, "", "")
+    for trial in islice(_trials(mutant, first), seeds_max):
+        result = replace(result, seeds=result.seeds + 1, events=result.events + trial.events)
+        if trial.control:
+            result = replace(result, sick=(*result.sick, trial.seed), sickness=result.sickness or trial.control)
+        elif trial.what and mutant.is_detected_by(trial.checker):
+            result = replace(result, caught=True, seed=trial.seed, checker=trial.checker, what=trial.what)
+        elif trial.what:
+            result = replace(result, stumbled=(*result.stumbled, trial.seed))
+        if result.caught or result.events >= EVENTS_MAX:
+            break
+    return replace(result, seconds=_cpu_seconds() - began)
+
+
+def _cpu_seconds() -> float:
+    """The CPU time of this process and of the branches that it has forked."""
+    return sum(os.times()[:4])
+
+
+def _trials(mutant: Mutant, first: int) -> Iterable[_Trial]:
     if mutant.case:
-        return _hunt_in_case(mutant, first)
+        return [_try_case(mutant, first)]
     if mutant.cell is not None:
-        return _hunt_in_cell(mutant, mutant.cell, first)
-    named = (name, mutant.layer, mutant.story, mutant.reach.name)
-    began = time.process_time()
-    sick: list[int] = []
-    stumbled: list[int] = []
-    seeds = 0
-    for scenario in islice(_reaching(mutant, first, seeds_max), seeds_max):
-        seeds += 1
-        with mutant.planted():
-            outcome = run(scenario)
-        assert not _raised_itself(mutant, outcome), f"the planting code of {name} raised: {outcome.violation}"
-        if not outcome.failed:
-            continue
-        seed = scenario.seed
-        if fails_by_itself(seed, mutant.reach.suite):
-            sick.append(seed)
-            continue
-        if outcome.checker not in ((mutant.checker,) if mutant.checker else MEANT[mutant.layer]):
-            stumbled.append(seed)
-            continue
-        taken_s = time.process_time() - began
-        return MutantResult(
-            *named, True, seeds, taken_s, seed, outcome.checker, outcome.violation, tuple(sick), tuple(stumbled)
-        )
-    return MutantResult(*named, False, seeds, time.process_time() - began, None, "", "", tuple(sick), tuple(stumbled))
+        return [_try_cell(mutant, mutant.cell, first)]
+    return (_try_scenario(mutant, scenario) for scenario in mutant.reach.scenarios(first))
 
 
-def _hunt_in_case(mutant: Mutant, seed: int) -> MutantResult:
-    """Run the recorded case of a bug. One seed is enough, because it only chooses the secrets."""
-    began = time.process_time()
+def _try_scenario(mutant: Mutant, scenario: Scenario) -> _Trial:
+    with mutant.planted():
+        outcome = run(scenario)
+    assert not _raised_itself(mutant, outcome), f"the planting code of {mutant.name} raised: {outcome.violation}"
+    control = control_failure(scenario.seed, mutant.reach.suite) if outcome.failed else ""
+    return _Trial(scenario.seed, outcome.checker, outcome.violation, control, outcome.events)
+
+
+def _try_case(mutant: Mutant, seed: int) -> _Trial:
+    """One seed is enough for a privacy case, because it only chooses the secrets."""
     planted, plain = Matrix(seed), Matrix(seed)
     with mutant.planted():
         planted.run_named(mutant.case)
     plain.run_named(mutant.case)
-    named, taken_s = (mutant.name, mutant.layer, mutant.story, mutant.case), time.process_time() - began
-    found = next((failure for failure in planted.failures if failure.checker in MEANT[mutant.layer]), None)
-    if found is None or plain.failures:
-        return MutantResult(*named, False, 1, taken_s, None, "", "", sick=(seed,) * bool(plain.failures))
-    return MutantResult(*named, True, 1, taken_s, seed, found.checker, found.report)
+    checker, what = next(
+        ((each.checker, each.report) for each in planted.failures if mutant.is_detected_by(each.checker)), ("", "")
+    )
+    return _Trial(seed, checker, what, plain.failures[0].report if plain.failures else "")
 
 
-def _hunt_in_cell(mutant: Mutant, cell: Cell, seed: int) -> MutantResult:
-    """Run the recorded cell of a bug. Cells are deterministic, so the seed is only reported."""
-    began = time.process_time()
+def _try_cell(mutant: Mutant, cell: Cell, seed: int) -> _Trial:
+    """Cells are deterministic, so the seed is only reported."""
     with mutant.planted():
         problem = measure(cell, nodes=3).problem
-    is_sick = bool(measure(cell, nodes=3).problem)
-    named, taken_s = (mutant.name, mutant.layer, mutant.story, str(cell)), time.process_time() - began
-    if is_sick or not problem:
-        return MutantResult(*named, False, 1, taken_s, None, "", "", sick=(seed,) * is_sick)
-    return MutantResult(*named, True, 1, taken_s, seed, MEANT[mutant.layer][0], problem)
-
-
-def _reaching(mutant: Mutant, first: int, seeds_max: int) -> Iterator[Scenario]:
-    """The scenarios of the seeds from `first` on in which the bug can show. `Reach.first` takes precedence."""
-    if mutant.reach.first is not None:
-        first = mutant.reach.first
-    return filter(mutant.reach.reaches, map(mutant.reach.suite.draw, range(first, first + DRAWN_PER_SEED_MAX * seeds_max)))
+    return _Trial(seed, "runaways", problem, measure(cell, nodes=3).problem)
 
 
 @lru_cache(VERDICTS_KEPT)
-def fails_by_itself(seed: int, suite: Suite) -> bool:
-    """Whether a seed fails without a planted bug."""
-    return run(suite.draw(seed)).failed
+def control_failure(seed: int, suite: Suite) -> str:
+    """How a seed fails without a mutant. Empty if it passes."""
+    outcome = run(suite.draw(seed))
+    return f"{outcome.checker}: {outcome.violation}" if outcome.failed else ""
 
 
 def _raised_itself(mutant: Mutant, outcome: Outcome) -> bool:
-    """Whether the planting code itself raised. Every seed would catch such a bug."""
-    return outcome.checker == "exceptions" and mutant.plant.__code__.co_filename in outcome.violation
+    """Whether the innermost frame of an exception is in the planting code, which is then out of date."""
+    return outcome.checker == "exceptions" and mutant.plant.__code__.co_filename in outcome.violation.rpartition('File "')[2]
 
 
 def hunt_all(

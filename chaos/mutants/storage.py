@@ -7,16 +7,9 @@ from typing import Any
 from zlib import crc32
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.seed_filters import (
-    DAMAGED_CODE,
-    DAMAGED_LOGS,
-    DAMAGED_RECORDS,
-    FAILED_READS,
-    FULL_DISKS,
-    LONE_NODES,
-    POWER_CUTS,
-    TORN_LOGS,
-)
+from chaos.mutants.reach import Reach, only
+from chaos.plans import faults
+from chaos.sim.scenario import Scenario
 from cluster.documents.runtime import Program
 from cluster.errors import StorageDamaged, StorageError, StorageFull
 from cluster.foundation.session.failures import failure_of
@@ -41,10 +34,24 @@ from cluster.simulate import driver
 
 MUTANTS, mutant = collector()
 
+
+def _damaged(family: Family, **limits: Any) -> Reach:
+    """The seeds that corrupt values of this family, and restart their node."""
+
+    def is_hit(scenario: Scenario) -> bool:
+        return any(isinstance(fault, faults.BitFlip) and fault.family is family for fault in scenario.faults)
+
+    return only("ledger", faults=[faults.BitFlip, faults.Crash], where=is_hit, **limits)
+
+
+DAMAGED_LOGS = _damaged(Family.LOG, tail_bytes_max=0)
+DAMAGED_RECORDS = _damaged(Family.RECORDS, cache_bytes_max=1)
+FULL_DISKS = only("ledger", faults=[faults.NoRoom])
+
 # what a restart finds
 
 
-@mutant("a node without peers responds before its disk is synced", LONE_NODES)
+@mutant("a node without peers responds before its disk is synced", only("power_cut"), checker="power")
 def lone_node_answers_before_its_sync(patch: Patch) -> None:
     def run(*arguments: Any) -> tuple[Ready, bool]:
         held, _ = original(*arguments)
@@ -87,12 +94,19 @@ def log_start_not_written(patch: Patch) -> None:
 # power cuts
 
 
-@mutant("after a power cut, unsynced writes after a lost one are mistaken for corruption (once a bug of Moot)", POWER_CUTS)
+@mutant(
+    "after a power cut, unsynced writes after a lost one are mistaken for corruption (once a bug of Moot)",
+    only("ledger", faults=[faults.PowerLoss]),
+)
 def power_cut_taken_for_damage(patch: Patch) -> None:
     patch.set(wal_recovery, "was_synced", lambda missing, synced: True)
 
 
-@mutant("a log that is missing a synced write is truncated there (trap 10)", TORN_LOGS)
+@mutant(
+    "a log that is missing a synced write is truncated there (trap 10)",
+    only("ledger", faults=[faults.TornCrash]),
+    checker="storage",
+)
 def lost_write_taken_for_the_end(patch: Patch) -> None:
     patch.set(wal_recovery, "was_synced", lambda missing, synced: False)
 
@@ -125,7 +139,7 @@ def full_disk_unnoticed(patch: Patch) -> None:
     patch.set(DiskPressure, "set_room", lambda disk, no_room, now_ms: None)
 
 
-@mutant("a node whose disk is full rejects reads too", FULL_DISKS)
+@mutant("a node whose disk is full rejects reads too", FULL_DISKS, checker="full disks")
 def full_disk_refuses_reads(patch: Patch) -> None:
     def refuse(routes: Routes, stream: StreamKey, operations: list[Operation], full: str) -> list[Operation]:
         for operation in operations:
@@ -179,7 +193,7 @@ def _sealed_entry(log: ShardLog, key: bytes, body: bytes) -> bytes:
     return checksum.to_bytes(keys.CHECKSUM_BYTES, "big") + body
 
 
-@mutant("a corrupt entry is skipped, and the next one takes its index", DAMAGED_LOGS)
+@mutant("a corrupt entry is skipped, and the next one takes its index", DAMAGED_LOGS, checker="state machine safety")
 def rotten_entry_skipped(patch: Patch) -> None:
     def entries(log: ShardLog, first: LogIndex, last: LogIndex) -> Iterator[tuple[LogIndex, Term, bytes]]:
         at = first
@@ -211,7 +225,7 @@ def rotten_record_taken_for_none(patch: Patch) -> None:
     original = patch.set(CheckpointStore, "get", get)
 
 
-@mutant("a failed read is treated as a missing checkpoint", FAILED_READS)
+@mutant("a failed read is treated as a missing checkpoint", only("ledger", faults=[faults.ReadsFail], cache_bytes_max=1))
 def read_error_taken_for_no_record(patch: Patch) -> None:
     def get(store: CheckpointStore, generation: int, document: DocumentId) -> bytes | None:
         try:
@@ -250,7 +264,7 @@ def damaged_replica_serves_on(patch: Patch) -> None:
     patch.set(ShardReplica, "found_unreadable", found)
 
 
-@mutant("corrupt code counts as corruption of each replica that needs it (once a bug of Moot)", DAMAGED_CODE)
+@mutant("corrupt code counts as corruption of each replica that needs it (once a bug of Moot)", _damaged(Family.BUNDLES))
 def damaged_code_harms_replicas(patch: Patch) -> None:
     def get(programs: ProgramCache, code_hash: bytes) -> Program:
         if code_hash not in programs._programs:

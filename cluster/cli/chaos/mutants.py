@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from difflib import get_close_matches
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -36,9 +37,9 @@ def mutants(
 ) -> Exit:
     """Check that the simulator detects known bugs (mutants).
 
-    The command applies one mutant at a time and counts the seeds until the simulator catches it. A seed catches a mutant if it
-    fails with the mutant and passes without it. Seeds that cannot trigger a mutant are skipped, for example seeds without
-    leases for a lease bug. Each result is printed to stderr immediately. --json prints a list with name, caught, seeds,
+    The command applies one mutant at a time, and runs seeds that are reduced to what its bug needs. A seed catches a mutant if
+    it fails with the mutant and passes without it. A mutant is missed after a fixed number of simulated events, or after
+    --seeds-max seeds. Each result is printed to stderr immediately. --json prints a list with name, caught, seeds, events,
     seconds, and the seed and checker that caught the mutant.
 
     Exit codes: 0 all were caught. 1 one was missed, or a seed fails without a mutant. 2 no such mutant, or the --resume file
@@ -52,7 +53,10 @@ def mutants(
     names = list(dict.fromkeys(only)) if only else list(MUTANTS)
     unknown = [name for name in names if name not in MUTANTS]
     if unknown:
-        raise WrongUsage(f"there is no mutant {unknown[0]!r}", next_step="moot chaos mutants")
+        raise WrongUsage(
+            f"there is no mutant {unknown[0]!r}; most mutants of 0.5.0 and earlier have been removed",
+            next_step=f"choose another, such as {', '.join(get_close_matches(unknown[0], MUTANTS, cutoff=0))}, or omit --only",
+        )
     began = time.monotonic()
     results, known = _results(output, resume, SeedRange(first, seeds_max))
     left = [name for name in names if name not in known]
@@ -119,6 +123,8 @@ def _show_mutants(found: list[MutantResult], seconds: float) -> None:
     if counts:
         slowest = max(caught, key=lambda one: one.seeds)
         say(f"seeds needed: median {counts[len(counts) // 2]}, at most {slowest.seeds} ({slowest.name})", "dim")
-    sick = {(seed, MUTANTS[one.name].replay_command(seed)) for one in found for seed in one.sick}
-    for seed, replay in sorted(sick):
-        say(styled(f"seed {seed} fails without a mutant:", "red") + f" {replay}")
+    for one in found:
+        if one.sick:
+            say(styled(f"seed {one.sick[0]} fails without a mutant:", "red") + f" {one.sickness}")
+            for seed in one.sick:
+                say(f"  {MUTANTS[one.name].replay_command(seed)}")

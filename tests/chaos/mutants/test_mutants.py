@@ -11,64 +11,44 @@ from pathlib import Path
 import pytest
 
 from chaos.mutants import runner as hunting
-from chaos.mutants.expected_checkers import MEANT
 from chaos.mutants.mutant import Mutant, Patch, collector
+from chaos.mutants.reach import only
 from chaos.mutants.results import markdown
-from chaos.mutants.runner import MUTANTS, SEEDS_MAX, MutantResult, fails_by_itself, hunt, hunt_all
-from chaos.mutants.seed_filters import WIPES
+from chaos.mutants.runner import EVENTS_MAX, MUTANTS, SEEDS_MAX, MutantResult, control_failure, hunt, hunt_all
 from chaos.plans.faults import Wipe
 from chaos.sim.run import Outcome
 from chaos.sim.scenario import Scenario, draw
 from cluster.documents.wasm.engine.pages import pages_are_known
 from cluster.shard.persistence.cache import DocumentCache
 from tests.cli.terminal import called
-from tests.seeds import chance, first_seed, share
+from tests.seeds import first_seed, share
 
 FIRST = first_seed()
 """`make fuzz` varies it, which shows that the bugs are not found only by hand-picked seeds."""
 
-QUICK = {
-    "consensus": ("vote_told_before_sync", "append_acked_before_sync", "leader_commits_alone", "contradicted_entries_kept"),
-    "documents": ("replay_not_skipped", "record_without_sessions", "evicted_without_saving", "time_read_at_apply"),
-    "archive": ("archived_before_it_arrives", "uncommitted_entries_shipped", "follower_cuts_unshipped_log"),
-    "alarms": ("cancelled_alarm_rings", "rung_again_after_a_restart", "answered_twice"),
-    "flows": ("failed_part_forgotten", "row_copied", "others_not_withdrawn", "older_variables_kept"),
-    "instances": ("page_not_written_back", "global_not_reset", "start_is_free", "kept_after_a_trap"),
-    "reads": ("read_at_any_replica", "watch_resumes_one_too_late", "watch_resumes_one_too_early"),
-}
-"""Bugs that show within a few seeds, by layer. `moot chaos mutants` plants all bugs."""
+QUICK = ("append_acked_before_sync", "vote_told_before_sync", "leader_commits_alone", "old_term_committed_by_count")
+"""Mutants that nearly every seed detects. They share one run without a mutant."""
 
 
-@pytest.mark.parametrize("layer", share(QUICK, 1))
-def test_a_planted_bug_is_found(layer: str) -> None:
-    """Plants one bug of the layer. `make fuzz` varies the layers and the bugs."""
-    if layer == "instances" and not pages_are_known():
+@pytest.mark.parametrize("name", share([*QUICK, *[name for name in MUTANTS if name not in QUICK]], len(QUICK)))
+def test_a_mutant_is_detected_within_the_budget(name: str) -> None:
+    if MUTANTS[name].layer == "instances" and not pages_are_known():
         pytest.skip("this kernel does not tell which pages were written, so no instance is kept")
-    caught = hunt(chance().choice(QUICK[layer]), FIRST, 60)
-    assert caught.caught, f"60 seeds from {FIRST} on miss {caught.name}"
-    assert caught.layer == layer
-    assert caught.seed is not None
-    assert caught.seeds <= caught.seed - FIRST + 1, "seeds in which it cannot show are skipped"
-    assert caught.checker
+    result = hunt(name, FIRST)
+    assert result.caught, result
+    assert not result.sick, result
 
 
-def test_only_the_checker_named_by_a_mutant_detects_it(monkeypatch):
-    monkeypatch.setattr(hunting, "run", judged("broken", "repairs"))
-    monkeypatch.setattr(hunting, "fails_by_itself", lambda seed, suite: False)
-    assert hunt("halt_without_a_remedy", 1, 1).caught
-    assert not hunt("new_archive_counts_as_complete", 1, 1).caught
-
-
-def judged(violation: str, checker: str) -> Callable[[Scenario], Outcome]:
+def judged(violation: str, checker: str, events: int = 0) -> Callable[[Scenario], Outcome]:
     """Stands for `run`, and ends each run with this verdict."""
-    return lambda scenario: Outcome(scenario.seed, violation, checker, 0, 0.0, 0.0, "", {}, {})
+    return lambda scenario: Outcome(scenario.seed, violation, checker, events, 0.0, 0.0, "", {}, {})
 
 
 @pytest.fixture
 def caught_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """Every seed fails with a planted bug, and none without one. So tests about results need no simulation."""
     monkeypatch.setattr(hunting, "run", judged("broken", "equal replicas"))
-    monkeypatch.setattr(hunting, "fails_by_itself", lambda seed, suite: False)
+    monkeypatch.setattr(hunting, "control_failure", lambda seed, suite: "")
 
 
 def test_a_bug_that_no_checker_sees_is_reported_as_missed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -85,18 +65,30 @@ def test_a_seed_that_fails_without_the_bug_does_not_catch_it(monkeypatch: pytest
     harmless = Mutant("harmless", "documents", "", lambda patch: None)
     monkeypatch.setitem(MUTANTS, "harmless", harmless)
     monkeypatch.setattr(hunting, "run", judged("broken", "equal replicas"))
-    monkeypatch.setattr(hunting, "fails_by_itself", fails_by_itself.__wrapped__)
+    monkeypatch.setattr(hunting, "control_failure", control_failure.__wrapped__)
     told = hunt("harmless", 1, 3)
     assert not told.caught
-    assert told.sick == (1, 2, 3)
+    assert (len(told.sick), told.sickness) == (3, "equal replicas: broken")
 
 
-@pytest.mark.parametrize("checker", ["exceptions", "balances"])
-def test_a_checker_that_is_not_meant_for_a_bug_does_not_catch_it(checker: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(hunting, "run", judged("broken", checker))
-    monkeypatch.setattr(hunting, "fails_by_itself", lambda seed, suite: False)
-    told = hunt("time_read_at_apply", 1, 3)
-    assert (told.caught, told.stumbled) == (False, (1, 2, 3))
+def test_a_hunt_ends_when_its_events_are_spent(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(hunting, "run", judged("", "", EVENTS_MAX // 4))
+    missed = hunt("replay_off_by_one")
+    assert (missed.caught, missed.seeds, missed.events) == (False, 4, EVENTS_MAX)
+
+
+@pytest.mark.parametrize(
+    ("named", "failing", "counts"),
+    [("time", "time", True), ("time", "order", False), ("", "order", True), ("", "exceptions", False)],
+)
+def test_any_checker_counts_unless_the_mutant_names_one(
+    named: str, failing: str, counts: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setitem(MUTANTS, "bug", Mutant("bug", "documents", "", lambda patch: None, checker=named))
+    monkeypatch.setattr(hunting, "run", judged("broken", failing))
+    monkeypatch.setattr(hunting, "control_failure", lambda seed, suite: "")
+    told = hunt("bug", 1, 1)
+    assert (told.caught, bool(told.stumbled)) == (counts, not counts)
 
 
 def test_an_error_in_the_mutant_code_stops_the_search(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -157,37 +149,28 @@ def test_replacing_something_that_does_not_exist_or_takes_other_arguments_raises
         patch.handler({"role": {}}, print, print)
 
 
-def test_every_mutant_has_a_name_a_layer_and_a_description() -> None:
+def test_every_mutant_has_a_name_and_a_description() -> None:
     assert len(MUTANTS) >= 20
     for mutant in MUTANTS.values():
         assert mutant.name.isidentifier()
         assert mutant.story
-        assert mutant.layer in MEANT
     stories = [mutant.story for mutant in MUTANTS.values()]
     assert len(set(stories)) == len(stories), "two mutants have the same story"
-
-
-def test_the_intended_checkers_exist() -> None:
-    """Otherwise a renamed checker would count as one that only stumbles."""
-    source = "\n".join(path.read_text() for path in (Path(__file__).parents[3] / "chaos").rglob("*.py"))
-    known = set(re.findall(r'(?:Violation\(\s*|CHECKER: Final = |OperatorClient\(world, .*)"([a-z_ ]+)"', source))
-    assert {checker for checkers in MEANT.values() for checker in checkers} <= known
 
 
 def test_results_come_in_the_order_of_the_names(monkeypatch: pytest.MonkeyPatch) -> None:
     """Several processes hunt, and whoever is done first is reported first."""
     reported: list[MutantResult] = []
-    names = ["watch_resumes_one_too_early", "time_read_at_apply"]
+    names = ["watch_resumes_one_too_early", "replay_off_by_one"]
     monkeypatch.setattr(hunting, "_hunts", lambda names, *_: (hunt(name, 1, 0) for name in reversed(names)))
     found = hunt_all(names, 2, 1, 1, reported.append)
     assert [one.name for one in found] == names
     assert [one.name for one in reported] == names[::-1]
 
 
-@pytest.mark.extended
-def test_the_command_fails_when_a_mutant_survives(tmp_path: Path) -> None:
-    """This bug needs dozens of seeds, and the hunt may run one. It runs in a process of its own."""
-    options = ("--only", "completion_of_a_replaced_write_counts", "--first", "3", "--seeds-max", "1")
+def test_the_command_fails_when_a_mutant_survives(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(hunting, "run", judged("", ""))
+    options = ("--only", "replay_off_by_one", "--seeds-max", "1", "--jobs", "1")
     missed = called("chaos", "mutants", *options, cwd=tmp_path)
     assert missed.code == 1
     assert "missed" in missed.out
@@ -197,28 +180,30 @@ def test_the_command_fails_when_a_mutant_survives(tmp_path: Path) -> None:
 @pytest.mark.usefixtures("caught_at_once")
 def test_a_search_skips_seeds_that_cannot_trigger_its_mutant(monkeypatch: pytest.MonkeyPatch) -> None:
     """Skipped seeds are not counted."""
-    monkeypatch.setitem(MUTANTS, "breaks", Mutant("breaks", "documents", "breaks what it meets", lambda patch: None, WIPES))
+    monkeypatch.setitem(
+        MUTANTS, "breaks", Mutant("breaks", "documents", "breaks what it meets", lambda patch: None, only(faults=[Wipe]))
+    )
     caught = hunt("breaks", FIRST, 20)
-    assert (caught.caught, caught.seeds, caught.reach) == (True, 1, "wiped nodes")
+    assert (caught.caught, caught.seeds, caught.reach) == (True, 1, "Wipe")
     assert caught.seed is not None
     assert any(isinstance(fault, Wipe) for fault in draw(caught.seed).faults)
-    skipped = [draw(seed).faults for seed in range(FIRST, caught.seed)]
+    skipped = [draw(seed).faults for seed in range(FIRST, caught.seed) if draw(seed).story is None]
     assert not any(isinstance(fault, Wipe) for faults in skipped for fault in faults)
 
 
 @pytest.mark.usefixtures("caught_at_once")
 def test_results_are_printed_and_a_stopped_run_can_be_resumed(tmp_path: Path) -> None:
     """Standard error gets a line for each bug that is done. Bugs whose results are in the file are not hunted again."""
-    names = ("--only", "time_read_at_apply", "--only", "replay_not_skipped", "--first", "1", "--jobs", "1")
+    names = ("--only", "replay_off_by_one", "--only", "leader_commits_alone", "--first", "1", "--jobs", "1")
     full = called("chaos", "mutants", *names, "--output", "found.jsonl", "--json", cwd=tmp_path)
     assert full.code == 0, full.err
-    assert [(row["name"], row["caught"]) for row in full.json] == [("time_read_at_apply", True), ("replay_not_skipped", True)]
+    assert [(row["name"], row["caught"]) for row in full.json] == [("replay_off_by_one", True), ("leader_commits_alone", True)]
     for row in full.json:
         assert 1 <= row["seeds"] <= SEEDS_MAX
         assert row["seconds"] >= 0
         assert row["checker"]
     progress = full.err.splitlines()
-    assert [line.partition(":")[0] for line in progress] == ["time_read_at_apply", "replay_not_skipped"]
+    assert [line.partition(":")[0] for line in progress] == ["replay_off_by_one", "leader_commits_alone"]
     assert [line.rpartition(", ")[2] for line in progress] == ["1 left", "0 left"]
     assert all("the last " in line and " s, " in line for line in progress)
 
@@ -227,7 +212,7 @@ def test_results_are_printed_and_a_stopped_run_can_be_resumed(tmp_path: Path) ->
     assert len(lines) == 3
     file.write_text("".join(lines[:2]) + lines[2][:40])
     resumed = called("chaos", "mutants", *names, "--resume", "found.jsonl", "--json", cwd=tmp_path)
-    assert [line.partition(":")[0] for line in resumed.err.splitlines()] == ["replay_not_skipped"]
+    assert [line.partition(":")[0] for line in resumed.err.splitlines()] == ["leader_commits_alone"]
 
     def without_seconds(rows: list[dict[str, object]]) -> list[dict[str, object]]:
         return [{**row, "seconds": 0} for row in rows]
@@ -242,7 +227,7 @@ def test_a_file_with_results_of_other_seeds_is_not_resumed(tmp_path: Path) -> No
     for content in ('{"first": 1, "seeds_max": 300}\n', "no JSON\n", ""):
         file.write_text(content)
         refused = called(
-            "chaos", "mutants", "--only", "time_read_at_apply", "--first", "2", "--resume", "found.jsonl", cwd=tmp_path
+            "chaos", "mutants", "--only", "replay_off_by_one", "--first", "2", "--resume", "found.jsonl", cwd=tmp_path
         )
         assert refused.code == 2
         assert file.read_text() == content

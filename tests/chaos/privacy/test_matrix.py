@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from chaos.mutants.privacy import MUTANTS
-from chaos.mutants.runner import hunt
 from chaos.privacy.actions import ACTIONS
 from chaos.privacy.cases import Case
 from chaos.privacy.matrix import Matrix
@@ -22,13 +20,6 @@ def test_no_pair_leaks_hidden_values() -> None:
     assert not matrix.failures, f"moot chaos privacy --seed {matrix.seed} --quick\n{matrix.failures[0]}"
     assert {shape: reason for shape, reason in matrix.refused.items() if not shape.doubtful} == {}
     assert matrix.unreached == []
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("name", [mutant.name for mutant in MUTANTS])
-@pytest.mark.extended
-def test_a_planted_leak_is_found_in_a_case_that_passes_without_it(name: str) -> None:
-    assert hunt(name).caught
 
 
 def test_the_model_hides_what_no_committed_position_shows() -> None:

@@ -6,8 +6,6 @@ import random
 
 import pytest
 
-from chaos.mutants.revocation import MUTANTS
-from chaos.mutants.runner import hunt
 from chaos.privacy.matrix import Matrix
 from chaos.privacy.revocation.cells import all_cells, covering_cells, matching
 from chaos.privacy.revocation.probes import PROBES, Probe
@@ -19,13 +17,6 @@ def test_access_follows_the_source() -> None:
     matrix = Matrix(first_seed())
     matrix.run_revocations(covering_cells(random.Random(matrix.seed)))
     assert not matrix.failures, f"moot chaos privacy --seed {matrix.seed} --quick\n{matrix.failures[0]}"
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("name", [mutant.name for mutant in MUTANTS])
-@pytest.mark.extended
-def test_a_planted_bug_is_found_in_a_cell_that_passes_without_it(name: str) -> None:
-    assert hunt(name).caught
 
 
 def test_the_covering_set_has_every_probe_in_every_condition() -> None:

@@ -6,7 +6,6 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.mutants.runner import MUTANTS
 from chaos.plans.aimed import Action, AimedPlan, Trigger
 from chaos.sim.aimed import steps
 from chaos.sim.aimed.actions import Firing
@@ -55,10 +54,15 @@ def test_triggers_fire_only_at_the_chosen_occurrences() -> None:
 
 @pytest.mark.slow
 @pytest.mark.extended
-def test_a_gap_in_one_history_is_detected_and_shrunk_to_its_trigger() -> None:
+def test_a_gap_in_one_history_is_detected_and_shrunk_to_its_trigger(monkeypatch: pytest.MonkeyPatch) -> None:
+    def count_as_complete(puller: HistoryPuller, node: str, now_ms: float) -> None:
+        for search in puller._asking.values():
+            if search.peer is not None and search.replica.members.node_of(search.peer) == node:
+                search.replica.stored.lacking = None
+
+    monkeypatch.setattr(HistoryPuller, "node_lost", count_as_complete)
     needed = Trigger("received_history_pull", Action.CRASH, lasts_ms=100.0)
-    with MUTANTS["broken_history_transfer_counts_as_complete"].planted():
-        shrunk = Shrinker(moving(needed, Trigger("uploaded_base", Action.PAUSE)), runs_max=4).shrink()
+    shrunk = Shrinker(moving(needed, Trigger("uploaded_base", Action.PAUSE)), runs_max=4).shrink()
     assert (shrunk.outcome.checker, shrunk.scenario.aimed.triggers) == ("copies", (needed,))
 
 

@@ -6,13 +6,14 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.mutants.runner import MUTANTS
+from chaos.mutants.runner import hunt
 from chaos.plans.large import Member
 from chaos.sim.batch import ROUTINES
 from chaos.sim.large.draw import draw_large
 from chaos.sim.run import run
 from chaos.sim.scenario import Scenario, node_names, resized
 from chaos.sim.world import World
+from tests.seeds import first_seed
 
 
 def miniature(nodes: int) -> Scenario:
@@ -56,23 +57,14 @@ def test_a_node_that_restarts_in_a_final_phase_dials_its_peers() -> None:
 
 @pytest.mark.slow
 def test_a_system_shard_that_depends_on_one_host_is_detected() -> None:
-    with MUTANTS["placement_keeps_four_voters"].planted():
-        assert run(miniature(4)).checker == "failure domains"
+    assert hunt("placement_keeps_four_voters", first_seed()).caught
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("episode", "mutant", "checker"),
-    [
-        ("host-maintenance", "placement_rebuilds_maintained_hosts", "maintenance"),
-        ("shard-growth", "placement_grows_too_far", "shard growth"),
-    ],
-)
+@pytest.mark.parametrize("episode", ROUTINES)
 @pytest.mark.extended
-def test_an_episode_passes_and_detects_its_mutant(episode: str, mutant: str, checker: str) -> None:
+def test_an_episode_passes(episode: str) -> None:
     suite = ROUTINES[episode]
     outcome = run(suite.draw(0))
     assert not outcome.violation
     assert outcome.marks.keys() >= set(suite.marks)
-    with MUTANTS[mutant].planted():
-        assert run(suite.draw(0)).checker == checker

@@ -13,7 +13,6 @@ import pytest
 
 from chaos.checkers.noninterference import Noninterference, Transcript
 from chaos.checkers.violation import Violation
-from chaos.mutants.runner import MUTANTS
 from chaos.plans.privacy import CONTROL_SPACE, Circumstance, Episode, Interruption
 from chaos.sim.batch import PRIVACY
 from chaos.sim.privacy.actions import ACTIONS, write
@@ -22,20 +21,7 @@ from chaos.sim.report import failure_lines
 from chaos.sim.run import Outcome, run
 from chaos.sim.scenario import Scenario
 from cluster.foundation.session.operations import Reply
-from tests.seeds import first_seed, fuzz_seed, share
-
-FOUND_AT = {
-    "resumed_patch_shared_across_the_gate": (19, "closed_gate"),
-    "class_outlives_its_rights": (2, "hidden_field"),
-    "patch_from_behind_the_gate": (19, "closed_gate"),
-    "class_assumed_on_resume": (75, "hidden_field"),
-    "crowd_outlives_its_rights": (1, "closed_gate"),
-    "hidden_edits_sent": (12, "closed_gate"),
-    "events_pass_a_closed_gate": (3, "closed_gate"),
-    "one_class_for_all_viewers": (1, "hidden_field"),
-    "record_policy_admits_all": (1, "hidden_write_in_a_record"),
-}
-"""For each planted leak, a seed that finds it, and the action that does."""
+from tests.seeds import first_seed, fuzz_seed
 
 
 def only(scenario: Scenario, keeps: Callable[[Episode], bool]) -> Scenario:
@@ -75,20 +61,6 @@ def test_random_faults_cause_no_leak():
     """A gating run has time for only one action."""
     scenario = next(each for each in map(PRIVACY.draw, count(first_seed())) if each.faults)
     passing(scenario if fuzz_seed() is not None else only(scenario, lambda episode: episode.action == "closed_gate"))
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("name", share(FOUND_AT, 2))
-@pytest.mark.extended
-def test_a_planted_leak_is_found(name):
-    seed, action = FOUND_AT[name]
-    with MUTANTS[name].planted():
-        outcome = run(quiet(seed, lambda episode: episode.action == action))
-    assert outcome.checker == "noninterference", outcome.violation
-
-
-def test_every_planted_leak_has_a_recorded_seed():
-    assert FOUND_AT.keys() == {name for name, mutant in MUTANTS.items() if mutant.layer == "leaks"}
 
 
 def test_the_model_hides_a_value_only_if_no_position_shows_it():

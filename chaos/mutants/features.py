@@ -1,0 +1,143 @@
+"""Mutants in the features that documents use, such as alarms, links and flows."""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+from typing import Any
+
+import msgspec
+
+from chaos.mutants.mutant import Patch, collector
+from chaos.mutants.reach import ALL, only
+from chaos.sim.endings import has_endings
+from chaos.sim.local_time import has_local_time
+from cluster.documents.handlers.alarms import PendingHandlers
+from cluster.documents.handlers.flows.runtime import DocumentFlows, Running
+from cluster.documents.handlers.links import DocumentLinks, Update
+from cluster.documents.local_time.cron import Cron
+from cluster.documents.runtime import Emission, ItemId
+from cluster.node.core.clients.partial_results import PartialResults
+from cluster.node.core.clients.tallies import _Sum
+from cluster.shard.apply.events import EventBuffer
+from cluster.shard.model.deduplication import DedupTable, Verdict
+from cluster.shard.model.document import LiveDocument
+from cluster.shard.model.outbox_queries import Fence
+from cluster.shard.proposals.expiry import Expiry
+from cluster.shard.reads.changes import ChangeIndex, Cursor
+from cluster.workers.ledger import Entry
+
+MUTANTS, mutant = collector()
+
+
+@mutant("a cancelled alarm still fires", only("clock"), checker="alarms")
+def cancelled_alarm_rings(patch: Patch) -> None:
+    patch.set(PendingHandlers, "cancel", lambda pending, what: int(what in pending._alarms))
+
+
+@mutant(
+    "a daily cron alarm fires twice when the clocks go back, and not at all when they skip its time",
+    only(where=has_local_time),
+    checker="local time",
+)
+def cron_follows_elapsed_time(patch: Patch) -> None:
+    parse = Cron.__init__
+
+    def as_hourly(cron: Cron, expression: str) -> None:
+        parse(cron, expression)
+        cron.is_hourly = True
+
+    patch.set(Cron, "__init__", as_hourly)
+
+
+@mutant("a worker calls a function again for an ask that it is still running", only("kiosk"), checker="kiosks")
+def running_ask_runs_again(patch: Patch) -> None:
+    patch.set(Entry, "call", lambda entry: nullcontext())
+
+
+@mutant("an event for one viewer is sent to all viewers", only("notes"), checker="passing")
+def whispers_heard_by_all(patch: Patch) -> None:
+    def add(events: EventBuffer, live: Any, emitted: list[Emission]) -> None:
+        original(events, live, [msgspec.structs.replace(emission, admits=None) for emission in emitted])
+
+    original = patch.set(EventBuffer, "add", add)
+
+
+@mutant("an update has the position at which the source was created", only("ledger", "counter", "mirror"), checker="links")
+def position_of_the_creation(patch: Patch) -> None:
+    def take(received: DocumentLinks, update: Update, index: int) -> None:
+        original(received, Update(update.link, update.epoch, 1, update.hops, update.present, update.value), index)
+
+    original = patch.set(DocumentLinks, "take", take)
+
+
+def _judge_otherwise(patch: Patch, wrong: Verdict) -> None:
+    """Let items run that should not for this reason."""
+
+    def judge(heard: DedupTable, sender: str, item: ItemId, fence: Fence, epoch: int, senders_max: int) -> Verdict:
+        verdict: Verdict = original(heard, sender, item, fence, epoch, senders_max)
+        return Verdict.RUN if verdict is wrong else verdict
+
+    original = patch.set(DedupTable, "judge", judge)
+
+
+@mutant("a message runs again if its acknowledgement is lost", only("purse", faults=ALL), checker="sends")
+def item_runs_again(patch: Patch) -> None:
+    _judge_otherwise(patch, Verdict.REPEAT)
+
+
+@mutant("a flow that suspends again keeps the variables of its previous await", only("errand"), checker="flows")
+def older_variables_kept(patch: Patch) -> None:
+    def suspend(flows: DocumentFlows, running: Running, step: str, variables: Any) -> None:
+        before = flows._flows[running.id].variables if running.id in flows._flows else b""
+        original(flows, running, step, variables)
+        if before:
+            flows._flows[running.id].variables = before
+
+    original = patch.set(DocumentFlows, "suspend", suspend)
+
+
+@mutant("only the last of two increments by one principal counts", only("article"), checker="tallies")
+def amounts_overwritten(patch: Patch) -> None:
+    def takes(merged: _Sum, who: str, amount: int) -> bool:
+        merged.by.pop(who, None)
+        return bool(original(merged, who, amount))
+
+    original = patch.set(_Sum, "takes", takes)
+
+
+@mutant("a document's contribution is never updated after it is loaded", only("score"), checker="aggregates")
+def first_value_kept(patch: Patch) -> None:
+    def show(live: LiveDocument) -> bytes | None:
+        shown: bytes | None = live.shown or original(live)
+        return shown
+
+    original = patch.set(LiveDocument, "show", show)
+
+
+@mutant("a feed does not report deleted documents", only("score"), checker="feeds")
+def departures_not_told(patch: Patch) -> None:
+    def between(changes: ChangeIndex, cursor: Cursor, last: int) -> Any:
+        return (place for place in original(changes, cursor, last) if place[2])
+
+    original = patch.set(ChangeIndex, "between", between)
+
+
+@mutant(
+    "a new watcher gets the cached page of other watchers, without a query of the shards", only("score"), checker="live pages"
+)
+def newcomers_shown_an_old_page(patch: Patch) -> None:
+    patch.set(PartialResults, "begin_round", lambda parts, now_ms: None)
+
+
+@mutant(
+    "the departure of a document's last viewer does not restart its period",
+    only("erasures", where=has_endings),
+    checker="endings",
+)
+def viewers_not_logged(patch: Patch) -> None:
+    patch.set(Expiry, "_is_stale", lambda expiry, name, lifetime: False)
+
+
+@mutant("an answer closes all open asks of its document", only("clock"), checker="asks")
+def answer_closes_all_asks(patch: Patch) -> None:
+    patch.set(PendingHandlers, "conclude", lambda pending, id: pending._close(list(pending._asks)))

@@ -1,0 +1,114 @@
+"""The scenarios in which a mutant is hunted. A mutant names what its bug needs, and never a seed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, fields, replace
+from functools import lru_cache
+from itertools import count, islice
+from typing import Any, Final
+
+from chaos.plans.faults import LeaderCut, Unruly
+from chaos.sim.batch import ROUTINES, SCRIPTED, Suite
+from chaos.sim.days import MembershipScenario, draw_story
+from chaos.sim.randomness import Streams
+from chaos.sim.scenario import Scenario, draw
+from cluster.foundation.session.operations import Kind
+
+Condition = Callable[[Scenario], bool]
+ALL: Final = (object,)
+"""Every kind of fault."""
+SHORT_LOGS: Final[dict[str, Any]] = {"checkpoints": True, "every_entries": 4, "kept_entries": 2, "lagging_entries": 2}
+"""Limits with which a replica that falls behind soon needs a snapshot."""
+_SKIPPED_MAX: Final = 5_000
+"""If a condition rejects this many consecutive seeds, its suite no longer generates what it asks for."""
+_DEFAULTS: Final = {field.name: field.default for field in fields(Scenario)}
+
+
+def _always(scenario: Scenario) -> bool:
+    return True
+
+
+@dataclass(frozen=True, slots=True)
+class Reach:
+    """The scenarios that can expose a mutant: those of a suite that meet a condition.
+
+    name: a description for the table of results.
+    """
+
+    name: str
+    suite: Suite
+    admits: Condition = _always
+
+    def scenarios(self, first: int) -> Iterator[Scenario]:
+        """Yield the admitted scenarios, from a seed on."""
+        drawn = map(self.suite.draw, count(first))
+        while scenario := next(filter(self.admits, islice(drawn, _SKIPPED_MAX)), None):
+            yield scenario
+
+
+def episode(name: str) -> Reach:
+    """The seeds of one episode."""
+    return Reach(f"episode {name}", (SCRIPTED | ROUTINES)[name])
+
+
+def only(
+    *parts: str,
+    faults: Sequence[type] = (),
+    story: MembershipScenario | None = None,
+    where: Condition = _always,
+    **limits: Any,
+) -> Reach:
+    """The ordinary seeds that have all of these parts and kinds of faults, without their other parts and faults.
+
+    Such a run costs about a tenth of the whole seed.
+
+    parts: optional fields of `Scenario`, and spaces of the workload.
+    story: a membership scenario to add.
+    limits: values that replace the seed's own in `Limits`.
+    """
+    options, spaces = _DEFAULTS.keys() & parts, set(parts) - _DEFAULTS.keys()
+
+    def reduced(seed: int) -> Scenario:
+        whole = _ordinary(seed, story)
+        return Scenario(
+            seed,
+            replace(whole.limits, **{"leader_fault": None, "restarted": False, **limits}),
+            whole.clients,
+            tuple(fault for fault in whole.faults if isinstance(fault, tuple(faults))),
+            tuple(work for work in whole.work if work.space in spaces),
+            story=whole.story,
+            sites=whole.sites and bool(faults),
+            **{option: getattr(whole, option) for option in options},
+        )
+
+    def admits(scenario: Scenario) -> bool:
+        return (
+            (scenario.story is None) == (story is None)
+            and all(getattr(scenario, option) != _DEFAULTS[option] for option in options)
+            and spaces == {work.space for work in scenario.work}
+            and all(any(isinstance(fault, kind) for fault in scenario.faults) for kind in faults)
+            and where(scenario)
+        )
+
+    kinds = ["all faults"] if faults is ALL else [kind.__name__ for kind in faults]
+    return Reach(", ".join([*([story.value] if story else []), *parts, *kinds]), Suite(reduced, "", ()), admits)
+
+
+@lru_cache(1024)
+def _ordinary(seed: int, story: MembershipScenario | None) -> Scenario:
+    """Cached, because most hunts examine the same seeds."""
+    return draw(seed, draw_story(Streams(seed), story) if story else None)
+
+
+FAULTS: Final = only("ledger", faults=ALL)
+"""The default: all faults of a seed, under its simplest workload."""
+
+
+def has_many_reads(scenario: Scenario) -> bool:
+    """Whether clients read continuously. A deposed leader serves stale reads only for a moment."""
+    return sum(work.kind is Kind.READ for work in scenario.work) >= 150
+
+
+STORMS: Final = only("ledger", faults=[LeaderCut, Unruly], where=lambda scenario: len(scenario.faults) >= 5)
+"""Leaders that change constantly, while delayed messages still arrive."""
