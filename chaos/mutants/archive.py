@@ -7,7 +7,7 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import ALL, only
+from chaos.mutants.reach import focused, only
 from chaos.sim.scenario import Scenario
 from cluster.node.core.archiving import logs
 from cluster.node.core.archiving.archiver import Archiver
@@ -27,11 +27,7 @@ def _has_cold_documents(scenario: Scenario) -> bool:
     return scenario.archive is not None and scenario.archive.config.cold_after_ms > 0
 
 
-@mutant(
-    "a base still counts as sufficient although the archive has a gap after it",
-    only("ledger", "archive", faults=ALL),
-    checker="archive",
-)
+@mutant("a base still counts as sufficient although the archive has a gap after it", focused("archive"), checker="archive")
 def gap_forgotten(patch: Patch) -> None:
     def arrived(archiver: Archiver, shipped: logs.LogObject, now_ms: float) -> None:
         for part in shipped.parts:

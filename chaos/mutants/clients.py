@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import only
+from chaos.mutants.reach import focused, only
 from chaos.plans import faults
 from chaos.runaways.cells import Cell
 from chaos.sim.guests import has_guests
@@ -64,7 +64,7 @@ def pages_not_steered(patch: Patch) -> None:
 
 @mutant(
     "a watch that a client closed while disconnected resumes after the reconnect",
-    only("lobby", faults=[faults.ClientBreak]),
+    focused("connections", "client_breaks"),
     checker="connections",
 )
 def given_up_while_away(patch: Patch) -> None:

@@ -9,8 +9,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import Reach, episode
-from chaos.sim.batch import DISASTERS
+from chaos.mutants.reach import episode, focused
 from cluster.errors import ApplyHalted
 from cluster.ids import LogIndex, NodeId
 from cluster.node.core.archiving.archiver import Archiver
@@ -65,7 +64,7 @@ def survivor_cedes_nothing(patch: Patch) -> None:
     patch.set(ranges._RangeSweep, "_cede", lambda walk, child, at, *, creates: None)
 
 
-@mutant("new shard IDs ignore the bound that an earlier recovery recorded", Reach("disasters", DISASTERS), checker="meanings")
+@mutant("new shard IDs ignore the bound that an earlier recovery recorded", focused("recoveries"), checker="meanings")
 def shard_id_block_reused(patch: Patch) -> None:
     def next_block(sources: Sources, survivors: Any, lost: frozenset[NodeId], begun: frozenset[NodeId]) -> int:
         highest = max([*sources.holders, *sources.starts, *sources._replicas, *sources.archived], default=0)

@@ -9,11 +9,13 @@ from itertools import count, islice
 from typing import Any, Final
 
 from chaos.plans.faults import LeaderCut, Unruly
-from chaos.sim.batch import ROUTINES, SCRIPTED, Suite
+from chaos.sim.batch import FOCUSED, ROUTINES, SCRIPTED, Suite
 from chaos.sim.days import MembershipScenario, draw_story
+from chaos.sim.focused.draw import FEATURES
 from chaos.sim.randomness import Streams
 from chaos.sim.scenario import Scenario, draw
 from cluster.foundation.session.operations import Kind
+from cluster.node.core.snapshot.sender import CHUNK_BYTES
 
 Condition = Callable[[Scenario], bool]
 ALL: Final = (object,)
@@ -22,6 +24,8 @@ SHORT_LOGS: Final[dict[str, Any]] = {"checkpoints": True, "every_entries": 4, "k
 """Limits with which a replica that falls behind soon needs a snapshot."""
 _SKIPPED_MAX: Final = 5_000
 """If a condition rejects this many consecutive seeds, its suite no longer generates what it asks for."""
+_PLAIN: Final[dict[str, Any]] = {"leader_fault": None, "restarted": False, "snapshot_chunk_bytes": CHUNK_BYTES}
+"""Replacements for the limits that prolong a run."""
 _DEFAULTS: Final = {field.name: field.default for field in fields(Scenario)}
 
 
@@ -52,6 +56,20 @@ def episode(name: str) -> Reach:
     return Reach(f"episode {name}", (SCRIPTED | ROUTINES)[name])
 
 
+def focused(*subjects: str, where: Condition = _always) -> Reach:
+    """The focused seeds that have all of these subjects. They keep the workload of their feature only if it is among them."""
+
+    def without_feature(seed: int) -> Scenario:
+        whole = FOCUSED.draw(seed)
+        return replace(whole, work=tuple(work for work in whole.work if work.space == "ledger"))
+
+    def admits(scenario: Scenario) -> bool:
+        return scenario.focus is not None and set(subjects) <= set(scenario.focus.subjects) and where(scenario)
+
+    suite = FOCUSED if FEATURES.keys() & subjects else Suite(without_feature, "", ())
+    return Reach(", ".join(("focused", *subjects)), suite, admits)
+
+
 def only(
     *parts: str,
     faults: Sequence[type] = (),
@@ -61,19 +79,21 @@ def only(
 ) -> Reach:
     """The ordinary seeds that have all of these parts and kinds of faults, without their other parts and faults.
 
-    Such a run costs about a tenth of the whole seed.
+    Such a run usually has three nodes and one data shard, and costs about a tenth of the whole seed.
 
     parts: optional fields of `Scenario`, and spaces of the workload.
     story: a membership scenario to add.
     limits: values that replace the seed's own in `Limits`.
     """
     options, spaces = _DEFAULTS.keys() & parts, set(parts) - _DEFAULTS.keys()
+    is_small = story is None and not options & {"errands", "placement"}  # those need spare nodes, and name shards
+    size = {"shards": 1} if is_small else {}
 
     def reduced(seed: int) -> Scenario:
         whole = _ordinary(seed, story)
         return Scenario(
             seed,
-            replace(whole.limits, **{"leader_fault": None, "restarted": False, **limits}),
+            replace(whole.limits, **(_PLAIN | size | limits)),
             whole.clients,
             tuple(fault for fault in whole.faults if isinstance(fault, tuple(faults))),
             tuple(work for work in whole.work if work.space in spaces),
@@ -85,6 +105,7 @@ def only(
     def admits(scenario: Scenario) -> bool:
         return (
             (scenario.story is None) == (story is None)
+            and (scenario.nodes == 3 or not is_small)
             and all(getattr(scenario, option) != _DEFAULTS[option] for option in options)
             and spaces == {work.space for work in scenario.work}
             and all(any(isinstance(fault, kind) for fault in scenario.faults) for kind in faults)

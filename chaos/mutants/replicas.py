@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import ALL, SHORT_LOGS, only
+from chaos.mutants.reach import SHORT_LOGS, focused, only
 from chaos.plans import faults
 from chaos.sim.days import MembershipScenario
 from cluster.ids import ShardId
@@ -81,8 +81,6 @@ def snapshots_for_the_dead(patch: Patch) -> None:
     patch.set(NodeLiveness, "responds", lambda liveness, node: True)
 
 
-@mutant(
-    "only the leader of a new shard invites the other voters to create their replicas", only("ledger", "splits_ms", faults=ALL)
-)
+@mutant("only the leader of a new shard invites the other voters to create their replicas", focused("split", "outages"))
 def split_invites_nobody_to_vote(patch: Patch) -> None:
     patch.set(lifecycle, "may_invite", lambda replica: replica.leads)

@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import Reach, only
+from chaos.mutants.reach import Reach, focused, only
 from chaos.plans import faults
 from chaos.plans.aimed import AimedPlan
 from chaos.sim.batch import Suite
@@ -50,12 +50,16 @@ def log_budget_counts_entries(patch: Patch) -> None:
     original = patch.set(LogSize, "add", add)
 
 
-@mutant("an installed snapshot discards the acknowledged entries after it (trap 48)")
+@mutant("an installed snapshot discards the acknowledged entries after it (trap 48)", focused("forced_snapshot"))
 def snapshot_over_acknowledged_entries(patch: Patch) -> None:
     patch.set(follower, "needs_snapshot", lambda state, meta: meta.term <= state.term)
 
 
-@mutant("the history of a document in use begins with its newest commands", only("ledger", "history_ms"), checker="old history")
+@mutant(
+    "the history of a document in use begins with its newest commands",
+    only("ledger", "history_ms", where=lambda scenario: scenario.history_ms > 1000.0),
+    checker="old history",
+)
 def young_history_deleted(patch: Patch) -> None:
     def later(history: HistoryTruncator, document: DocumentId, first: Any, row: Any, before_ms: int, batch: Batch) -> Any:
         return original(history, document, first, row, 1 << 60, batch)
@@ -83,10 +87,10 @@ def history_missing_on_one_node(patch: Patch) -> None:
     original = patch.set(HistoryStore, "append", append)
 
 
-@mutant("an idle leader looks for work every five milliseconds", UNTRIGGERED, checker="polling")
+@mutant("an idle leader checks its quorum every five milliseconds", UNTRIGGERED, checker="polling")
 def leader_polls(patch: Patch) -> None:
     def sleep_if_idle(state: State, now_ms: float) -> None:
         if state.role is Role.LEADER:
-            state.deadline_ms = min(state.deadline_ms, now_ms + 5.0)
+            state.check_quorum_ms = min(state.check_quorum_ms, now_ms + 5.0)
 
     patch.set(quiescence, "sleep_if_idle", sleep_if_idle)
