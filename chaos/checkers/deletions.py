@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
     from chaos.sim.world import World
 
-Kind = Literal["state", "history", "a large file"]
+Kind = Literal["state", "history", "a large file", "the unapplied entry"]
 
 _FILE = keys.file_whole("")
 _GENERATION = keys.shard_meta(ShardId(0), keys.SHARD_GENERATION)[-1:]
@@ -93,7 +93,9 @@ class Deletions(Checker):
             wanted = wanted // 2 + 1
         for kind, command, holders in self._dropped(deletion, document):
             self.world.marks["deletions_judged"] += 1
-            if len(holders) < wanted and not self._is_excused(deletion, document, command):
+            # A snapshot replaces the log. That need not wait for a full set of copies, but must survive one fault.
+            least = wanted // 2 + 1 if kind == "the unapplied entry" else wanted
+            if len(holders) < least and not self._is_excused(deletion, document, command):
                 what = f"{node.name} deletes {kind} of {document} at entry {command.log_index}"
                 raise Violation("copies", f"{what}, which leaves too few copies, on {', '.join(holders) or 'no disk'}")
 
@@ -103,7 +105,8 @@ class Deletions(Checker):
         had, has = deletion.before.of(document, applied), deletion.after.of(document, applied)
         states = ((had.state | had.replayable) & applied.runs.keys()) - has.state - has.log
         states = {each for each in states if not (excuses.is_erased(document, each) or excuses.is_overruled(document, each))}
-        rows = {each for each in had.history - has.history - has.log if not excuses.is_erased(document, each)}
+        rows = (had.history | (had.log & applied.runs.keys())) - has.history - has.log
+        rows = {each for each in rows if not excuses.is_erased(document, each)}
         rows = {each for each in rows if not excuses.is_old(document, each, applied.runs[each])}
         # A node deletes a file in which it has found a corrupt chunk, and fetches it again.
         files = {each for each in had.files if deletion.before.has_file(each) and each not in deletion.node.core.files.lacking}
@@ -114,7 +117,8 @@ class Deletions(Checker):
         for command in sorted(states):
             yield "state", command, [name for name, each in others.items() if command in each.state or command in each.log]
         for command in sorted(rows):
-            yield "history", command, [name for name, each in others.items() if command in each.history or command in each.log]
+            holders = [name for name, each in others.items() if command in each.history or command in each.log]
+            yield "history" if command in had.history else "the unapplied entry", command, holders
         newest = max(had.state, default=None)
         if newest is not None and not excuses.is_erased(document, newest):
             for hash in sorted(files):

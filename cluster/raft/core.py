@@ -385,6 +385,10 @@ class Raft:
         """
         return follower.needs_snapshot(self._state, meta)
 
+    def committed_by(self, meta: SnapshotMeta) -> LogIndex:
+        """Return the last index of the log that is known to be committed, given another replica's snapshot."""
+        return max(self._state.commit_index, self._state.log.committed_by(meta))
+
     def may_wait(self, sender: ReplicaId, message: Message) -> bool:
         """Whether handling a message can be deferred until the next event.
 

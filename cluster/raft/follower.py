@@ -94,6 +94,7 @@ def on_snapshot_offer(state: State, sender: ReplicaId, message: SnapshotOffer, n
     meta = message.meta
     state.catch_up_index = state.catch_up_index or meta.index
     if needs_snapshot(state, meta):
+        state.commit_to(state.log.committed_by(meta))  # the owner applies these entries before the snapshot deletes them
         return
     assert meta.term <= state.term, "a snapshot's term must not exceed the leader's term"
     if meta.index > state.commit_index:

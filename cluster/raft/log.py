@@ -22,6 +22,9 @@ from cluster.raft.messages import AppendEntries, Run, SnapshotMeta
 ENTRY_OVERHEAD_BYTES = 16
 """Added to the size of each payload, so that byte limits also bound the number of tiny entries."""
 
+TERM_ENDS_MAX = 16
+"""The number of earlier terms that a snapshot describes."""
+
 
 def size_of(payloads: list[bytes]) -> int:
     """Return the size of these entries as counted by all limits in this package."""
@@ -206,6 +209,26 @@ class Log:
             else:
                 high = middle
         return low
+
+    def term_ends_before(self, index: LogIndex) -> tuple[tuple[LogIndex, Term], ...]:
+        """Return `SnapshotMeta.term_ends` for a snapshot at this index."""
+        ends: list[tuple[LogIndex, Term]] = []
+        while (term := self.term_of(index)) > self.snapshot.term and len(ends) < TERM_ENDS_MAX:
+            index = self.newest_at_most(index, Term(term - 1))
+            if index:
+                ends.append((index, self.term_of(index)))
+        return (*ends, *self.snapshot.term_ends)[:TERM_ENDS_MAX]
+
+    def committed_by(self, meta: SnapshotMeta) -> LogIndex:
+        """Return the last index of this log that another replica's snapshot proves to be committed.
+
+        One leader wrote all entries of a term, so if one of them is committed, so are those before it.
+        """
+        for end, term in ((meta.index, meta.term), *meta.term_ends[:TERM_ENDS_MAX]):
+            index = self.newest_at_most(end, term)
+            if self.term_of(index) == term:
+                return index
+        return self.snapshot.index
 
     def compact_to(self, meta: SnapshotMeta) -> None:
         """Compact the log up to `meta`, which must match one of its entries, and free their memory."""

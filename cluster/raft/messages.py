@@ -83,12 +83,15 @@ class SnapshotMeta(Struct, frozen=True, array_like=True):
 
     index: the index of the last entry, or 0 if there is no snapshot.
     configured: the index of the configuration's entry, or 0 for the group's initial configuration.
+    term_ends: the index and term of the last entry in each of the most recent earlier terms, newest first. They tell a follower
+    which of its entries are committed, although the leader has compacted them.
     """
 
     index: LogIndex
     term: Term
     configuration: Configuration
     configured: LogIndex = LogIndex(0)
+    term_ends: tuple[tuple[LogIndex, Term], ...] = ()
 
 
 class RequestVote(Struct, frozen=True, array_like=True, gc=False, tag=1):

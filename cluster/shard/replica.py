@@ -732,7 +732,7 @@ class ShardReplica:
         self.split_staging = None  # the checkpoints that it copied are being replaced
         self._files.unread[self.id] = None
         self._files.replica_left = self._files.has_news = True
-        self.stored.switch(meta, metadata, applied=self.applied, resets_log=resets_log, turn=turn)
+        self.stored.switch(meta, metadata, applied=self.settled, resets_log=resets_log, turn=turn)
         self.applied = meta.index
         if not resets_log:  # otherwise Raft takes the index from the snapshot
             self.raft.applied_to(meta.index)

@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from cluster.errors import StorageDamaged
 from cluster.ids import LogIndex, ReplicaId, Term
@@ -27,6 +29,18 @@ def test_compaction_is_persisted_with_the_configuration_of_its_index() -> None:
     assert solo.step(Compact(LogIndex(1))).persist is None
     with pytest.raises(KeyError):
         solo.core.term_of(LogIndex(1))
+
+
+@given(terms=st.lists(st.sampled_from([2, 4, 6, 8]), min_size=2, max_size=8).map(sorted), data=st.data())
+def test_an_offer_commits_exactly_the_entries_that_the_snapshot_includes(terms: list[int], data: st.DataObject) -> None:
+    leader = Solo(term=9, log=terms, applied=len(terms))
+    for index in (data.draw(st.integers(1, len(terms))), len(terms)):
+        leader.step(Compact(LogIndex(index)))
+    shared = data.draw(st.integers(1, len(terms) - 1))
+    abandoned = [term for term in (terms[shared - 1], terms[shared - 1] + 1) if term != terms[shared]]
+    follower = Solo(replica=2, term=9, log=terms[:shared] + sorted(data.draw(st.lists(st.sampled_from(abandoned)))))
+    follower.receive(1, SnapshotOffer(Term(9), leader.core.snapshot))
+    assert follower.core.commit_index == shared
 
 
 def test_a_new_replica_compacts_nothing_before_its_first_known_configuration() -> None:

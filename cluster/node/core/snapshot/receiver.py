@@ -6,6 +6,9 @@ and replay skips the entries that a checkpoint already includes. The sender's lo
 
 Invariant: each chunk is stored once, in name order. The next one is requested only after the previous one is durable.
 
+A snapshot has no command history, and only the leader may have the rows of the entries that this replica has acknowledged. The
+replica therefore applies the committed entries of its log before a snapshot deletes them.
+
 A snapshot from after a split deletes the replica's copy of the split-off range, which may be the last one. It is installed only
 once that range has another copy (`cluster.node.core.replicas.split_cleanup`).
 """
@@ -21,6 +24,7 @@ from cluster.node.core.containment import FaultBoundary
 from cluster.node.core.snapshot.rate_limit import AdaptiveTimeout
 from cluster.node.core.snapshot.sender import TRANSFERS_MAX, SnapshotEnd, decode_end
 from cluster.raft.events import SnapshotInstalled
+from cluster.raft.messages import SnapshotMeta
 from cluster.shard.messages.ready import (
     ReadyBuilder,
     SnapshotChunk,
@@ -42,6 +46,9 @@ REPEATS_MAX = 6
 PATIENCES_MAX = 4
 """The maximum interval between two requests, as a multiple of `patience_ms`."""
 
+STALLS_MAX = 30
+"""How many requests for the last chunk may find apply stalled. The code that apply is waiting for may be lost."""
+
 MayDropRange = Callable[[ShardReplica, int], bool]
 """Returns whether a replica may delete its hashes from the given one onward. If not, it starts to make that safe."""
 
@@ -51,12 +58,14 @@ class _Incoming:
     """The state of one snapshot transfer that this node is receiving.
 
     number: the sender's ID for the transfer.
+    stalls: how often the last chunk has found apply stalled.
     """
 
     replica: ShardReplica
     sender: ReplicaId
     number: int
     patience: AdaptiveTimeout
+    stalls: int = 0
 
 
 class SnapshotReceiver:
@@ -148,7 +157,8 @@ class SnapshotReceiver:
         whole_until = _whole_until(replica, end)
         # Asking at every chunk lets the answer arrive during the transfer.
         is_safe = whole_until == replica.cache.interval[1] or self.may_narrow(replica, whole_until)
-        if end is not None and not is_safe:
+        if end is not None and (not is_safe or _must_apply_first(incoming, end.meta)):
+            incoming.stalls += bool(replica.health.stalled)
             incoming.patience.asked(now_ms, again=False)  # `tick` requests the last chunk again
         elif chunk.end:
             done = end is not None and self._install(replica, chunk, end, now_ms, turn)
@@ -235,6 +245,14 @@ class SnapshotReceiver:
                 turn.send_bulk(leader, SnapshotRequest(replica.id, replica.replica))
         elif partial is not None and partial.point <= replica.raft.commit_index:
             replica.stored.give_up(turn)  # the replica has received these entries through its log
+
+
+def _must_apply_first(incoming: _Incoming, meta: SnapshotMeta) -> bool:
+    """Return whether a snapshot would delete committed entries that the replica can still turn into history rows."""
+    replica, health = incoming.replica, incoming.replica.health
+    if health.damaged or health.halted or incoming.stalls >= STALLS_MAX or not replica.raft.needs_snapshot(meta):
+        return False
+    return replica.applied < replica.raft.committed_by(meta) or bool(replica.catching_up)
 
 
 def _whole_until(replica: ShardReplica, end: SnapshotEnd | None) -> int:

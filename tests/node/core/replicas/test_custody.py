@@ -12,6 +12,7 @@ from cluster.node.core import node_metadata
 from cluster.node.core.replicas import custody
 from cluster.node.core.replicas.custody import KEPT_MS, REMOVED
 from cluster.node.core.replicas.labels import labels_of
+from cluster.shard.health import HealthEvent
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.messages.copies import CopyReply, RetiredHistoryPull
 from cluster.shard.messages.ready import HistoryPull, InviteItem
@@ -172,6 +173,40 @@ def commands(node, place=SHARD, key=KEY):
     """Count the commands in a stored history."""
     rows = HistoryStore(node.engine, place).between(DocumentId("tally", key), (0, 0), (keys.EPOCH_MAX, keys.INDEX_MAX), 1 << 30)
     return sum(row.count for row in rows)
+
+
+def stopped_before_applying(world):
+    """Stop a follower that has acknowledged two commands without applying them. Return it and the length of the history."""
+    add(world, 3)
+    node = world.nodes[followers(world)[0]]
+    world.run(500)
+    replica = node.core.replicas[SHARD]
+    replica.health = replica.health.after(HealthEvent.APPLY_FAILED, "a test")
+    add(world, 2)
+    world.run(20)
+    node.crash(lose_unsynced=False)
+    assert commands(node) == commands(leader_of(world)) - 2
+    return node, commands(leader_of(world))
+
+
+@pytest.mark.parametrize("elections", [0, 2])
+def test_a_follower_applies_its_acknowledged_entries_before_a_snapshot_deletes_them(elections, monkeypatch):
+    world = started(3, compaction=SHORT_LOGS)
+    node, written = stopped_before_applying(world)
+    for _ in range(elections):
+        restart(leader_of(world))
+        world.run(3_000)
+    add(world, 40)
+    for other in world.others(node):
+        other.ignore(HistoryPull)
+    node.boot()
+    with monkeypatch.context() as slow:  # the snapshot arrives first
+        slow.setattr("cluster.shard.replica.apply_committed", lambda *_: None)
+        slow.setattr("cluster.shard.replica.ShardReplica.apply_waits", False)
+        world.run(1_500)
+    world.run_until(lambda: node.core.replicas[SHARD].stored.lacking)
+    assert commands(node) >= written
+    assert node.core.replicas[SHARD].stored.lacking.first >= written
 
 
 def moved_twice_without_history():
