@@ -83,7 +83,9 @@ def draw_focused(seed: int) -> Scenario:
     if seed % RECOVERIES_EVERY == 0:
         return _recoveries(seed, source)
     feature = list(FEATURES)[seed % len(FEATURES)]
-    work = (*always(source, lambda each: FEATURES[feature](each.named("feature"))), *_steady_writes(source))
+    # Prefer a light workload, because a busy one costs as much as several further seeds.
+    workloads = [always(source, lambda each: FEATURES[feature](each.named("feature"))) for _ in range(3)]
+    work = (*min(workloads, key=len), *_steady_writes(source))
     scenario = Scenario(seed, _limits(streams), CLIENTS, (), tuple(sorted(work, key=lambda each: each.at_ms)))
     mechanisms = [MECHANISMS[seed % len(MECHANISMS)]]
     if source.random() < SECOND_MECHANISM_SHARE:

@@ -81,7 +81,16 @@ def test_an_unknown_episode_is_refused_with_the_known_ones(command, tmp_path):
 
 @pytest.mark.parametrize(
     "option",
-    [("--disasters",), ("--composed",), ("--custody",), ("--episode", "lost-code"), ("--privacy",), ("--large",), ("--aimed",)],
+    [
+        ("--disasters",),
+        ("--composed",),
+        ("--custody",),
+        ("--episode", "lost-code"),
+        ("--privacy",),
+        ("--large",),
+        ("--aimed",),
+        ("--focused",),
+    ],
 )
 def test_disasters_are_refused_for_the_test_of_an_author(option, tmp_path):
     refused = called("chaos", "sim", "test_cards.py::Table", *option, "--json", cwd=tmp_path)
