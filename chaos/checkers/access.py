@@ -1,18 +1,21 @@
 """Checks that access changes persist.
 
 At the end of a run, every node knows every acknowledged revocation. Issuer keys that an operator has set are not overwritten by
-keys that a node fetched earlier.
+keys that a node fetched earlier. A process that has learned of either change never forgets it, even briefly.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
 from cluster.foundation.access import SigningKey
+from cluster.ids import NodeId
 
 if TYPE_CHECKING:
+    from chaos.sim.node import SimulatedNode
     from chaos.sim.world import World
 
 AUTHORITY = "acme"
@@ -30,6 +33,8 @@ class Access(Checker):
         super().__init__(world)
         self._revoked: list[str] = []
         self._given = False
+        self._known: dict[NodeId, set[str]] = {}
+        """The acknowledged changes that each node's current process has had."""
 
     def revoked(self, user: str) -> None:
         """Record that the revocation of a user's tokens was acknowledged."""
@@ -39,12 +44,28 @@ class Access(Checker):
         """Record that the operator has set the issuer's keys to `GIVEN`."""
         self._given = True
 
+    def booted(self, node: SimulatedNode) -> None:
+        self._known[node.name] = set()
+
+    def turned(self, node: SimulatedNode) -> None:
+        for change, is_known in self._changes(node):
+            if is_known:
+                self._known[node.name].add(change)
+            elif change in self._known[node.name]:
+                raise Violation("access", f"{node.name} has forgotten {change}")
+
     def finished(self) -> None:
         for node in self.world.running():
-            access = node.core.metadata.current.access
-            forgotten = [user for user in self._revoked if not access.revoked_until_s(user)]
-            if forgotten:
-                raise Violation("access", f"{node.name} accepts revoked tokens of {', '.join(forgotten)}")
+            for change, is_known in self._changes(node):
+                if not is_known:
+                    raise Violation("access", f"{node.name} does not know {change}")
+
+    def _changes(self, node: SimulatedNode) -> Iterator[tuple[str, bool]]:
+        """Each acknowledged change, and whether it is in effect on a node."""
+        access = node.core.metadata.current.access
+        for user in self._revoked:
+            yield f"the revocation of the tokens of {user}", bool(access.revoked_until_s(user))
+        if self._given:
             authority = access.authority(AUTHORITY)
-            if self._given and (authority is None or authority.issuer is None or authority.issuer.keys != GIVEN):
-                raise Violation("access", f"{node.name} does not have the issuer keys that the operator set for {AUTHORITY}")
+            has_keys = authority is not None and authority.issuer is not None and authority.issuer.keys == GIVEN
+            yield f"the issuer keys that the operator set for {AUTHORITY}", has_keys

@@ -12,11 +12,12 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from chaos.checkers.checker import Checker
-from chaos.checkers.history import Name
+from chaos.checkers.history import Name, Revision
 from chaos.checkers.violation import Violation
 from cluster.errors import CodeMissing, StorageDamaged
-from cluster.ids import DocumentId
+from cluster.ids import DocumentId, ShardId
 from cluster.shard.model.document import DocumentCheckpoint
+from cluster.shard.model.entries import LogCommand
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Family
@@ -38,6 +39,26 @@ class Erasures(Checker):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self.secrets: dict[str, bytes] = {}
+        self._ordered: dict[str, tuple[bytes, Revision]] = {}
+        self._touched: dict[tuple[ShardId, str], None] = {}
+        """The documents with an ordered erasure that have run a command in this turn."""
+
+    def ordered(self, key: str, secret: bytes, position: Revision) -> None:
+        """Record that the operator is about to erase a secret, with the command at this position."""
+        self._ordered[key] = secret, position
+
+    def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
+        if command.space == SPACE and command.key in self._ordered:
+            self._touched[ShardId(shard), command.key] = None
+
+    def applied(self, node: SimulatedNode) -> None:
+        """Check a document as soon as it is erased, because later commands may overwrite what the erasure has missed."""
+        while self._touched:
+            (shard, key), _ = self._touched.popitem()
+            secret, position = self._ordered[key]
+            live = node.core.replicas[shard].cache.peek(SPACE, key) if shard in node.core.replicas else None
+            if live is not None and (live.epoch, live.index) >= position and secret in live.record():
+                raise Violation("erasures", f"{node.name} has applied the erasure of {key}, but still has its data")
 
     def behind(self) -> list[str]:
         """Logs that still hold erased data. A log is exempt if checkpoints are disabled or a replica still needs it."""

@@ -39,6 +39,12 @@ class FailureDomains(Checker):
             "host": {each.node: each.host_label for each in eligible if each.host_label},
             "zone": {each.node: each.zone for each in eligible if each.zone},
         }
+        if (plan := self.world.scenario.large) is not None:  # the registry could have lost a label
+            members = [each for each in plan.members if any(each.node == known.node for known in eligible)]
+            labels = {
+                "host": {each.node: each.host for each in members if each.host},
+                "zone": {each.node: each.zone for each in members if each.zone},
+            }
         for leader in [replica for node in running.values() for replica in node.core.replicas.values() if replica.serves]:
             configuration = leader.raft.configuration
             voters = {node for replica, node in configuration.places if replica in configuration.voters}

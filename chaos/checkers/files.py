@@ -93,7 +93,7 @@ class Files(Checker):
                 for live in replica.cache.living():
                     blobs = None if live.instance is None else live.instance.blobs
                     named |= set(() if blobs is None else blobs.files)
-                named |= _named(replica)
+                named |= _named(replica) | _referenced_on_disk(node, replica)
             here = {key[len(_WHOLE) :].hex() for key in node.disk.keys(Family.BUNDLES) if key.startswith(_WHOLE)}
             found += [f"{node.name} is missing file {hash[:8]}" for hash in sorted(named - here)]
             if node.core.archiver is not None and node.core.archiver.files.behind:
@@ -125,7 +125,7 @@ class Files(Checker):
             return
         for node in self.world.running():
             for replica in node.core.replicas.values():
-                for hash in _named(replica) if replica.serves else ():
+                for hash in sorted(_named(replica) | _referenced_on_disk(node, replica)) if replica.serves else ():
                     if not self._is_archived(hash):
                         raise Violation("files", f"the archive is missing file {hash[:8]} of shard {replica.id}")
 
@@ -171,13 +171,25 @@ def _orphans(node: SimulatedNode, hashes: set[str]) -> list[bytes]:
 
 
 def _named(replica: ShardReplica) -> set[str]:
-    """The large files that a replica's stored checkpoints reference."""
+    """The large files that a replica's stored checkpoints reference, according to its index."""
     found: set[str] = set()
     after, more = b"", True
     while more:
         some, after = replica.stored.named_files(after, 100)
         found |= some.keys()
         more = bool(after)
+    return found
+
+
+def _referenced_on_disk(node: SimulatedNode, replica: ShardReplica) -> set[str]:
+    """The large files of the documents that are not in memory, read from their checkpoints in case the index omits one."""
+    found: set[str] = set()
+    prefix = keys.records_prefix(replica.id, replica.cache.generation)
+    for key in node.disk.keys(Family.RECORDS):
+        if key.startswith(prefix + SPACE.encode()):
+            document = keys.document_of(key.removeprefix(prefix))
+            if replica.cache.owns(*document) and replica.cache.peek(*document) is None:
+                found.update(files_of(_state(node, key)))
     return found
 
 

@@ -40,11 +40,20 @@ class Ledgers(WorkloadChecker):
         for name, view in views.items():
             if name[0] == "ledger":
                 self._content(name, view["entries"], calls.get(name, []), final[name])
+        for name, place, view in self._last_views():
+            self._content(name, view["entries"], calls.get(name, []), place)
         for name, asked in calls.items():
             self._one_order(name, asked, views.get(name))
 
-    def _content(self, name: Name, entries: list[int], calls: list[Call], final: Revision) -> None:
-        """Check that every acknowledged number is there, and none twice."""
+    def _last_views(self) -> list[tuple[Name, Revision, Any]]:
+        """The newest view that a client has seen of each epoch of a ledger. The final state omits deleted epochs."""
+        seen = self.world.answers.views.items()
+        views = {(name, place): view for (name, place, _, asked), view in seen if name[0] == "ledger" and not asked}
+        newest = {(name, place[0]): place for name, place in sorted(views)}
+        return [(name, place, views[name, place]) for (name, _), place in newest.items()]
+
+    def _content(self, name: Name, entries: list[int], calls: list[Call], place: Revision) -> None:
+        """Check that the entries at a position contain every number that was acknowledged up to it, and none twice."""
         counted: dict[int, int] = {}
         for number in entries[1:]:
             counted[number] = counted.get(number, 0) + 1
@@ -53,7 +62,7 @@ class Ledgers(WorkloadChecker):
         if twice:
             raise Violation("exactly once", f"duplicate write: {'/'.join(name)} contains {twice} more than once: {entries}")
         for call, number in sends:
-            if call.ok and call.place[0] == final[0] and number not in counted:
+            if call.ok and (place[0], 0) <= call.place <= place and number not in counted:
                 raise Violation("lost", f"lost write: {number} was acknowledged, but is not in {'/'.join(name)}: {call}")
             if call.told_unchanged and number in counted:
                 raise Violation("exactly once", f"write {number} was reported as not applied, but is in the ledger: {call}")

@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Final
 
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
-from cluster.ids import LogIndex, NodeId
+from cluster.ids import NodeId
 from cluster.node.core.retention.log_budget import RETRY_MS
+from cluster.raft.configuration import TAG
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage import keys
@@ -65,7 +66,7 @@ def _truncatable_bytes(node: SimulatedNode, replica: ShardReplica) -> int:
         return 0
     if not replica.raft.configuration_at(last).voters:
         return 0  # Raft cannot describe a snapshot before a new replica's first configuration
-    at = replica.raft.configuration_at
-    counted = [index for index in range(first, last + 1) if at(LogIndex(index)) == at(LogIndex(index - 1))]
+    committed = node.world.consensus.committed.get(replica.id, {})
+    counted = [index for index in range(first, last + 1) if index in committed and committed[index][1][:1] != bytes([TAG])]
     size = sum(len(node.disk.peek(Family.LOG, keys.log_entry(replica.id, index)) or b"") for index in counted)
     return max(0, size - replica.log_size.allowance_bytes)

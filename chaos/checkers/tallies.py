@@ -5,6 +5,7 @@ An acknowledged increment counts exactly once, and any other at most once. All r
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -32,15 +33,32 @@ class Tallies(WorkloadChecker):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._told: dict[tuple[Name, Revision], bytes] = {}
+        self._acknowledged: Counter[Name] = Counter()
+        self._attempted: Counter[Name] = Counter()
+        """The sum of the increments that may have been applied."""
+        self._floors: dict[int, int] = {}
+        """For each open call: the least sum that it may return."""
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         if command.channel == ADDED_CHANNEL:
             self.world.marks["sums_run"] += 1
 
+    def asked(self, call: Call) -> None:
+        if _is_increment(call):
+            self._attempted[call.name] += _amount(call)
+            self._floors[call.number] = self._acknowledged[call.name] + _amount(call)
+
     def answered(self, call: Call) -> None:
-        """Check that all responses at one position report the same sum."""
-        if call.name[0] != SPACE or call.channel != TALLY or not call.ok or call.reply is None:
+        """Check the sum in a response. By the end of the run, increments with an unknown outcome could hide a wrong one."""
+        if not _is_increment(call):
             return
+        least = self._floors.pop(call.number)
+        if _undone(call):
+            self._attempted[call.name] -= _amount(call)
+        if not call.ok or call.reply is None:
+            return
+        self._acknowledged[call.name] += _amount(call)
+        self._check_sum(call.name, msgspec.json.decode(call.reply.payload), least)
         place = (call.name, call.place)
         if self._told.setdefault(place, call.reply.payload) != call.reply.payload:
             raise Violation(
@@ -50,17 +68,21 @@ class Tallies(WorkloadChecker):
 
     def finished(self) -> None:
         """Check that each tally lies between the acknowledged and the attempted increments."""
-        for name in dict.fromkeys(call.name for call in self.world.history.calls if call.name[0] == SPACE):
-            calls = [call for call in self.world.history.calls if call.name == name and call.channel == TALLY]
-            least = sum(_amount(call) for call in calls if call.ok)
-            most = least + sum(_amount(call) for call in calls if not call.ok and not _undone(call))
+        for name in self._attempted:
             view = self.world.final_view(name, self.world.clients[0].name)
-            found = 0 if view is None else view[TALLY]
-            if not least <= found <= most:
-                raise Violation(
-                    "tallies",
-                    f"{'/'.join(name)} has {found} {TALLY}, outside the range from {least} acknowledged to {most} attempted",
-                )
+            self._check_sum(name, 0 if view is None else view[TALLY], self._acknowledged[name])
+
+    def _check_sum(self, name: Name, found: int, least: int) -> None:
+        most = self._attempted[name]
+        if not least <= found <= most:
+            raise Violation(
+                "tallies",
+                f"{'/'.join(name)} has {found} {TALLY}, outside the range from {least} acknowledged to {most} attempted",
+            )
+
+
+def _is_increment(call: Call) -> bool:
+    return call.name[0] == SPACE and call.channel == TALLY
 
 
 def _amount(call: Call) -> int:

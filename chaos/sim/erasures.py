@@ -79,4 +79,5 @@ class Erasures(Observer):
                 self._orders.ask(Kind.CREATE, key, "", {}, (2, 1), lambda reply: None)
 
         order = {"reason": "somebody asked for it", "history": history}
+        self.world.erased.ordered(key, b"%d" % secret, (1, 4))
         self._orders.ask(Kind.ERASE, key, "", order, (1, 4), erased)

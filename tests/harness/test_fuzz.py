@@ -14,7 +14,7 @@ from tests.harness.replay import PYTEST, Replay
 FUZZ = (sys.executable, "-m", "tests.harness.fuzz")
 
 PLANTED = """
-import os, pytest
+import pytest
 from hypothesis import given, strategies
 from tests.seeds import first_seed, seeds
 

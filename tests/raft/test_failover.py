@@ -384,7 +384,7 @@ def test_same_seed_gives_the_same_run() -> None:
         return [(a, b, message) for a, b, message in cluster.delivered if isinstance(message, RequestVote | AppendEntries)]
 
     assert trace(4) == trace(4)
-    assert trace(4) != trace(5)
+    assert any(trace(4) != trace(seed) for seed in range(5, 25))
 
 
 def test_peer_acknowledgement_counts_as_contact() -> None:

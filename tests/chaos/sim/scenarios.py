@@ -6,13 +6,19 @@ Any change to Moot turns a seed into another run. A test therefore builds the st
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from itertools import islice
+from typing import Any
 
+from chaos.determinism.guard import sealed
+from chaos.plans.operations import ScheduledOperation
+from chaos.sim.bounds import bounded
 from chaos.sim.node import SimulatedNode
 from chaos.sim.randomness import Streams
 from chaos.sim.run import Outcome, run
 from chaos.sim.scenario import Scenario, draw, draw_limits, resized
+from chaos.sim.warm_up import warm_up
 from chaos.sim.world import World
 from cluster.ids import ShardId
 
@@ -66,6 +72,19 @@ def failing(scenarios: Iterable[Scenario], violation: str = "", runs_max: int = 
         if outcome.failed and violation in outcome.violation:
             return scenario, outcome
     raise AssertionError(f"no run fails with {violation!r}")
+
+
+@contextmanager
+def cluster(*work: ScheduledOperation, shards: int = 1, **more: Any) -> Iterator[World]:
+    """A cluster without faults that keeps no document in memory. Its clients are about to do this work."""
+    limits = replace(SMALL, shards=shards, cache_bytes_max=1)
+    scenario = Scenario(1, limits, 2, (), work, sites=False, **more)
+    with sealed(), bounded(scenario.bounds):
+        world = World(scenario)
+        warm_up(world)
+        for each in work:
+            world.after(each.at_ms, "work", each)
+        yield world
 
 
 def make_leader(world: World, shard: ShardId, node: SimulatedNode) -> None:

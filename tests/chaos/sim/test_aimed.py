@@ -6,15 +6,21 @@ from dataclasses import replace
 
 import pytest
 
+from chaos.checkers.polling import WAKEUPS_MAX
 from chaos.plans.aimed import Action, AimedPlan, Trigger
+from chaos.plans.operations import ScheduledOperation
 from chaos.sim.aimed import steps
 from chaos.sim.aimed.actions import Firing
 from chaos.sim.aimed.draw import draw_aimed
+from chaos.sim.bounds import Bound
 from chaos.sim.days import steady_work
 from chaos.sim.operator import OperatorTask
 from chaos.sim.run import run
 from chaos.sim.scenario import Scenario, resized
 from chaos.sim.shrink import Shrinker
+from chaos.sim.store import ArchivePlan
+from cluster.foundation.session.operations import Kind
+from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.archiving.packing import Packer
 from cluster.node.core.peers import frames
 from cluster.node.core.peers.lanes import Lane
@@ -86,7 +92,13 @@ def test_a_task_that_polls_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.slow
 @pytest.mark.extended
 def test_a_rate_limited_scan_polls_only_if_it_does_not_advance(monkeypatch: pytest.MonkeyPatch) -> None:
-    scenario = draw_aimed(9330060)  # the search for idle documents reads one checkpoint at a time
+    config = ArchiveConfig(
+        every_ms=100.0, cold_after_ms=400.0, cold_bytes_min=0, base_every_ms=400.0, base_bytes_per_second=200_000
+    )
+    archive = ArchivePlan(config, 1.0, 0.0, (), restored=False, outlived=False)
+    one_at_a_time = Bound("node.core.archiving.packing", "READ_BYTES", 1)
+    work = tuple(ScheduledOperation(0.0, 0, Kind.CREATE, "counter", f"c{each}", "", b"{}") for each in range(WAKEUPS_MAX + 20))
+    scenario = replace(moving(), errands=(), work=work, archive=archive, bounds=(one_at_a_time,))
     assert not run(scenario).violation
     monkeypatch.setattr(Packer, "_read", lambda packer, search, now_ms: packer._bucket.charge(1_000, now_ms))
     assert "for Archiver" in run(scenario).violation

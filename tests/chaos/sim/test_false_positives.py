@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from dataclasses import replace
+from collections.abc import Callable
 from functools import partial
-from typing import Any
 
 import pytest
 
@@ -14,19 +11,15 @@ from chaos.checkers import flows
 from chaos.checkers.history import Name
 from chaos.checkers.old_history import OldHistory
 from chaos.checkers.violation import Violation
-from chaos.determinism.guard import sealed
 from chaos.plans.faults import ClockJump, ReadsFail
 from chaos.plans.operations import ScheduledOperation
-from chaos.sim.bounds import bounded
 from chaos.sim.convergence import converge
 from chaos.sim.counted_work import _WorkBoundPhase, count_work
 from chaos.sim.feed_consumer import FeedConsumer
 from chaos.sim.lone_node import LoneNode
 from chaos.sim.node import SimulatedNode
 from chaos.sim.restoring import restore_archive
-from chaos.sim.scenario import Scenario
 from chaos.sim.store import ArchivePlan
-from chaos.sim.warm_up import warm_up
 from chaos.sim.world import World
 from cluster.documents.deploy.bundle import code_hash
 from cluster.foundation.access import Access
@@ -36,24 +29,11 @@ from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.snapshot.history import HistoryPuller
 from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Family
-from tests.chaos.sim.scenarios import SMALL, make_leader
+from tests.chaos.sim.scenarios import cluster, make_leader
 
 pytestmark = pytest.mark.slow
 
 SHARD = ShardId(1)
-
-
-@contextmanager
-def cluster(*work: ScheduledOperation, shards: int = 1, **more: Any) -> Iterator[World]:
-    """A cluster without faults that keeps no document in memory. Its clients are about to do this work."""
-    limits = replace(SMALL, shards=shards, cache_bytes_max=1)
-    scenario = Scenario(1, limits, 2, (), work, sites=False, **more)
-    with sealed(), bounded(scenario.bounds):
-        world = World(scenario)
-        warm_up(world)
-        for each in work:
-            world.after(each.at_ms, "work", each)
-        yield world
 
 
 def leader_without(world: World, name: Name) -> SimulatedNode:
@@ -78,7 +58,7 @@ def test_a_tally_is_counted_despite_a_corrupt_record_at_the_leader() -> None:
     with cluster(ScheduledOperation(0.0, 0, Kind.SEND, "article", "a", "views", b'{"by":3}')) as world:
         rot_at_leader(world, ("article", "a"))
         world.tallies.finished()
-        world.history.calls[0].payload = b'{"by":4}'
+        world.tallies._acknowledged["article", "a"] = 4
         with pytest.raises(Violation, match="has 3 views, outside the range from 4 acknowledged"):
             world.tallies.finished()
 

@@ -11,7 +11,7 @@ from cluster.node.core.replicas.witnesses import Witnesses
 from cluster.raft.messages import Configuration
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.map.map import MapState, Placement, Shard, ShardMap
-from cluster.shard.messages.copies import CopyReply, Label
+from cluster.shard.messages.copies import CopyQuery, CopyReply, Label
 from cluster.shard.recovery.sources import IDS_SKIPPED
 from cluster.shard.recovery.surveys import NO_GAP
 
@@ -99,3 +99,17 @@ def test_a_voter_that_cannot_decode_the_query_is_not_asked():
     node.custody.begin_round(0)
     assert {peer for (peer, _), _ in node.context.turn.send_now.call_args_list} == {"n0", "n2"}
     assert not node.destroys_after_a_round()
+
+
+@pytest.mark.parametrize("has_leader", [False, True])
+def test_a_replica_is_a_witness_again_after_an_abandoned_recovery(has_leader, monkeypatch):
+    for name in ("is_unsettled", "is_faulty"):
+        monkeypatch.setattr(f"{Witnesses.__module__}.{name}", lambda replica: False)
+    replica = Mock(replica=1, cache=Mock(interval=(0, HASH_SPACE)), stored=Mock(expects_history=False))
+    replica.raft.leader = 1 if has_leader else None
+    context = Mock(replicas={1: replica})
+    witnesses = Witnesses(context, Mock(), Mock(), Mock())
+    witnesses._held.narrowing = {}
+    witnesses.is_ending = lambda shard, line: True
+    witnesses.on_query("n1", CopyQuery(1, 1, HASH_SPACE), 0)
+    assert context.turn.send_when_durable.called == has_leader
