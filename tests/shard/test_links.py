@@ -107,6 +107,19 @@ def test_an_update_that_went_around_a_cycle_waits_even_if_an_earlier_one_is_appl
     assert len(links.take(PAUSE_MS)) == 1
 
 
+def test_a_newer_update_does_not_restart_the_backoff() -> None:
+    """Otherwise a source that sends more often than the backoff lasts would never be heard."""
+    memory: Any = Memory()
+    links = Links(memory)
+    links.changed(memory.add("a", ".card/b"))
+    links.take(0.0)
+    for index, now_ms in enumerate((0.0, PAUSE_MS - 1), 1):
+        body = msgspec.json.encode(Update(".card/b", 1, index, HOPS_AT_ONCE + 1, present=True))
+        links.arrived([Delta(1, 0, -1, 1, index, True, body)], now_ms)
+        assert links.take(now_ms) == []
+    assert [command.payload for command in links.take(PAUSE_MS)] == [body]
+
+
 def test_a_source_that_is_followed_again_waits_for_the_update_in_flight() -> None:
     """Its value went back to the one that the document still had. That was dropped, and the older update stayed."""
     memory: Any = Memory()
