@@ -359,7 +359,12 @@ class ShardReplica:
         """Whether the next housekeeping pass has work even if nothing changes before then."""
         cache = self.cache
         upgrades = cache.totals is not None and cache.totals.outdated
-        return bool(cache.unsaved or cache.ended or cache.parked or self.incomplete or self.health.stalled or upgrades)
+        return bool(cache.unsaved or cache.ended or cache.parked or self.has_stored_work or self.health.stalled or upgrades)
+
+    @property
+    def has_stored_work(self) -> bool:
+        """Whether housekeeping has work that outlasts a restart, after which the replica may never apply another entry."""
+        return self.incomplete or bool(self.cache.purged.unswept)
 
     @property
     def incomplete(self) -> bool:

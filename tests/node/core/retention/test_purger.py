@@ -225,6 +225,21 @@ def test_a_deleted_space_leaves_nothing(interrupted: bool, monkeypatch: pytest.M
     assert "cannot be reused" in failure_of(again).message
 
 
+def test_an_idle_follower_resumes_its_sweep_after_a_restart(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It has no entry to replay, so only its stored record shows that work is left."""
+    world, client = started()
+    client.create(KEY)
+    follower = world.others(client.node)[0]
+    monkeypatch.setattr(follower.core.tasks.purger, "look_at", lambda replica: None)  # it stops before it can sweep
+    world.tell_system("delete_space", {"space": "tally"})
+    replica = follower.core.replicas[SHARD]
+    world.run_until(lambda: bool(replica.cache.purged.unswept) and replica.log.snapshot.index == replica.applied)
+    follower.engine.sync()
+    follower.crash()
+    follower.boot()
+    await_purge(world)
+
+
 def test_nothing_is_purged_while_older_nodes_may_join() -> None:
     _, client = tallies()
     assert "finish-upgrade" in failure_of(client.decide("delete_space", space="tally")).message
