@@ -41,7 +41,7 @@ from cluster.shard.files.references import UploadedFiles
 from cluster.shard.files.state import Files
 from cluster.shard.files.uploads import Uploads
 from cluster.shard.map.map import MapState, ShardMap, bootstrap
-from cluster.shard.map.recoveries import recorded_system_replica
+from cluster.shard.map.recoveries import recorded_system_replica, recovered_replica
 from cluster.shard.members import Members
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.code.program_cache import ProgramCache
@@ -56,7 +56,6 @@ from cluster.shard.proposals.batcher import BatcherDependencies
 from cluster.shard.reads.connections import GRACE_MS
 from cluster.shard.reads.reader import ReaderDependencies
 from cluster.shard.reads.viewers import USUAL_CROWDS, WatchGroupLimits
-from cluster.shard.recovery.sources import recovered_replica
 from cluster.shard.replica import ShardReplica
 from cluster.shard.request_tracker import TrackerDependencies
 from cluster.shard.scheduling.scheduler import Scheduler

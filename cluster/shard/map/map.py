@@ -22,6 +22,7 @@ from cluster.foundation.empty import NO_ENTRIES
 from cluster.ids import SYSTEM_SHARD, SYSTEM_SPACE, LogIndex, NodeId, ReplicaId, ShardId
 from cluster.shard.map.hashing import HASH_SPACE, key_hash
 from cluster.shard.map.initial_voters import first_voters
+from cluster.shard.map.recoveries import recovered_replica
 
 BOOTSTRAP_NODES_MAX = 7
 PLACES_SHARED_MAX = 1024
@@ -63,6 +64,14 @@ class Shard(Struct, frozen=True, array_like=True):
     def replica_on(self, node: NodeId) -> ReplicaId | None:
         """Return the ID of this shard's replica on `node`, if there is one."""
         return next((place.replica for place in self.replicas if place.node == node), None)
+
+    def precedes(self, configured: LogIndex, member: ReplicaId) -> bool:
+        """Return whether this entry is older than the configuration at log index `configured`, given any of its members.
+
+        A recovery reuses log indexes, but not replica IDs. Its record updates the map, unless the system shard loses it.
+        """
+        recovered = recovered_replica(member)
+        return self.configured < configured or all(place.replica < recovered for place in self.replicas)
 
 
 class Split(Struct, frozen=True, array_like=True):
@@ -155,16 +164,21 @@ class ShardMap:
         return cls(msgspec.msgpack.decode(data, type=MapState))
 
 
-def with_replicas(state: MapState, shard: ShardId, configured: LogIndex, replicas: tuple[Placement, ...]) -> MapState:
+def with_replicas(
+    state: MapState, shard: ShardId, configured: LogIndex, replicas: tuple[Placement, ...], *, follows_recoveries: bool = True
+) -> MapState:
     """Return the map after entry `configured` of a shard's log made `replicas` its voters.
 
     The map is unchanged if it already reflects that entry or a later one. Raises KeyError for an unknown shard.
+
+    follows_recoveries: see `Rules`.
     """
     place = next((place for place, known in enumerate(state.shards) if known.shard == shard), None)
     if place is None:
         raise KeyError(shard)
     before = state.shards[place]
-    if configured <= before.configured:
+    is_newer = before.precedes(configured, replicas[0].replica) if follows_recoveries else before.configured < configured
+    if not is_newer:
         return state
     after = msgspec.structs.replace(before, epoch=before.epoch + 1, replicas=replicas, configured=configured)
     shards = (*state.shards[:place], after, *state.shards[place + 1 :])

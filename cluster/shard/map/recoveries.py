@@ -11,6 +11,8 @@ from msgspec import Struct
 
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId
 
+IDS_SKIPPED = 1_000_000
+"""The lost majority may have used more replica IDs, so a recovered replica's ID is the next multiple of this."""
 RECOVERIES_KEPT_MAX = 100
 """The maximum number of recoveries kept. The oldest are dropped first, except for the last one of the system shard."""
 
@@ -45,6 +47,11 @@ class Recovery(Struct, frozen=True, array_like=True):
     lost: tuple[NodeId, ...]
     shards: tuple[RecoveredShard, ...]
     dead: tuple[ShardId, ...] = ()
+
+
+def recovered_replica(highest: ReplicaId) -> ReplicaId:
+    """Return the replica ID that a shard's last recovery assigned, or 0, given the highest ID that the shard has used."""
+    return ReplicaId(highest // IDS_SKIPPED * IDS_SKIPPED)
 
 
 def recorded_system_fork(recoveries: Iterable[Recovery]) -> LogIndex:

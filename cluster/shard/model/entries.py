@@ -59,6 +59,7 @@ class Rules(NamedTuple):
     restores: leaders may log repairs that carry a whole state, and they support dry runs of repairs and forks.
     extends_page_policy: a space may have the setting `page_policy`.
     rewinds: leaders log restores that start a new epoch (`WholeState.rewinds`).
+    follows_recoveries: the shard map accepts the voters of a later recovery, whatever their log index.
     """
 
     keeps_keys: bool = True
@@ -85,9 +86,10 @@ class Rules(NamedTuple):
     restores: bool = True
     extends_page_policy: bool = True
     rewinds: bool = True
+    follows_recoveries: bool = True
 
 
-_RULES_5 = Rules(rewinds=False)
+_RULES_5 = Rules(rewinds=False, follows_recoveries=False)
 _RULES_4 = _RULES_5._replace(
     cuts_batches=False,
     awaits_debts=False,

@@ -483,8 +483,10 @@ class SystemInstance(Instance):
         now = self.metadata
         if now.shard_map is None:
             raise ValueError(f"the map has no shard {request.shard}")
+        shard, configured = ShardId(request.shard), LogIndex(request.configured)
+        follows = RULES[now.semantics].follows_recoveries
         try:
-            shard_map = with_replicas(now.shard_map, ShardId(request.shard), LogIndex(request.configured), request.replicas)
+            shard_map = with_replicas(now.shard_map, shard, configured, request.replicas, follows_recoveries=follows)
         except KeyError:
             raise ValueError(f"the map has no shard {request.shard}") from None
         changed = shard_map is not now.shard_map

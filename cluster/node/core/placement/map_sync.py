@@ -2,7 +2,7 @@
 
 The shard's committed configuration is the source of truth and the map is a cache of it, so moves need not be tracked. Whenever
 a shard has been active, its leader's node compares the two, and proposes an update until they match. The map accepts only a
-configuration with a higher log index, so late and duplicate proposals have no effect.
+newer configuration (`Shard.precedes`), so late and duplicate proposals have no effect.
 
 Invariant: only committed, non-joint configurations are proposed.
 """
@@ -17,6 +17,7 @@ from cluster.node.core.clients.streams import Streams
 from cluster.raft.messages import Configuration
 from cluster.router.routing import Router
 from cluster.shard.map.map import Placement, Split
+from cluster.shard.model.entries import RULES
 from cluster.shard.replica import ShardReplica
 from cluster.shard.system.program import DIVIDED_CHANNEL, OPERATOR, PLACE_CHANNEL, SPLIT_CHANNEL
 
@@ -39,13 +40,14 @@ class MapSync:
             return False
         index = replica.raft.committed_configured_index
         known = self._router.map.get(replica.id)
-        if index == 0 or known is None or index <= known.configured:
+        if index == 0 or known is None or not known.precedes(index, replica.replica):
             return False
         committed = replica.raft.committed_configuration
         placements = placements_of(committed)
         if committed.outgoing or placements == known.replicas:
             return False  # only a learner changed, or the final configuration is still to come
-        self._propose(PLACE_CHANNEL, {"shard": replica.id, "configured": index, "replicas": placements}, now_ms)
+        if index > known.configured or RULES[replica.metadata.semantics].follows_recoveries:  # or it would have no effect yet
+            self._propose(PLACE_CHANNEL, {"shard": replica.id, "configured": index, "replicas": placements}, now_ms)
         return True
 
     def report_split(self, split: Split, child: ShardReplica, now_ms: float) -> None:

@@ -368,7 +368,7 @@ class ReplicaLifecycle:
 
     def _check_reported(self, replica: ShardReplica, known: Shard) -> None:
         """Have even an idle leader report its placement if the map is behind: a recovery of the system shard can revert it."""
-        if replica.leads and known.configured < replica.raft.committed_configured_index:
+        if replica.leads and known.precedes(replica.raft.committed_configured_index, replica.replica):
             self._schedule.moved[replica.id] = None
 
     def _check_named(self, shard: ShardId) -> None:

@@ -53,10 +53,10 @@ from cluster.raft.messages import Configuration, HardState, Message, RequestVote
 from cluster.raft.state import NOBODY
 from cluster.shard.faults.salvage import Salvage
 from cluster.shard.map.map import Split
-from cluster.shard.map.recoveries import recorded_system_fork, recorded_system_replica
+from cluster.shard.map.recoveries import IDS_SKIPPED, recorded_system_fork, recorded_system_replica
 from cluster.shard.model.entries import SEMANTICS_MIN, SplitEntry, encode_split
 from cluster.shard.recovery.plan import ShardRecovery
-from cluster.shard.recovery.sources import IDS_SKIPPED, has_quorum
+from cluster.shard.recovery.sources import has_quorum
 from cluster.shard.recovery.surveys import Ceilings, Continuation, Extent, ShardStart, Survey, SurvivingReplica
 from cluster.shard.replica import ShardReplica
 

@@ -82,6 +82,25 @@ def test_a_cluster_of_three_recovers_from_the_last_node() -> None:
         assert client.insist(Kind.SEND, key, "add", {"amount": 3}).index == 4
 
 
+@pytest.mark.parametrize("ahead", [0, 100])
+def test_the_map_follows_a_recovery_whose_record_is_lost(ahead: int) -> None:
+    """Log indexes of different timelines are not comparable. Before log version 6, the system shard compares them anyway."""
+    world = written()
+    fork = world.leader_of(SHARD).core.replicas[SHARD].raft.last_index + 1
+    stale = world.leader_of(SHARD).core.router.map.shard(SHARD).replicas
+    world.tell_system("place", {"shard": SHARD, "configured": fork + ahead, "replicas": stale})
+    world.run(100)
+    lose(world, "n2", "n3")
+    recover(world, "n2", "n3", only=frozenset({SYSTEM_SHARD}))
+    go_on(world, next(each for each in planned(world, "n2", "n3").shards if each.shard == SHARD))
+    core = world.leader_of(SHARD).core
+    world.run(3_000)
+    assert core.router.map.shard(SHARD).replicas == stale
+    world.tell_system("require", {"protocol": 6})
+    world.run_until(lambda: [place.node for place in core.router.map.shard(SHARD).replicas] == ["n1"])
+    assert core.router.map.shard(SHARD).configured == fork
+
+
 def test_writes_only_on_lost_nodes_are_gone_and_the_new_history_is_distinguishable() -> None:
     """Positions are not comparable across a recovery, so a position of another epoch is refused."""
     world = written()

@@ -11,8 +11,8 @@ from cluster.node.core.replicas.witnesses import Witnesses
 from cluster.raft.messages import Configuration
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.map.map import MapState, Placement, Shard, ShardMap
+from cluster.shard.map.recoveries import IDS_SKIPPED
 from cluster.shard.messages.copies import CopyQuery, CopyReply, Label
-from cluster.shard.recovery.sources import IDS_SKIPPED
 from cluster.shard.recovery.surveys import NO_GAP
 
 LABEL = Label(100, HASH_SPACE, 100, line=0, index=5, term=2, history_through=5, history_gap=NO_GAP, is_intact=True)
