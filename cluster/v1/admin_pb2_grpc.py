@@ -615,7 +615,8 @@ class AdminServiceServicer:
 
     def FinishUpgrade(self, request, context):
         """Finalizes a rolling upgrade: the cluster switches to the behavior of the serving node's release, and rejects nodes of older
-        releases from then on. Returns INVALID_ARGUMENT (reason INVALID_REQUEST) while a node of an older release is connected.
+        releases from then on. Returns INVALID_ARGUMENT (reason INVALID_REQUEST) while a node does not respond, runs an older
+        release, or is connected to a router that does.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

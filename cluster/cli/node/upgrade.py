@@ -13,7 +13,8 @@ def finish_upgrade(cluster: Cluster) -> None:
     The cluster switches to this release's behavior and rejects nodes of older releases, so you can no longer downgrade. The
     first deployment in this release's edition also finalizes the upgrade.
 
-    Exit codes: 0 success. 3 no node is reachable. 4 a node or router runs an older release. 5 outcome unknown: retry.
+    Exit codes: 0 success. 3 no node is reachable. 4 a node or router runs an older release, or a node does not respond.
+    5 outcome unknown: retry.
 
     Example: moot node finish-upgrade
     """

@@ -7,28 +7,60 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
+from cluster import __version__
 from cluster.errors import InvalidRequest
+from cluster.node.admin.node_calls import NodeAnswer
 from cluster.node.admin.upgrade import finish_upgrade
 from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from tests.node.core.world import tallies
 
 
-async def test_an_upgrade_is_finished_only_when_no_older_node_or_router_is_connected():
+@pytest.fixture
+def context():
+    """The context of n1 in an upgraded cluster. `remote` has the routers' releases for each other node that responds."""
     _, client = tallies(nodes=1, shards=1)
-    versions, routers = {"n2": 3}, {"r1+0a": 4, "r2+0b": PROTOCOL_VERSION_MAX}
+    versions, routers = {"n2": PROTOCOL_VERSION_MAX}, {"r1+0a": PROTOCOL_VERSION_MAX}
+    remote = {"n2": {"r2": __version__}}
 
     async def decide(channel, payload):
         return msgspec.json.decode(client.decide(channel, **payload).payload)
 
-    context = SimpleNamespace(
-        versions=lambda: versions, router_versions=lambda: routers, system_document=SimpleNamespace(decide=decide)
+    async def ask_node(operation, timeout_ms, node):
+        if node not in remote:
+            raise TimeoutError
+        rows = [{"name": name, "version": release} for name, release in remote[node].items()]
+        return SimpleNamespace(failure=None, payload=msgspec.msgpack.encode(NodeAnswer({"routers": rows})))
+
+    return SimpleNamespace(
+        core=client.node.core,
+        nodes=lambda: [SimpleNamespace(node=name) for name in ("n1", "n2")],
+        versions=lambda: versions,
+        router_versions=lambda: routers,
+        system_document=SimpleNamespace(decide=decide),
+        ask_node=ask_node,
+        remote=remote,
     )
-    with pytest.raises(InvalidRequest, match="older release is running on n2"):
+
+
+OBSTACLES = {
+    "older node": (lambda context: context.versions().update(n2=3), "older release is running on n2;"),
+    "older router": (lambda context: context.router_versions().update({"r1+0a": 4}), "older release is running on r1;"),
+    "older router of another node": (lambda context: context.remote["n2"].update(r3="0.5.0.dev0"), "is running on r3;"),
+    "silent node": (lambda context: context.remote.clear(), "no response from n2;"),
+    "disconnected node": (lambda context: context.versions().clear(), "no response from n2;"),
+}
+
+
+@pytest.mark.parametrize(("obstruct", "message"), OBSTACLES.values(), ids=OBSTACLES)
+async def test_an_upgrade_is_finished_only_when_all_nodes_and_routers_are_known_to_be_upgraded(context, obstruct, message):
+    obstruct(context)
+    with pytest.raises(InvalidRequest, match=message):
         await finish_upgrade(context, {})
-    versions["n2"] = PROTOCOL_VERSION_MAX
-    with pytest.raises(InvalidRequest, match="older release is running on r1;"):
-        await finish_upgrade(context, {})
-    assert client.node.core.metadata.semantics == 1
-    del routers["r1+0a"]
-    assert [await finish_upgrade(context, {}) for _ in range(2)] == [{"changed": True}, {"changed": False}]
-    assert client.node.core.metadata.semantics == PROTOCOL_VERSION_MAX
+    assert context.core.metadata.semantics == 1
+
+
+async def test_finishing_an_upgrade_again_succeeds_although_a_node_is_down(context):
+    assert await finish_upgrade(context, {}) == {"changed": True}
+    assert context.core.metadata.semantics == PROTOCOL_VERSION_MAX
+    context.remote.clear()
+    assert await finish_upgrade(context, {}) == {"changed": False}
