@@ -52,7 +52,7 @@ def client_waits_at_a_gateway_that_hangs(patch: Patch) -> None:
     original = patch.set(Liveness, "look", look)
 
 
-@mutant("a gateway that has all clients does not rebalance them", only("ledger", "gathering"), checker="spreading")
+@mutant("a gateway that has all clients does not rebalance them", only("ledger", "gathering", "routers"), checker="spreading")
 def clients_stay_gathered(patch: Patch) -> None:
     patch.set(spreading, "clients_to_move", lambda *arguments: [])
 

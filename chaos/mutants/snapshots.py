@@ -37,9 +37,14 @@ UNTRIGGERED = Reach(
 )
 
 
+def _moves_a_replica(scenario: Scenario) -> bool:
+    """A move logs configurations, which the checker of log sizes must skip without missing an excess."""
+    return any(not errand.handover for errand in scenario.errands)
+
+
 @mutant(
     "the log budget counts entries and not their bytes",
-    only("ledger", checkpoints=True, every_entries=10_000, log_bytes_max=1_000),
+    only("ledger", "errands", where=_moves_a_replica, checkpoints=True, every_entries=10_000, log_bytes_max=1_000),
     checker="log bytes",
 )
 def log_budget_counts_entries(patch: Patch) -> None:

@@ -25,7 +25,7 @@ RULES: Final = spreading.SpreadRules(surplus_min=1, asked_max=2, stays_ms=300.0)
 LOOK_MS: Final = 100.0
 SPREAD_MS: Final = 20_000.0
 REST_MS: Final = 1_000.0
-"""How long no client may be redirected before the rebalancing counts as finished."""
+"""How long no client may move before the rebalancing counts as finished."""
 FIRST_CLIENT: Final = 200
 CLIENTS: Final = 12
 """The number of clients added to those of the workload, numbered from FIRST_CLIENT."""
@@ -37,7 +37,7 @@ NAME: Final = ("ledger", "a")
 
 
 def gather_clients(world: World) -> None:
-    """Move all clients to one gateway, and wait until they are rebalanced. Raises Violation on a timeout."""
+    """Move all clients to one gateway, and wait until they are rebalanced. Raises Violation if they are not."""
     names = [node.name for node in world.running()]
     if len(names) < 2:
         return
@@ -65,20 +65,19 @@ def _served(clients: list[SessionClient], names: list[NodeId]) -> dict[NodeId, l
 
 
 def _spread(world: World, clients: list[SessionClient], names: list[NodeId]) -> None:
-    """Run each gateway's rebalancing policy repeatedly, until the load is even and no gateway redirects any client."""
+    """Run each gateway's rebalancing policy repeatedly, until no client moves. The load must then be even."""
     source = world.streams.named("gathering")
     since_ms = dict.fromkeys(clients, world.now_ms)
     known = served = _served(clients, names)
-    ends_ms, asked_ms, looks = world.now_ms + SPREAD_MS, world.now_ms, 0
-    while world.now_ms - asked_ms < REST_MS or not _is_even(served, clients):
+    ends_ms, moved_ms, looks = world.now_ms + SPREAD_MS, world.now_ms, 0
+    while world.now_ms - moved_ms < REST_MS:
         if world.now_ms >= ends_ms:
-            counts = {name: len(each) for name, each in served.items()}
-            raise Violation("spreading", f"after {SPREAD_MS:.0f} ms, clients are unbalanced or still moving: {counts}")
+            raise Violation("spreading", f"clients are still moving after {SPREAD_MS:.0f} ms")
         for name, own in served.items():
             others = [(str(other), len(each)) for other, each in known.items() if other != name]
             came_ms = {client: since_ms[client] for client in own}
             for client, gateway in spreading.clients_to_move(came_ms, others, world.now_ms, source, RULES):
-                since_ms[client] = asked_ms = world.now_ms
+                since_ms[client] = moved_ms = world.now_ms
                 client.go_on([gateway])
         for number, client in enumerate(clients[: world.scenario.limits.sessions_max]):
             if (looks + number) % WRITE_EVERY == 0:
@@ -87,6 +86,11 @@ def _spread(world: World, clients: list[SessionClient], names: list[NodeId]) -> 
         looks += 1
         world.run_until(world.now_ms + LOOK_MS)
         known, served = served, _served(clients, names)
+        if not _is_even(served, clients) and (served != known or any(client.stream is None for client in clients)):
+            moved_ms = world.now_ms
+    if not _is_even(served, clients):
+        counts = {name: len(each) for name, each in served.items()}
+        raise Violation("spreading", f"the gateways have stopped redirecting clients, which are unbalanced: {counts}")
 
 
 def _is_even(served: dict[NodeId, list[SessionClient]], clients: list[SessionClient]) -> bool:

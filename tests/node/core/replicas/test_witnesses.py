@@ -108,8 +108,7 @@ def test_a_replica_is_a_witness_again_after_an_abandoned_recovery(has_leader, mo
     replica = Mock(replica=1, cache=Mock(interval=(0, HASH_SPACE)), stored=Mock(expects_history=False))
     replica.raft.leader = 1 if has_leader else None
     context = Mock(replicas={1: replica})
-    witnesses = Witnesses(context, Mock(), Mock(), Mock())
-    witnesses._held.narrowing = {}
+    witnesses = Witnesses(context, Mock(), Mock(narrowing={}), Mock())
     witnesses.is_ending = lambda shard, line: True
     witnesses.on_query("n1", CopyQuery(1, 1, HASH_SPACE), 0)
     assert context.turn.send_when_durable.called == has_leader
