@@ -1,5 +1,6 @@
 """Tests that only `Custody._collect` destroys replica data, apart from the exceptions that are listed here.
 
+A log entry is replica data until its history row exists.
 If a new function fails this test, retire the data instead (`cluster.node.core.replicas.custody`).
 """
 
@@ -14,8 +15,8 @@ ERASING = re.compile(
     r"""(.*\.)?(
         batch\.delete\w*
         | \w*(history|records|target)\.(delete\w*|cut\w*|remove|give|drop_generation)
-        | \w*(log\.reset|salvage\.write|stored\.switch)
-        | _?erase(_\w+)? | destroy | forget_staged | remove_empty | narrow | clear_away
+        | \w*(log\.(reset|persist)|salvage\.write|stored\.switch|replica\.install)
+        | _?erase(_\w+)? | destroy | forget_staged | remove_empty | narrow | clear_away | _cut_histories
     )""",
     re.VERBOSE,
 )
@@ -36,6 +37,7 @@ HELPERS = {
     *("ReplicaRegistry.erase_staged", "ReplicaRegistry.remove_empty", "forget_staged", "narrow", "StoredShard.narrow"),
     *("StoredShard.erase_own_history", "StoredShard.erase_stale_history", "StoredShard._erase_slice"),
     *("StoredShard._erase_all_history", "StoredShard.switch", "SplitExecutor._erase", "erase_ahead"),
+    *("Salvage.write", "Salvage._cut_histories", "ShardReplica.install"),
 }
 """The functions that delete at the word of their callers."""
 EXCEPTIONS = {
@@ -53,8 +55,8 @@ EXCEPTIONS = {
         *("SplitCleanup._give_history", "SplitCleanup._give", "SplitCleanup._drop_beginning"),
     },
     "a recovery's source, of which a duplicate is retired first": {"ArchivedReplicas.install", "QuorumRecovery.revive"},
-    "log entries or rows that the checkpoints replace": {"LostLogs.mend", "Salvage._cut_histories"},
-    "checkpoints under a complete snapshot": {"ShardReplica.install"},
+    "log entries that are applied and checkpointed, or were never committed": {"LostLogs.mend", "ShardReplica.handle"},
+    "checkpoints under a complete snapshot, and a log that is applied as far as it can be": {"SnapshotReceiver._install"},
     "history that an isolation or a heal replaces": {"StoredShard.replace_history", "take_over"},
     "history older than `history_days`": {"HistoryRetention._cut_next", "HistoryTruncator._begin"},
     "erased and purged documents": {
@@ -95,5 +97,5 @@ def test_only_the_rule_destroys_a_retired_copy():
 
 @pytest.mark.parametrize("helper", sorted(HELPERS))
 def test_a_new_caller_of_a_helper_is_found(helper):
-    owner = "stored" if helper.startswith("StoredShard") else "other"
+    owner = {"StoredShard": "stored", "Salvage": "salvage", "ShardReplica": "replica"}.get(helper.partition(".")[0], "other")
     assert callers(f"class New:\n def method(self): self.{owner}.{helper.rpartition('.')[2]}()") == {"New.method"}

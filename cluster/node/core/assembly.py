@@ -57,6 +57,7 @@ from cluster.shard.reads.connections import GRACE_MS
 from cluster.shard.reads.reader import ReaderDependencies
 from cluster.shard.reads.viewers import USUAL_CROWDS, WatchGroupLimits
 from cluster.shard.replica import ShardReplica
+from cluster.shard.retired_replay import RetiredReplay
 from cluster.shard.request_tracker import TrackerDependencies
 from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.storage import refused_heals
@@ -252,6 +253,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
         read_salvage=partial(read_salvage, around.engine),
         copy_shard=partial(copy_shard, around.engine),
         history_of=partial(HistoryStore, around.engine),
+        open_replay=partial(RetiredReplay, dependencies),
     )
     system.core = NodeCore(
         context,

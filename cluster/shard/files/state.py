@@ -76,7 +76,7 @@ class Files:
     Archive:
 
     has_archive: whether this node has an archive.
-    away: the missing files that no node has, but that the archive may have.
+    away: the missing files that no node has supplied, but that the archive may have.
     read: the files in `away` that a reader is waiting for.
     not_archived: the missing files that the archive did not have.
     named_now: the files that have been referenced since the archiver last checked.
@@ -246,6 +246,10 @@ class Files:
             self.has_news = True
             self.lacking[hash] = size
 
+    def awaited(self) -> list[str]:
+        """Return the missing files that a peer or the archive may still supply."""
+        return [hash for hash in self.lacking | self.away if hash not in self.gone]
+
     def found_damaged(self, hash: str, batch: Batch) -> None:
         """Delete a corrupt file, so that it is fetched again from another node."""
         size = self.store.erase(batch, hash)
@@ -274,6 +278,11 @@ class Files:
             self.lacking |= self.away
             self.away.clear()
             self.read.clear()
+
+    def archive_failed(self) -> None:
+        """Ask the peers again for the files in `away`. They also stay in `away`, because the archive may recover first."""
+        self.has_news = True
+        self.lacking |= self.away
 
     def found_unarchived(self, hash: str) -> None:
         """Record that the archive does not have a file either. Peers are still queried periodically, because one may return

@@ -5,10 +5,11 @@ from __future__ import annotations
 from msgspec import Struct
 
 from cluster.ids import LogIndex, ReplicaId, ShardId, Term
+from cluster.raft.messages import SnapshotMeta
 
 
 class Label(Struct, frozen=True, array_like=True):
-    """A fixed description of what a copy holds of one hash range.
+    """A description of what a copy holds of one hash range. Only `history_through` can change, when the copy replays its log.
 
     start, end: the range. Both are 0 for the system shard.
     log_start: the first hash of the shard from whose log the data came.
@@ -61,6 +62,7 @@ class RetiredHistoryPull(Struct, frozen=True, array_like=True, tag=86):
     It only ever responds to a query with a label, so no node of release 0.4 receives it.
 
     after: the stored name after which the rows start.
+    committed: the replica's commit position, if the copy should first apply the entries that this proves to be committed.
     """
 
     shard: ShardId
@@ -68,6 +70,7 @@ class RetiredHistoryPull(Struct, frozen=True, array_like=True, tag=86):
     first: LogIndex
     last: LogIndex
     after: bytes
+    committed: SnapshotMeta | None = None
 
 
 class RetiredHistoryChunk(Struct, frozen=True, array_like=True, tag=87):

@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from cluster.errors import StorageDamaged
 from cluster.ids import NodeId, ShardId
 from cluster.node.admin.context import Row, in_pieces
 from cluster.node.core.node_core import NodeCore
+from cluster.shard.files.state import Files
+from cluster.shard.missing import missing_from
 from cluster.shard.placement.tolerance import Voters
 from cluster.shard.replica import ShardReplica
 
@@ -22,11 +23,11 @@ FILES_LOOKED_UP_MAX: Final = 16
 
 async def incomplete_replicas(core: NodeCore, voters: Iterable[tuple[ShardId, Voters]]) -> list[Row]:
     """Return `GetStatusResponse.replicas_incomplete`. voters: the voters of each shard."""
-    files = [each for each in (*core.files.lacking, *core.files.away) if each not in core.files.gone]
+    awaited = core.files.awaited()
     groups: dict[tuple[str, frozenset[NodeId]], list[ShardId]] = {}
     async for shard, halves in in_pieces(voters):
         own = [half for half in halves if core.node in half]
-        if own and (missing := _missing(core.replicas.get(shard), files, is_scanned=shard not in core.files.unread)):
+        if own and (missing := _missing(core.replicas.get(shard), core.files, awaited)):
             for half in own:
                 groups.setdefault((missing, half), []).append(shard)
     return [
@@ -35,21 +36,12 @@ async def incomplete_replicas(core: NodeCore, voters: Iterable[tuple[ShardId, Vo
     ]
 
 
-def _missing(replica: ShardReplica | None, files: list[str], *, is_scanned: bool) -> str:
-    """Return the name of the `MissingData` value for a replica, or "" if it is complete.
-
-    files: the files that this node is fetching.
-    is_scanned: whether `files` includes those of this replica.
-    """
-    if replica is None or not replica.raft.configuration.voters or replica.wants_snapshot or replica.stored.partial is not None:
+def _missing(replica: ShardReplica | None, files: Files, awaited: list[str]) -> str:
+    """Return the name of the `MissingData` value for a replica, or "" if it is complete."""
+    if replica is None or (missing := missing_from(replica, files, awaited, FILES_LOOKED_UP_MAX)).state:
         return "STATE"
-    stored = replica.stored
-    try:
-        is_known = is_scanned and len(files) <= FILES_LOOKED_UP_MAX
-        if any(map(stored.names_file, files)) if is_known else stored.named_files(b"", 1)[0]:
-            return "FILES"
-    except StorageDamaged:
+    if missing.files:
         return "FILES"
-    if stored.lacking is None:
+    if missing.history is None:
         return ""
-    return "HISTORY" if stored.expects_history or replica.health.no_room else "UNAVAILABLE_HISTORY"
+    return "HISTORY" if replica.stored.expects_history or replica.health.no_room else "UNAVAILABLE_HISTORY"

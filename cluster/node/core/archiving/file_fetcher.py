@@ -110,8 +110,7 @@ class ArchivedFileFetcher:
             self._store(fetch, now_ms, expired)
         else:
             self._downloads.drop(piece_prefix(fetch.hash, fetch.piece), fetch.places[0])
-            self._end(fetch)
-            self._again_ms = now_ms + RETRY_MS
+            self._failed(fetch, now_ms)
 
     def _begin(self, now_ms: float) -> None:
         hash = next(iter(self._files.read or self._files.away))
@@ -141,8 +140,7 @@ class ArchivedFileFetcher:
         elif isinstance(content, Piece | ArchiveDamaged):
             self._ask_elsewhere(fetch, now_ms)
         else:
-            self._end(fetch)
-            self._again_ms = now_ms + RETRY_MS
+            self._failed(fetch, now_ms)
 
     def _ask_elsewhere(self, fetch: _Fetch, now_ms: float) -> None:
         fetch.places.append(fetch.places.pop(0))  # it may have the only copy of a later piece
@@ -175,6 +173,12 @@ class ArchivedFileFetcher:
         else:
             self._end(fetch)
             self._missed(fetch, now_ms)
+
+    def _failed(self, fetch: _Fetch, now_ms: float) -> None:
+        """Back off after an error or a timeout, and turn to the peers meanwhile."""
+        self._end(fetch)
+        self._again_ms = now_ms + RETRY_MS
+        self._files.archive_failed()
 
     def _missed(self, fetch: _Fetch, now_ms: float) -> None:
         """Record that no archive has an intact copy of a file."""

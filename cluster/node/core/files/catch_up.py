@@ -19,6 +19,7 @@ from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.node.core.context import CoreContext
 from cluster.shard.files.state import Files
 from cluster.shard.messages.files import FilesQuery, FilesReply
+from cluster.shard.missing import missing_from
 from cluster.shard.replica import ShardReplica
 
 ASK_AGAIN_MS: Final = 200.0
@@ -66,13 +67,11 @@ class FileCatchUpTracker:
     def on_query(self, node: NodeId, item: FilesQuery, now_ms: float) -> None:
         """Reply to a leader's query if this node has all obtainable files of the shard. Otherwise, the leader asks again."""
         replica = self._replicas.get(item.shard)
-        if replica is None or item.shard in self._files.unread or replica.stored.partial is not None:
+        if replica is None:
             return
         files, asked = self._files, self._liveness.reachable(self._connected).intersection(self._peers) | {node}
-        may_come = (
-            hash for hash in files.lacking if hash not in files.gone and not asked.issubset(files.lacked_by.get(hash, ()))
-        )
-        if not any(map(replica.stored.names_file, may_come)):
+        may_come = [hash for hash in files.awaited() if not asked.issubset(files.lacked_by.get(hash, ()))]
+        if not missing_from(replica, files, may_come).files:
             healthy_at = replica.applied if replica.health.may_lead else LogIndex(0)
             self._turn.send_when_durable(node, FilesReply(item.shard, healthy_at))
 

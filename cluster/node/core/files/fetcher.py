@@ -110,6 +110,8 @@ class FileFetcher:
         """Start downloads of missing files, and switch to another source after a timeout."""
         for hash in [hash for hash, due_ms in self._paused.items() if now_ms >= due_ms]:
             del self._paused[hash]
+            if hash in self._files.away and not self._connected.issubset(self._files.lacked_by.get(hash, ())):
+                self._files.lacking[hash] = self._files.away[hash]  # a peer that timed out may have it
         for hash in [hash for hash in self._promised if hash not in self._files.lacking]:
             del self._promised[hash]
         for hash, receipt in list(self._open.items()):

@@ -18,6 +18,7 @@ labels.py             describes what a copy holds, and decides whether a replica
 witnesses.py          asks running replicas whether they cover a copy
 split_cleanup.py      applies the rule of custody.py to a running replica that must drop a range
 retired_store.py      stores retired copies, and moves them out of the way of new replicas and back
+retired_replays.py    schedules the replay of entries that a retired copy has not applied
 pending_splits.py     finds the splits that a replica has logged but not applied
 missed_recovery.py    stops a node that a recovery did not know about, before its replicas are erased
 """

@@ -18,6 +18,7 @@ from cluster.shard.faults.salvage import Salvage, Unsalvageable
 from cluster.shard.files.state import Files
 from cluster.shard.map.map import Shard
 from cluster.shard.messages.copies import Label
+from cluster.shard.missing import missing_from
 from cluster.shard.persistence.split_data import NO_HEIR, SplitChild
 from cluster.shard.recovery.sources import skips_terms
 from cluster.shard.recovery.surveys import NO_GAP, LoggedSplit
@@ -32,11 +33,9 @@ def covers(replica: ShardReplica, label: Label, files: Files, *, has_copied_hist
 
     has_copied_history: whether the replica has received every row that the labelled copy has.
     """
-    lacking = replica.stored.lacking
-    has_history = lacking is None or lacking.first >= label.index or has_copied_history
-    missing = (each for each in files.lacking if each not in files.gone)
-    has_files = replica.id not in files.unread and not any(map(replica.stored.names_file, missing))
-    return has_entries(replica, label) and has_history and has_files
+    missing = missing_from(replica, files)
+    has_history = missing.history is None or missing.history.first >= label.index or has_copied_history
+    return has_entries(replica, label) and has_history and not (missing.state or missing.files)
 
 
 def has_entries(replica: ShardReplica, label: Label) -> bool:
@@ -90,6 +89,18 @@ def labels_of_stopped(shard: Shard, salvage: Salvage | Unsalvageable) -> tuple[L
     whole = Label(shard.start, shard.end, shard.start, lineage.line, index, term, salvage.applied, salvage.history_gap, True)
     splits = [logged_split(entry, at, lineage) for entry, at in salvage.splits]
     return (*_divided(whole, splits), *_leftovers(whole, salvage.leaving, lineage)) if index else ()
+
+
+def replayed(labels: Iterable[Label], shard: Shard, applied: LogIndex) -> tuple[Label, ...]:
+    """Return the labels of a retired copy of `shard` after it has applied its log up to an entry."""
+
+    def history_through(label: Label) -> LogIndex:
+        if label.start == shard.start:
+            return applied
+        is_leftover = label.start >= shard.end
+        return label.history_through if is_leftover else _through_split(min(applied, LogIndex(label.index - 1)), label.index)
+
+    return tuple(replace(each, history_through=max(each.history_through, history_through(each))) for each in labels)
 
 
 def within(labels: Iterable[Label], start: int, end: int) -> list[Label]:

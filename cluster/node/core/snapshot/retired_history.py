@@ -3,7 +3,9 @@
 A retired copy is in no configuration, so a replica learns of it from its `CopyQuery`. The replica turns to it only once the
 shard's members have stopped supplying rows. Progress is not stored, so a restart repeats the transfer.
 
-Invariant: the entries that a copy has not applied stay in the gap. The replica is then like one that had applied as much as the
+The copy first applies its committed entries (`cluster.node.core.replicas.retired_replays`).
+
+Invariant: the entries that a copy cannot apply stay in the gap. The replica is then like one that had applied as much as the
 copy before it got a snapshot: an erasure in the rest of the gap deletes the copied rows when it arrives.
 """
 
@@ -13,9 +15,12 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from msgspec.structs import replace
+
 from cluster.errors import InvalidName, StorageDamaged
 from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.node.core.context import CoreContext
+from cluster.node.core.replicas.retired_replays import ReplayStatus, RetiredReplays
 from cluster.node.core.snapshot.rate_limit import TokenBucket
 from cluster.shard.messages.copies import Label, RetiredHistoryChunk, RetiredHistoryPull
 from cluster.shard.persistence.snapshot import MissingHistory, read_history
@@ -56,12 +61,14 @@ class RetiredHistory:
         chunk_bytes: int,
         place_with: Callable[[Label], ShardId | None],
         history_of: Callable[[ShardId], HistoryStore],
+        replays: RetiredReplays,
     ) -> None:
         self._context = context
         self._bucket = bucket
         self._chunk_bytes = chunk_bytes
         self._place_with = place_with
         self._history_of = history_of
+        self._replays = replays
         self._sources: dict[ShardId, tuple[ShardReplica, dict[tuple[NodeId, Label], _Source]]] = {}
         self._requests: dict[tuple[NodeId, ShardId], RetiredHistoryPull] = {}
 
@@ -70,7 +77,7 @@ class RetiredHistory:
     def offer(self, replica: ShardReplica, node: NodeId, label: Label) -> bool:
         """Note a retired copy whose entries a replica has. Returns whether the replica has received all of its rows."""
         lacking = replica.stored.lacking
-        if lacking is None or not label.is_intact or lacking.first >= min(label.index, label.history_through):
+        if lacking is None or not label.is_intact or lacking.first >= label.index:
             return False
         if self._sources.get(replica.id, (None,))[0] is not replica:
             self._sources[replica.id] = replica, {}
@@ -86,10 +93,14 @@ class RetiredHistory:
         lacking = replica.stored.lacking
         assert lacking is not None, "only missing history is requested"
         source.pull = RetiredHistoryPull(replica.id, label, lacking.first, lacking.last, after)
+        request, raft = source.pull, replica.raft
+        is_same_log = replica.shard.start == label.log_start  # a child's later terms say nothing about its parent's log
+        if is_same_log and after == lacking.after and label.history_through < min(lacking.last, label.index):
+            request = replace(request, committed=raft.snapshot_at(raft.commit_index))
         if node == self._context.node:
-            self.on_pull(node, source.pull, 0.0)
+            self.on_pull(node, request, 0.0)
         else:
-            self._context.turn.send_after_sync(node, source.pull)
+            self._context.turn.send_after_sync(node, request)
 
     def on_chunk(self, node: NodeId, item: RetiredHistoryChunk, now_ms: float) -> None:
         """Store the rows that a replica has requested, and request the next ones."""
@@ -129,12 +140,17 @@ class RetiredHistory:
         return self._bucket.ready_at_ms(now_ms) if self._requests else math.inf
 
     def tick(self, now_ms: float) -> None:
-        """Send one chunk if the rate limit allows it."""
+        """Send one chunk, or apply one entry for it, if the rate limit allows it."""
         if self.deadline_ms(now_ms) > now_ms:
             return
         node, shard = next(iter(self._requests))
         pull = self._requests.pop((node, shard))
         if (place := self._place_with(pull.label)) is None:
+            return
+        if pull.committed is not None:
+            status = self._replays.step(place, pull.committed, now_ms)
+            if status is not ReplayStatus.STALLED:  # otherwise the replica repeats its request
+                self._requests[node, shard] = pull if status is ReplayStatus.RUNNING else replace(pull, committed=None)
             return
         history = self._history_of(place)
         try:
@@ -151,6 +167,7 @@ class RetiredHistory:
 
     def forget_complete(self) -> None:
         """Drop the progress of replicas that have stopped or need no more history. Called by housekeeping."""
+        self._replays.forget_destroyed()
         running = self._context.replicas
         self._sources = {
             shard: entry for shard, entry in self._sources.items() if running.get(shard) is entry[0] and entry[0].stored.lacking

@@ -24,6 +24,7 @@ from cluster.node.core.replicas.lost_logs import LostLogs
 from cluster.node.core.replicas.peer_failures import PeerFailures
 from cluster.node.core.replicas.quorum_recovery import QuorumRecovery
 from cluster.node.core.replicas.registry import ReplicaRegistry
+from cluster.node.core.replicas.retired_replays import OpenReplay, RetiredReplays
 from cluster.node.core.replicas.retired_store import CopyRelocator, CopyShard
 from cluster.node.core.replicas.split_cleanup import SplitCleanupGuard
 from cluster.node.core.replicas.splits import SplitExecutor
@@ -50,6 +51,7 @@ class ReplicaStorage:
     read_salvage: ReadSalvage
     copy_shard: CopyShard
     history_of: Callable[[ShardId], HistoryStore]
+    open_replay: OpenReplay
 
 
 class ReplicaSet:
@@ -84,8 +86,9 @@ class ReplicaSet:
 
         # Custody of the data that leaves service.
         self.relocator = relocator = CopyRelocator(context, files, registry, storage.copy_shard, storage.read_salvage)
+        replays = RetiredReplays(context, relocator, storage.read_salvage, storage.open_replay)
         self.retired_history = RetiredHistory(
-            context, transfers.bucket, config.snapshot_chunk_bytes, relocator.place_with, storage.history_of
+            context, transfers.bucket, config.snapshot_chunk_bytes, relocator.place_with, storage.history_of, replays
         )
         self.witnesses = Witnesses(context, files, registry, self.retired_history)
         self.custody = custody = Custody(context, registry, relocator, self.witnesses, storage.read_salvage)

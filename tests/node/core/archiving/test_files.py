@@ -169,6 +169,26 @@ def test_a_file_that_no_node_has_comes_from_the_archive() -> None:
     assert read(client, "wall", hash, len(data)) == data
 
 
+@pytest.mark.parametrize("peer", ["timed out", "got it later"])
+def test_peers_are_asked_again_for_a_file_while_the_archive_is_down(peer: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    if peer == "got it later":
+        monkeypatch.setattr(file_fetcher, "PATIENCE_MS", 3_000.0)
+    world, _, client = archived()
+    hash, _ = hung(client)
+    world.run(1_000)
+    node, other, holder = world.nodes.values()
+    is_slow = True
+    with monkeypatch.context() as patch:
+        if peer == "got it later":
+            patch.setattr(holder.core.files, "store", other.core.files.store)
+        for each in (node, other):
+            each.ignore(PartReply, lambda item: is_slow and item.data)
+            each.core.files.found_damaged(hash, each.core._turn.batch)
+        world.run_until(lambda: hash in node.core.files.away and hash in other.core.files.away)
+    is_slow = False
+    world.run_until(lambda: has(node, hash), 15_000)
+
+
 @pytest.mark.parametrize("asked", ["for all files", "for a promise"])
 def test_a_node_reports_a_file_from_the_archive_only_once_it_is_durable(asked: str) -> None:
     world, store, client = archived()

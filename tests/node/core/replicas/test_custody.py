@@ -209,6 +209,31 @@ def test_a_follower_applies_its_acknowledged_entries_before_a_snapshot_deletes_t
     assert node.core.replicas[SHARD].stored.lacking.first >= written
 
 
+@pytest.mark.parametrize("is_aside", [False, True])
+def test_a_retired_copy_applies_the_entries_whose_history_no_replica_has(is_aside):
+    world = started(5, compaction=SHORT_LOGS)
+    node, written = stopped_before_applying(world)
+    leader = leader_of(world)
+    other = next(name for name in followers(world) if name != node.name)
+    add(world, 40)
+    for each in world.others(node):
+        each.ignore(HistoryPull)
+    world.nodes[other].ignore(RetiredHistoryPull)
+    move(world, node.name, "n4")
+    move(world, other, "n5")
+    world.run(1_000)
+    world.nodes[other].crash()
+    node.boot()
+    world.run_until(lambda: copies(node), 30_000)
+    leader.crash()
+    assert commands(node) < written
+    if is_aside:
+        node.core.replica_set.relocator.set_aside(copies(node)[0].record)
+    world.run_until(lambda: all(replica_at(world, name).stored.lacking.first >= written for name in ("n4", "n5")), 30_000)
+    whole = HistoryStore(leader.engine, SHARD).scan_all(b"", 1 << 30)
+    assert HistoryStore(world.nodes["n4"].engine, SHARD).scan_all(b"", 1 << 30)[:written] == whole[:written]
+
+
 def moved_twice_without_history():
     """Return a cluster whose leader is the only voter with the history. The two former followers have retired copies."""
     world = started(5, compaction=SHORT_LOGS)

@@ -16,6 +16,8 @@ from cluster.shard.persistence.snapshot import MissingHistory
 from cluster.shard.persistence.split_data import NO_HEIR, SplitChild
 from cluster.shard.recovery.sources import TERMS_SKIPPED
 from cluster.shard.recovery.surveys import NO_GAP
+from cluster.shard.files.state import Files
+from cluster.shard.storage.memory import MemoryEngine
 
 LABEL = Label(start=0, end=100, log_start=0, line=0, index=5, term=2, history_through=5, history_gap=NO_GAP, is_intact=True)
 UPPER = replace(LABEL, start=50)
@@ -25,13 +27,14 @@ GONE = None
 """The term of an entry that has been truncated from the start of a log."""
 
 
-def replica(terms=(1, 1, 2, 2, 2), committed=0, owns=(0, 100), fork=0, line=7, gap=None, names=()):
+def replica(terms=(1, 1, 2, 2, 2), committed=0, owns=(0, 100), fork=0, line=7, gap=None, names=(), partial=None):
     """A running replica whose entries have these terms."""
     known = {index: term for index, term in enumerate(terms, 1) if term is not GONE}
     lineage = Lineage((fork,), (line,)) if fork else UNFORKED
-    raft = Stub(term_of=known.__getitem__, commit_index=committed, configuration=Stub(lineage=lineage))
-    stored = Stub(lacking=gap and MissingHistory(*gap, b""), names_file=names.__contains__)
-    return Stub(id=1, raft=raft, applied=0, shard=Stub(start=owns[0]), cache=Stub(interval=owns), stored=stored)
+    raft = Stub(term_of=known.__getitem__, commit_index=committed, configuration=Stub(lineage=lineage, voters=(1,)))
+    stored = Stub(lacking=gap and MissingHistory(*gap, b""), names_file=names.__contains__, partial=partial)
+    stored.named_files = lambda after, limit: (names, b"")
+    return Stub(id=1, raft=raft, applied=0, shard=Stub(start=owns[0]), cache=Stub(interval=owns), stored=stored, wants_snapshot=False)
 
 
 ENTRIES = {
@@ -71,17 +74,21 @@ COVERS = {
     "a history gap in the label": (replica(gap=(4, 9)), {}, False, False),
     "a history gap after the label": (replica(gap=(5, 9)), {}, False, True),
     "a history gap that the copy cannot fill": (replica(gap=(0, 5)), {}, True, True),
-    "a missing file": (replica(names=["f"]), {"lacking": ["f"]}, False, False),
-    "a missing file of another shard": (replica(), {"lacking": ["f"]}, False, True),
-    "a file that no node has": (replica(names=["f"]), {"lacking": ["f"], "gone": ["f"]}, False, True),
-    "files that are not checked yet": (replica(), {"unread": [1]}, False, False),
+    "a missing file": (replica(names=["f"]), {"lacking": {"f": 1}}, False, False),
+    "a file that the archive may have": (replica(names=["f"]), {"away": {"f": 1}}, False, False),
+    "a log that a snapshot is about to replace": (replica(partial=Stub()), {}, False, False),
+    "a missing file of another shard": (replica(), {"lacking": {"f": 1}}, False, True),
+    "a file that no node has": (replica(names=["f"]), {"lacking": {"f": 1}, "gone": ["f"]}, False, True),
+    "files that are not checked yet": (replica(names=["f"]), {"unread": [1]}, False, False),
 }
 
 
 @pytest.mark.parametrize(("witness", "files", "has_copied_history", "expected"), COVERS.values(), ids=COVERS)
 def test_a_replica_covers_a_label_only_with_its_history_and_large_files(witness, files, has_copied_history, expected):
-    files = Stub(**{"lacking": (), "gone": (), "unread": (), **files})
-    assert covers(witness, LABEL, files, has_copied_history=has_copied_history) == expected
+    known = Files(MemoryEngine())
+    for name, value in files.items():
+        setattr(known, name, value)
+    assert covers(witness, LABEL, known, has_copied_history=has_copied_history) == expected
 
 
 def salvage(lineage=UNFORKED, **changes):
