@@ -7,11 +7,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from chaos.checkers.disk_contents import Command, Run
+from chaos.checkers.disk_contents import AppliedCommands, Command, Run
 from cluster.ids import SYSTEM_SHARD, SYSTEM_SPACE, DocumentId, NodeId
 from cluster.node.core.replicas import custody
+from cluster.shard.apply.thaws import order_of, record_of
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.messages.copies import Label
+from cluster.shard.model.document import DocumentCheckpoint
 from cluster.shard.model.entries import CommandKind, Entry, ExtendedEntry
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from cluster.shard.recovery.plan import ShardRecovery
@@ -46,7 +48,8 @@ class AuthorizedDeletions:
         self._erased: dict[DocumentId, int] = {}
         """The index of the latest entry that erases or purges each document."""
         self._offloaded: dict[DocumentId, int] = {}
-        self._thawed: dict[DocumentId, int] = {}
+        self._thawed: dict[DocumentId, list[tuple[int, DocumentCheckpoint]]] = defaultdict(list)
+        """The index of each thaw, and the state that it selects."""
         self._isolated: dict[DocumentId, list[range]] = defaultdict(list)
         """The entries from each isolated command to its isolation, which run again."""
         self._orders: list[tuple[float, ShardRecovery]] = []
@@ -59,12 +62,13 @@ class AuthorizedDeletions:
             CommandKind.ERASE: self._erased,
             CommandKind.PURGE: self._erased,
             CommandKind.SHELVE: self._offloaded,
-            CommandKind.THAW: self._thawed,
         }
         for each in entry.commands:
             if (latest := by_kind.get(each.kind)) is not None:
                 document = DocumentId(each.space, each.key)
                 latest[document] = max(index, latest.get(document, 0))
+            elif each.kind == CommandKind.THAW:
+                self._thawed[DocumentId(each.space, each.key)].append((index, record_of(order_of(each.payload))))
         for isolation in entry.isolations if isinstance(entry, ExtendedEntry) else ():
             self._isolated[DocumentId(isolation.space, isolation.key)].append(range(isolation.index, index + 1))
 
@@ -85,9 +89,12 @@ class AuthorizedDeletions:
         is_isolated = any(command.log_index in each for each in self._isolated.get(document, ()))
         return is_isolated or command.log_index < self._erased.get(document, 0)
 
-    def is_overruled(self, document: DocumentId, command: Command) -> bool:
-        """Whether a later thaw selects one replica's state, and thereby gives up the diverged states of the others."""
-        return command.log_index < self._thawed.get(document, 0)
+    def overruled(self, document: DocumentId, commands: set[Command], applied: AppliedCommands) -> set[Command]:
+        """Return the commands that a later thaw gives up, because the state that it selects does not include them."""
+        found: set[Command] = set()
+        for index, selected in self._thawed.get(document, ()):
+            found |= {each for each in commands.difference(applied.leading_to(selected)) if each.log_index < index}
+        return found
 
     def is_old(self, document: DocumentId, command: Command, run: Run) -> bool:
         """Whether a command's history is in cold storage, or past its retention by true time or by any node's clock."""

@@ -104,8 +104,9 @@ class Deletions(Checker):
         applied, excuses = self.applied[document], self.excuses
         had, has = deletion.before.of(document, applied), deletion.after.of(document, applied)
         states = ((had.state | had.replayable) & applied.runs.keys()) - has.state - has.log
-        states = {each for each in states if not (excuses.is_erased(document, each) or excuses.is_overruled(document, each))}
-        rows = (had.history | (had.log & applied.runs.keys())) - has.history - has.log
+        states = {each for each in states if not excuses.is_erased(document, each)}
+        states -= excuses.overruled(document, states, applied)
+        rows = (had.history | (had.pending & applied.runs.keys())) - has.history - has.log
         rows = {each for each in rows if not excuses.is_erased(document, each)}
         rows = {each for each in rows if not excuses.is_old(document, each, applied.runs[each])}
         # A node deletes a file in which it has found a corrupt chunk, and fetches it again.
@@ -117,7 +118,7 @@ class Deletions(Checker):
         for command in sorted(states):
             yield "state", command, [name for name, each in others.items() if command in each.state or command in each.log]
         for command in sorted(rows):
-            holders = [name for name, each in others.items() if command in each.history or command in each.log]
+            holders = [name for name, each in others.items() if command in each.history or command in each.pending]
             yield "history" if command in had.history else "the unapplied entry", command, holders
         newest = max(had.state, default=None)
         if newest is not None and not excuses.is_erased(document, newest):

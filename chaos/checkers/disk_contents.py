@@ -54,6 +54,10 @@ class AppliedCommands:
         self.runs.setdefault(command, Run(keys.history_position(key)[0], now_ms))
         self._links.setdefault(row.after, (command, row.before))
 
+    def link(self, mark: bytes) -> tuple[Command, bytes] | None:
+        """Return the command that leads to a mark of the chain, and the mark before it."""
+        return self._links.get(mark)
+
     def leading_to(self, checkpoint: DocumentCheckpoint) -> Iterator[Command]:
         """Yield the commands whose effects a checkpoint contains, newest first."""
         mark = checkpoint.chain[:CHAIN_MARK_BYTES]
@@ -70,6 +74,8 @@ class DocumentOnDisk:
     history: the commands that have a history row.
     log: the commands in log entries.
     replayable: those of them that are stored with a checkpoint. A snapshot can be ahead of a split in the log that follows it.
+    pending: the commands in log entries that a replica or retired copy can still turn into history rows. It cannot if it is
+    marked as damaged, or if a snapshot has brought a checkpoint that includes the command.
     checkpoints: its checkpoints, except those of unfinished snapshots and splits.
     """
 
@@ -77,6 +83,7 @@ class DocumentOnDisk:
     history: set[Command] = field(default_factory=set)
     log: set[Command] = field(default_factory=set)
     replayable: set[Command] = field(default_factory=set)
+    pending: set[Command] = field(default_factory=set)
     checkpoints: list[DocumentCheckpoint] = field(default_factory=list)
 
     @property
@@ -102,10 +109,12 @@ class DiskContents:
     def of(self, document: DocumentId, applied: AppliedCommands) -> DocumentOnDisk:
         """Return the data of a document."""
         found, stored_under = DocumentOnDisk(), set()
+        saved: dict[bytes, int] = {}
         for key in self._checkpoints.get(document, ()):
             if body := self._body(Family.RECORDS, key):
                 found.checkpoints.append(decode_record(body))
                 found.state.update(applied.leading_to(found.checkpoints[-1]))
+                saved[key[:_STORAGE_BYTES]] = found.checkpoints[-1].applied_through
                 stored_under.add(key[:_STORAGE_BYTES])
         entries = self._entries.get(document, ())
         found.replayable = {command for storage, command in entries if storage in stored_under}
@@ -117,6 +126,8 @@ class DiskContents:
         # A retired copy may have been set aside before it applied the entry that creates the document.
         stored_under |= {storage for storage, _ in entries if self._counts_moved or storage >= _FIRST_ASIDE}
         found.log = {command for storage, command in entries if storage in stored_under}
+        usable = {storage for storage in stored_under if not self._is_damaged(storage)}
+        found.pending = {each for storage, each in entries if storage in usable and each.log_index > saved.get(storage, 0)}
         return found
 
     def checkpoints_of(self, shard: ShardId) -> list[tuple[DocumentId, bytes]]:
@@ -162,6 +173,9 @@ class DiskContents:
                 for each in entry.commands:
                     found.setdefault(DocumentId(each.space, each.key), []).append((key[:_STORAGE_BYTES], command))
         return found
+
+    def _is_damaged(self, storage: bytes) -> bool:
+        return bool(self._body(Family.META, keys.shard_meta(ShardId(int.from_bytes(storage)), keys.SHARD_DAMAGED)))
 
     def _body(self, family: Family, key: bytes) -> bytes:
         value = self._disk.peek(family, key)

@@ -7,7 +7,8 @@ from collections.abc import Callable, Iterable
 from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import Reach
+from chaos.mutants.reach import SHORT_LOGS, Reach, focused, only
+from chaos.plans.faults import Divergence
 from chaos.sim import batch
 from chaos.sim.disasters.draw import BRIEF_CUSTODY
 from cluster.ids import LogIndex, NodeId, ShardId, Term
@@ -16,14 +17,30 @@ from cluster.node.core.replicas import custody, labels, witnesses
 from cluster.node.core.replicas.custody import Custody
 from cluster.node.core.replicas.split_cleanup import SplitCleanupGuard
 from cluster.node.core.replicas.witnesses import Witnesses
+from cluster.node.core.snapshot import receiver
 from cluster.node.core.snapshot.retired_history import RetiredHistory
+from cluster.raft.log import Log
+from cluster.shard.apply.applier import Applier
+from cluster.shard.apply.task import Task
 from cluster.shard.files.state import Files
 from cluster.shard.map.map import Shard
 from cluster.shard.messages.copies import Label
+from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.document import LiveDocument
+from cluster.shard.model.entries import CommandKind
 from cluster.shard.replica import ShardReplica
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Family
+from cluster.shard.storage.log import erase_log
 
 MUTANTS, mutant = collector()
 
+THAWS = only(
+    "thaws",
+    faults=[Divergence],
+    where=lambda scenario: any(isinstance(each, Divergence) and each.everywhere for each in scenario.faults),
+    **SHORT_LOGS,
+)
 CUSTODY = Reach("retired copies", batch.CUSTODY)
 CUSTODY_EXPIRING = Reach("retired copies that expire", batch.CUSTODY, lambda scenario: BRIEF_CUSTODY in scenario.bounds)
 
@@ -113,6 +130,37 @@ def covered_in_any_timeline(patch: Patch) -> None:
 @mutant("a retired copy serves no command history", CUSTODY)
 def retired_copy_serves_no_history(patch: Patch) -> None:
     patch.set(RetiredHistory, "on_pull", lambda history, node, pull, now_ms: None)
+
+
+# -- log entries and thaws ---------------------------------------------------------------------------------------------
+
+
+@mutant("a snapshot deletes acknowledged entries that the follower has not applied", focused("outages"), checker="copies")
+def snapshot_deletes_unapplied_entries(patch: Patch) -> None:
+    patch.set(Log, "committed_by", lambda log, meta: log.snapshot.index)
+    patch.set(receiver, "_must_apply_first", lambda incoming, meta: False)
+
+
+@mutant("a retired copy keeps its checkpoints and history, but not its log", focused("move"), checker="copies")
+def retired_without_log(patch: Patch) -> None:
+    def retire(keeper: Custody, shard: ShardId, term: Term, why: str) -> None:
+        real(keeper, shard, term, why)
+        erase_log(shard, keeper._context.turn.batch)
+
+    real = patch.set(Custody, "retire", retire)
+
+
+@mutant("a thaw deletes the stored checkpoint before the selected state is saved", THAWS, checker="copies")
+def thaw_deletes_checkpoint(patch: Patch) -> None:
+    def remember(applier: Applier, task: Task, turn: ReadyBuilder) -> list[LiveDocument]:
+        changed: list[LiveDocument] = real(applier, task, turn)
+        for live, ran in task.rows:
+            if ran.commands[0].kind == CommandKind.THAW:
+                prefix = keys.records_prefix(applier._shard, applier._cache.generation)
+                turn.batch.delete(Family.RECORDS, keys.record(prefix, live.id))
+        return changed
+
+    real = patch.set(Applier, "_remember", remember)
 
 
 # -- expiry and the operator -------------------------------------------------------------------------------------------

@@ -57,8 +57,8 @@ from cluster.shard.reads.connections import GRACE_MS
 from cluster.shard.reads.reader import ReaderDependencies
 from cluster.shard.reads.viewers import USUAL_CROWDS, WatchGroupLimits
 from cluster.shard.replica import ShardReplica
-from cluster.shard.retired_replay import RetiredReplay
 from cluster.shard.request_tracker import TrackerDependencies
+from cluster.shard.retired_replay import RetiredReplay
 from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.storage import refused_heals
 from cluster.shard.storage.bundles import BundleStore

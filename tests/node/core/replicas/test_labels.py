@@ -9,6 +9,7 @@ from cluster.node.core.replicas.labels import UNKNOWN, covers, has_entries, labe
 from cluster.raft.lineage import UNFORKED, Lineage
 from cluster.raft.messages import Configuration
 from cluster.shard.faults.salvage import Unsalvageable
+from cluster.shard.files.state import Files
 from cluster.shard.map.map import Shard, Split
 from cluster.shard.messages.copies import Label
 from cluster.shard.model.entries import SplitEntry
@@ -16,7 +17,6 @@ from cluster.shard.persistence.snapshot import MissingHistory
 from cluster.shard.persistence.split_data import NO_HEIR, SplitChild
 from cluster.shard.recovery.sources import TERMS_SKIPPED
 from cluster.shard.recovery.surveys import NO_GAP
-from cluster.shard.files.state import Files
 from cluster.shard.storage.memory import MemoryEngine
 
 LABEL = Label(start=0, end=100, log_start=0, line=0, index=5, term=2, history_through=5, history_gap=NO_GAP, is_intact=True)
@@ -34,7 +34,9 @@ def replica(terms=(1, 1, 2, 2, 2), committed=0, owns=(0, 100), fork=0, line=7, g
     raft = Stub(term_of=known.__getitem__, commit_index=committed, configuration=Stub(lineage=lineage, voters=(1,)))
     stored = Stub(lacking=gap and MissingHistory(*gap, b""), names_file=names.__contains__, partial=partial)
     stored.named_files = lambda after, limit: (names, b"")
-    return Stub(id=1, raft=raft, applied=0, shard=Stub(start=owns[0]), cache=Stub(interval=owns), stored=stored, wants_snapshot=False)
+    return Stub(
+        id=1, raft=raft, applied=0, shard=Stub(start=owns[0]), cache=Stub(interval=owns), stored=stored, wants_snapshot=False
+    )
 
 
 ENTRIES = {
