@@ -54,10 +54,8 @@ EXCEPTIONS = {
         *("apply_split", "SnapshotReceiver._install", "SplitExecutor.tick", "SplitCleanup.step"),
         *("SplitCleanup._give_history", "SplitCleanup._give", "SplitCleanup._drop_beginning"),
     },
-    "a recovery's source, of which a duplicate is retired first": {
-        *("ArchivedReplicas.install", "QuorumRecovery.revive", "QuorumRecovery._write"),
-    },
-    "cached documents only": {"RetiredReplay.apply_next"},
+    "a recovery's source, of which a duplicate is retired first": {"ArchivedReplicas.install", "QuorumRecovery.revive"},
+    "nothing, because the call only appends entries or narrows a cache": {"QuorumRecovery._write", "RetiredReplay.apply_next"},
     "log entries that are applied and checkpointed, or were never committed": {"LostLogs.mend", "ShardReplica.handle"},
     "checkpoints under a complete snapshot, and a log that is applied as far as it can be": {"SnapshotReceiver._install"},
     "history that an isolation or a heal replaces": {"StoredShard.replace_history", "take_over"},
