@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable, Iterable
+from itertools import cycle
 
 from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import SHORT_LOGS, Reach, focused, only
-from chaos.plans.faults import Divergence
+from chaos.plans.faults import CRASH_POINTS, SAFETY_MS, Crash, Divergence, Starve
 from chaos.sim import batch
 from chaos.sim.disasters.draw import BRIEF_CUSTODY
+from chaos.sim.focused.tracks import spans
+from chaos.sim.randomness import Streams
+from chaos.sim.scenario import Scenario, node_names
 from cluster.ids import LogIndex, NodeId, ShardId, Term
 from cluster.node.core.node_metadata import ReplicaRecord
 from cluster.node.core.replicas import custody, labels, witnesses
@@ -43,6 +48,17 @@ THAWS = only(
 )
 CUSTODY = Reach("retired copies", batch.CUSTODY)
 CUSTODY_EXPIRING = Reach("retired copies that expire", batch.CUSTODY, lambda scenario: BRIEF_CUSTODY in scenario.bounds)
+
+
+def _taking_turns(seed: int) -> Scenario:
+    """A focused seed in which two nodes are down in turn, and no history is transferred."""
+    plain, source, names = focused().suite.draw(seed), Streams(seed).named("turns"), node_names(3)
+    turns = zip(spans(source, 900.0), cycle(source.sample(names, 2)))
+    crashes = [Crash(*span, name, source.choice(CRASH_POINTS), 1.0, False) for span, name in turns]
+    return dataclasses.replace(plain, faults=(*[Starve(0, SAFETY_MS, name, "history") for name in names], *crashes))
+
+
+TAKING_TURNS = Reach("outages in turn, without history", batch.Suite(_taking_turns, "", ()), focused("replication").admits)
 
 
 def _covered_if(patch: Patch, is_enough: Callable[[Custody, list[set[NodeId]]], bool]) -> None:
@@ -135,7 +151,7 @@ def retired_copy_serves_no_history(patch: Patch) -> None:
 # -- log entries and thaws ---------------------------------------------------------------------------------------------
 
 
-@mutant("a snapshot deletes acknowledged entries that the follower has not applied", focused("outages"), checker="copies")
+@mutant("a snapshot deletes acknowledged entries that the follower has not applied", TAKING_TURNS, checker="copies")
 def snapshot_deletes_unapplied_entries(patch: Patch) -> None:
     patch.set(Log, "committed_by", lambda log, meta: log.snapshot.index)
     patch.set(receiver, "_must_apply_first", lambda incoming, meta: False)
