@@ -41,7 +41,7 @@ class Deletions(Checker):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self.excuses = AuthorizedDeletions(world)
-        self.applied: dict[DocumentId, AppliedCommands] = defaultdict(AppliedCommands)
+        self.commands: dict[DocumentId, AppliedCommands] = defaultdict(AppliedCommands)
         self._seen: set[bytes] = set()
         """The values that have been decoded. Replicas write equal values."""
         self._stopped: dict[NodeId, tuple[float, Disk]] = {}
@@ -81,7 +81,7 @@ class Deletions(Checker):
 
     def _learn(self, family: Family, key: bytes, body: bytes) -> None:
         if family is Family.HISTORY and body:
-            self.applied[document_in(family, key)].learn(key, body, self.world.now_ms)
+            self.commands[document_in(family, key)].learn(key, body, self.world.now_ms)
         elif entry := entry_in(body):
             self.excuses.logged(keys.log_entry_index(key), entry)
 
@@ -101,7 +101,7 @@ class Deletions(Checker):
 
     def _dropped(self, deletion: _Deletion, document: DocumentId) -> Iterator[tuple[Kind, Command, list[NodeId]]]:
         """Yield what the disk loses of a document, each time with the other nodes that have it."""
-        applied, excuses = self.applied[document], self.excuses
+        applied, excuses = self.commands[document], self.excuses
         had, has = deletion.before.of(document, applied), deletion.after.of(document, applied)
         states = ((had.state | had.replayable) & applied.runs.keys()) - has.state - has.log
         states = {each for each in states if not excuses.is_erased(document, each)}
@@ -131,7 +131,7 @@ class Deletions(Checker):
                 )
 
     def _is_excused(self, deletion: _Deletion, document: DocumentId, command: Command) -> bool:
-        name, run, excuses = deletion.node.name, self.applied[document].runs[command], self.excuses
+        name, run, excuses = deletion.node.name, self.commands[document].runs[command], self.excuses
         if excuses.is_given_up(name, document) or excuses.is_planned(name, document, command, run):
             return True
         has_expired = excuses.has_expired(name, document, run, deletion.responsive)

@@ -116,7 +116,7 @@ class HistoryDurabilityChecker(Checker):
 
     def _before_pending(self, document: DocumentId, mark: bytes) -> bytes | None:
         """The previous mark, if a disk has the command as an unapplied entry. A run can end before a retired copy replays."""
-        applied = self.world.deletions.applied[document]
+        applied = self.world.deletions.commands[document]
         if (link := applied.link(mark)) is None:
             return None
         copies = (DiskContents(disk, counts_moved=True).of(document, applied) for disk in self._disks())

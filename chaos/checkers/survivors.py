@@ -15,7 +15,7 @@ def check_survivors(world: World) -> None:
     """Check that a remaining disk has a history row or a log entry for every command that any replica has applied."""
     excuses = world.deletions.excuses
     disks = [DiskContents(node.disk, counts_moved=True) for node in world.nodes.values() if not node.gone]
-    for document, applied in world.deletions.applied.items():
+    for document, applied in world.deletions.commands.items():
         copies = [disk.of(document, applied) for disk in disks]
         for command, run in applied.runs.items():
             survives = any(command in copy.history or command in copy.log for copy in copies)

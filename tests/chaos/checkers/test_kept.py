@@ -32,7 +32,7 @@ def test_history_must_survive_the_loss_of_one_node_but_not_of_two(gone, is_lost)
     }
     seen = Stub(nodes=nodes, running=nodes.values, marks=Counter(), documents_of=lambda shard: [("tally", "k")])
     seen.scenario = Stub(faults=[Wipe(0, 0, name) for name in gone], aimed=None, archive=None, history_ms=math.inf, lasts_ms=0)
-    seen.deletions = Stub(applied=defaultdict(AppliedCommands))
+    seen.deletions = Stub(commands=defaultdict(AppliedCommands))
     checker = HistoryDurabilityChecker(seen)
     assert checker.needed
     with pytest.raises(Violation, match="no node has the last command") if is_lost else nullcontext():
