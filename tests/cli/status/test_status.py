@@ -59,6 +59,14 @@ async def test_unknown_values_are_null_and_never_zero(tmp_path: Path) -> None:
         assert " ? " in (await typed(nodes, tmp_path)).out
 
 
+async def test_a_discovered_node_that_does_not_respond_is_not_healthy(tmp_path: Path) -> None:
+    async with scripted("n1", "n2") as nodes:
+        well(nodes)
+        nodes[1].answers["GetStatus"] = [Unavailable("no response")]
+        data = (await typed(nodes[:1], tmp_path, "--json")).json
+    assert (data["healthy"], data["unreachable"]) == (False, [nodes[1].address])
+
+
 async def test_an_expired_node_certificate_is_reported_through_another_node(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
