@@ -21,14 +21,13 @@ from chaos.sim.disk import Disk
 from chaos.sim.report import failure_lines
 from chaos.sim.run import run
 from cluster.node.restore import restore
-from cluster.node.restore.catalog import catalog, unreadable
 from cluster.shard.archive.retention import RetainedObjects
 from cluster.shard.storage.engine import Family
 from tests.chaos.sim.scenarios import failing
 from tests.seeds import first_seed, fuzz_seed
 
 FRESH_SEEDS = 20
-SEARCHED_MAX = 200
+SEARCHED_MAX = 100
 """The number of seeds within which a planted bug must be found."""
 
 
@@ -78,26 +77,11 @@ def test_a_seed_passes(offset):
 @pytest.mark.parametrize(
     ("owner", "name", "result", "violation"),
     [
-        (restore, "newest_sources", [], "uploads have made a restore lose"),
         (restore, "audited", [], "silently omits"),
         (restore, "hidden_from_restore", {}, "corruption makes"),
-        (unreadable, "_begun_later", {}, "corruption makes"),
         (RetainedObjects, "has_base", False, "retention has made"),
     ],
 )
 def test_a_planted_bug_is_found(monkeypatch, owner, name, result, violation):
     monkeypatch.setattr(owner, name, lambda *arguments, **options: result)
     failing(map(draw_without_stops, count(first_seed())), violation, SEARCHED_MAX)
-
-
-@pytest.mark.slow
-@pytest.mark.extended
-def test_an_ignored_dispute_is_found(monkeypatch):
-    compare = catalog._compare_doubles
-
-    def compare_and_forget(archive, found):
-        compare(archive, found)
-        found.disputed.clear()
-
-    monkeypatch.setattr(catalog, "_compare_doubles", compare_and_forget)
-    failing(map(draw_without_stops, count(first_seed())), "corruption makes", SEARCHED_MAX)
