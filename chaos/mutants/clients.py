@@ -23,6 +23,7 @@ from cluster.node.core.clients.directory import DocumentDirectory
 from cluster.router.sessions.session import Session
 from cluster.shard.accounting.traces import Traces
 from cluster.shard.proposals.admission import Admission, IncomingOperations, ShedCommand
+from cluster.shard.reads.fanout import Fanout
 from cluster.shard.scheduling.handler_costs import HandlerCost
 from cluster.shard.system import access
 from cluster.shard.system.access import RevokeTokens
@@ -65,10 +66,20 @@ def pages_not_steered(patch: Patch) -> None:
 @mutant(
     "a watch that a client closed while disconnected resumes after the reconnect",
     focused("connections", "client_breaks"),
-    checker="connections",
+    checker="watches",
 )
 def given_up_while_away(patch: Patch) -> None:
     patch.set(Session, "end_left", lambda session, left: None)
+
+
+@mutant("a document is not notified when a viewer disconnects", only("lobby"), checker="liveness")
+def departure_forgotten(patch: Patch) -> None:
+    def close(fanout: Fanout, stream: Any, watch: int, *, lost: bool = False) -> None:
+        before = list(fanout.departed)
+        original(fanout, stream, watch, lost=lost)
+        fanout.departed = before
+
+    original = patch.set(Fanout, "close", close)
 
 
 @mutant("a document relies on the gateway to reject the commands of guests", only(where=has_guests), checker="guests")
