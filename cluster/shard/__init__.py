@@ -32,8 +32,6 @@ archive/             the format of backups in an object store
 assembly.py          opens a replica from storage
 members.py           maps the shard's replicas to their nodes
 removal.py           detects that a replica was removed or has lost its log
-missing.py           what a replica is missing: state, large files or history
-retired_replay.py    applies the remaining committed entries of a retired copy
 leader_transfer.py   transfers leadership away from a leader that cannot serve
 compaction.py        log retention for lagging followers
 log_size.py          the size of the log in bytes

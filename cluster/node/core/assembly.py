@@ -24,6 +24,7 @@ from cluster.node.core.node_core import NodeCore
 from cluster.node.core.node_metadata import ReplicaRecord, ReplicaRecords
 from cluster.node.core.peers.liveness import GroupLiveness, NodeLiveness
 from cluster.node.core.peers.pacing import Pacer
+from cluster.node.core.snapshot.retired_replay import RetiredReplay
 from cluster.node.core.snapshot.transfers import TransferConfig, Transfers
 from cluster.node.core.subsystems.replica_set import ReplicaStorage
 from cluster.raft.config import RaftConfig
@@ -58,7 +59,6 @@ from cluster.shard.reads.reader import ReaderDependencies
 from cluster.shard.reads.viewers import USUAL_CROWDS, WatchGroupLimits
 from cluster.shard.replica import ShardReplica
 from cluster.shard.request_tracker import TrackerDependencies
-from cluster.shard.retired_replay import RetiredReplay
 from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.storage import refused_heals
 from cluster.shard.storage.bundles import BundleStore

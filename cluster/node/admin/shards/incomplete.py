@@ -12,8 +12,8 @@ from typing import Final
 from cluster.ids import NodeId, ShardId
 from cluster.node.admin.context import Row, in_pieces
 from cluster.node.core.node_core import NodeCore
+from cluster.node.core.snapshot.missing import missing_from
 from cluster.shard.files.state import Files
-from cluster.shard.missing import missing_from
 from cluster.shard.placement.tolerance import Voters
 from cluster.shard.replica import ShardReplica
 

@@ -17,9 +17,9 @@ from typing import Final
 from cluster.errors import StorageDamaged
 from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.node.core.context import CoreContext
+from cluster.node.core.snapshot.missing import missing_from
 from cluster.shard.files.state import Files
 from cluster.shard.messages.files import FilesQuery, FilesReply
-from cluster.shard.missing import missing_from
 from cluster.shard.replica import ShardReplica
 
 ASK_AGAIN_MS: Final = 200.0

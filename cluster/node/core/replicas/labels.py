@@ -13,12 +13,12 @@ from msgspec.structs import replace
 from cluster.ids import SYSTEM_SHARD, LogIndex, Term
 from cluster.node.core.replicas.pending_splits import logged_split, unapplied_splits
 from cluster.node.core.replicas.registry import is_empty, is_faulty
+from cluster.node.core.snapshot.missing import missing_from
 from cluster.raft.lineage import Lineage
 from cluster.shard.faults.salvage import Salvage, Unsalvageable
 from cluster.shard.files.state import Files
 from cluster.shard.map.map import Shard
 from cluster.shard.messages.copies import Label
-from cluster.shard.missing import missing_from
 from cluster.shard.persistence.split_data import NO_HEIR, SplitChild
 from cluster.shard.recovery.sources import skips_terms
 from cluster.shard.recovery.surveys import NO_GAP, LoggedSplit

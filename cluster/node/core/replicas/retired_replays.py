@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from enum import Enum, auto
 
 from msgspec.structs import replace
 
@@ -17,24 +16,17 @@ from cluster.node.core.context import CoreContext
 from cluster.node.core.node_metadata import ReplicaRecord
 from cluster.node.core.replicas.labels import replayed
 from cluster.node.core.replicas.retired_store import CopyRelocator
+from cluster.node.core.snapshot.retired_history import ReplayStatus
+from cluster.node.core.snapshot.retired_replay import RetiredReplay
 from cluster.raft.messages import SnapshotMeta
 from cluster.shard.faults.salvage import ReadSalvage, Salvage
 from cluster.shard.map.map import Shard
 from cluster.shard.messages.copies import Label
-from cluster.shard.retired_replay import RetiredReplay
 
 OpenReplay = Callable[[Shard, ShardId, Salvage, SnapshotMeta], RetiredReplay]
 
 STALLS_MAX = 30
 """How many requests may find a replay without its code or disk space, before the copy serves only the rows that it has."""
-
-
-class ReplayStatus(Enum):
-    """The state of a copy's replay after a step."""
-
-    RUNNING = auto()
-    STALLED = auto()
-    ENDED = auto()
 
 
 @dataclass(slots=True)

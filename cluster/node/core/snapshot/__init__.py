@@ -5,5 +5,7 @@ sender.py           sends snapshots and history
 receiver.py         receives, resumes and installs snapshots
 history.py          fetches the history that a snapshot does not include
 retired_history.py  transfers the history that only a retired copy has
+retired_replay.py   applies the remaining committed entries of a retired copy
+missing.py          what a replica is missing: state, large files or history
 rate_limit.py       a token bucket and an adaptive retransmission timeout
 """

@@ -14,14 +14,16 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Protocol
 
 from msgspec.structs import replace
 
 from cluster.errors import InvalidName, StorageDamaged
 from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.node.core.context import CoreContext
-from cluster.node.core.replicas.retired_replays import ReplayStatus, RetiredReplays
 from cluster.node.core.snapshot.rate_limit import TokenBucket
+from cluster.raft.messages import SnapshotMeta
 from cluster.shard.messages.copies import Label, RetiredHistoryChunk, RetiredHistoryPull
 from cluster.shard.persistence.snapshot import MissingHistory, read_history
 from cluster.shard.recovery.surveys import NO_GAP
@@ -30,6 +32,22 @@ from cluster.shard.storage.history import HistoryStore
 
 IDLE_OFFERS = 3
 """The consecutive offers, about one per second, during which no rows may arrive before a replica asks a retired copy."""
+
+
+class ReplayStatus(Enum):
+    """The state of a copy's replay after a step."""
+
+    RUNNING = auto()
+    STALLED = auto()
+    ENDED = auto()
+
+
+class Replays(Protocol):
+    """The component that applies the remaining entries of retired copies."""
+
+    def step(self, place: ShardId, committed: SnapshotMeta, now_ms: float) -> ReplayStatus: ...
+
+    def forget_destroyed(self) -> None: ...
 
 
 @dataclass(slots=True)
@@ -61,7 +79,7 @@ class RetiredHistory:
         chunk_bytes: int,
         place_with: Callable[[Label], ShardId | None],
         history_of: Callable[[ShardId], HistoryStore],
-        replays: RetiredReplays,
+        replays: Replays,
     ) -> None:
         self._context = context
         self._bucket = bucket
