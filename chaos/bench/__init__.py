@@ -6,6 +6,7 @@ send.py       write throughput and latency, optionally compared with etcd
 peers/        the same counter and order workloads on Moot, workerd, Restate, etcd, Redis and NATS
 editors/      keystroke latency and CPU time of Yjs editors, compared with the y-websocket server
 rooms/        message rate, latency and CPU time of many small rooms over WebSockets, compared with workerd
+pauses/       the longest turn and the p99.9 latency as the data grows, compared with etcd
 http.py       the CPU cost of an HTTP POST, compared with the same message over gRPC
 failover.py   write unavailability when a leader is killed, paused or transferred, optionally compared with etcd
 flood.py      the throughput of other principals while one principal floods a node

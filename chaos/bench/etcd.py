@@ -195,9 +195,9 @@ def command_of(program: str, folder: Path, ports: Sequence[Sequence[int]], place
 
 
 class EtcdCluster:
-    """A local three-member etcd cluster. Entering starts it and waits until it is healthy; leaving kills it."""
+    """A local etcd cluster of `size` members. Entering starts it and waits until it is healthy; leaving kills it."""
 
-    def __init__(self, folder: Path, *, loaded: bool = True) -> None:
+    def __init__(self, folder: Path, *, loaded: bool = True, size: int = 3) -> None:
         """Prepare a cluster in the existing directory `folder`. Set `loaded` if `put` will be used, which requires h2load.
 
         Raises ToolMissing if a program is not installed.
@@ -206,6 +206,7 @@ class EtcdCluster:
         if loaded:
             h2load.require("h2load", "nghttp2-client")
         self._folder = folder
+        self._size = size
         self.members: list[Member] = []
         self._ports: list[tuple[int, ...]] = []
 
@@ -224,9 +225,9 @@ class EtcdCluster:
 
     def start(self) -> None:
         """Start all members, and wait until there is a leader and a put succeeds. If not, stop them and raise EtcdFailed."""
-        self._ports = choose_ports(3, 2)
+        self._ports = choose_ports(self._size, 2)
         try:
-            for place in range(3):
+            for place in range(self._size):
                 self.members.append(self._spawn(place))
             self._wait_healthy()
         except BaseException:

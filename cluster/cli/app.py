@@ -162,6 +162,7 @@ COMMANDS: Final[dict[str, LazyCommand | Group]] = {
             ".bench.transfer": "transfer",
             ".bench.rooms": "rooms",
             ".bench.editors": "editors",
+            ".bench.pauses": "pauses",
             ".bench.scale": "scale",
         },
     ),

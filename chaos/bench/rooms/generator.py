@@ -96,6 +96,12 @@ class LoadGenerator:
             redirects=change["redirects"],
         )
 
+    async def latencies_ms(self, rate: int, seconds: float) -> list[float]:
+        """Offer a rate, and return the latency of each message to each other member of its room."""
+        self._send("measure", rate=rate, lead_in_s=0, seconds=seconds)
+        _before, _after, samples = [await self._receive() for _ in range(3)]
+        return list(samples["latencies_ms"])
+
     async def _totals(self, pids: Sequence[int]) -> dict[str, Any]:
         totals = await self._receive()
         try:

@@ -17,7 +17,7 @@ from chaos.bench.peers.server import ServerFailed
 from chaos.bench.rooms.generator import LoadGenerator, Step, load_generator
 from chaos.bench.rooms.search import next_rate
 from chaos.bench.rooms.summary import Run, summarize
-from chaos.bench.rooms.systems import Server, System, balance_leaders, leaders_of
+from chaos.bench.rooms.systems import Server, System, leader_addresses, leaders_of
 from cluster.errors import ClusterError
 from cluster.node.watchdogs.open_files import raise_limit
 
@@ -77,11 +77,9 @@ async def bench_rooms(
 
 async def _addresses(servers: Sequence[Server], workload: Workload) -> list[str]:
     """Return the addresses to which the players connect in turn."""
-    if len(servers) == 1 or workload.round_robin:
+    if workload.round_robin:
         return [server.address for server in servers]
-    await balance_leaders(servers)
-    leaders = await leaders_of(workload.keys, servers)
-    return [leaders[key] or servers[0].address for key in workload.keys for _ in range(workload.members)]
+    return await leader_addresses(servers, workload.keys, workload.members)
 
 
 async def _settle(load: LoadGenerator, servers: Sequence[Server], workload: Workload, say: ProgressCallback) -> float:

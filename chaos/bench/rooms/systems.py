@@ -162,6 +162,15 @@ async def balance_leaders(nodes: Sequence[Server]) -> None:
     await until(balanced, "balanced leaders", COMMAND_TIMEOUT_S)
 
 
+async def leader_addresses(servers: Sequence[Server], keys: Sequence[str], members: int) -> list[str]:
+    """Balance the leaders, and return addresses that take each member to its room's leader if they are used in turn."""
+    if len(servers) == 1:
+        return [servers[0].address]
+    await balance_leaders(servers)
+    leaders = await leaders_of(keys, servers)
+    return [leaders[key] or servers[0].address for key in keys for _ in range(members)]
+
+
 async def leaders_of(keys: Sequence[str], nodes: Sequence[Server]) -> dict[str, str]:
     """Return the address of the Moot node that leads each room, or "" during an election. Raises ClusterError."""
     addresses = {node.name: node.address for node in nodes}

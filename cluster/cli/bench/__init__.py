@@ -5,5 +5,6 @@ peers.py     `moot bench peers`
 transfer.py  `moot bench transfer`
 rooms.py     `moot bench rooms`
 editors.py   `moot bench editors`
+pauses.py    `moot bench pauses`
 scale.py     `moot bench scale`
 """
