@@ -193,6 +193,7 @@ class Limits:
     leader_fault: LeaderFault | None
     crowds: WatchGroupLimits
     notice_after_ms: float
+    standby_delay_ms: float
     snapshot_bytes_per_second: int = CoreConfig().snapshot_bytes_per_second
     log_bytes_max: int = CompactionConfig().bytes_max
 
@@ -629,4 +630,5 @@ def draw_limits(streams: Streams, *, clients: int, leased: float) -> Limits:
         leader_fault=shape.choice(SEEN_BY_RAFT) if shape.random() < LEADER_FAULTS else None,
         crowds=WatchGroupLimits(1, 1, shape.choice((1, 1_000))) if shape.random() < SMALL_CROWDS else USUAL_CROWDS,
         notice_after_ms=shape.choice((0.0, 50.0, 50.0)),
+        standby_delay_ms=shape.choice((0.0, 10.0, 10.0, 10.0)),
     )

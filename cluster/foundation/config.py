@@ -415,6 +415,14 @@ class NodeConfig:
         unit="ms",
         default=100,
     )
+    standby_delay_ms: int = _setting(
+        Range(0, 50),
+        "How long a leader waits for its fastest followers to commit a write, before it sends the write to the others too. "
+        "Otherwise, those standby followers receive writes in batches, within 50 ms, which saves CPU time and fsyncs. With 0, "
+        "every follower receives each write immediately. An acknowledged write is on a majority of disks in either case.",
+        unit="ms",
+        default=10,
+    )
     fsync_mode: str = _setting(
         Choice(FSYNC_MODES),
         "The thread on which the node calls fsync. `inline` uses the main thread, which is best for fast disks. `thread` uses "

@@ -457,6 +457,10 @@ class Raft:
         return self._state.catch_up_index
 
     @property
+    def config(self) -> RaftConfig:
+        return self._state.config
+
+    @property
     def applied_index(self) -> LogIndex:
         return self._state.last_applied
 

@@ -157,7 +157,7 @@ def open_replica(
     applied = log.snapshot.index
     config = around.raft
     if shard.shard == SYSTEM_SHARD:  # every node waits for changes to the cluster metadata
-        config = replace(config, notice_after_ms=0.0)
+        config = replace(config, notice_after_ms=0.0, standby_delay_ms=0.0)
     raft = Raft(
         replica=replica,
         configuration=log.snapshot.configuration if applied else first,

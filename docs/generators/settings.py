@@ -80,6 +80,7 @@ GROUPS: Final[dict[str, tuple[str, ...]]] = {
         "election_timeout_ms",
         "lease_reads",
         "lease_drift_ms",
+        "standby_delay_ms",
         "apply_slice_ms",
         "runaway_cpu_ms",
         "runaway_memory_bytes",

@@ -124,6 +124,8 @@ def storm(seed: int, *, changes: bool = False) -> Cluster:
     if changes and chance.random() < 0.5:
         config = replace(config, lease_reads=True, lease_drift_ms=10)
         faults.pause = chance.choice([0.0, 0.2])
+    if chance.random() < 0.5:
+        config = replace(config, notice_after_ms=20.0, standby_delay_ms=5.0)
     cluster = Cluster(
         chance.choice([1, 2, 3, 3, 5]), learners=chance.choice([0, 0, 1]), seed=seed, config=config, faults=faults
     )

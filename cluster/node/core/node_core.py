@@ -186,7 +186,7 @@ class NodeCore:
             if self.context.traces.logged:
                 self.context.traces.stored(shard, replica.raft.term, replica.raft.persisted_index, self.node)
             if replica.resting:  # a sync creates work only for Raft
-                self._schedule.look_at_resting(replica)
+                self._schedule.look_at_resting(replica, now_ms)
             else:
                 self.replica_changed(replica, now_ms)
         return self._emit(now_ms)
@@ -217,6 +217,7 @@ class NodeCore:
         for done, shard in enumerate(waiting, 1):
             replica = self.replicas[shard]
             self._schedule.moved[shard] = None
+            applied_before = replica.applied
             self._turn.complete = len(self._turn.batch.operations)
             try:
                 replica.apply(now_ms, self._turn, lambda: context.clock() >= ends_ms, context.clock)
@@ -230,6 +231,7 @@ class NodeCore:
             began_ms = at_ms
             at_ms = context.clock()
             self.replica_set.placement.ran(shard, at_ms - began_ms)
+            self._schedule.applied(replica, replica.applied - applied_before, at_ms - began_ms, now_ms)
             self.replica_changed(replica, now_ms)
             if done < len(waiting) and at_ms >= ends_ms:
                 self._schedule.put_back(self._schedule.to_apply, waiting[done:])
@@ -275,7 +277,7 @@ class NodeCore:
         context, replica_set = self.context, self.replica_set
         at_rest = replica.at_rest and replica.id not in replica_set.lifecycle.absent
         if at_rest and replica.resting:
-            self._schedule.look_at_resting(replica)
+            self._schedule.look_at_resting(replica, now_ms)
             if self.archiver is not None:
                 with context.containment.node_wide:
                     self.archiver.look_at(replica, now_ms)
