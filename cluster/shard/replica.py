@@ -315,7 +315,7 @@ class ShardReplica:
 
     @property
     def at_rest(self) -> bool:
-        """Whether the replica is healthy and has no work outside of Raft."""
+        """Whether the replica is healthy and has no work outside of Raft, except for alarms."""
         stored = self.stored
         return (
             self.health is WELL

@@ -169,7 +169,7 @@ class RequestTracker:
 
     @property
     def at_rest(self) -> bool:
-        """Whether no operation or viewer is waiting, so that nothing happens until input arrives or is applied.
+        """Whether no operation or viewer is waiting, so that nothing happens until input, apply or an alarm.
 
         This is the fast path: it holds for most replicas after most events, and the node core then skips the checks below.
         """
@@ -178,7 +178,7 @@ class RequestTracker:
 
     @property
     def _proposes_nothing(self) -> bool:
-        """Whether this leader has nothing to propose other than incoming commands."""
+        """Whether this leader has nothing to propose other than incoming commands and alarms."""
         admission, leader_tasks = self._proposals.admission, self.leader_tasks
         return (
             (leader_tasks is None or leader_tasks.at_rest)
@@ -388,6 +388,8 @@ class RequestTracker:
                 self.due_ms <= time_ms or self._index_unread or self.deadline_ms <= now_ms or self._cold_storage_waits
             )
             something_due = something_due or self._has_turn or self._upgrades_wait
+        elif self.leader_tasks is not None and self.leader_tasks.alarms.may_be_due(time_ms):
+            something_due = self.due_ms <= time_ms
         if not self._arrived and not something_due:
             return
         arrived, self._arrived = self._arrived, NO_ITEMS
@@ -550,7 +552,8 @@ class RequestTracker:
         for name in cache.next_touched if cache.touched else ():
             if (live := cache.peek(*name)) is not None:
                 self._note(live, leader_tasks, turn)
-        jobs = [] if leader_tasks.at_rest else leader_tasks.take(now_ms, time_ms)
+        is_idle = leader_tasks.at_rest and not leader_tasks.alarms.may_be_due(time_ms)
+        jobs = [] if is_idle else leader_tasks.take(now_ms, time_ms)
         if self._reader.connections is not None:
             jobs += [Job(command, number) for command, number in self._reader.connections.take(now_ms, PREPARED_AT_ONCE)]
         if cache.touched:

@@ -72,7 +72,7 @@ class LeaderTasks:
 
     @property
     def at_rest(self) -> bool:
-        """Whether no document has pending work. It is read after every event, so it must be cheap."""
+        """Whether no document has pending work other than alarms. It is read after every event, so it must be cheap."""
         return len(self._held) == 1 and self.alarms.at_rest
 
     @property

@@ -50,7 +50,7 @@ class Replica:
     apply_waits: bool = False
     answers_wait: bool = False
     reads_await_confirmation: bool = False
-    incomplete: bool = False
+    has_stored_work: bool = False
     request_tracker: RequestTracker = RequestTracker()
     raft: Believer = Believer()
 
