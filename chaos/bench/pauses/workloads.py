@@ -22,13 +22,15 @@ from chaos.live.processes import WITHIN_S, LiveCluster
 from cluster.client.connection.channel import open_channel
 from cluster.client.credentials import Credentials
 from cluster.foundation.session.client_events import Settings
+from cluster.node.watchdogs.open_files import open_files
 from cluster.tools.local.examples import example
 from cluster.v1 import documents_pb2 as wire
 
 SHEET: Final = ("sheets", "large")
 FILLING_AT_ONCE: Final = 500
 """The number of concurrent creations, and of rows per message."""
-MEMBERS: Final = 4
+MEMBERS: Final = 2
+"""With four in each of 2,500 rooms, a node would need a higher open file limit than many containers have."""
 PATIENT: Final = Settings(operation_timeout_ms=120_000, reply_timeout_ms=30_000)
 
 Load = Callable[[int, float], Awaitable[list[float]]]
@@ -60,6 +62,8 @@ async def rows(live: LiveCluster, size: int) -> AsyncIterator[Load]:
 @asynccontextmanager
 async def rooms(live: LiveCluster, size: int) -> AsyncIterator[Load]:
     """The rooms of `moot bench rooms`, whose members connect to their room's leader."""
+    if size * MEMBERS >= (most := open_files().clients * len(live.nodes)):
+        raise RunFailed(f"the open file limit (ulimit -Hn) allows {most:,} connections, too few for {size:,} rooms")
     await live.deploy(systems.SPACE, systems.HERE / "room.py")
     keys = [f"r{number}" for number in range(size)]
     servers = [systems.Server(node.node_id, node.address, node.pid) for node in live.nodes]
@@ -117,7 +121,7 @@ async def offer(write: Write, size: int, rate: int, seconds: float) -> list[floa
             due_s = time.perf_counter()
             for _ in range(math.ceil(rate * seconds)):
                 due_s += chance.expovariate(rate)
-                while (early_s := due_s - time.perf_counter()) > 0:
+                while (early_s := due_s - time.perf_counter()) > 0:  # noqa: ASYNC110 - timers can fire early
                     await asyncio.sleep(max(early_s, 0.001))  # uvloop would spin on a shorter delay
                 writes.create_task(timed(chance.randrange(size), due_s))
     except ExceptionGroup as errors:

@@ -35,7 +35,7 @@ def pauses(
     """Measure a node's longest turn and the p99.9 latency under steady writes.
 
     `documents` writes to many small documents, and `etcd` to as many keys of etcd. `rows` edits one large table, and also
-    reports the time to load it. `rooms` runs rooms of four WebSockets, and needs Node.js. With --json, the ten longest turns
+    reports the time to load it. `rooms` runs rooms of two WebSockets, and needs Node.js. With --json, the ten longest turns
     are listed with their stacks.
 
     Exit codes: 0 success. 1 a server or a write failed. 2 invalid usage, or a program is missing.

@@ -55,6 +55,6 @@ def test_every_workload_runs_on_real_servers(tmp_path: Path) -> None:
         "documents": (10, True, False),
         "etcd": (10, False, False),
         "rows": (10, True, True),
-        "rooms": (30, True, False),
+        "rooms": (10, True, False),
     }
     assert list(tmp_path.iterdir()) == []
