@@ -6,6 +6,7 @@
 - State machine safety: only one entry is committed at each index.
 - Durability: a node sends a vote or an acknowledgement, or commits an entry, only after the data is durable on the relevant
   disks, and does not lose it later. An acknowledgement from before a disk was wiped still counts.
+- Leases: no leader is elected while an earlier leader has a lease.
 - Time: the timestamps of a shard's entries never decrease.
 - Commitment: a leader counts replicas only to commit entries of its own term (section 5.4.2).
 - Configurations: quorums come from the configuration in force, successive configurations overlap (`configurations`), and a
@@ -69,7 +70,7 @@ class Consensus(Checker):
         self._before: dict[tuple[int, int, int], Term] = {}
         self._acked: dict[tuple[ShardId, ReplicaId], tuple[Term, LogIndex]] = {}
         self._acked_by: dict[tuple[ShardId, NodeId], tuple[Term, LogIndex]] = {}
-        self._seen: dict[tuple[ShardId, ReplicaId], tuple[int, Term, LogIndex, LogIndex]] = {}
+        self._seen: dict[tuple[ShardId, ReplicaId], tuple[int, Term, LogIndex, LogIndex, LogIndex]] = {}
 
     # -- disk writes -------------------------------------------------------------------------------------------------
 
@@ -117,16 +118,8 @@ class Consensus(Checker):
                 "election safety",
                 f"replica {voter} of shard {shard} voted twice in term {term}: for {first}, then for {candidate}",
             )
-        key = keys.shard_meta(shard, keys.SHARD_HARD_STATE)
-        if (Family.META, key) in node.disk.rotten:
-            return
-        stored = node.disk.durable(Family.META, key)
-        state = (
-            _decode_hard_state(keys.unseal(Family.META, key, stored))
-            if stored is not None
-            else HardState(Term(0), ReplicaId(0))
-        )
-        if state.term < term or (state.term == term and state.vote != candidate):
+        state = _durable_hard_state(node, shard)
+        if state is not None and (state.term < term or (state.term == term and state.vote != candidate)):
             raise Violation(
                 "durability", f"{node.name} sent its vote for term {term} of shard {shard} before it was durable ({state})"
             )
@@ -144,6 +137,8 @@ class Consensus(Checker):
             return  # the sync persisted the entry, but also its truncation by a later leader
         if not held:
             raise Violation("durability", f"{node.name} acknowledged entry {index} of shard {shard} before it was durable")
+        if (state := _durable_hard_state(node, shard)) is not None and state.term < reply.term:
+            raise Violation("durability", f"{node.name} acknowledged entries of shard {shard} before their term was durable")
         told = (reply.term, index)
         self._acked[(shard, replica.replica)] = max(self._acked.get((shard, replica.replica), told), told)
         self._acked_by[(shard, node.name)] = max(self._acked_by.get((shard, node.name), told), told)
@@ -171,10 +166,6 @@ class Consensus(Checker):
     def booted(self, node: SimulatedNode) -> None:
         for shard, replica in node.core.replicas.items():
             self._seen.pop((shard, replica.replica), None)
-            raft = replica.raft
-            told = self._votes.get((shard, raft.replica, raft.term))
-            if told is not None and told != raft.vote and not node.wiped:
-                raise Violation("durability", f"{node.name} lost its vote for {told} in term {raft.term} of shard {shard}")
             self._remembers(node, shard, replica)
 
     def stepped(self, node: SimulatedNode) -> None:
@@ -183,7 +174,7 @@ class Consensus(Checker):
         for shard, replica in node.core.replicas.items():
             state = replica.raft._state
             leads = state.role is LEADER
-            now = (leads, state.term, state.commit_index, state.log.last_index)
+            now = (leads, state.term, state.commit_index, state.log.last_index, state.log.persisted)
             before = self._seen.get((shard, replica.replica))
             if now == before:
                 continue
@@ -191,6 +182,7 @@ class Consensus(Checker):
             self._seen[(shard, replica.replica)] = now
             self._configured(node, shard, replica)
             self._remembers(node, shard, replica)
+            self._persisted(node, shard, replica)
             counted = leads and before is not None and before[:2] == (True, raft.term) and raft.commit_index > before[2]
             if counted and raft.term_of(raft.commit_index) != raft.term:
                 raise Violation(
@@ -207,15 +199,28 @@ class Consensus(Checker):
                 self._leads(node, shard, replica)
 
     def _remembers(self, node: SimulatedNode, shard: ShardId, replica: ShardReplica) -> None:
-        """Check that the entries acknowledged in the current term are still in the log."""
+        """Check that a replica still has its vote of the current term, and the entries that it has acknowledged in it."""
         term, index = self._acked.get((shard, replica.replica), (Term(0), LogIndex(0)))
         raft = replica.raft
+        told = self._votes.get((shard, raft.replica, raft.term))
+        if told is not None and told != raft.vote and not node.wiped:
+            raise Violation("durability", f"{node.name} lost its vote for {told} in term {raft.term} of shard {shard}")
         if raft.term == term and raft.last_index < index and not node.wiped:
             raise Violation(
                 "durability",
                 f"{node.name} acknowledged entry {index} of shard {shard} in term {term}, "
                 f"but its log ends at {raft.last_index}",
             )
+
+    def _persisted(self, node: SimulatedNode, shard: ShardId, replica: ShardReplica) -> None:
+        """Check that a replica does not count an entry as durable while its disk still has the one that it replaced."""
+        log = replica.raft._state.log
+        key = keys.log_entry(shard, log.persisted)
+        if not log.snapshot.index < log.persisted <= log.last_index or (Family.LOG, key) in node.disk.rotten:
+            return
+        stored = node.disk.durable(Family.LOG, key)
+        if stored is not None and _term_in(stored) != log.term_of(log.persisted):
+            raise Violation("durability", f"{node.name} counts entry {log.persisted} of shard {shard} as durable too early")
 
     def _configured(self, node: SimulatedNode, shard: ShardId, replica: ShardReplica) -> None:
         """Check that a snapshot has the configuration that was in force at its entry.
@@ -323,6 +328,15 @@ class Consensus(Checker):
         acked_in, acked = self._acked_by.get((shard, node.name), (Term(0), LogIndex(0)))
         return node.wiped and acked_in == term and acked >= index
 
+    def _no_earlier_lease(self, leader: SimulatedNode, shard: ShardId, term: Term) -> None:
+        for node in self.world.running():
+            replica = node.core.replicas.get(shard)
+            # A stopped node has an outdated reading of its clock, and must read it again before it responds.
+            if replica and replica.raft.term < term and node._stopped_ms is None and replica.raft.lease_holds(node.clock_ms):
+                raise Violation(
+                    "leases", f"{leader.name} leads shard {shard} in term {term}, but {node.name} still has a lease"
+                )
+
     def _leads(self, node: SimulatedNode, shard: ShardId, replica: ShardReplica) -> None:
         raft = replica.raft
         first = self._leaders.setdefault((shard, raft.term), raft.replica)
@@ -331,6 +345,7 @@ class Consensus(Checker):
                 "election safety",
                 f"election safety: replicas {first} and {raft.replica} of shard {shard} both lead term {raft.term}",
             )
+        self._no_earlier_lease(node, shard, raft.term)
         self.world.elected(node, shard, raft.term)
         start = raft.last_index
         while start > raft.snapshot.index and raft.term_of(start) == raft.term:
@@ -351,6 +366,15 @@ class Consensus(Checker):
                     f"leader completeness: {node.name} leads shard {shard} in term {raft.term} "
                     f"without the committed entry {index}",
                 )
+
+
+def _durable_hard_state(node: SimulatedNode, shard: ShardId) -> HardState | None:
+    """The term and vote that would survive a power loss. None if they are corrupt."""
+    key = keys.shard_meta(shard, keys.SHARD_HARD_STATE)
+    if (Family.META, key) in node.disk.rotten:
+        return None
+    stored = node.disk.durable(Family.META, key)
+    return HardState(Term(0), ReplicaId(0)) if stored is None else _decode_hard_state(keys.unseal(Family.META, key, stored))
 
 
 def _holds(nodes: list[NodeId], counted: Configuration) -> bool:

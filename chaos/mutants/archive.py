@@ -7,7 +7,10 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import focused, only
+from chaos.mutants.reach import (
+    focused,
+    only,
+)
 from chaos.sim.scenario import Scenario
 from cluster.node.core.archiving import logs
 from cluster.node.core.archiving.archiver import Archiver

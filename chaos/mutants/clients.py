@@ -7,7 +7,10 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import focused, only
+from chaos.mutants.reach import (
+    focused,
+    only,
+)
 from chaos.plans import faults
 from chaos.runaways.cells import Cell
 from chaos.sim.guests import has_guests

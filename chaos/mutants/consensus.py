@@ -5,7 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import STORMS
+from chaos.mutants.reach import (
+    CONFLICTS,
+    OUTAGES,
+    STORMS,
+)
 from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.node.core.node_core import NodeCore
 from cluster.raft import core, follower, quorum, replication
@@ -53,7 +57,7 @@ def frames_leave_with_the_write(patch: Patch) -> None:
     patch.set(ReadyBuilder, "send_after_sync", send)
 
 
-@mutant("one finished sync counts for everything written since it began")
+@mutant("one finished sync counts for everything written since it began", CONFLICTS)
 def sync_counts_for_later_writes(patch: Patch) -> None:
     def persisted(core: NodeCore, write: int, now_ms: float) -> Any:
         return original(core, core.written, now_ms)
@@ -61,7 +65,7 @@ def sync_counts_for_later_writes(patch: Patch) -> None:
     original = patch.set(NodeCore, "persisted", persisted)
 
 
-@mutant("the acknowledgement of an installed snapshot does not wait for the disk (trap 5)")
+@mutant("the acknowledgement of an installed snapshot does not wait for the disk (trap 5)", OUTAGES)
 def snapshot_acked_before_sync(patch: Patch) -> None:
     def on_installed(state: State, event: Any, now_ms: float) -> None:
         follower.on_snapshot_installed(state, event, now_ms)
@@ -71,7 +75,7 @@ def snapshot_acked_before_sync(patch: Patch) -> None:
     patch.handler(core.EVENTS, follower.on_snapshot_installed, on_installed)
 
 
-@mutant("the log counts truncated entries as durable (trap 6)", STORMS)
+@mutant("the log counts truncated entries as durable (trap 6)", CONFLICTS)
 def truncation_keeps_persisted(patch: Patch) -> None:
     def truncate(log: Log, index: LogIndex) -> None:
         persisted = log.persisted
@@ -81,7 +85,7 @@ def truncation_keeps_persisted(patch: Patch) -> None:
     original = patch.set(Log, "truncate_from", truncate)
 
 
-@mutant("the completion of a write counts for the entries that have replaced the written ones (trap 6)", STORMS)
+@mutant("the completion of a write counts for the entries that have replaced the written ones (trap 6)", CONFLICTS)
 def completion_of_a_replaced_write_counts(patch: Patch) -> None:
     def truncate(state: State, index: LogIndex) -> None:
         writes = list(state.writes)
@@ -113,12 +117,12 @@ def _agreed(state: State, own: LogIndex) -> LogIndex:
     )
 
 
-@mutant("the leader counts itself before its own disk has the entry (trap 7)")
+@mutant("the leader counts itself before its own disk has the entry (trap 7)", CONFLICTS)
 def leader_counts_unsynced_self(patch: Patch) -> None:
     _commit(patch, lambda state: _agreed(state, state.log.last_index))
 
 
-@mutant("an entry of an earlier term is committed by counting (paper figure 8, trap 24)", checker="commitment")
+@mutant("an entry of an earlier term is committed by counting (paper figure 8, trap 24)", STORMS, checker="commitment")
 def old_term_committed_by_count(patch: Patch) -> None:
     _commit(patch, lambda state: _agreed(state, state.log.persisted), old_terms=True)
 
@@ -143,7 +147,7 @@ def append_truncates_what_follows(patch: Patch) -> None:
     patch.handler(core.MESSAGES, follower.on_append, on_append)
 
 
-@mutant("entries that the leader contradicts stay in the log (paper 5.3)", STORMS, checker="log matching")
+@mutant("entries that the leader contradicts stay in the log (paper 5.3)", CONFLICTS, checker="log matching")
 def contradicted_entries_kept(patch: Patch) -> None:
     patch.set(Log, "first_conflict", lambda log, run: None)
 
@@ -172,7 +176,7 @@ def unanswered_append_never_repeated(patch: Patch) -> None:
     patch.set(replication, "_ask_again", lambda state, peer, progress, now_ms: None)
 
 
-@mutant("a follower that was offered a snapshot must acknowledge exactly its index (trap 31)")
+@mutant("a follower that was offered a snapshot must acknowledge exactly its index (trap 31)", OUTAGES)
 def snapshot_must_be_the_one_offered(patch: Patch) -> None:
     def accepted(state: State, progress: Progress, reply: AppendEntriesReply, now_ms: float) -> None:
         if progress.state is ProgressState.SNAPSHOT and reply.index != progress.pending_snapshot:
@@ -182,7 +186,7 @@ def snapshot_must_be_the_one_offered(patch: Patch) -> None:
     original = patch.set(replication, "_accepted", accepted)
 
 
-@mutant("a leader counts the entries that it has sent to a follower as acknowledged")
+@mutant("a leader counts the entries that it has sent to a follower as acknowledged", CONFLICTS)
 def sent_entries_count_as_matched(patch: Patch) -> None:
     def accepted(progress: Progress, index: LogIndex) -> bool:
         return bool(original(progress, max([index, *[last for last, _ in progress.inflight]])))

@@ -9,7 +9,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import episode, focused
+from chaos.mutants.reach import (
+    episode,
+    focused,
+)
 from cluster.errors import ApplyHalted
 from cluster.ids import LogIndex, NodeId
 from cluster.node.core.archiving.archiver import Archiver

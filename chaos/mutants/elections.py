@@ -7,10 +7,16 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import STORMS, has_many_reads, only
+from chaos.mutants.reach import (
+    CONFLICTS,
+    STORMS,
+    only,
+)
 from chaos.plans import faults
 from chaos.sim.days import MembershipScenario
 from chaos.sim.faulty_leader import LeaderFault
+from chaos.sim.scenario import Scenario
+from cluster.foundation.session.operations import Kind
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.node.core.heartbeats import Heartbeats
 from cluster.node.core.outbox import Outbox
@@ -25,7 +31,19 @@ from cluster.shard.storage.log import ShardLog
 
 MUTANTS, mutant = collector()
 
-DEPLOYMENTS = only("ledger", story=MembershipScenario.DEPLOY)
+
+def _has_rivals(scenario: Scenario) -> bool:
+    """Whether clients read continuously while a deposed leader receives only heartbeats."""
+    lags = [fault for fault in scenario.faults if isinstance(fault, faults.LeaderCut) and fault.lag_ms and fault.rate < 1.0]
+    return len(lags) > 1 and sum(work.kind is Kind.READ for work in scenario.work) >= 150
+
+
+def _logs_differ(scenario: Scenario) -> bool:
+    """Whether the leader dies at a moment when only one follower can win the election."""
+    return scenario.story is not None and scenario.story.which % 2 == 1
+
+
+DEPLOYMENTS = only("ledger", story=MembershipScenario.DEPLOY, where=_logs_differ, shards=1)
 
 # votes
 
@@ -46,7 +64,7 @@ def term_and_vote_in_memory_only(patch: Patch) -> None:
     patch.set(ShardLog, "_set_hard_state", set_hard_state)
 
 
-@mutant("a replica that steps down within a term forgets its vote in that term (trap 3)", STORMS)
+@mutant("a replica that steps down within a term forgets its vote in that term (trap 3)", CONFLICTS)
 def vote_cleared_on_stepping_down(patch: Patch) -> None:
     def become_follower(state: State, term: Term, leader: ReplicaId | None, now_ms: float) -> None:
         steps_down = term == state.term and state.role is not Role.FOLLOWER
@@ -79,7 +97,7 @@ def vote_counted_that_nobody_gave(patch: Patch) -> None:
     original = patch.set(roles, "become_candidate", become_candidate)
 
 
-@mutant("a rejection is counted as a vote (trap 22)")
+@mutant("a rejection is counted as a vote (trap 22)", STORMS)
 def refusal_counted_as_vote(patch: Patch) -> None:
     def on_vote(state: State, sender: ReplicaId, reply: RequestVoteReply, now_ms: float) -> None:
         election.on_candidate_vote(state, sender, msgspec.structs.replace(reply, granted=True), now_ms)
@@ -127,7 +145,7 @@ def pre_vote_granted_in_own_term(patch: Patch) -> None:
     patch.set(election, "_answer_pre_vote", answer)
 
 
-@mutant("a candidate whose votes were split does not try again")
+@mutant("a candidate whose votes were split does not try again", STORMS)
 def candidate_tries_once(patch: Patch) -> None:
     patch.handler(core.EVENTS, election.on_candidate_deadline, lambda state, event, now_ms: roles.arm_election(state, now_ms))
 
@@ -180,14 +198,14 @@ def leader_with_hung_disk_goes_on(patch: Patch) -> None:
     patch.set(Outbox, "waits_since_ms", lambda outbox, now_ms: now_ms)
 
 
-@mutant("a node's heartbeats still list groups that it no longer leads (trap 53)")
+@mutant("a node's heartbeats still list groups that it no longer leads (trap 53)", only(leader_fault=LeaderFault.DEAF))
 def lost_leadership_still_listed(patch: Patch) -> None:
     patch.set(liveness.NodeLiveness, "delist", lambda known, shard: None)
 
 
 @mutant(
     "an acknowledged heartbeat counts even for groups in which the peer has a higher term",
-    only("ledger", faults=[faults.LeaderCut], where=has_many_reads),
+    only("ledger", faults=[faults.LeaderCut], where=_has_rivals),
 )
 def exception_of_a_higher_term_ignored(patch: Patch) -> None:
     def acked_sent_ms(known: liveness.NodeLiveness, node: NodeId, shard: ShardId, term: Term) -> float:
@@ -204,7 +222,9 @@ def exception_of_a_higher_term_ignored(patch: Patch) -> None:
     original = patch.set(liveness.NodeLiveness, "acked_sent_ms", acked_sent_ms)
 
 
-@mutant("evidence that the leader is gone is ignored, and no follower starts an election")
+@mutant(
+    "evidence that the leader is gone is ignored, and no follower starts an election", only(leader_fault=LeaderFault.FROZEN)
+)
 def lost_leader_never_replaced(patch: Patch) -> None:
     def on_deadline(state: State, event: Any, now_ms: float) -> None:
         if state.leader is not None:

@@ -8,7 +8,10 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import ALL, only
+from chaos.mutants.reach import (
+    ALL,
+    only,
+)
 from chaos.sim.endings import has_endings
 from chaos.sim.local_time import has_local_time
 from cluster.documents.handlers.alarms import PendingHandlers

@@ -9,7 +9,9 @@ from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.privacy import rights_assumed_on_resume
-from chaos.mutants.reach import Reach
+from chaos.mutants.reach import (
+    Reach,
+)
 from chaos.mutants.reads import hidden_fields_shown, viewers_share_a_view
 from chaos.sim.batch import PRIVACY, Suite
 from chaos.sim.scenario import Scenario

@@ -5,7 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import only
+from chaos.mutants.reach import (
+    only,
+)
 from chaos.plans import faults
 from chaos.sim.scenario import deafens
 from cluster.ids import NodeId
@@ -19,7 +21,7 @@ MUTANTS, mutant = collector()
 
 @mutant(
     "leases and CheckQuorum count from a heartbeat's response, not from when the heartbeat was sent (trap 37)",
-    only("ledger", faults=[faults.LeaderSlow, faults.LeaderCut]),
+    only(faults=[faults.LeaderSlow, faults.LeaderCut]),
 )
 def lease_counts_from_receipt(patch: Patch) -> None:
     def on_reply(known: NodeLiveness, node: NodeId, reply: Any, now_ms: float) -> float | None:
@@ -35,7 +37,8 @@ def lease_counts_from_receipt(patch: Patch) -> None:
 
 @mutant(
     "a lease stays valid during a leadership transfer (trap 38)",
-    only("ledger", "errands", faults=[faults.LeaderCut], where=lambda scenario: any(map(deafens, scenario.faults))),
+    only("errands", faults=[faults.LeaderCut], where=lambda scenario: any(map(deafens, scenario.faults))),
+    checker="leases",
 )
 def lease_kept_while_handing_over(patch: Patch) -> None:
     def holds(state: State, now_ms: float) -> bool:

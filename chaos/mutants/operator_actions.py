@@ -8,7 +8,9 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import only
+from chaos.mutants.reach import (
+    only,
+)
 from chaos.plans import faults
 from chaos.sim.purges import has_purges
 from cluster.documents.runtime import Outcome

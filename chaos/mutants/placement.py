@@ -6,7 +6,11 @@ from copy import copy
 from dataclasses import replace
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import Reach, episode, only
+from chaos.mutants.reach import (
+    Reach,
+    episode,
+    only,
+)
 from chaos.plans import faults
 from chaos.plans.large import Member
 from chaos.sim.batch import LARGE, Suite

@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
+import random
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, fields, replace
 from functools import lru_cache
 from itertools import count, islice
 from typing import Any, Final
 
-from chaos.plans.faults import LeaderCut, Unruly
+from chaos.plans.faults import Fault
 from chaos.sim.batch import FOCUSED, ROUTINES, SCRIPTED, Suite
 from chaos.sim.days import MembershipScenario, draw_story
-from chaos.sim.focused.draw import FEATURES
+from chaos.sim.focused.draw import FEATURES, draw_steady
+from chaos.sim.focused.tracks import depositions, outages, unruly_network
 from chaos.sim.randomness import Streams
 from chaos.sim.scenario import Scenario, draw
-from cluster.foundation.session.operations import Kind
 from cluster.node.core.snapshot.sender import CHUNK_BYTES
 
 Condition = Callable[[Scenario], bool]
@@ -68,6 +69,17 @@ def focused(*subjects: str, where: Condition = _always) -> Reach:
 
     suite = FOCUSED if FEATURES.keys() & subjects else Suite(without_feature, "", ())
     return Reach(", ".join(("focused", *subjects)), suite, admits)
+
+
+def steady(*tracks: Callable[[Scenario, random.Random], Iterator[Fault]], **limits: Any) -> Reach:
+    """Three nodes under steady writes and these fault tracks. limits: values that replace the seed's own in `Limits`."""
+
+    def with_tracks(seed: int) -> Scenario:
+        plain = draw_steady(seed)
+        drawn = [fault for track in tracks for fault in track(plain, Streams(seed).named(track.__name__))]
+        return replace(plain, limits=replace(plain.limits, **(_PLAIN | limits)), faults=tuple(drawn))
+
+    return Reach(", ".join(("steady writes", *[track.__name__ for track in tracks])), Suite(with_tracks, "", ()))
 
 
 def only(
@@ -126,10 +138,8 @@ FAULTS: Final = only("ledger", faults=ALL)
 """The default: all faults of a seed, under its simplest workload."""
 
 
-def has_many_reads(scenario: Scenario) -> bool:
-    """Whether clients read continuously. A deposed leader serves stale reads only for a moment."""
-    return sum(work.kind is Kind.READ for work in scenario.work) >= 150
-
-
-STORMS: Final = only("ledger", faults=[LeaderCut, Unruly], where=lambda scenario: len(scenario.faults) >= 5)
-"""Leaders that change constantly, while delayed messages still arrive."""
+OUTAGES: Final = steady(outages)
+CONFLICTS: Final = steady(depositions, every_entries=10_000, client_window=16, sync_ms=40.0)
+"""Logs that contradict each other while writes are in flight, and that no snapshot replaces."""
+STORMS: Final = steady(depositions, unruly_network, every_entries=10_000, client_window=16, append_bytes_max=1)
+"""Conflicting logs that are repaired one entry at a time, while messages of earlier terms still arrive."""

@@ -8,7 +8,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import only
+from chaos.mutants.reach import (
+    only,
+)
 from cluster.documents.state import record_redaction
 from cluster.documents.views.evaluator import Evaluator
 from cluster.foundation.session.operations import Consistency, Kind, Operation, Reply

@@ -6,7 +6,11 @@ from dataclasses import replace
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import Reach, focused, only
+from chaos.mutants.reach import (
+    Reach,
+    focused,
+    only,
+)
 from chaos.plans import faults
 from chaos.plans.aimed import AimedPlan
 from chaos.sim.batch import Suite

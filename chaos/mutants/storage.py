@@ -7,9 +7,14 @@ from typing import Any
 from zlib import crc32
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import Reach, only
+from chaos.mutants.reach import (
+    CONFLICTS,
+    OUTAGES,
+    Condition,
+    Reach,
+    only,
+)
 from chaos.plans import faults
-from chaos.sim.scenario import Scenario
 from cluster.documents.runtime import Program
 from cluster.errors import StorageDamaged, StorageError, StorageFull
 from cluster.foundation.session.failures import failure_of
@@ -35,16 +40,17 @@ from cluster.simulate import driver
 MUTANTS, mutant = collector()
 
 
+def _hits(family: Family) -> Condition:
+    kinds = (faults.BitFlip, faults.ReadsFail)
+    return lambda scenario: any(isinstance(fault, kinds) and fault.family is family for fault in scenario.faults)
+
+
 def _damaged(family: Family, **limits: Any) -> Reach:
     """The seeds that corrupt values of this family, and restart their node."""
-
-    def is_hit(scenario: Scenario) -> bool:
-        return any(isinstance(fault, faults.BitFlip) and fault.family is family for fault in scenario.faults)
-
-    return only("ledger", faults=[faults.BitFlip, faults.Crash], where=is_hit, **limits)
+    return only("ledger", faults=[faults.BitFlip, faults.Crash], where=_hits(family), **limits)
 
 
-DAMAGED_LOGS = _damaged(Family.LOG, tail_bytes_max=0)
+DAMAGED_LOGS = _damaged(Family.LOG, tail_bytes_max=0, checkpoints=False)
 DAMAGED_RECORDS = _damaged(Family.RECORDS, cache_bytes_max=1)
 FULL_DISKS = only("ledger", faults=[faults.NoRoom])
 
@@ -60,7 +66,7 @@ def lone_node_answers_before_its_sync(patch: Patch) -> None:
     original = patch.set(driver, "run_alone", run)
 
 
-@mutant("entries are written to disk before their term (trap 4)")
+@mutant("entries are written to disk before their term (trap 4)", CONFLICTS)
 def entries_written_before_their_term(patch: Patch) -> None:
     late: dict[int, HardState] = {}
 
@@ -75,7 +81,7 @@ def entries_written_before_their_term(patch: Patch) -> None:
     original = patch.set(ShardLog, "persist", persist)
 
 
-@mutant("when a snapshot resets the log, the old entries stay on disk")
+@mutant("when a snapshot resets the log, the old entries stay on disk", OUTAGES)
 def reset_leaves_old_entries(patch: Patch) -> None:
     def drop(log: ShardLog, batch: Batch) -> None:
         original(log, Batch())
@@ -133,7 +139,10 @@ def first_entry_dropped(patch: Patch) -> None:
     patch.set(Inbox, "_has_room", lambda inbox, replica, message: False)
 
 
-@mutant("a node does not notice that its disk is full, and accepts writes", FULL_DISKS)
+@mutant(
+    "a node does not notice that its disk is full, and accepts writes",
+    only("ledger", faults=[faults.NoRoom], where=lambda scenario: len(scenario.faults) == scenario.nodes),
+)
 def full_disk_unnoticed(patch: Patch) -> None:
     patch.set(Routes, "_refuse_commands", lambda routes, stream, operations, full: operations)
     patch.set(DiskPressure, "set_room", lambda disk, no_room, now_ms: None)
@@ -193,7 +202,7 @@ def _sealed_entry(log: ShardLog, key: bytes, body: bytes) -> bytes:
     return checksum.to_bytes(keys.CHECKSUM_BYTES, "big") + body
 
 
-@mutant("a corrupt entry is skipped, and the next one takes its index", DAMAGED_LOGS, checker="state machine safety")
+@mutant("a corrupt entry is skipped, and the next one takes its index", DAMAGED_LOGS)
 def rotten_entry_skipped(patch: Patch) -> None:
     def entries(log: ShardLog, first: LogIndex, last: LogIndex) -> Iterator[tuple[LogIndex, Term, bytes]]:
         at = first
@@ -225,7 +234,10 @@ def rotten_record_taken_for_none(patch: Patch) -> None:
     original = patch.set(CheckpointStore, "get", get)
 
 
-@mutant("a failed read is treated as a missing checkpoint", only("ledger", faults=[faults.ReadsFail], cache_bytes_max=1))
+@mutant(
+    "a failed read is treated as a missing checkpoint",
+    only("ledger", faults=[faults.ReadsFail], where=_hits(Family.RECORDS), cache_bytes_max=1),
+)
 def read_error_taken_for_no_record(patch: Patch) -> None:
     def get(store: CheckpointStore, generation: int, document: DocumentId) -> bytes | None:
         try:

@@ -101,6 +101,12 @@ def draw_focused(seed: int) -> Scenario:
     return replace(scenario, faults=tuple(sorted(drawn, key=lambda fault: fault.start_ms)), focus=Focus(tuple(subjects)))
 
 
+def draw_steady(seed: int) -> Scenario:
+    """Draw only what all focused scenarios have in common: a small cluster under steady writes. It has no branches."""
+    streams = Streams(seed)
+    return Scenario(seed, _limits(streams), CLIENTS, (), tuple(_steady_writes(streams.named("focus"))), sites=False)
+
+
 def _limits(streams: Streams) -> Limits:
     """Three nodes with one data shard, whose log is so short that a brief outage requires a snapshot."""
     pick = streams.named("focus/limits").choice

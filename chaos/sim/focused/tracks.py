@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterator
+from itertools import permutations
 from typing import Final
 
 from chaos.plans import faults
@@ -59,6 +60,18 @@ def starvation(scenario: Scenario, source: random.Random) -> Iterator[Fault]:
             yield faults.Starve(*span, name, kind)
 
 
+def depositions(scenario: Scenario, source: random.Random) -> Iterator[Fault]:
+    """Partition each leader until it is replaced. With a slow clock, it keeps appending entries that will be overwritten."""
+    for span in spans(source, 600.0, source.choice((30.0, 200.0))):
+        yield faults.LeaderCut(*span, 1, source.choice((1.0, 0.2, 0.2)))
+
+
+def unruly_network(scenario: Scenario, source: random.Random) -> Iterator[Fault]:
+    """Lose, duplicate and delay frames on all links, so that responses arrive in later terms."""
+    links = tuple(permutations(node_names(scenario.nodes), 2))
+    yield faults.Unruly(100.0, SAFETY_MS, links, source.choice((0.02, 0.3)), 0.3, 0.3, source.choice((300.0, 900.0)), False)
+
+
 def client_breaks(scenario: Scenario, source: random.Random) -> Iterator[Fault]:
     """Break the streams of clients."""
     for start, _ in spans(source, source.choice((150.0, 500.0))):
@@ -72,5 +85,12 @@ def ordinary_faults(scenario: Scenario, source: random.Random) -> Iterator[Fault
         yield from generate(source, node_names(scenario.nodes), scenario.clients)
 
 
-TRACKS: Final = {outages: 0.55, starvation: 0.5, client_breaks: 0.5, ordinary_faults: 0.3}
+TRACKS: Final = {
+    outages: 0.55,
+    starvation: 0.5,
+    client_breaks: 0.5,
+    ordinary_faults: 0.3,
+    depositions: 0.1,
+    unruly_network: 0.05,
+}
 """The share of seeds that have each track."""

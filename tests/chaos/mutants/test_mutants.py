@@ -26,7 +26,7 @@ from tests.seeds import first_seed, share
 FIRST = first_seed()
 """`make fuzz` varies it, which shows that the bugs are not found only by hand-picked seeds."""
 
-QUICK = ("append_acked_before_sync", "vote_told_before_sync", "leader_commits_alone", "old_term_committed_by_count")
+QUICK = ("append_acked_before_sync", "vote_told_before_sync", "leader_commits_alone", "quorum_one_short")
 """Mutants that nearly every seed detects. They share one run without a mutant."""
 
 
