@@ -7,10 +7,7 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import (
-    focused,
-    only,
-)
+from chaos.mutants.reach import focused, only
 from chaos.sim.scenario import Scenario
 from cluster.node.core.archiving import logs
 from cluster.node.core.archiving.archiver import Archiver
@@ -26,11 +23,19 @@ from cluster.shard.model.cluster_metadata import NOTHING_HELD
 MUTANTS, mutant = collector()
 
 
+def _has_a_small_backlog(scenario: Scenario) -> bool:
+    return scenario.archive is not None and scenario.archive.config.backlog_bytes <= 500
+
+
 def _has_cold_documents(scenario: Scenario) -> bool:
     return scenario.archive is not None and scenario.archive.config.cold_after_ms > 0
 
 
-@mutant("a base still counts as sufficient although the archive has a gap after it", focused("archive"), checker="archive")
+@mutant(
+    "a base still counts as sufficient although the archive has a gap after it",
+    focused("archive", where=_has_a_small_backlog),
+    checker="archive",
+)
 def gap_forgotten(patch: Patch) -> None:
     def arrived(archiver: Archiver, shipped: logs.LogObject, now_ms: float) -> None:
         for part in shipped.parts:

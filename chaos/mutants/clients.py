@@ -7,13 +7,11 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import (
-    focused,
-    only,
-)
+from chaos.mutants.reach import focused, only, steady
 from chaos.plans import faults
 from chaos.runaways.cells import Cell
 from chaos.sim.guests import has_guests
+from chaos.sim.scenario import PATIENT_MS, Scenario
 from chaos.sim.webhooks import has_webhooks
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.http import webhooks
@@ -21,8 +19,8 @@ from cluster.foundation.access import Access
 from cluster.foundation.session import spreading
 from cluster.foundation.session.client_liveness import Liveness, LivenessAction
 from cluster.foundation.session.client_writes import DocumentWrites, PendingOperation, Verdict
+from cluster.foundation.session.steering import Steering
 from cluster.ids import LogIndex, NodeId, ShardId, Term
-from cluster.node.core.clients.directory import DocumentDirectory
 from cluster.router.sessions.session import Session
 from cluster.shard.accounting.traces import Traces
 from cluster.shard.proposals.admission import Admission, IncomingOperations, ShedCommand
@@ -32,6 +30,10 @@ from cluster.shard.system import access
 from cluster.shard.system.access import RevokeTokens
 
 MUTANTS, mutant = collector()
+
+
+def _has_a_long_pause(scenario: Scenario) -> bool:
+    return any(fault.end_ms - fault.start_ms > 1_200.0 for fault in scenario.faults)
 
 
 @mutant("a write with an unknown outcome is not repeated", checker="answers")
@@ -45,7 +47,7 @@ def unknown_outcome_taken_for_final(patch: Patch) -> None:
 
 @mutant(
     "a client does not fail over from an unresponsive gateway",
-    only("ledger", faults=[faults.Pause], reply_timeout_ms=2_000.0),
+    only("ledger", faults=[faults.Pause], where=_has_a_long_pause, reply_timeout_ms=2000.0, operation_timeout_ms=PATIENT_MS),
     checker="hanging",
 )
 def client_waits_at_a_gateway_that_hangs(patch: Patch) -> None:
@@ -59,11 +61,6 @@ def client_waits_at_a_gateway_that_hangs(patch: Patch) -> None:
 @mutant("a gateway that has all clients does not rebalance them", only("ledger", "gathering", "routers"), checker="spreading")
 def clients_stay_gathered(patch: Patch) -> None:
     patch.set(spreading, "clients_to_move", lambda *arguments: [])
-
-
-@mutant("a gateway assumes that it is the leader of every room", only("ledger", "gathering"), checker="steering")
-def pages_not_steered(patch: Patch) -> None:
-    patch.set(DocumentDirectory, "leader", lambda directory, document: directory.here)
 
 
 @mutant(
@@ -103,7 +100,11 @@ def revocation_forgets_others(patch: Patch) -> None:
     original = patch.set(access, "_without_tokens", without_tokens)
 
 
-@mutant("each acknowledgement of a follower is traced for all earlier entries too", only("ledger"), checker="traces")
+@mutant(
+    "each acknowledgement of a follower is traced for all earlier entries too",
+    steady(sync_ms=40.0, client_window=16),
+    checker="traces",
+)
 def disk_noted_again(patch: Patch) -> None:
     def stored(traces: Traces, shard: ShardId, term: Term, through: LogIndex, node: NodeId) -> None:
         for entry in traces.logged.get(shard, ()):
@@ -131,3 +132,12 @@ def refused_commands_run(patch: Patch) -> None:
 )
 def no_slow_start(patch: Patch) -> None:
     patch.set(HandlerCost, "room", lambda cost, now_ms: 1 << 30)
+
+
+@mutant(
+    "a page that cannot reach its leader is redirected there repeatedly",
+    only("ledger", "gathering", sessions_max=2),
+    checker="steering",
+)
+def steered_pages_forgotten(patch: Patch) -> None:
+    patch.set(Steering, "_expire", lambda steering, *arguments: steering._asked.clear())

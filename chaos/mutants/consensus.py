@@ -5,11 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import (
-    CONFLICTS,
-    OUTAGES,
-    STORMS,
-)
+from chaos.mutants.reach import CONFLICTS, OUTAGES, STORMS
 from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.node.core.node_core import NodeCore
 from cluster.raft import core, follower, quorum, replication
@@ -18,6 +14,7 @@ from cluster.raft.messages import AppendEntries, AppendEntriesReply, Message, Re
 from cluster.raft.progress import Progress, ProgressState
 from cluster.raft.state import State
 from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.replica import ShardReplica
 
 MUTANTS, mutant = collector()
 
@@ -132,6 +129,17 @@ def leader_commits_alone(patch: Patch) -> None:
     _commit(patch, lambda state: state.log.persisted)
 
 
+@mutant("a replica applies its whole log, including uncommitted entries", CONFLICTS, checker="state machine safety")
+def uncommitted_entries_applied(patch: Patch) -> None:
+    def apply(replica: ShardReplica, *arguments: Any) -> None:
+        state = replica.raft._state
+        committed, state.commit_index = state.commit_index, state.log.last_index
+        original(replica, *arguments)
+        state.commit_index = max(committed, replica.applied)
+
+    original = patch.set(ShardReplica, "apply", apply)
+
+
 # following
 
 
@@ -152,7 +160,7 @@ def contradicted_entries_kept(patch: Patch) -> None:
     patch.set(Log, "first_conflict", lambda log, run: None)
 
 
-@mutant("the entry before an append is not compared (paper 5.3)", STORMS)
+@mutant("the entry before an append is not compared (paper 5.3)", CONFLICTS)
 def previous_entry_not_compared(patch: Patch) -> None:
     def matches(log: Log, index: LogIndex, term: Term) -> bool:
         return log.snapshot.index <= index <= log.last_index

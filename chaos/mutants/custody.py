@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import SHORT_LOGS, Reach, focused, only
+from chaos.plans.disasters import Action
 from chaos.plans.faults import CRASH_POINTS, SAFETY_MS, Crash, Divergence, Starve
 from chaos.sim import batch
 from chaos.sim.disasters.draw import BRIEF_CUSTODY
@@ -46,8 +47,23 @@ THAWS = only(
     where=lambda scenario: any(isinstance(each, Divergence) and each.everywhere for each in scenario.faults),
     **SHORT_LOGS,
 )
-CUSTODY = Reach("retired copies", batch.CUSTODY)
-CUSTODY_EXPIRING = Reach("retired copies that expire", batch.CUSTODY, lambda scenario: BRIEF_CUSTODY in scenario.bounds)
+
+
+def _with(*actions: Action, expiring: bool = False) -> Reach:
+    """The custody seeds that have these actions, in this order. expiring: whether copies expire within the run."""
+
+    def admits(scenario: Scenario) -> bool:
+        assert scenario.disasters is not None
+        remaining = (step.action for step in scenario.disasters.steps)
+        return all(action in remaining for action in actions) and (BRIEF_CUSTODY in scenario.bounds) == expiring
+
+    return Reach(", ".join(("custody", *[action.name.lower() for action in actions])), batch.CUSTODY, admits)
+
+
+RECOVERIES = _with(Action.CORRUPT_DOCUMENT, Action.RECOVER)
+"""A recovery from an older replica, after which nothing covers the newer, corrupt one."""
+EXPIRIES = _with(Action.CORRUPT_DOCUMENT, Action.RECOVER, expiring=True)
+STALLED_HISTORY = _with(Action.STALL_HISTORY, Action.MOVE)
 
 
 def _taking_turns(seed: int) -> Scenario:
@@ -81,22 +97,24 @@ def _compare(patch: Patch, changed: Callable[[ShardReplica, Label], Label]) -> N
 # -- who must confirm a deletion ---------------------------------------------------------------------------------------
 
 
-@mutant("a retired copy is destroyed without witnesses", CUSTODY, checker="copies")
+@mutant("a retired copy is destroyed without witnesses", STALLED_HISTORY, checker="copies")
 def destroyed_without_witnesses(patch: Patch) -> None:
     _covered_if(patch, lambda keeper, covering: True)
 
 
-@mutant("a majority of the witnesses is enough, although the disk has free space", CUSTODY)
+@mutant("a majority of the witnesses is enough, although the disk has free space", STALLED_HISTORY)
 def majority_of_witnesses_enough(patch: Patch) -> None:
     _covered_if(patch, lambda keeper, covering: all(2 * len(nodes) > keeper._replication_factor for nodes in covering))
 
 
-@mutant("a retired copy is destroyed once one of its hash ranges is covered", CUSTODY)
+@mutant(
+    "a retired copy is destroyed once one of its hash ranges is covered", _with(Action.CUT_OFF, Action.SPLIT, Action.RECOVER)
+)
 def one_covered_range_enough(patch: Patch) -> None:
     _covered_if(patch, lambda keeper, covering: any(len(nodes) >= keeper._replication_factor for nodes in covering))
 
 
-@mutant("any running replica on the same node replaces a retired copy, whatever it holds", CUSTODY)
+@mutant("any running replica on the same node replaces a retired copy, whatever it holds", RECOVERIES)
 def own_replica_always_covers(patch: Patch) -> None:
     def covering(asked: Witnesses, shard: Shard, label: Label) -> set[NodeId]:
         return set(real(asked, shard, label)) | ({asked._context.node} if shard.shard in asked._context.replicas else set())
@@ -104,7 +122,10 @@ def own_replica_always_covers(patch: Patch) -> None:
     real = patch.set(Witnesses, "covering", covering)
 
 
-@mutant("a replica drops a hash range that has neither witnesses nor a retired copy", CUSTODY)
+@mutant(
+    "a replica drops a hash range that has neither witnesses nor a retired copy",
+    _with(Action.CUT_OFF, Action.SPLIT, Action.RECONNECT),
+)
 def narrowed_without_a_copy(patch: Patch) -> None:
     patch.set(SplitCleanupGuard, "_is_safe", lambda narrowing, replica, waiting: True)
 
@@ -112,7 +133,7 @@ def narrowed_without_a_copy(patch: Patch) -> None:
 # -- what a witness must have ------------------------------------------------------------------------------------------
 
 
-@mutant("a replica covers a copy although it is missing the copy's command history", CUSTODY)
+@mutant("a replica covers a copy although it is missing the copy's command history", STALLED_HISTORY)
 def covered_without_history(patch: Patch) -> None:
     def covers(replica: ShardReplica, label: Label, files: Files, *, has_copied_history: bool) -> bool:
         return labels.covers(replica, label, files, has_copied_history=True)
@@ -120,7 +141,7 @@ def covered_without_history(patch: Patch) -> None:
     patch.set(witnesses, "covers", covers)
 
 
-@mutant("a replica covers a copy although it is missing large files", CUSTODY)
+@mutant("a replica covers a copy although it is missing large files", _with(Action.STALL_FILE, Action.MOVE))
 def covered_without_files(patch: Patch) -> None:
     def covers(replica: ShardReplica, label: Label, files: Files, *, has_copied_history: bool) -> bool:
         lacking = replica.stored.lacking
@@ -129,7 +150,7 @@ def covered_without_files(patch: Patch) -> None:
     patch.set(witnesses, "covers", covers)
 
 
-@mutant("a replica covers a copy whose last entries it does not have", CUSTODY)
+@mutant("a replica covers a copy whose last entries it does not have", _with(Action.STALL_LOG, Action.MOVE))
 def covered_at_any_position(patch: Patch) -> None:
     def changed(replica: ShardReplica, label: Label) -> Label:
         is_same_line = label.line == replica.raft.configuration.lineage.line
@@ -138,12 +159,12 @@ def covered_at_any_position(patch: Patch) -> None:
     _compare(patch, changed)
 
 
-@mutant("a replica covers a copy from an abandoned timeline once its own log is as long", CUSTODY)
+@mutant("a replica covers a copy from an abandoned timeline once its own log is as long", RECOVERIES)
 def covered_in_any_timeline(patch: Patch) -> None:
     _compare(patch, lambda replica, label: replace(label, line=replica.raft.configuration.lineage.line))
 
 
-@mutant("a retired copy serves no command history", CUSTODY)
+@mutant("a retired copy serves no command history", STALLED_HISTORY)
 def retired_copy_serves_no_history(patch: Patch) -> None:
     patch.set(RetiredHistory, "on_pull", lambda history, node, pull, now_ms: None)
 
@@ -182,32 +203,32 @@ def thaw_deletes_checkpoint(patch: Patch) -> None:
 # -- expiry and the operator -------------------------------------------------------------------------------------------
 
 
-@mutant("a copy expires although its range has too few healthy replicas", CUSTODY_EXPIRING)
+@mutant("a copy expires although its range has too few healthy replicas", EXPIRIES)
 def expires_while_degraded(patch: Patch) -> None:
     patch.set(Witnesses, "responding", lambda asked, shard, label: {NodeId(f"n{each}") for each in range(9)})
 
 
-@mutant("a copy expires as soon as its range is healthy", CUSTODY)
+@mutant("a copy expires as soon as its range is healthy", RECOVERIES)
 def expires_at_once(patch: Patch) -> None:
     patch.set(Custody, "_left_ms", lambda keeper, place, record: 0)
 
 
-@mutant("a copy never expires", CUSTODY_EXPIRING)
+@mutant("a copy never expires", EXPIRIES)
 def never_expires(patch: Patch) -> None:
     patch.set(Custody, "_left_ms", lambda keeper, place, record: custody.KEPT_MS)
 
 
-@mutant("a copy expires although the operator has asked to keep it", CUSTODY_EXPIRING)
+@mutant("a copy expires although the operator has asked to keep it", EXPIRIES)
 def kept_copy_expires(patch: Patch) -> None:
     patch.set(Custody, "keep", lambda keeper, shard, healthy_ms: None)
 
 
-@mutant("a copy stays although the operator has given it up", CUSTODY)
+@mutant("a copy stays although the operator has given it up", RECOVERIES)
 def given_up_copy_stays(patch: Patch) -> None:
     patch.set(Custody, "give_up", lambda keeper, shard: None)
 
 
-@mutant("giving up the copies of one shard destroys those of all shards", CUSTODY)
+@mutant("giving up the copies of one shard destroys those of all shards", _with(Action.SPLIT, Action.RECOVER, Action.GIVE_UP))
 def all_copies_given_up(patch: Patch) -> None:
     def copies_of(keeper: Custody, shard: ShardId) -> list[tuple[ShardId, ReplicaRecord]]:
         return keeper._aside.retired()

@@ -2,23 +2,18 @@
 
 from __future__ import annotations
 
-import dataclasses
 import math
 from typing import Any
 
 from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import (
-    episode,
-    focused,
-)
+from chaos.mutants.reach import episode, focused
 from cluster.errors import ApplyHalted
 from cluster.ids import LogIndex, NodeId
 from cluster.node.core.archiving.archiver import Archiver
 from cluster.node.core.archiving.audit import Auditor
 from cluster.node.core.archiving.scrub import Scrubber
-from cluster.node.core.replicas.survivors import Survivors
 from cluster.node.restore.catalog import catalog
 from cluster.shard.apply.applier import Applier
 from cluster.shard.archive_progress import LogHold
@@ -27,6 +22,7 @@ from cluster.shard.recovery import planner as planner
 from cluster.shard.recovery import ranges
 from cluster.shard.recovery.sources import Sources
 from cluster.shard.replica import ShardReplica
+from cluster.tools.admin import recovery_safety
 from cluster.tools.status.model import ClusterModel
 
 MUTANTS, mutant = collector()
@@ -76,16 +72,6 @@ def shard_id_block_reused(patch: Patch) -> None:
     patch.set(planner, "_next_block", next_block)
 
 
-@mutant(
-    "the learner of an only voter counts as loaded from the archive", episode("learner-of-only-voter"), checker="safety_copies"
-)
-def learner_taken_for_loaded(patch: Patch) -> None:
-    def surveyed(survivors: Survivors) -> Any:
-        return tuple([dataclasses.replace(each, loaded=len(each.voters) == 1) for each in before(survivors)])
-
-    before = patch.set(Survivors, "surveyed", surveyed)
-
-
 @mutant("a target time hides a base that is ahead of the log", episode("time-after-unlogged-base"), checker="losses")
 def unlogged_base_cut_off(patch: Patch) -> None:
     patch.set(catalog, "_has_base_beyond_log", lambda *arguments: False)
@@ -106,3 +92,8 @@ def new_archive_counts_as_complete(patch: Patch) -> None:
 
     patch.set(Archiver, "_start_over", start_over)
     _audit_nothing(patch)
+
+
+@mutant("a second recovery reuses the safety copy of the first", episode("source-lost-after-recovery"), checker="safety_copies")
+def stale_safety_copy_reused(patch: Patch) -> None:
+    patch.set(recovery_safety, "_token", lambda survey, plan: 0)

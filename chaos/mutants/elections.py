@@ -7,14 +7,11 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import (
-    CONFLICTS,
-    STORMS,
-    only,
-)
+from chaos.mutants.reach import CONFLICTS, STORMS, only, steady
 from chaos.plans import faults
 from chaos.sim.days import MembershipScenario
 from chaos.sim.faulty_leader import LeaderFault
+from chaos.sim.focused.tracks import depositions, failed_elections, unruly_network
 from chaos.sim.scenario import Scenario
 from cluster.foundation.session.operations import Kind
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
@@ -26,7 +23,6 @@ from cluster.raft.effects import Role
 from cluster.raft.messages import AppendEntriesReply, HardState, RequestVote, RequestVoteReply
 from cluster.raft.progress import Progress
 from cluster.raft.state import NOBODY, State
-from cluster.shard.replica import ShardReplica
 from cluster.shard.storage.log import ShardLog
 
 MUTANTS, mutant = collector()
@@ -113,7 +109,7 @@ def wiped_node_not_fenced(patch: Patch) -> None:
 # terms
 
 
-@mutant("responses from earlier terms are accepted (trap 28)", STORMS)
+@mutant("responses from earlier terms are accepted (trap 28)", steady(depositions, unruly_network, sync_ms=80.0))
 def stale_answers_believed(patch: Patch) -> None:
     def receive(state: State, sender: ReplicaId, message: Any, now_ms: float) -> None:
         if isinstance(message, AppendEntriesReply | RequestVoteReply) and message.term < state.term:
@@ -145,19 +141,14 @@ def pre_vote_granted_in_own_term(patch: Patch) -> None:
     patch.set(election, "_answer_pre_vote", answer)
 
 
-@mutant("a candidate whose votes were split does not try again", STORMS)
+@mutant("a candidate whose votes were split does not try again", steady(failed_elections))
 def candidate_tries_once(patch: Patch) -> None:
     patch.handler(core.EVENTS, election.on_candidate_deadline, lambda state, event, now_ms: roles.arm_election(state, now_ms))
 
 
-@mutant("a rejected candidate waits for the dead leader's vote until its timeout", DEPLOYMENTS, checker="days")
+@mutant("a rejected candidate waits for the dead leader's vote until its timeout", DEPLOYMENTS)
 def dead_leaders_vote_awaited(patch: Patch) -> None:
     patch.set(election, "_verdict", lambda state, now_ms: quorum.vote_result(state.configuration, state.votes))
-
-
-@mutant("a replica that had to win an election keeps its leadership while it waits for code", DEPLOYMENTS)
-def unready_leader_stays(patch: Patch) -> None:
-    patch.set(ShardReplica, "give_way", lambda replica, peer, applied, now_ms, turn: False)
 
 
 # leading
@@ -234,3 +225,8 @@ def lost_leader_never_replaced(patch: Patch) -> None:
 
     patch.handler(core.EVENTS, election.on_leader_lost, lambda state, event, now_ms: None)
     patch.handler(core.EVENTS, election.on_follower_deadline, on_deadline)
+
+
+@mutant("followers wait for their election timeout although they know that the leader is dead", DEPLOYMENTS, checker="days")
+def dead_leader_awaited(patch: Patch) -> None:
+    patch.handler(core.EVENTS, election.on_leader_lost, lambda state, event, now_ms: None)

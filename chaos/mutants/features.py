@@ -8,14 +8,11 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import (
-    ALL,
-    only,
-)
+from chaos.mutants.reach import ALL, only
 from chaos.sim.endings import has_endings
 from chaos.sim.local_time import has_local_time
 from cluster.documents.handlers.alarms import PendingHandlers
-from cluster.documents.handlers.flows.runtime import DocumentFlows, Running
+from cluster.documents.handlers.flows.values import VariableEncoder
 from cluster.documents.handlers.links import DocumentLinks, Update
 from cluster.documents.local_time.cron import Cron
 from cluster.documents.runtime import Emission, ItemId
@@ -26,7 +23,7 @@ from cluster.shard.model.deduplication import DedupTable, Verdict
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.outbox_queries import Fence
 from cluster.shard.proposals.expiry import Expiry
-from cluster.shard.reads.changes import ChangeIndex, Cursor
+from cluster.shard.reads.changes import ChangeIndex
 from cluster.workers.ledger import Entry
 
 MUTANTS, mutant = collector()
@@ -57,7 +54,11 @@ def running_ask_runs_again(patch: Patch) -> None:
     patch.set(Entry, "call", lambda entry: nullcontext())
 
 
-@mutant("an event for one viewer is sent to all viewers", only("notes"), checker="passing")
+@mutant(
+    "an event for one viewer is sent to all viewers",
+    only("notes", where=lambda scenario: scenario.limits.principals > 2),
+    checker="passing",
+)
 def whispers_heard_by_all(patch: Patch) -> None:
     def add(events: EventBuffer, live: Any, emitted: list[Emission]) -> None:
         original(events, live, [msgspec.structs.replace(emission, admits=None) for emission in emitted])
@@ -88,17 +89,6 @@ def item_runs_again(patch: Patch) -> None:
     _judge_otherwise(patch, Verdict.REPEAT)
 
 
-@mutant("a flow that suspends again keeps the variables of its previous await", only("errand"), checker="flows")
-def older_variables_kept(patch: Patch) -> None:
-    def suspend(flows: DocumentFlows, running: Running, step: str, variables: Any) -> None:
-        before = flows._flows[running.id].variables if running.id in flows._flows else b""
-        original(flows, running, step, variables)
-        if before:
-            flows._flows[running.id].variables = before
-
-    original = patch.set(DocumentFlows, "suspend", suspend)
-
-
 @mutant("only the last of two increments by one principal counts", only("article"), checker="tallies")
 def amounts_overwritten(patch: Patch) -> None:
     def takes(merged: _Sum, who: str, amount: int) -> bool:
@@ -115,14 +105,6 @@ def first_value_kept(patch: Patch) -> None:
         return shown
 
     original = patch.set(LiveDocument, "show", show)
-
-
-@mutant("a feed does not report deleted documents", only("score"), checker="feeds")
-def departures_not_told(patch: Patch) -> None:
-    def between(changes: ChangeIndex, cursor: Cursor, last: int) -> Any:
-        return (place for place in original(changes, cursor, last) if place[2])
-
-    original = patch.set(ChangeIndex, "between", between)
 
 
 @mutant(
@@ -144,3 +126,13 @@ def viewers_not_logged(patch: Patch) -> None:
 @mutant("an answer closes all open asks of its document", only("clock"), checker="asks")
 def answer_closes_all_asks(patch: Patch) -> None:
     patch.set(PendingHandlers, "conclude", lambda pending, id: pending._close(list(pending._asks)))
+
+
+@mutant("a flow keeps a copy of a row", only("errand"), checker="flows")
+def row_copied(patch: Patch) -> None:
+    patch.set(VariableEncoder, "_place_of", lambda packing, value: None)
+
+
+@mutant("a feed's cursor stays valid when a deployment changes which documents are withheld", only("score"), checker="feeds")
+def cursor_ignores_masking(patch: Patch) -> None:
+    patch.set(ChangeIndex, "basis", lambda changes, line, code_hash, unloaded: line)

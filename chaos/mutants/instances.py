@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import (
-    only,
-)
+from chaos.mutants.reach import only
 from chaos.plans.operations import WASM_SPACES
 from cluster.documents.wasm.engine.instance import Instance
 

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.privacy import rights_assumed_on_resume
-from chaos.mutants.reach import (
-    Reach,
-)
+from chaos.mutants.reach import Reach
 from chaos.mutants.reads import hidden_fields_shown, viewers_share_a_view
+from chaos.plans.privacy import RESUMING, Circumstance, Episode, PrivacyPlan
 from chaos.sim.batch import PRIVACY, Suite
 from chaos.sim.scenario import Scenario
 from cluster.documents.runtime import Emission
@@ -26,19 +26,38 @@ from cluster.shard.reads.watched import WatchedDocument
 MUTANTS, mutant = collector()
 
 
-def _two_worlds(action: str) -> Reach:
-    """The privacy seeds, with one action and without random faults."""
+def _two_worlds(action: str, fits: Callable[[Episode], bool]) -> Reach:
+    """The privacy seeds, reduced to the fitting episodes of one action. No fault or eviction forces a viewer to start over."""
 
     def reduced(seed: int) -> Scenario:
         whole = PRIVACY.draw(seed)
         assert whole.privacy is not None
-        episodes = tuple(each for each in whole.privacy.episodes if each.action == action)
-        return dataclasses.replace(whole, faults=(), sites=False, privacy=dataclasses.replace(whole.privacy, episodes=episodes))
+        plan = PrivacyPlan(tuple(each for each in whole.privacy.episodes if each.action == action and fits(each)), None, False)
+        limits = dataclasses.replace(whole.limits, change_ring_bytes=1 << 18, cache_bytes_max=1 << 24)
+        return dataclasses.replace(whole, limits=limits, faults=(), sites=False, privacy=plan)
 
-    return Reach(f"two worlds, {action}", Suite(reduced, "", ()))
+    return Reach(f"two worlds, {action}", Suite(reduced, "", ()), lambda each: bool(each.privacy and each.privacy.episodes))
 
 
-GATES, FIELDS, RECORDS = map(_two_worlds, ("closed_gate", "hidden_field", "hidden_write_in_a_record"))
+def _is_watched(episode: Episode) -> bool:
+    return not episode.unwatched and episode.circumstance in (Circumstance.LIVE, Circumstance.IN_A_CROWD)
+
+
+def _is_one_batch(episode: Episode) -> bool:
+    return _is_watched(episode) and any(step.pipelined for step in (*episode.early, *episode.late))
+
+
+def _resumes_at_a_secret(episode: Episode) -> bool:
+    channels = [step.channel for step in episode.unwatched]
+    return episode.circumstance in RESUMING and len(channels) > 1 and channels[-1] == "write" and "erase" not in channels
+
+
+GATES = _two_worlds("closed_gate", _is_watched)
+FIELDS = _two_worlds("hidden_field", _is_watched)
+RECORDS = _two_worlds("hidden_write_in_a_record", _is_watched)
+BATCHES = _two_worlds("closed_gate", _is_one_batch)
+RESUMED_GATES = _two_worlds("closed_gate", _resumes_at_a_secret)
+RESUMED_FIELDS = _two_worlds("hidden_field", _resumes_at_a_secret)
 
 
 @mutant("viewers with different rights share the patches of the first", FIELDS, checker="noninterference")
@@ -53,7 +72,7 @@ def record_policy_admits_all(patch: Patch) -> None:
 
 @mutant(
     "viewers who resume together share a patch, although the gate has excluded one of them meanwhile",
-    GATES,
+    RESUMED_GATES,
     checker="noninterference",
 )
 def resumed_patch_shared_across_the_gate(patch: Patch) -> None:
@@ -73,17 +92,21 @@ def resumed_patch_shared_across_the_gate(patch: Patch) -> None:
     patch.set(fanout, "DeltaKey", Step)
 
 
-@mutant("a viewer who reconnects gets a patch from a position at which the gate excluded it", GATES, checker="noninterference")
+@mutant(
+    "a viewer who reconnects gets a patch from a position at which the gate excluded it",
+    RESUMED_GATES,
+    checker="noninterference",
+)
 def patch_from_behind_the_gate(patch: Patch) -> None:
     patch.set(fanout, "_gate_may_differ", lambda live, viewer: False)
 
 
-@mutant("a patch has the edits of a text from a time when the text was hidden", GATES, checker="noninterference")
+@mutant("a patch has the edits of a text from a time when the text was hidden", BATCHES, checker="noninterference")
 def hidden_edits_sent(patch: Patch) -> None:
     patch.set(Evaluator, "was_admitted", lambda evaluator, interval, policy=None: True)
 
 
-@mutant("a gate that closes and reopens within a batch withholds no event", GATES, checker="noninterference")
+@mutant("a gate that closes and reopens within a batch withholds no event", BATCHES, checker="noninterference")
 def events_pass_a_closed_gate(patch: Patch) -> None:
     def add(buffer: EventBuffer, live: LiveDocument, emitted: list[Emission]) -> None:
         original(buffer, live, [replace(emission, audience=None) for emission in emitted])
@@ -91,7 +114,11 @@ def events_pass_a_closed_gate(patch: Patch) -> None:
     original = patch.set(EventBuffer, "add", add)
 
 
-@mutant("a viewer who resumes is assumed to have had its present class at its old position", FIELDS, checker="noninterference")
+@mutant(
+    "a viewer who resumes is assumed to have had its present class at its old position",
+    RESUMED_FIELDS,
+    checker="noninterference",
+)
 def class_assumed_on_resume(patch: Patch) -> None:
     rights_assumed_on_resume(patch)
 

@@ -5,9 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import (
-    only,
-)
+from chaos.mutants.reach import only
 from chaos.plans import faults
 from chaos.sim.scenario import deafens
 from cluster.ids import NodeId

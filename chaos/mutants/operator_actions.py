@@ -8,14 +8,12 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import (
-    only,
-)
+from chaos.mutants.reach import only
 from chaos.plans import faults
 from chaos.sim.purges import has_purges
 from cluster.documents.runtime import Outcome
 from cluster.foundation.session.table import SessionTable
-from cluster.shard.apply import forks, imports, purges
+from cluster.shard.apply import forks, imports, incarnations
 from cluster.shard.apply.run import Run
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import CommandKind, LogCommand
@@ -54,13 +52,6 @@ def erasure_keeps_answers(patch: Patch) -> None:
     patch.set(SessionTable, "forget_answers", lambda sessions: None)
 
 
-@mutant(
-    "a key that is reused after a purge starts at the first epoch again", only("erasures", where=has_purges), checker="purges"
-)
-def floor_ignored(patch: Patch) -> None:
-    patch.set(purges, "start_from_floor", lambda live, floors: None)
-
-
 @mutant("an import drops pending alarms, as a fork does", only("transfers"), checker="transfers")
 def import_drops_alarms(patch: Patch) -> None:
     patch.set(imports, "adopted", lambda program, document, state: forks.disarmed(state))
@@ -86,3 +77,12 @@ def limits_not_logged(patch: Patch) -> None:
         return entry
 
     original = patch.set(Batcher, "_encode", encode)
+
+
+@mutant(
+    "a message for a deleted document runs in the next document with the same key",
+    only("erasures", where=has_purges),
+    checker="purges",
+)
+def pin_ignored(patch: Patch) -> None:
+    patch.set(incarnations, "has_ended", lambda live, epoch: not live.alive)

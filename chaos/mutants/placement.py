@@ -6,11 +6,7 @@ from copy import copy
 from dataclasses import replace
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import (
-    Reach,
-    episode,
-    only,
-)
+from chaos.mutants.reach import Reach, episode, only
 from chaos.plans import faults
 from chaos.plans.large import Member
 from chaos.sim.batch import LARGE, Suite
@@ -24,6 +20,12 @@ from cluster.shard.placement.draft import Draft
 from cluster.shard.placement.view import ShardNodes
 
 MUTANTS, mutant = collector()
+
+
+def _has_a_wrong_clock(scenario: Scenario) -> bool:
+    """Whether a clock stays wrong on one of three nodes, so that the other two must share its leaderships."""
+    jumps = [fault.by_ms for fault in scenario.faults if isinstance(fault, faults.ClockJump)]
+    return scenario.nodes == 3 and sum(abs(by_ms) > 10_000 for by_ms in jumps) == 1
 
 
 def _four_nodes(seed: int) -> Scenario:
@@ -68,7 +70,7 @@ def placement_grows_too_far(patch: Patch) -> None:
 
 @mutant(
     "leaderships are balanced over nodes whose clocks are wrong",
-    only("placement", faults=[faults.ClockJump], shards=2),
+    only("placement", faults=[faults.ClockJump], where=_has_a_wrong_clock, shards=3),
     checker="leaderships",
 )
 def placement_ignores_clocks(patch: Patch) -> None:

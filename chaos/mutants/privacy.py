@@ -38,7 +38,6 @@ MUTANTS, mutant = collector()
 
 @mutant(
     "viewers who resume together share a patch, although the gate was closed to one of them",
-    checker="patched views",
     case="edited text/gate/plain/read/amend and wipe while hidden/restart together",
 )
 def resumed_viewers_share_a_patch(patch: Patch) -> None:
@@ -239,7 +238,11 @@ def rights_assumed_on_resume(patch: Patch) -> None:
     original = patch.set(WatchedDocument, "add", add)
 
 
-@mutant("the patch of an upgrade ignores the order of rows", case="window/gate/plain/read/refused command/upgrade")
+@mutant(
+    "the patch of an upgrade ignores the order of rows",
+    checker="patched views",
+    case="window/gate/plain/read/refused command/upgrade",
+)
 def upgrade_ignores_order(patch: Patch) -> None:
     def difference(before: Any, after: Any) -> Any:
         old, new = json.decode(before), json.decode(after)

@@ -139,7 +139,7 @@ FAULTS: Final = only("ledger", faults=ALL)
 
 
 OUTAGES: Final = steady(outages)
-CONFLICTS: Final = steady(depositions, every_entries=10_000, client_window=16, sync_ms=40.0)
+CONFLICTS: Final = steady(depositions, every_entries=10_000, client_window=16, commands_max=1, sync_ms=40.0)
 """Logs that contradict each other while writes are in flight, and that no snapshot replaces."""
 STORMS: Final = steady(depositions, unruly_network, every_entries=10_000, client_window=16, append_bytes_max=1)
 """Conflicting logs that are repaired one entry at a time, while messages of earlier terms still arrive."""

@@ -8,9 +8,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import (
-    only,
-)
+from chaos.mutants.reach import only
+from chaos.plans import faults
+from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.state import record_redaction
 from cluster.documents.views.evaluator import Evaluator
 from cluster.foundation.session.operations import Consistency, Kind, Operation, Reply
@@ -36,7 +36,11 @@ def read_at_any_replica(patch: Patch) -> None:
     original = patch.set(Streams, "submit", submit)
 
 
-@mutant("a read is served by a replica that has not reached the requested position", checker="monotonic reads")
+@mutant(
+    "a read is served by a replica that has not reached the requested position",
+    only("ledger", where=lambda scenario: len(scenario.work) > 80, notice_after_ms=250.0),
+    checker="monotonic reads",
+)
 def at_least_ignored(patch: Patch) -> None:
     def read(reader: Reader, stream: Any, operation: Any, *more: Any) -> Any:
         operation.epoch = operation.index = 0
@@ -45,16 +49,19 @@ def at_least_ignored(patch: Patch) -> None:
     original = patch.set(Reader, "_read", read)
 
 
-@mutant("a viewer who reconnects misses the first change after the one that it saw last", checker="watches")
-def watch_resumes_one_too_late(patch: Patch) -> None:
-    def changes_since(live: LiveDocument, index: int) -> Any:
-        found = original(live, index)
-        return found[1:] if found and len(found) > 1 else found
-
-    original = patch.set(LiveDocument, "changes_since", changes_since)
-
-
-@mutant("a viewer who reconnects is sent the last change that it saw again", checker="equal views")
+@mutant(
+    "a viewer who reconnects is sent the last change that it saw again",
+    only(
+        "ledger",
+        faults=[faults.ClientBreak, faults.Crash],
+        where=lambda scenario: len(scenario.work) > 80,
+        change_ring_bytes=1 << 18,
+        cache_bytes_max=1 << 20,
+        watch_credit_bytes=64,
+        consume_ms=100.0,
+    ),
+    checker="equal views",
+)
 def watch_resumes_one_too_early(patch: Patch) -> None:
     def changes_since(live: LiveDocument, index: int) -> Any:
         found = original(live, index)
@@ -64,7 +71,11 @@ def watch_resumes_one_too_early(patch: Patch) -> None:
     original = patch.set(LiveDocument, "changes_since", changes_since)
 
 
-@mutant("fields with a policy are visible to all viewers", only("chat"), checker="privacy")
+@mutant(
+    "fields with a policy are visible to all viewers",
+    only("chat", where=lambda scenario: scenario.limits.principals > 2),
+    checker="privacy",
+)
 def policies_not_asked(patch: Patch) -> None:
     patch.set(Evaluator, "allows", lambda evaluator, policy, who: True)
     patch.set(Evaluator, "evaluate_row_policy", lambda evaluator, policy, row, who, budget: (True, frozenset()))
@@ -120,3 +131,14 @@ def listing_skips_a_document(patch: Patch) -> None:
         return pairs[1:], is_last
 
     original = patch.set(Reader, "_rows", rows)
+
+
+@mutant("the writes of a refused handler are kept", only("ledger"), checker="watches")
+def refusal_keeps_writes(patch: Patch) -> None:
+    def undo(instance: DocumentInstance, outcome: Any) -> Any:
+        if instance._journal.log:
+            instance._journal.commit()
+            return outcome
+        return original(instance, outcome)
+
+    original = patch.set(DocumentInstance, "_undo", undo)

@@ -7,11 +7,7 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import (
-    SHORT_LOGS,
-    focused,
-    only,
-)
+from chaos.mutants.reach import SHORT_LOGS, focused, only
 from chaos.plans import faults
 from chaos.sim.days import MembershipScenario
 from cluster.ids import ShardId

@@ -6,11 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import (
-    Reach,
-    focused,
-    only,
-)
+from chaos.mutants.reach import Reach, focused, only
 from chaos.plans import faults
 from chaos.plans.aimed import AimedPlan
 from chaos.sim.batch import Suite
@@ -64,18 +60,6 @@ def snapshot_over_acknowledged_entries(patch: Patch) -> None:
     patch.set(follower, "needs_snapshot", lambda state, meta: meta.term <= state.term)
 
 
-@mutant(
-    "the history of a document in use begins with its newest commands",
-    only("ledger", "history_ms", where=lambda scenario: scenario.history_ms > 1000.0),
-    checker="old history",
-)
-def young_history_deleted(patch: Patch) -> None:
-    def later(history: HistoryTruncator, document: DocumentId, first: Any, row: Any, before_ms: int, batch: Batch) -> Any:
-        return original(history, document, first, row, 1 << 60, batch)
-
-    original = patch.set(HistoryTruncator, "_later", later)
-
-
 @mutant("the first command of a document gets no history row", WHOLE_LOGS, checker="kept")
 def creation_not_in_the_history(patch: Patch) -> None:
     def append(store: HistoryStore, batch: Batch, document: DocumentId, epoch: int, first_index: int, *more: Any) -> None:
@@ -103,3 +87,12 @@ def leader_polls(patch: Patch) -> None:
             state.check_quorum_ms = min(state.check_quorum_ms, now_ms + 5.0)
 
     patch.set(quiescence, "sleep_if_idle", sleep_if_idle)
+
+
+@mutant(
+    "a document whose history was deleted is used again without a checkpoint of its earlier state",
+    only("ledger", "history_ms", where=lambda scenario: scenario.history_ms < 1_000.0),
+    checker="old history",
+)
+def no_record_before_the_first_command(patch: Patch) -> None:
+    patch.set(HistoryTruncator, "_wake", lambda history, document, batch: None)

@@ -7,13 +7,7 @@ from typing import Any
 from zlib import crc32
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import (
-    CONFLICTS,
-    OUTAGES,
-    Condition,
-    Reach,
-    only,
-)
+from chaos.mutants.reach import CONFLICTS, OUTAGES, Condition, Reach, only
 from chaos.plans import faults
 from cluster.documents.runtime import Program
 from cluster.errors import StorageDamaged, StorageError, StorageFull

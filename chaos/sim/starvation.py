@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 from chaos.checkers.observer import Observer
 from chaos.plans.faults import Starve
 from cluster.ids import NodeId, ShardId
-from cluster.raft.messages import AppendEntries, SnapshotOffer
+from cluster.raft.messages import AppendEntries, RequestVoteReply, SnapshotOffer
 from cluster.shard.messages.files import PartReply
 from cluster.shard.messages.ready import HistoryChunk, InviteItem, MetadataReply, RaftItem, RemovedItem, SnapshotChunk
 
@@ -29,7 +29,7 @@ KINDS: Final[dict[type, str]] = {
     RemovedItem: "membership",
     MetadataReply: "metadata",
 }
-"""The value of `Starve.messages` that withholds each type of message."""
+"""The value of `Starve.messages` that withholds each type of message. Among Raft's, "votes" is a kind of its own."""
 
 
 class Starvation(Observer):
@@ -65,10 +65,16 @@ class Starvation(Observer):
         }
 
     def _deliver(self, name: NodeId, handle: Callable[..., None], sender: NodeId, item: object, now_ms: float) -> None:
-        if (name, KINDS[type(item)]) in self._active.values() and (type(item) is not RaftItem or _brings_entries(item)):
+        if (name, _kind(item)) in self._active.values():
             self.world.marks["messages_withheld"] += 1
         else:
             handle(sender, item, now_ms)
+
+
+def _kind(item: object) -> str:
+    if type(item) is not RaftItem or _brings_entries(item):
+        return KINDS[type(item)]
+    return "votes" if type(item.message) is RequestVoteReply else ""
 
 
 def _brings_entries(item: RaftItem) -> bool:

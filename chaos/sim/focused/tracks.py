@@ -62,8 +62,15 @@ def starvation(scenario: Scenario, source: random.Random) -> Iterator[Fault]:
 
 def depositions(scenario: Scenario, source: random.Random) -> Iterator[Fault]:
     """Partition each leader until it is replaced. With a slow clock, it keeps appending entries that will be overwritten."""
-    for span in spans(source, 600.0, source.choice((30.0, 200.0))):
+    for span in spans(source, 600.0, source.choice((0.0, 200.0))):
         yield faults.LeaderCut(*span, 1, source.choice((1.0, 0.2, 0.2)))
+
+
+def failed_elections(scenario: Scenario, source: random.Random) -> Iterator[Fault]:
+    """Restart each leader, and withhold all votes for several election timeouts."""
+    for start, end in spans(source, 1_200.0, 1_000.0):
+        yield faults.LeaderCrash(start, min(start + 50.0, end), 1, "anywhere", 1.0)
+        yield from (faults.Starve(start, end, name, "votes") for name in node_names(scenario.nodes))
 
 
 def unruly_network(scenario: Scenario, source: random.Random) -> Iterator[Fault]:
@@ -91,6 +98,7 @@ TRACKS: Final = {
     client_breaks: 0.5,
     ordinary_faults: 0.3,
     depositions: 0.1,
+    failed_elections: 0.05,
     unruly_network: 0.05,
 }
 """The share of seeds that have each track."""
