@@ -7,24 +7,28 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import focused, only, steady
+from chaos.mutants.reach import ALL, focused, only, steady
 from chaos.plans import faults
 from chaos.runaways.cells import Cell
 from chaos.sim.guests import has_guests
 from chaos.sim.scenario import PATIENT_MS, Scenario
 from chaos.sim.webhooks import has_webhooks
 from cluster.documents.execution.instance import DocumentInstance
+from cluster.documents.handlers.connections import DocumentConnections, connection_of
 from cluster.documents.http import webhooks
+from cluster.documents.runtime import CONNECT_CHANNEL
 from cluster.foundation.access import Access
 from cluster.foundation.session import spreading
 from cluster.foundation.session.client_liveness import Liveness, LivenessAction
 from cluster.foundation.session.client_writes import DocumentWrites, PendingOperation, Verdict
 from cluster.foundation.session.steering import Steering
-from cluster.ids import LogIndex, NodeId, ShardId, Term
+from cluster.ids import LogIndex, NodeId, Principal, ShardId, Term
 from cluster.router.sessions.session import Session
 from cluster.shard.accounting.traces import Traces
 from cluster.shard.proposals.admission import Admission, IncomingOperations, ShedCommand
+from cluster.shard.reads.connections import Connections
 from cluster.shard.reads.fanout import Fanout
+from cluster.shard.reads.presence import connection_name
 from cluster.shard.scheduling.handler_costs import HandlerCost
 from cluster.shard.system import access
 from cluster.shard.system.access import RevokeTokens
@@ -141,3 +145,25 @@ def no_slow_start(patch: Patch) -> None:
 )
 def steered_pages_forgotten(patch: Patch) -> None:
     patch.set(Steering, "_expire", lambda steering, *arguments: steering._asked.clear())
+
+
+@mutant(
+    "a new leader reports the watches that it takes over as new connections", only("lobby", faults=ALL), checker="connections"
+)
+def resumed_as_another(patch: Patch) -> None:
+    reported: dict[tuple[int, Any, int], Connections] = {}
+
+    def expect(connected: DocumentConnections, channel: str, payload: bytes, sender: Principal) -> Any:
+        return connection_of(payload) if channel == CONNECT_CHANNEL else original(connected, channel, payload, sender)
+
+    def lets_in(connections: Connections, live: Any, stream: Any, operation: Any, who: Principal) -> bool:
+        place = (id(connections), stream, operation.id)
+        if admits(connections, live, stream, operation, who) and place not in reported:
+            key = (live.id.space, live.id.key, connection_name(who, stream, operation.id, operation.session))
+            connections._come(key, stream, operation.id, operation, who, live.code_hash)
+            reported[place] = connections
+            return False
+        return place in reported
+
+    original = patch.set(DocumentConnections, "expect", expect)
+    admits = patch.set(Connections, "lets_in", lets_in)

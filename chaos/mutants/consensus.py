@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import CONFLICTS, OUTAGES, STORMS
+from chaos.mutants.reach import CONFLICTS, OUTAGES, STORMS, steady
+from chaos.sim.focused.tracks import depositions
 from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.node.core.node_core import NodeCore
 from cluster.raft import core, follower, quorum, replication
@@ -160,7 +161,10 @@ def contradicted_entries_kept(patch: Patch) -> None:
     patch.set(Log, "first_conflict", lambda log, run: None)
 
 
-@mutant("the entry before an append is not compared (paper 5.3)", CONFLICTS)
+@mutant(
+    "the entry before an append is not compared (paper 5.3)",
+    steady(depositions, client_window=16, commands_max=1, lagging_entries=2),
+)
 def previous_entry_not_compared(patch: Patch) -> None:
     def matches(log: Log, index: LogIndex, term: Term) -> bool:
         return log.snapshot.index <= index <= log.last_index

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import SHORT_LOGS, Reach, focused, only
-from chaos.plans.disasters import Action
+from chaos.plans.disasters import Action, Step
 from chaos.plans.faults import CRASH_POINTS, SAFETY_MS, Crash, Divergence, Starve
 from chaos.sim import batch
 from chaos.sim.disasters.draw import BRIEF_CUSTODY
@@ -49,21 +49,29 @@ THAWS = only(
 )
 
 
-def _with(*actions: Action, expiring: bool = False) -> Reach:
-    """The custody seeds that have these actions, in this order. expiring: whether copies expire within the run."""
+def _with(actions: str, *, expiring: bool = False) -> Reach:
+    """Custody seeds with these actions in place of their own. The seed still chooses the nodes, the shards and the timing.
+
+    expiring: whether copies expire within the run.
+    """
+
+    def composed(seed: int) -> Scenario:
+        plain, source = batch.CUSTODY.draw(seed), Streams(seed).named("actions")
+        assert plain.disasters is not None
+        steps = tuple(Step(Action[name.upper()], source.getrandbits(32)) for name in actions.split())
+        return dataclasses.replace(plain, disasters=dataclasses.replace(plain.disasters, steps=steps))
 
     def admits(scenario: Scenario) -> bool:
-        assert scenario.disasters is not None
-        remaining = (step.action for step in scenario.disasters.steps)
-        return all(action in remaining for action in actions) and (BRIEF_CUSTODY in scenario.bounds) == expiring
+        return (BRIEF_CUSTODY in scenario.bounds) == expiring
 
-    return Reach(", ".join(("custody", *[action.name.lower() for action in actions])), batch.CUSTODY, admits)
+    return Reach(f"custody: {actions}", batch.Suite(composed, "", ()), admits)
 
 
-RECOVERIES = _with(Action.CORRUPT_DOCUMENT, Action.RECOVER)
+_ROLLBACK = "write cut_off write corrupt_document destroy recover"
 """A recovery from an older replica, after which nothing covers the newer, corrupt one."""
-EXPIRIES = _with(Action.CORRUPT_DOCUMENT, Action.RECOVER, expiring=True)
-STALLED_HISTORY = _with(Action.STALL_HISTORY, Action.MOVE)
+RECOVERIES = _with(_ROLLBACK)
+EXPIRIES = _with(_ROLLBACK, expiring=True)
+STALLED_HISTORY = _with("write stall_history write move wait wait")
 
 
 def _taking_turns(seed: int) -> Scenario:
@@ -108,7 +116,8 @@ def majority_of_witnesses_enough(patch: Patch) -> None:
 
 
 @mutant(
-    "a retired copy is destroyed once one of its hash ranges is covered", _with(Action.CUT_OFF, Action.SPLIT, Action.RECOVER)
+    "a retired copy is destroyed once one of its hash ranges is covered",
+    _with("write cut_off write split write destroy recover"),
 )
 def one_covered_range_enough(patch: Patch) -> None:
     _covered_if(patch, lambda keeper, covering: any(len(nodes) >= keeper._replication_factor for nodes in covering))
@@ -124,7 +133,7 @@ def own_replica_always_covers(patch: Patch) -> None:
 
 @mutant(
     "a replica drops a hash range that has neither witnesses nor a retired copy",
-    _with(Action.CUT_OFF, Action.SPLIT, Action.RECONNECT),
+    _with("write stall_history cut_off split write write wait reconnect wait"),
 )
 def narrowed_without_a_copy(patch: Patch) -> None:
     patch.set(SplitCleanupGuard, "_is_safe", lambda narrowing, replica, waiting: True)
@@ -141,7 +150,7 @@ def covered_without_history(patch: Patch) -> None:
     patch.set(witnesses, "covers", covers)
 
 
-@mutant("a replica covers a copy although it is missing large files", _with(Action.STALL_FILE, Action.MOVE))
+@mutant("a replica covers a copy although it is missing large files", _with("stall_file write move wait wait"))
 def covered_without_files(patch: Patch) -> None:
     def covers(replica: ShardReplica, label: Label, files: Files, *, has_copied_history: bool) -> bool:
         lacking = replica.stored.lacking
@@ -150,7 +159,7 @@ def covered_without_files(patch: Patch) -> None:
     patch.set(witnesses, "covers", covers)
 
 
-@mutant("a replica covers a copy whose last entries it does not have", _with(Action.STALL_LOG, Action.MOVE))
+@mutant("a replica covers a copy whose last entries it does not have", _with("stall_log write move wait wait"))
 def covered_at_any_position(patch: Patch) -> None:
     def changed(replica: ShardReplica, label: Label) -> Label:
         is_same_line = label.line == replica.raft.configuration.lineage.line
@@ -159,12 +168,14 @@ def covered_at_any_position(patch: Patch) -> None:
     _compare(patch, changed)
 
 
-@mutant("a replica covers a copy from an abandoned timeline once its own log is as long", RECOVERIES)
+@mutant(
+    "a replica covers a copy from an abandoned timeline once its own log is as long", _with(f"{_ROLLBACK} write write write")
+)
 def covered_in_any_timeline(patch: Patch) -> None:
     _compare(patch, lambda replica, label: replace(label, line=replica.raft.configuration.lineage.line))
 
 
-@mutant("a retired copy serves no command history", STALLED_HISTORY)
+@mutant("a retired copy serves no command history", _with("write stall_history write move move destroy recover"))
 def retired_copy_serves_no_history(patch: Patch) -> None:
     patch.set(RetiredHistory, "on_pull", lambda history, node, pull, now_ms: None)
 
@@ -203,12 +214,15 @@ def thaw_deletes_checkpoint(patch: Patch) -> None:
 # -- expiry and the operator -------------------------------------------------------------------------------------------
 
 
-@mutant("a copy expires although its range has too few healthy replicas", EXPIRIES)
+@mutant(
+    "a copy expires although its range has too few healthy replicas",
+    _with("write stall_history write move lose_node wait wait wait wait", expiring=True),
+)
 def expires_while_degraded(patch: Patch) -> None:
     patch.set(Witnesses, "responding", lambda asked, shard, label: {NodeId(f"n{each}") for each in range(9)})
 
 
-@mutant("a copy expires as soon as its range is healthy", RECOVERIES)
+@mutant("a copy expires as soon as its range is healthy", STALLED_HISTORY)
 def expires_at_once(patch: Patch) -> None:
     patch.set(Custody, "_left_ms", lambda keeper, place, record: 0)
 
@@ -228,7 +242,10 @@ def given_up_copy_stays(patch: Patch) -> None:
     patch.set(Custody, "give_up", lambda keeper, shard: None)
 
 
-@mutant("giving up the copies of one shard destroys those of all shards", _with(Action.SPLIT, Action.RECOVER, Action.GIVE_UP))
+@mutant(
+    "giving up the copies of one shard destroys those of all shards",
+    _with("write stall_history split write move move move move give_up give_up"),
+)
 def all_copies_given_up(patch: Patch) -> None:
     def copies_of(keeper: Custody, shard: ShardId) -> list[tuple[ShardId, ReplicaRecord]]:
         return keeper._aside.retired()

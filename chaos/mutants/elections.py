@@ -12,9 +12,7 @@ from chaos.plans import faults
 from chaos.sim.days import MembershipScenario
 from chaos.sim.faulty_leader import LeaderFault
 from chaos.sim.focused.tracks import depositions, failed_elections, unruly_network
-from chaos.sim.scenario import Scenario
-from cluster.foundation.session.operations import Kind
-from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
+from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.node.core.heartbeats import Heartbeats
 from cluster.node.core.outbox import Outbox
 from cluster.node.core.peers import liveness
@@ -28,18 +26,7 @@ from cluster.shard.storage.log import ShardLog
 MUTANTS, mutant = collector()
 
 
-def _has_rivals(scenario: Scenario) -> bool:
-    """Whether clients read continuously while a deposed leader receives only heartbeats."""
-    lags = [fault for fault in scenario.faults if isinstance(fault, faults.LeaderCut) and fault.lag_ms and fault.rate < 1.0]
-    return len(lags) > 1 and sum(work.kind is Kind.READ for work in scenario.work) >= 150
-
-
-def _logs_differ(scenario: Scenario) -> bool:
-    """Whether the leader dies at a moment when only one follower can win the election."""
-    return scenario.story is not None and scenario.story.which % 2 == 1
-
-
-DEPLOYMENTS = only("ledger", story=MembershipScenario.DEPLOY, where=_logs_differ, shards=1)
+DEPLOYMENTS = only("ledger", story=MembershipScenario.DEPLOY, shards=1)
 
 # votes
 
@@ -146,11 +133,6 @@ def candidate_tries_once(patch: Patch) -> None:
     patch.handler(core.EVENTS, election.on_candidate_deadline, lambda state, event, now_ms: roles.arm_election(state, now_ms))
 
 
-@mutant("a rejected candidate waits for the dead leader's vote until its timeout", DEPLOYMENTS)
-def dead_leaders_vote_awaited(patch: Patch) -> None:
-    patch.set(election, "_verdict", lambda state, now_ms: quorum.vote_result(state.configuration, state.votes))
-
-
 # leading
 
 
@@ -192,25 +174,6 @@ def leader_with_hung_disk_goes_on(patch: Patch) -> None:
 @mutant("a node's heartbeats still list groups that it no longer leads (trap 53)", only(leader_fault=LeaderFault.DEAF))
 def lost_leadership_still_listed(patch: Patch) -> None:
     patch.set(liveness.NodeLiveness, "delist", lambda known, shard: None)
-
-
-@mutant(
-    "an acknowledged heartbeat counts even for groups in which the peer has a higher term",
-    only("ledger", faults=[faults.LeaderCut], where=_has_rivals),
-)
-def exception_of_a_higher_term_ignored(patch: Patch) -> None:
-    def acked_sent_ms(known: liveness.NodeLiveness, node: NodeId, shard: ShardId, term: Term) -> float:
-        peer = known._peers.get(node)
-        if peer is None:
-            return liveness.NEVER
-        exceptions = peer.exceptions
-        peer.exceptions = frozenset()
-        try:
-            return float(original(known, node, shard, term))
-        finally:
-            peer.exceptions = exceptions
-
-    original = patch.set(liveness.NodeLiveness, "acked_sent_ms", acked_sent_ms)
 
 
 @mutant(

@@ -128,7 +128,11 @@ def answer_closes_all_asks(patch: Patch) -> None:
     patch.set(PendingHandlers, "conclude", lambda pending, id: pending._close(list(pending._asks)))
 
 
-@mutant("a flow keeps a copy of a row", only("errand"), checker="flows")
+@mutant(
+    "a flow keeps a copy of a row",
+    only("errand", where=lambda scenario: len(scenario.work) < 30, cache_bytes_max=1 << 20, entry_cost_ms=0.0),
+    checker="flows",
+)
 def row_copied(patch: Patch) -> None:
     patch.set(VariableEncoder, "_place_of", lambda packing, value: None)
 

@@ -26,17 +26,24 @@ from cluster.shard.reads.watched import WatchedDocument
 MUTANTS, mutant = collector()
 
 
-def _two_worlds(action: str, fits: Callable[[Episode], bool]) -> Reach:
-    """The privacy seeds, reduced to the fitting episodes of one action. No fault or eviction forces a viewer to start over."""
+def _two_worlds(action: str, fits: Callable[[Episode], bool], *, alone: bool = True) -> Reach:
+    """The privacy seeds with a fitting episode of one action. No fault or eviction forces a viewer to start over.
+
+    alone: whether to omit the interruption and the action's other episodes, which make a leader batch its work.
+    """
 
     def reduced(seed: int) -> Scenario:
         whole = PRIVACY.draw(seed)
         assert whole.privacy is not None
-        plan = PrivacyPlan(tuple(each for each in whole.privacy.episodes if each.action == action and fits(each)), None, False)
+        episodes = tuple(each for each in whole.privacy.episodes if each.action == action and (fits(each) or not alone))
+        plan = PrivacyPlan(episodes, None if alone else whole.privacy.interruption, False)
         limits = dataclasses.replace(whole.limits, change_ring_bytes=1 << 18, cache_bytes_max=1 << 24)
         return dataclasses.replace(whole, limits=limits, faults=(), sites=False, privacy=plan)
 
-    return Reach(f"two worlds, {action}", Suite(reduced, "", ()), lambda each: bool(each.privacy and each.privacy.episodes))
+    def admits(scenario: Scenario) -> bool:
+        return scenario.privacy is not None and any(map(fits, scenario.privacy.episodes))
+
+    return Reach(f"two worlds, {action}", Suite(reduced, "", ()), admits)
 
 
 def _is_watched(episode: Episode) -> bool:
@@ -55,8 +62,8 @@ def _resumes_at_a_secret(episode: Episode) -> bool:
 GATES = _two_worlds("closed_gate", _is_watched)
 FIELDS = _two_worlds("hidden_field", _is_watched)
 RECORDS = _two_worlds("hidden_write_in_a_record", _is_watched)
-BATCHES = _two_worlds("closed_gate", _is_one_batch)
-RESUMED_GATES = _two_worlds("closed_gate", _resumes_at_a_secret)
+BATCHES = _two_worlds("closed_gate", _is_one_batch, alone=False)
+RESUMED_GATES = _two_worlds("closed_gate", _resumes_at_a_secret, alone=False)
 RESUMED_FIELDS = _two_worlds("hidden_field", _resumes_at_a_secret)
 
 

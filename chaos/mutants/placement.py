@@ -23,9 +23,9 @@ MUTANTS, mutant = collector()
 
 
 def _has_a_wrong_clock(scenario: Scenario) -> bool:
-    """Whether a clock stays wrong on one of three nodes, so that the other two must share its leaderships."""
+    """Whether a clock stays wrong on one of four nodes, so that the others must share its leaderships."""
     jumps = [fault.by_ms for fault in scenario.faults if isinstance(fault, faults.ClockJump)]
-    return scenario.nodes == 3 and sum(abs(by_ms) > 10_000 for by_ms in jumps) == 1
+    return scenario.nodes == 4 and sum(abs(by_ms) > 10_000 for by_ms in jumps) == 1
 
 
 def _four_nodes(seed: int) -> Scenario:
@@ -70,7 +70,7 @@ def placement_grows_too_far(patch: Patch) -> None:
 
 @mutant(
     "leaderships are balanced over nodes whose clocks are wrong",
-    only("placement", faults=[faults.ClockJump], where=_has_a_wrong_clock, shards=3),
+    only("placement", faults=[faults.ClockJump], where=_has_a_wrong_clock, shards=4),
     checker="leaderships",
 )
 def placement_ignores_clocks(patch: Patch) -> None:

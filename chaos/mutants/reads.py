@@ -37,19 +37,6 @@ def read_at_any_replica(patch: Patch) -> None:
 
 
 @mutant(
-    "a read is served by a replica that has not reached the requested position",
-    only("ledger", where=lambda scenario: len(scenario.work) > 80, notice_after_ms=250.0),
-    checker="monotonic reads",
-)
-def at_least_ignored(patch: Patch) -> None:
-    def read(reader: Reader, stream: Any, operation: Any, *more: Any) -> Any:
-        operation.epoch = operation.index = 0
-        return original(reader, stream, operation, *more)
-
-    original = patch.set(Reader, "_read", read)
-
-
-@mutant(
     "a viewer who reconnects is sent the last change that it saw again",
     only(
         "ledger",
@@ -142,3 +129,17 @@ def refusal_keeps_writes(patch: Patch) -> None:
         return original(instance, outcome)
 
     original = patch.set(DocumentInstance, "_undo", undo)
+
+
+@mutant("a read that need not be linearizable gets a cached response", only("ledger"), checker="monotonic reads")
+def weak_reads_cached(patch: Patch) -> None:
+    cached: dict[tuple[str, str], Reply] = {}
+
+    def read(reader: Reader, stream: Any, operation: Operation, *more: Any) -> Reply | None:
+        reply: Reply | None = original(reader, stream, operation, *more)
+        if reply is None or reply.failure is not None:
+            return reply
+        first = cached.setdefault((operation.space, operation.key), reply)
+        return replace(first, id=reply.id) if operation.consistency == Consistency.AT_LEAST else reply
+
+    original = patch.set(Reader, "_read", read)

@@ -16,7 +16,7 @@ from cluster.raft import follower, quiescence
 from cluster.raft.effects import Role
 from cluster.raft.state import State
 from cluster.shard.log_size import LogSize
-from cluster.shard.persistence.history_truncation import HistoryTruncator
+from cluster.shard.persistence import history_truncation
 from cluster.shard.storage.engine import Batch, Engine
 from cluster.shard.storage.history import HistoryStore
 
@@ -90,9 +90,9 @@ def leader_polls(patch: Patch) -> None:
 
 
 @mutant(
-    "a document whose history was deleted is used again without a checkpoint of its earlier state",
-    only("ledger", "history_ms", where=lambda scenario: scenario.history_ms < 1_000.0),
+    "every row of a history counts as expired",
+    only("ledger", "history_ms", where=lambda scenario: scenario.history_ms > 1_000.0),
     checker="old history",
 )
-def no_record_before_the_first_command(patch: Patch) -> None:
-    patch.set(HistoryTruncator, "_wake", lambda history, document, batch: None)
+def young_history_deleted(patch: Patch) -> None:
+    patch.set(history_truncation, "row_time_ms", lambda body: 0)

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import random
 from collections.abc import Iterator
 from typing import Any
 from zlib import crc32
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import CONFLICTS, OUTAGES, Condition, Reach, only
+from chaos.mutants.reach import CONFLICTS, Reach, only, steady
 from chaos.plans import faults
+from chaos.sim.focused.tracks import outages
+from chaos.sim.scenario import Scenario, node_names
 from cluster.documents.runtime import Program
 from cluster.errors import StorageDamaged, StorageError, StorageFull
 from cluster.foundation.session.failures import failure_of
@@ -34,18 +37,24 @@ from cluster.simulate import driver
 MUTANTS, mutant = collector()
 
 
-def _hits(family: Family) -> Condition:
-    kinds = (faults.BitFlip, faults.ReadsFail)
-    return lambda scenario: any(isinstance(fault, kinds) and fault.family is family for fault in scenario.faults)
+def _fails_records(scenario: Scenario) -> bool:
+    return any(isinstance(fault, faults.ReadsFail) and fault.family is Family.RECORDS for fault in scenario.faults)
 
 
-def _damaged(family: Family, **limits: Any) -> Reach:
-    """The seeds that corrupt values of this family, and restart their node."""
-    return only("ledger", faults=[faults.BitFlip, faults.Crash], where=_hits(family), **limits)
+def _damaged(family: Family, *, restarts: bool = True, **limits: Any) -> Reach:
+    """Steady writes, during which several values of this family are corrupted on one node."""
+
+    def corruption(scenario: Scenario, source: random.Random) -> Iterator[faults.Fault]:
+        node, at_ms = source.choice(node_names(scenario.nodes)), round(source.uniform(500.0, 2_500.0))
+        yield from (faults.BitFlip(at_ms, at_ms, node, family) for _ in range(source.randint(2, 6)))
+        if restarts:
+            yield faults.Crash(at_ms, at_ms + 100.0, node, "anywhere", 1.0, False)
+
+    return steady(corruption, **limits)
 
 
 DAMAGED_LOGS = _damaged(Family.LOG, tail_bytes_max=0, checkpoints=False)
-DAMAGED_RECORDS = _damaged(Family.RECORDS, cache_bytes_max=1)
+DAMAGED_RECORDS = _damaged(Family.RECORDS, restarts=False, cache_bytes_max=1, every_entries=10_000)
 FULL_DISKS = only("ledger", faults=[faults.NoRoom])
 
 # what a restart finds
@@ -75,7 +84,7 @@ def entries_written_before_their_term(patch: Patch) -> None:
     original = patch.set(ShardLog, "persist", persist)
 
 
-@mutant("when a snapshot resets the log, the old entries stay on disk", OUTAGES)
+@mutant("when a snapshot resets the log, the old entries stay on disk", steady(outages, every_entries=16, restarted=True))
 def reset_leaves_old_entries(patch: Patch) -> None:
     def drop(log: ShardLog, batch: Batch) -> None:
         original(log, Batch())
@@ -230,7 +239,7 @@ def rotten_record_taken_for_none(patch: Patch) -> None:
 
 @mutant(
     "a failed read is treated as a missing checkpoint",
-    only("ledger", faults=[faults.ReadsFail], where=_hits(Family.RECORDS), cache_bytes_max=1),
+    only("ledger", faults=[faults.ReadsFail], where=_fails_records, cache_bytes_max=1),
 )
 def read_error_taken_for_no_record(patch: Patch) -> None:
     def get(store: CheckpointStore, generation: int, document: DocumentId) -> bytes | None:

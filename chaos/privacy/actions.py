@@ -58,7 +58,7 @@ def _takes_edits(shape: Shape) -> bool:
 
 
 def _edit_late(viewer: Visitor, slot: str, index: int) -> None:
-    """Edit the text by answering an ask, which bypasses the gate, and by sending a message."""
+    """Edit the text by sending a message and by answering asks. One that was opened behind the gate bypasses it."""
     for ask in viewer.asks():
         with suppress(StaleEdit):
             ask.answer("late")
@@ -75,7 +75,7 @@ ACTIONS: Final = {
     "copy, then blank": Action("draft, copy wipe"),
     "move, then blank": Action("draft, move wipe"),
     "refused command": Action("write amend refuse, label"),
-    "late edit": Action("ask, hide, write", _edit_late, _takes_edits),
+    "late edit": Action("ask, hide, ask, write", _edit_late, _takes_edits),
     "write or not": Action("decide", fits=lambda shape: shape.in_python),
     "addition": Action("hide, amend", lambda viewer, slot, index: viewer.send(slot), _takes_additions),
 }
