@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import ALL, focused, only, steady
+from chaos.mutants.reach import ALL, only, steady
 from chaos.plans import faults
 from chaos.runaways.cells import Cell
 from chaos.sim.guests import has_guests
@@ -69,7 +69,7 @@ def clients_stay_gathered(patch: Patch) -> None:
 
 @mutant(
     "a watch that a client closed while disconnected resumes after the reconnect",
-    focused("connections", "client_breaks"),
+    only("lobby", faults=[faults.ClientBreak], where=lambda each: len(each.faults) > 2 and len(each.work) > 70),
     checker="watches",
 )
 def given_up_while_away(patch: Patch) -> None:

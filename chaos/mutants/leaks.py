@@ -59,11 +59,15 @@ def _resumes_at_a_secret(episode: Episode) -> bool:
     return episode.circumstance in RESUMING and len(channels) > 1 and channels[-1] == "write" and "erase" not in channels
 
 
+def _resumes_in_a_batch(episode: Episode) -> bool:
+    return episode.circumstance is Circumstance.RESUMES_IN_A_BATCH and episode.space == "room" and _resumes_at_a_secret(episode)
+
+
 GATES = _two_worlds("closed_gate", _is_watched)
 FIELDS = _two_worlds("hidden_field", _is_watched)
 RECORDS = _two_worlds("hidden_write_in_a_record", _is_watched)
 BATCHES = _two_worlds("closed_gate", _is_one_batch, alone=False)
-RESUMED_GATES = _two_worlds("closed_gate", _resumes_at_a_secret, alone=False)
+RESUMED_GATES = _two_worlds("closed_gate", _resumes_at_a_secret)
 RESUMED_FIELDS = _two_worlds("hidden_field", _resumes_at_a_secret)
 
 
@@ -79,7 +83,7 @@ def record_policy_admits_all(patch: Patch) -> None:
 
 @mutant(
     "viewers who resume together share a patch, although the gate has excluded one of them meanwhile",
-    RESUMED_GATES,
+    _two_worlds("closed_gate", _resumes_in_a_batch, alone=False),
     checker="noninterference",
 )
 def resumed_patch_shared_across_the_gate(patch: Patch) -> None:
