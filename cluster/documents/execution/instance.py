@@ -1056,7 +1056,7 @@ class DocumentInstance:
         checked = evaluator.arguments(arguments)
         if self._blobs is None:
             raise unknown_blob()
-        return self._blobs.shown(evaluator.full_view(evaluator.parts(who, checked)), hash)
+        return self._blobs.shown(evaluator.find_blob(who, checked, hash))
 
     @property
     def takes_files(self) -> bool:

@@ -274,18 +274,16 @@ class DocumentBlobs:
                         reference.blob = None
         return found
 
-    def shown(self, view: object, hash: str) -> bytes:
-        """Return the blob with this hash if it appears in `view`, as JSON {"hash", "size", "media_type", "data"}.
+    def shown(self, reference: Reference | None) -> bytes:
+        """Return the blob that was found in a view, as JSON {"hash", "size", "media_type", "data"}.
 
         `data` is absent for an external file. Raises UnknownBlob both if the blob is hidden and if it does not exist.
         """
-        for reference in references(view):
-            content = self._stored.get(hash)
-            if reference["hash"] == hash and content is not None:
-                if isinstance(content, int):
-                    return canonical_json.encode(reference)
-                return canonical_json.encode({**reference, "data": base64.b64encode(content).decode("ascii")})
-        raise unknown_blob()
+        if reference is None or (content := self._stored.get(reference["hash"])) is None:
+            raise unknown_blob()
+        if isinstance(content, int):
+            return canonical_json.encode(reference)
+        return canonical_json.encode({**reference, "data": base64.b64encode(content).decode("ascii")})
 
 
 def unknown_blob() -> UnknownBlob:

@@ -10,6 +10,7 @@ author_views.py      view functions (`@read.view`)
 tables.py            tables with a row policy or a window
 windows.py           the range of table rows that a viewer requests
 visible_rows.py      caches which rows of a table each viewer may see
+visible_blobs.py     finds a blob in a view without building the view
 exports.py           evaluates exports for other documents and aggregates
 measures.py          aggregates the exports of documents incrementally
 indexes.py           ordered, paginated indexes over the exports of documents

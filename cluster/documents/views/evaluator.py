@@ -33,12 +33,14 @@ from cluster.documents.runtime import VIEW_BYTES_MAX, CodeFailure, Settings
 from cluster.documents.state import Changes, Journal, Record, StateRoot, encode
 from cluster.documents.state.node import hand_out
 from cluster.documents.state.record_redaction import Policy, Redactor, deny_all
+from cluster.documents.state.values.blob import Reference
 from cluster.documents.views.arguments import Arguments, check_arguments
 from cluster.documents.views.author_views import ViewPart, ViewSource
 from cluster.documents.views.budget import ROW_STEPS_MAX, FieldBudget, RowPass
 from cluster.documents.views.interval import Interval
 from cluster.documents.views.parts import AbortedPart, Part, Patch, Reads, Source, members
 from cluster.documents.views.tables import TableSource
+from cluster.documents.views.visible_blobs import VisibleBlobs
 from cluster.documents.views.visible_rows import Rows, VisibleRows, VisibleRowsCache
 from cluster.errors import TooLarge, shortened
 from cluster.foundation.empty import NO_ENTRIES
@@ -95,6 +97,7 @@ class Evaluator:
     """
 
     __slots__ = (
+        "_blobs",
         "_budget",
         "_declaration",
         "_failures",
@@ -165,6 +168,7 @@ class Evaluator:
         self.revision = 0
         self.rights_revision = 0
         self._viewers: VisibleRowsCache | None = None
+        self._blobs: VisibleBlobs | None = None
         self._interval: Interval | None = None
         self._written_at: dict[str, int] | None = None
         """The revision of the last write to each field. Tracking starts at the first `mark`."""
@@ -182,6 +186,8 @@ class Evaluator:
         size = POLICY_RESULT_BYTES * len(self._policy_results)
         if self._shared is not None:
             size += self._shared.size_bytes
+        if self._blobs is not None:
+            size += self._blobs.memory_bytes
         return size if self._viewers is None else size + self._viewers.memory_bytes
 
     @property
@@ -211,6 +217,8 @@ class Evaluator:
         fields = changes.fields
         if self._written_at is not None:
             self._written_at.update(dict.fromkeys(fields, self.revision))
+            if self._blobs is not None:
+                self._blobs.invalidate(changes)
         if any(not reads.isdisjoint(fields) for reads in self._policy_reads.values()):
             self.rights_revision += 1
             results = self._policy_results
@@ -240,13 +248,14 @@ class Evaluator:
 
     def parts(self, who: Principal, arguments: Arguments) -> dict[str, Part]:
         """Compute all computed members of the view for `who`."""
-        return {source.name: self._make(source, who, arguments) for source in self._sources}
+        return {source.name: self.make(source, who, arguments) for source in self._sources}
 
     def part(self, name: str, who: Principal, arguments: Arguments) -> Part:
         """Compute one member of the view for `who`."""
-        return self._make(next(source for source in self._sources if source.name == name), who, arguments)
+        return self.make(next(source for source in self._sources if source.name == name), who, arguments)
 
-    def _make(self, source: Source, who: Principal, arguments: Arguments) -> Part:
+    def make(self, source: Source, who: Principal, arguments: Arguments) -> Part:
+        """See `Source.make`. If the read is aborted, the member is absent."""
         self._member, self._budget = source.name, None
         try:
             return source.make(self, who, arguments)
@@ -263,8 +272,19 @@ class Evaluator:
             return self._aborted_part(arguments, aborted), [{"op": "remove", "path": f"/{name}"}] if was_present else []
 
     def _aborted_part(self, arguments: Arguments, aborted: ReadAborted) -> Part:
+        return AbortedPart(self._member, arguments, self.record_abort(self._member, aborted))
+
+    def record_abort(self, member: str, aborted: ReadAborted) -> str:
+        """Record that the read of a member was aborted, and return the error's id."""
         self.aborts += 1
-        return AbortedPart(self._member, arguments, self.record_failure(f"field {self._member}", aborted))
+        return self.record_failure(f"field {member}", aborted)
+
+    def find_blob(self, who: Principal, arguments: Arguments, hash: str) -> Reference | None:
+        """Return the reference to a blob in the view of `who`, if there is one."""
+        if self._blobs is None:
+            self.mark()  # from now on, `invalidate` examines every write
+            self._blobs = VisibleBlobs(self._declaration)
+        return self._blobs.find(self, who, arguments, hash)
 
     def full_view(self, parts: dict[str, Part]) -> dict[str, Any]:
         """Assemble a view from the public fields that are set, the visible computed members, and the ids of failed views."""

@@ -355,8 +355,8 @@ class Reader:
                 shown = instance.view(who, instance.arguments(operation.arguments))
         finally:
             self._observer.report_read_failures(live, who)
-        if instance.reads_run_code:  # the document caches the results
-            self._cache.weigh(live)
+            if instance.reads_run_code or operation.channel:  # the document caches the results, and indexes its blobs
+                self._cache.weigh(live)
         return Reply(operation.id, live.epoch, live.index, shown)
 
     def _page(self, operation: Operation) -> Reply:
