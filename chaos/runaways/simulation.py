@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import cache, partial
 from typing import Any, Final, NamedTuple
+from unittest.mock import patch
 
 import msgspec
 
@@ -37,6 +38,8 @@ from cluster.documents.runtime import ADOPT_CHANNEL, HTTP_CHANNEL, WEBHOOK_PATH,
 from cluster.foundation.guests import guest_of
 from cluster.foundation.session.operations import CREDIT_BYTES_MAX, Delta, Kind, Operation, Reply
 from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE
+from cluster.shard.apply import runner
+from cluster.shard.model.entries import ENTRY_STEPS_MAX
 from cluster.shard.system.program import JOIN_CHANNEL, OPERATOR
 
 BUDGET_MS: Final = 1_500.0
@@ -105,7 +108,8 @@ def _triggered(cell: Cell, nodes: int, bug_steps: int = 0) -> Iterator[_Neighbou
     steps_max = JAVASCRIPT_STEPS_MAX if is_scaled else Settings().steps_max
     loader = BundleLoader(Settings(steps_max=steps_max))  # unlike a space's setting, this also applies to upgrades
     cluster = StepCluster(nodes, loader, BUDGET_MS / steps_max)
-    with cluster.metered():
+    entry_steps_max = ENTRY_STEPS_MAX * steps_max // Settings().steps_max
+    with cluster.metered(), patch.object(runner, "ENTRY_STEPS_MAX", entry_steps_max):
         clients = _Clients(cluster, partial(bundle_of, cell.code, bug_steps or cell.bug_steps(steps_max), padded=True))
         clients.deploy()
         if cell.trigger.secure:

@@ -140,7 +140,10 @@ _READS: Final = {
 _SLOW_READS: Final = {f"slow-{name}": replace(trigger, fits=True) for name, trigger in _READS.items()}
 """Views and policies that succeed are not backed off, and run again for every viewer and change."""
 
-TRIGGERS: Final = _COMMANDS | _EXPORTS | _READS | _SLOW_READS
+_SLOW_COMMANDS: Final = {"slow-turning-messages-of-users": replace(_COMMANDS["turning-messages-of-users"], fits=True)}
+"""Messages that succeed are not stopped by an exhausted budget, only by the step limit of their entry."""
+
+TRIGGERS: Final = _COMMANDS | _SLOW_COMMANDS | _EXPORTS | _READS | _SLOW_READS
 
 WITHOUT_AUTHOR_CODE: Final = {
     "command:REPAIR operation:REPAIR": "applies an operator's patch",

@@ -15,7 +15,7 @@ from typing import Final
 
 from cluster.foundation.empty import NO_ITEMS
 from cluster.shard.model.document import ExecutedBatch, LiveDocument
-from cluster.shard.model.entries import SUBSCRIBER, TIME_PRINCIPAL, UPGRADER
+from cluster.shard.model.entries import CHEAP_STEPS_MAX, SUBSCRIBER, TIME_PRINCIPAL, UPGRADER
 from cluster.shard.model.usage import MESSAGE_STEPS, by_principal
 
 HALF_LIFE_MS: Final = 2_000.0
@@ -26,6 +26,10 @@ It keeps the first entry small, because an entry full of slow commands would del
 """
 LEAST_MS: Final = 0.001
 """The minimum cost of a command, even if the clock did not advance."""
+STEP_MS_MIN: Final = 0.0004
+"""The least time that a step takes up in an entry. A time slice then holds half of `ENTRY_STEPS_MAX`, however fast the steps
+are, so that steady traffic is not rejected.
+"""
 NEWEST: Final = 0.5
 """The weight of the latest entry in the moving average of a command's cost."""
 KNOWN_MIN: Final = 1_024
@@ -53,12 +57,13 @@ class Account:
     """The exponentially decaying CPU usage of one principal in one space.
 
     each_ms: the average CPU time of the principal's commands, or 0 before its first command.
+    floor_ms: the least time that each of them takes up in an entry, given the steps of the latest ones.
     """
 
-    __slots__ = ("each_ms", "level_ms")
+    __slots__ = ("each_ms", "floor_ms", "level_ms")
 
     def __init__(self) -> None:
-        self.each_ms = 0.0
+        self.each_ms = self.floor_ms = 0.0
         self.level_ms = -math.inf
 
     def charge(self, now_ms: float, took_ms: float) -> None:
@@ -124,7 +129,8 @@ class FairShareAccounting:
         space = self._spaces.get(space_name)
         if space is None:
             return UNKNOWN_MS
-        return space.principals.get(principal, space).each_ms or space.each_ms or UNKNOWN_MS
+        account = space.principals.get(principal, space)
+        return max(account.each_ms, account.floor_ms) or space.each_ms or UNKNOWN_MS
 
     def charge(self, now_ms: float, took_ms: float, costs: Costs) -> None:
         """Divide the time that an entry took among the senders of its commands, in proportion to their steps."""
@@ -138,6 +144,7 @@ class FairShareAccounting:
             if not account.each_ms and not principal.startswith("/"):
                 space.each_ms = _averaged(space.each_ms, cost_ms / commands)
             account.each_ms = _averaged(account.each_ms, cost_ms / commands)
+            account.floor_ms = STEP_MS_MIN * steps / commands if steps > CHEAP_STEPS_MAX * commands else 0.0
             account.charge(now_ms, cost_ms)
             by_space[space] = by_space.get(space, 0.0) + cost_ms
         for space, cost_ms in by_space.items():

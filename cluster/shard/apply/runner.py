@@ -26,7 +26,17 @@ from cluster.shard.apply.run import Run
 from cluster.shard.apply.task import Task
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.document import FREEZE_AFTER_POISON, ExecutedBatch, LiveDocument
-from cluster.shard.model.entries import RULES, CommandKind, Isolation, LogCommand, Pin, pins_of
+from cluster.shard.model.entries import (
+    CHEAP_STEPS_MAX,
+    ENTRY_STEPS_MAX,
+    RULES,
+    CommandKind,
+    Isolation,
+    LogCommand,
+    Pin,
+    Rules,
+    pins_of,
+)
 from cluster.shard.persistence.cache import DocumentCache
 
 PRINCIPALS_KEPT_MAX = 4096
@@ -41,10 +51,10 @@ _OK, RUN = Code.OK, Verdict.RUN
 _BEFORE_THE_GATE = frozenset((Verdict.GAP, Verdict.REUSED, Verdict.INVALID, Verdict.FULL))
 """The verdicts on commands that have never run, and so have not passed the gate."""
 _OUT_OF_STEPS = b'{"limit":"steps"}'
-_CUT = failure_of(
-    Overloaded("an earlier command of the document exceeded its step budget", retry_after_ms=50, bound="steps_max")
-)
-"""The reply to the messages behind such a command. They would probably do the same, and apply cannot yield between them."""
+_CUT = failure_of(Overloaded("earlier commands of the document used too many steps", retry_after_ms=50, bound="steps_max"))
+"""The reply to the messages behind such commands. They would probably do the same, and apply cannot yield between them."""
+_EXACT_STEPS_SINCE_FORMAT = 3
+"""In older code, a command can cost different steps on different replicas."""
 _NO_PROGRAM = Settings()
 """Placeholder settings for a document without code. No command runs under them."""
 
@@ -108,7 +118,7 @@ class CommandRunner:
         settings = _NO_PROGRAM if live.program is None else live.program.settings
         unchecked, answers = _unchecked_code(live, task), answers_of(live)
         ran: ExecutedBatch | None = None
-        size, existence_touched, cut = 0, False, False
+        size, steps, existence_touched, cut = 0, 0, False, False
         # A new leader may not know yet that the cluster has been upgraded. A table that already tracks forgotten keys continues
         # to.
         rules = RULES[task.entry.semantics]
@@ -119,7 +129,7 @@ class CommandRunner:
             task.offset = offset
             command, digest = commands[offset], digests[offset]
             session, payload = command.session, command.payload
-            if offset in pins and incarnations.is_stale(live, pins[offset]) and _reject_stale(live, pins[offset], offset, task):
+            if pins and offset in pins and _reject_stale(live, pins[offset], offset, task):
                 continue
             if session:
                 # A thaw in this entry may have replaced the session table.
@@ -138,13 +148,12 @@ class CommandRunner:
                             reply.failure = failure_of(refused)
                         task.replies[offset] = reply
                     continue
-            if cut and command.kind == _SEND and not task.is_isolated(offset):
+            if cut and _can_be_cut(command, rules) and not task.is_isolated(offset):
                 if origins is not None:
                     task.replies[offset] = Reply(origins[offset][1], 0, 0, b"", _CUT)
                 continue
             instance, sender = live.instance, self._principals.get(command.principal)
-            usual = command.code_hash == unchecked and command.kind == _SEND
-            if usual and instance is not None and sender is not None:
+            if command.code_hash == unchecked and command.kind == _SEND and instance is not None and sender is not None:
                 note(shard, index, offset, command)
                 outcome = instance.run(
                     Invocation(
@@ -170,6 +179,9 @@ class CommandRunner:
             if outcome.error:
                 self._report(live, command, outcome, dict(task.entry.traces or ()).get(offset, b""))
                 cut = cut or (rules.cuts_batches and outcome.code is Code.BUDGET and outcome.answer == _OUT_OF_STEPS)
+            if outcome.steps > CHEAP_STEPS_MAX and _counts_steps(live, command, rules):
+                steps += outcome.steps
+                cut = cut or steps >= ENTRY_STEPS_MAX
             live.index += 1
             if session:
                 answer = Answer(command.sequence, digest, outcome.code, outcome.answer, live.epoch, live.index)
@@ -282,12 +294,29 @@ class CommandRunner:
         return sender
 
 
+def _can_be_cut(command: LogCommand, rules: Rules) -> bool:
+    """Whether a command is a message, which its sender retries in order."""
+    return command.kind == _SEND or (command.kind == _DELIVER and rules.limits_steps)
+
+
+def _counts_steps(live: LiveDocument, command: LogCommand, rules: Rules) -> bool:
+    """Whether a command that has just run counts toward `ENTRY_STEPS_MAX`.
+
+    Only messages do. Otherwise the creation that precedes a message could displace that message in every attempt.
+    """
+    if not rules.limits_steps or not _can_be_cut(command, rules):
+        return False
+    return live.program is not None and live.program.semantics >= _EXACT_STEPS_SINCE_FORMAT
+
+
 def _reject_stale(live: LiveDocument, pin: Pin, offset: int, task: Task) -> bool:
     """Reject a command whose pin is stale, unless it is isolated or may have run. Return whether it was rejected.
 
     A rejection consumes no sequence number. Reporting the resulting gap would make a client resend its whole queue once for
     each rejected command, so commands after a gap are rejected too.
     """
+    if not incarnations.is_stale(live, pin):
+        return False
     command = task.entry.commands[offset]
     verdict = live.sessions.judge(command.session, command.sequence, task.digests[offset])[0] if command.session else RUN
     if offset in task.isolated or verdict not in (RUN, Verdict.GAP):

@@ -59,6 +59,7 @@ class Rules(NamedTuple):
     restores: leaders may log repairs that carry a whole state, and they support dry runs of repairs and forks.
     extends_page_policy: a space may have the setting `page_policy`.
     rewinds: leaders log restores that start a new epoch (`WholeState.rewinds`).
+    limits_steps: the messages to one document, from clients or documents, may use `ENTRY_STEPS_MAX` steps in one entry.
     follows_recoveries: the shard map accepts the voters of a later recovery, whatever their log index.
     """
 
@@ -86,10 +87,11 @@ class Rules(NamedTuple):
     restores: bool = True
     extends_page_policy: bool = True
     rewinds: bool = True
+    limits_steps: bool = True
     follows_recoveries: bool = True
 
 
-_RULES_5 = Rules(rewinds=False, follows_recoveries=False)
+_RULES_5 = Rules(rewinds=False, limits_steps=False, follows_recoveries=False)
 _RULES_4 = _RULES_5._replace(
     cuts_batches=False,
     awaits_debts=False,
@@ -118,6 +120,12 @@ and send their next commands, simultaneously. Entries are cheap, because they sh
 
 ENTRY_BYTES_MAX = 4 * 1024 * 1024
 """The maximum payload size of one entry. A larger command gets an entry of its own."""
+
+ENTRY_STEPS_MAX = 200_000
+"""Once a document's messages in an entry have used this many steps, its later ones are rejected for a retry."""
+
+CHEAP_STEPS_MAX = 2_500
+"""Messages of up to this many steps do not count, because `COMMANDS_MAX` bounds them. Both limits are part of log version 6."""
 
 SEED_OWN_BYTES = 4
 """The number of trailing bytes in which the seeds of one entry's commands differ."""

@@ -420,7 +420,7 @@ class Admission:
                 self._take_jobs(flow, rooms, taken.jobs, now_ms)
                 continue
             each_ms = flow.each_ms
-            each_ms = each_ms if each_ms >= CHEAP_MS else CHEAP_SHARE * each_ms
+            each_ms = max(each_ms if each_ms >= CHEAP_MS else CHEAP_SHARE * each_ms, flow.account.floor_ms)
             if self._taken_ms and self._taken_ms + each_ms > SLICE_MS:
                 self._due = flow  # otherwise cheap commands could starve it
                 break

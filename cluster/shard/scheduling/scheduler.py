@@ -125,7 +125,7 @@ class Scheduler:
             took_ms = scale * spent_ms.get(name, 0.0) * weights[offset] / steps[name]
             cost = self.cost_of(handler_of(command.space, command.kind, command.channel, command.principal))
             batches.setdefault(cost, []).append(took_ms)
-            if took_ms >= EXPENSIVE_MS or cost.known:
+            if took_ms >= EXPENSIVE_MS or (cost.known and offset in outcomes):  # a rejection does not prove a handler cheap
                 cost.record(command.key, command.principal, now_ms, took_ms)
             if took_ms < EXPENSIVE_MS:
                 self.lane.note_cheap(name, now_ms)
