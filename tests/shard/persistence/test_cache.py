@@ -28,6 +28,7 @@ from cluster.shard.reads.connections import GRACE_MS, Connections
 from cluster.shard.reads.waiting_watches import WaitingWatches
 from cluster.shard.storage.engine import Batch, Family
 from cluster.tools.local.examples import example
+from tests.counting import count_lines
 from tests.node.core.tally import TallyLoader
 from tests.shard.parts import Parts, with_tally
 
@@ -126,7 +127,7 @@ def test_eviction_writes_and_drops_documents_in_slices_of_time() -> None:
         complete = parts.cache.evict(batch, set(), lambda: True)
         parts.engine.write(batch)
         saved.append(sorted(key for _, key in before - set(parts.cache.unsaved)))
-    assert saved[:3] == [["a"], ["b"], ["c"]]
+    assert saved[:4] == [[], ["a"], ["b"], ["c"]]
     assert all(len(keys) <= 1 for keys in saved)
     assert parts.cache.size_bytes <= 4 * DOCUMENT_MEMORY_BYTES
 
@@ -142,6 +143,27 @@ def test_documents_that_need_no_writing_leave_memory_in_slices_of_time_too() -> 
         held.append(sum(parts.cache.peek("tally", name) is not None for name in names))
     assert max(before - after for before, after in pairwise(held)) <= WEIGHED_AT_ONCE
     assert held[-1] <= 4
+
+
+@pytest.mark.parametrize("watched", [False, True])
+def test_a_slice_of_eviction_does_not_grow_with_the_cache(watched: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.shard.persistence.eviction_order.SORTED_AT_ONCE", 16)
+
+    def longest_slice(count: int) -> int:
+        parts, done, lines = Parts(), [False], []
+        parts.apply(*[parts.create(f"k{number}") for number in range(count)])
+        for number in range(count):
+            parts.live(f"k{number}").touched_ms = number * 37 % count
+        pinned = {live.id for live in parts.cache.living() if watched}
+        parts.cache.budget.bytes_max = parts.cache.size_bytes // 2
+        while not done[-1]:
+            lines.append(count_lines(lambda: done.append(parts.cache.evict(Batch(), pinned, lambda: True))))
+        kept = sorted(live.touched_ms for live in parts.cache.living())
+        assert kept == list(range(count))[-len(kept) :]
+        assert (len(kept) == count) == watched
+        return max(lines)
+
+    assert longest_slice(400) < 1.5 * longest_slice(80)
 
 
 def test_the_memory_use_of_all_documents_is_always_known() -> None:
