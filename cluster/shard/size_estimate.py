@@ -6,6 +6,10 @@ sample of the hash range, and a small part of a large shard is enough to find it
 
 from __future__ import annotations
 
+from array import array
+from bisect import bisect_left
+from itertools import accumulate
+
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.map.split import SplitPoint, find_split_point
 from cluster.shard.persistence.snapshot import Piece
@@ -23,14 +27,17 @@ class SizeEstimate:
     complete: whether the scan has finished.
     """
 
-    __slots__ = ("_sample", "after", "bytes", "complete", "documents")
+    __slots__ = ("_hashes", "_sizes", "after", "bytes", "complete", "documents")
 
     def __init__(self) -> None:
         self.documents = 0
         self.bytes = 0
         self.after = b""
         self.complete = False
-        self._sample: list[tuple[int, int]] = []
+        self._hashes = array("Q")
+        """The sampled hashes. They are sorted as they arrive, because sorting them all would pause the node."""
+        self._sizes = array("Q")
+        """The bytes at each of those hashes."""
 
     def take(self, pieces: list[Piece]) -> None:
         """Count the checkpoints that follow `after`. An empty list ends the scan."""
@@ -40,10 +47,19 @@ class SizeEstimate:
         self.after = pieces[-1][0]
         self.documents += len(pieces)
         self.bytes += sum([len(name) + len(body) for name, body in pieces])
-        for name, body in pieces[: SAMPLE_MAX - len(self._sample)]:
-            document = document_of(name)
-            self._sample.append((key_hash(document.space, document.key), len(name) + len(body)))
+        for name, body in pieces[: SAMPLE_MAX - len(self._hashes)]:
+            at = key_hash(*document_of(name))
+            place = bisect_left(self._hashes, at)
+            if at not in self._hashes[place : place + 1]:
+                self._hashes.insert(place, at)
+                self._sizes.insert(place, 0)
+            self._sizes[place] += len(name) + len(body)
 
     def middle(self, start: int, end: int) -> SplitPoint:
         """Return the point that splits the hash range into two halves of about the same size in bytes."""
-        return find_split_point(self._sample, start, end)
+        owned = slice(bisect_left(self._hashes, start), bisect_left(self._hashes, end))
+        hashes, sizes = self._hashes[owned], self._sizes[owned]
+        median = bisect_left(array("Q", accumulate(sizes)), sum(sizes) / 2)
+        # The best point is next to the median, so each side of it can count as one document.
+        parts = slice(median), slice(median, median + 1), slice(median + 1, None)
+        return find_split_point([(hashes[part][0], sum(sizes[part])) for part in parts if hashes[part]], start, end)
