@@ -90,5 +90,6 @@ def _moves(world: World, policies: dict[NodeId, Steering], pages: list[SessionCl
         directory = DocumentDirectory(core.router, core.clients.routes, core.metadata, core.programs, addresses)
         others = [(address, served[name]) for name, address in addresses.items() if name != here]
         policy = policies.setdefault(here, Steering())
-        moves += policy.moves(dict.fromkeys(own, world.now_ms), own, directory, others, world.now_ms, source)
+        steps = policy.moves(dict.fromkeys(own, world.now_ms), own, directory, others, world.now_ms, source)
+        moves += filter(None, steps)
     return moves

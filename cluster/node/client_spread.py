@@ -66,4 +66,4 @@ async def keep_clients_spread(
         if known and (core.clients.routes.forwarded > forwarded or is_crowded(len(gateway.clients), known)):
             addresses = {each.node: each.client_address for each in nodes()}
             directory = DocumentDirectory(core.router, core.clients.routes, core.metadata, core.programs, addresses)
-            gateway.spread(known, steering, directory)
+            await gateway.spread(known, steering, directory)

@@ -12,9 +12,9 @@ import math
 import random
 import ssl
 from collections import Counter
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from google.protobuf.internal import api_implementation
 
@@ -40,6 +40,9 @@ if TYPE_CHECKING:
     from cluster.router.http.guard import App
 
 logger = logging.getLogger(__name__)
+SPREAD_AT_ONCE = 256
+"""The number of clients that `spread` examines in one iteration of the event loop."""
+T = TypeVar("T")
 
 
 class Client(Protocol):
@@ -55,6 +58,14 @@ class Client(Protocol):
     def send_on(self, gateway: str) -> None:
         """Ask the client to move to another gateway."""
         ...
+
+
+async def _paced(items: Iterable[T]) -> AsyncIterator[T]:
+    """Iterate, and let the event loop run after every SPREAD_AT_ONCE items."""
+    for count, item in enumerate(items, 1):
+        yield item
+        if count % SPREAD_AT_ONCE == 0:
+            await asyncio.sleep(0)
 
 
 class Gateway:
@@ -182,20 +193,25 @@ class Gateway:
         """All clients that have an open session on this gateway."""
         return [*self._documents.sessions, *self._documents.users, *self._http.pages]
 
-    def spread(self, others: Sequence[tuple[str, int]], steering: Steering, directory: Directory) -> None:
+    async def spread(self, others: Sequence[tuple[str, int]], steering: Steering, directory: Directory) -> None:
         """Ask pages to move to the leaders of their rooms, and any clear surplus of clients to less loaded gateways.
 
         Workers are not moved, because their leased asks would be reassigned.
         """
         working = {worker.peer for worker in self._documents.workers}
-        since_ms = {client: math.inf if client.peer in working else client.since_s * 1000 for client in self.clients}
+        since_ms = {
+            client: math.inf if client.peer in working else client.since_s * 1000 async for client in _paced(self.clients)
+        }
         now_ms = asyncio.get_running_loop().time() * 1000
         pages: dict[Client, Page] = {
             each: Page(each.session_id, self._with_own_port(each.dialed, directory.here), each.watched)
-            for each in self._http.pages
+            async for each in _paced(self._http.pages)
+            if each in since_ms
         }
-        for client, gateway in steering.moves(since_ms, pages, directory, others, now_ms, self._random):
-            client.send_on(gateway)
+        steps = steering.moves(since_ms, pages, directory, others, now_ms, self._random)
+        if moves := dict([move async for move in _paced(steps) if move]):
+            for client in filter(moves.__contains__, self.clients):  # some may have left in the meantime
+                client.send_on(moves[client])
 
     def _with_own_port(self, dialed: str, here: str) -> str:
         """Replace the shared port in an address by this node's own, because a page on either port is connected directly."""

@@ -21,11 +21,11 @@ ALICE = "alice@acme"
 AT_ONCE = SpreadRules(surplus_min=0, asked_max=2, stays_ms=0)
 
 
-def spread(cluster: Gateways, number: int) -> int:
+async def spread(cluster: Gateways, number: int) -> int:
     """Let a gateway ask its clients. Returns how many it should have after that."""
     served = {address: len(each.clients) for address, each in zip(cluster.addresses, cluster.running, strict=True)}
     own = served.pop(cluster.addresses[number])
-    cluster.running[number].spread(list(served.items()), Steering(AT_ONCE), Leaders())
+    await cluster.running[number].spread(list(served.items()), Steering(AT_ONCE), Leaders())
     share = (own + sum(served.values())) // len(cluster.running)
     return max(share, own - AT_ONCE.asked_max)
 
@@ -67,7 +67,7 @@ async def test_clients_move_to_idle_gateways_while_they_write_and_watch() -> Non
         async with asyncio.TaskGroup() as group:
             using = [group.create_task(use(client, f"k{number}", done)) for number, client in enumerate(clients)]
             while len(crowded.clients) > 3:
-                left = spread(cluster, 0)
+                left = await spread(cluster, 0)
                 await eventually(lambda left=left: len(crowded.clients) == left)  # type: ignore[misc]
                 await eventually(lambda: sum(len(each.clients) for each in cluster.running) == 9)
             done.set()
@@ -82,7 +82,7 @@ async def test_workers_are_not_rebalanced() -> None:
         working = [asyncio.ensure_future(anext(aiter(client.asks("shop")))) for client in clients[:3]]
         crowded = cluster.running[0]
         await eventually(lambda: len(crowded._documents.workers) == 3)
-        crowded.spread([(cluster.addresses[1], 0)], Steering(AT_ONCE), Leaders())
+        await crowded.spread([(cluster.addresses[1], 0)], Steering(AT_ONCE), Leaders())
         await eventually(lambda: clients[3].address == cluster.addresses[1])
         assert len(crowded.clients) == 3
         for work in working:

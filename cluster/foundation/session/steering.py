@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Generator, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
@@ -80,38 +80,57 @@ class Steering:
         others: Sequence[tuple[str, int]],
         now_ms: float,
         source: random.Random,
-    ) -> list[tuple[ClientT, str]]:
-        """Run one round, and return the clients to redirect, each with its target gateway.
+    ) -> Iterator[tuple[ClientT, str] | None]:
+        """Run one round, and yield the clients to redirect, each with its target gateway.
+
+        A gateway can have thousands of pages, so this also yields None wherever the caller may pause.
 
         since_ms, others: as for `clients_to_move`.
         pages: those of the clients that are pages.
         """
         rules = self._rules
-        pages = {client: page for client, page in pages.items() if len(page.watched) <= WATCHES_MAX}
-        viewers = Counter(document for page in pages.values() for document in page.watched)
-        self._expire({page.session for page in pages.values()}, viewers, now_ms)
-        leaders = _addressable_leaders(viewers, directory, others)
+        viewers: Counter[Name] = Counter()
+        sessions, considered = set(), {}
+        for client, page in pages.items():
+            yield None
+            if len(page.watched) <= WATCHES_MAX:
+                considered[client] = page
+                sessions.add(page.session)
+                viewers.update(page.watched)
+        self._expire(sessions, viewers, now_ms)
 
-        gathered_max = rules.viewers_max * (1 + len(others))
-        led_here = {each for each, leader in leaders.items() if leader == directory.here and viewers[each] <= gathered_max}
-        settled = {client for client, page in pages.items() if not led_here.isdisjoint(page.watched)}
-        rooms = {each: leader for each, leader in leaders.items() if self._is_room(each, leader, viewers[each])}
-        strays = {client: page for client, page in pages.items() if client not in settled}
-        steered = self._steer(strays, rooms, directory, _vacancies(len(since_ms), others, rules), now_ms)
+        led_here, rooms = set(), {}
+        for document, leader in _addressable_leaders(viewers, directory, others):
+            yield None
+            if leader == directory.here and viewers[document] <= rules.viewers_max * (1 + len(others)):
+                led_here.add(document)
+            if self._is_room(document, leader, viewers[document]):
+                rooms[document] = leader
+
+        settled, strays = set(), {}
+        for client, page in considered.items():
+            yield None
+            if led_here.isdisjoint(page.watched):
+                strays[client] = page
+            else:
+                settled.add(client)
+        steered = yield from self._steer(strays, rooms, directory, _vacancies(len(since_ms), others, rules), now_ms)
 
         arriving = Counter(steered.values())
         remaining = {client: came_ms for client, came_ms in since_ms.items() if client not in steered}
         others = [(gateway, served + arriving[gateway]) for gateway, served in others]
         rules = replace(rules, asked_max=rules.asked_max - len(steered))
-        return [*steered.items(), *spreading.clients_to_move(remaining, others, now_ms, source, rules, settled)]
+        yield from steered.items()
+        yield from spreading.clients_to_move(remaining, others, now_ms, source, rules, settled)
 
     def _steer(
         self, pages: Mapping[ClientT, Page], rooms: Mapping[Name, str], directory: Directory, free: Counter[str], now_ms: float
-    ) -> dict[ClientT, str]:
+    ) -> Generator[None, None, dict[ClientT, str]]:
         """Choose the pages to send to their leaders. `rooms` has each room's leader, and `free` is from `_vacancies`."""
         before, self._targets = self._targets, {}
         steered: dict[ClientT, str] = {}
         for client, page in pages.items():
+            yield None
             leaders = {rooms[each] for each in page.watched if each in rooms}
             if len(leaders) != 1 or not self._can_move(page, directory):
                 continue
@@ -156,10 +175,10 @@ class Steering:
 
 def _addressable_leaders(
     documents: Collection[Name], directory: Directory, others: Sequence[tuple[str, int]]
-) -> dict[Name, str]:
-    """Return each document's leader, or "" if it takes no clients or shares its address, as behind a load balancer."""
+) -> Iterator[tuple[Name, str]]:
+    """Pair each document with its leader, or "" if it takes no clients or shares its address, as behind a load balancer."""
     gateways = Counter([directory.here, *(gateway for gateway, _ in others)])
-    return {each: leader if gateways[leader := directory.leader(each)] == 1 else "" for each in documents}
+    return ((each, leader if gateways[leader := directory.leader(each)] == 1 else "") for each in documents)
 
 
 def _vacancies(clients: int, others: Sequence[tuple[str, int]], rules: SpreadRules) -> Counter[str]:

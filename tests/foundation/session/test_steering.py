@@ -51,7 +51,8 @@ class Cluster:
                 pages = {number: page for number, page in enumerate(before) if page.dialed == here}
                 since_ms = {number: self.since_ms[number] for number in pages}
                 others = [(other, served[other]) for other in self.policies if other != here]
-                moves = policy.moves(since_ms, pages, Leaders(here, self.leaders), others, self.now_ms, self.source)
+                steps = policy.moves(since_ms, pages, Leaders(here, self.leaders), others, self.now_ms, self.source)
+                moves = list(filter(None, steps))
                 assert len(moves) <= RULES.asked_max
                 for number, target in moves:
                     self.asked[number] += 1
@@ -112,7 +113,7 @@ def test_a_page_stays_unless_all_its_documents_allow_the_move(keys: str) -> None
 def test_a_page_stays_if_it_could_not_continue_at_the_leader(session: bytes, others: str) -> None:
     steering, pages, leaders = Steering(), {1: Page(session, "a", [("chat", "room")])}, Leaders("a", {"room": "b"})
     for _ in range(3):
-        assert not steering.moves({1: 0.0}, pages, leaders, [(each, 0) for each in others], 0.0, random.Random(1))
+        assert not any(steering.moves({1: 0.0}, pages, leaders, [(each, 0) for each in others], 0.0, random.Random(1)))
 
 
 def test_a_page_follows_a_leader_only_once_it_is_stable() -> None:
@@ -135,3 +136,19 @@ def test_a_page_that_cannot_reach_its_leader_is_redirected_only_once() -> None:
         cluster.leaders["room"] = leader
         cluster.run(20, reachable=False)
     assert cluster.asked.total() == 1
+
+
+def test_a_round_can_pause_between_any_two_lookups(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster, lookups = Cluster(), [0]
+    cluster.fill("a", "b")
+
+    def counted(answer: object) -> object:
+        lookups[-1] += 1
+        return answer
+
+    monkeypatch.setattr(Leaders, "leader", lambda *_: counted("b"))
+    monkeypatch.setattr(Leaders, "pins_viewers", lambda *_: counted(False))
+    pages = dict(enumerate(cluster.pages))
+    for _ in Steering().moves(dict.fromkeys(pages, 0.0), pages, Leaders("a", {}), [("b", 0)], 0.0, cluster.source):
+        lookups += [0]
+    assert (sum(lookups), max(lookups)) == (len(cluster.leaders) + len(pages), 1)

@@ -406,7 +406,7 @@ async def test_a_page_is_sent_to_the_leader_of_its_room_unless_it_uses_a_proxy(p
         caller.gateway._shared_port = 7390
         steering, leaders = Steering(), Leaders(f"localhost:{caller.port}", {"a": "127.0.0.1:7499"})
         for _ in range(4):
-            caller.gateway.spread([("127.0.0.1:7499", 0)], steering, leaders)
+            await caller.gateway.spread([("127.0.0.1:7499", 0)], steering, leaders)
         page.send({})
         if proxy in ({}, SHARED):
             assert (await page.message())["goaway"] == {"reason": "BALANCING", "gateways": ["127.0.0.1:7499"]}
