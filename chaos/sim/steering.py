@@ -83,7 +83,7 @@ def _moves(world: World, policies: dict[NodeId, Steering], pages: list[SessionCl
     """Run one round of each gateway's policy. Gateways are named after their nodes."""
     served, source = Counter(map(_gateway, pages)), world.streams.named("steering")
     addresses = {node.name: str(node.name) for node in world.running()}
-    moves = []
+    moves: list[tuple[SessionClient, str]] = []
     for node in world.running():
         core, here = node.core, node.name
         own = {page: Page(page.name.encode(), here, page.watching) for page in pages if _gateway(page) == here}

@@ -92,7 +92,8 @@ async def _sender(address: str) -> AsyncIterator[Callable[[str, str, str, bytes]
     async with open_channel(address, credentials) as channel:
 
         async def send(space: str, key: str, name: str, payload: bytes) -> None:
-            request = wire.SendRequest(document={"space": space, "key": key}, channel=name, payload=payload)
+            request = wire.SendRequest(channel=name, payload=payload)
+            request.document.space, request.document.key = space, key
             await channel.call("/cluster.v1.DocumentService/Send", request.SerializeToString(), bytes, metadata, WITHIN_S)
 
         yield send
