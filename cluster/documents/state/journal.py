@@ -126,6 +126,7 @@ class Journal:
     index: the document index of the running command.
     size: the approximate size of the state in bytes, updated on every write.
     shared: the values that may currently have more than one location, by id.
+    removed: the values that have left a location, and perhaps the state.
     saved: the ids of values that `undo` restores whole, so that further writes to them need no undo entry.
     unlogged: writes that are excluded from the document's hash chain, each with the length that `log` had when the write was
     made. They are recorded because their old values are needed to compute the patches for viewers.
@@ -144,6 +145,7 @@ class Journal:
         "new_id",
         "read_only",
         "reads",
+        "removed",
         "saved",
         "shared",
         "size",
@@ -167,6 +169,7 @@ class Journal:
         self.unlogged: list[tuple[int, Write]] | None = None
         self.undo: list[tuple[Any, ...]] = []
         self.disordered: dict[int, Ordered] = {}
+        self.removed: list[Node] = []
         self.saved: set[int] = set()
         self.size_before = 0
         self.shared: dict[int, Shared] = {}
@@ -198,6 +201,9 @@ class Journal:
                 log.insert(place, write)
         self.log = []
         self._end()
+        if self.removed:
+            _unlink_detached(self.removed)
+            self.removed.clear()
         size = len(writes) + CHANGE_BYTES * len(log)
         if self.size < self.size_before:  # the writes retain the removed values
             size += self.size_before - self.size
@@ -222,6 +228,7 @@ class Journal:
         for container in self.disordered.values():
             container._restore_order()
         self.size = self.size_before
+        self.removed.clear()
         self.log = []
         self._end()
 
@@ -273,3 +280,18 @@ class Journal:
         if self.lifetime is not None:
             self.lifetime.journal = None
             self.lifetime = None
+
+
+def _unlink_detached(values: list[Node]) -> None:
+    """Break the reference cycles of the trees outside the state that contain these values.
+
+    A rollback needs no equivalent: it discards only what the command created, which the next young collection frees.
+    """
+    seen: set[int] = set()
+    for value in values:
+        while id(value) not in seen:
+            seen.add(id(value))
+            if value._parent is not None:
+                value = value._parent
+            elif not value._moot_is_root:
+                value._moot_unlink()

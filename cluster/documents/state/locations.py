@@ -145,6 +145,7 @@ def release(value: Any, parent: Node, slot: Any, journal: Journal | None) -> Non
         return
     if journal is not None:
         journal.undo.append((partial(_return, value, home, before),))
+        journal.removed.append(value)
     if places:
         _return(value, *places[0])
     else:

@@ -64,6 +64,15 @@ class Node:
         """Return the direct child nodes, each with its slot."""
         return ()
 
+    def _moot_unlink(self) -> None:
+        """Break the reference cycles of a tree that is no longer used, so that reference counting frees it."""
+        parents = [self]
+        for parent in parents:
+            for _, child in parent._moot_parts():
+                if child._parent is parent:  # otherwise it has moved to another tree
+                    set_parent(child, None)
+                    parents.append(child)
+
     def _moot_is_new(self) -> bool:
         """Return whether neither this node nor a descendant is stored elsewhere. A fast check that is false when in doubt."""
         return self._parent is None and not self._moot_parts()

@@ -16,7 +16,7 @@ from cluster.documents.state.fields import ABSENT, FieldOptions, Window
 from cluster.documents.state.footprint import overhead
 from cluster.documents.state.journal import ADD, REPLACE, Journal
 from cluster.documents.state.locations import charge_written, claim, place, release, taken
-from cluster.documents.state.node import Node, set_lifetime, set_parent, snapshot
+from cluster.documents.state.node import Node, set_lifetime, snapshot
 from cluster.documents.state.types import StateType, located
 from cluster.documents.state.values.annotations import TableType, state_type
 from cluster.documents.state.values.tally import TALLY
@@ -211,12 +211,7 @@ class StateRoot(Node):
     def unlink(self) -> None:
         """Break the reference cycles of a state that is no longer used, so that reference counting frees it."""
         self._journal.end_handles()
-        parents: list[Node] = [self]
-        for parent in parents:
-            for _, child in parent._moot_parts():
-                if child._parent is parent:  # an upgrade moves values to the new state
-                    set_parent(child, None)
-                    parents.append(child)
+        self._moot_unlink()
 
     def to_json(self, name: str) -> Any:
         """Return the JSON form of a field that is set."""

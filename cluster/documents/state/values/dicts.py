@@ -130,6 +130,7 @@ class Keyed(Node):
         journal.undo.append((self._undo_delete, key, value, order.pop(key), journal, is_only_here))
         if is_only_here:  # equivalent to `release`, without a separate undo entry
             set_parent(value, None)
+            journal.removed.append(value)
 
     def _sequences(self) -> dict[Any, int]:
         """Return the sequence number of each entry. The numbers increase in insertion order."""
