@@ -215,6 +215,11 @@ class Meter:
         self.limit = ""
         return used
 
+    def release(self) -> None:
+        """Drop the author's objects that the last run left behind, which may have reference cycles."""
+        if not self.runs:
+            self.stored, self.kept, self.refusal, self.fault = {}, {}, None, None
+
     def grant(self, steps: int) -> None:
         """Increase the budget, for work that is proportional to the state rather than to the command."""
         self.steps_allowed += steps

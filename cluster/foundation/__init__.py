@@ -20,6 +20,7 @@ text_files.py           decodes text, JSON, TOML and PEM files
 decoding.py             the exceptions that decoding untrusted input can raise
 zstd.py                 Zstandard compression, imported on first use
 sized_cache.py          an LRU cache that is bounded in bytes
+frozen_heap.py          frees retired reference cycles without a full garbage collection
 empty.py                shared empty containers
 python_support.py       the Python versions that run nodes and documents
 import_alias.py         makes the package importable as both `moot` and `cluster`

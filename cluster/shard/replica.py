@@ -16,6 +16,7 @@ from collections.abc import Callable, Collection
 
 from cluster.errors import ApplyHalted, CodeMissing, InvalidRequest, PositionRewound, StorageDamaged
 from cluster.foundation.empty import NO_ENTRIES, NO_ITEMS
+from cluster.foundation.frozen_heap import retire
 from cluster.foundation.session.operations import Operation
 from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE, DocumentId, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.raft.configuration import members_of
@@ -79,6 +80,7 @@ class ShardReplica:
     """
 
     __slots__ = (
+        "__weakref__",
         "_compact_looked_at",
         "_compaction",
         "_files",
@@ -584,6 +586,7 @@ class ShardReplica:
         self.fanout.reads.clear()
         if self.archive is not None:
             self.archive.release()
+        retire((self, self.cache), objects_max=2_000)
 
     # -- apply -------------------------------------------------------------------------------------------------------
 

@@ -1196,7 +1196,7 @@ class RequestTracker:
         self._proposals.lose(turn)
         self._proposals.permits = None
         if self._link_guard is not None:
-            redirect(self._link_guard.waiting.release_all(), self._replica.leader_node or "", turn)
+            redirect(self._link_guard.close(), self._replica.leader_node or "", turn)
         self._link_guard = self._batcher.cache.freshness = None
         if self.leader_tasks is not None:
             self.leader_tasks = self._new_leader_tasks()  # it is still the leader, and may serve again

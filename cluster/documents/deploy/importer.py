@@ -12,8 +12,9 @@ from __future__ import annotations
 import ast
 import linecache
 import sys
+from collections.abc import Iterable
 from functools import cached_property
-from types import CodeType, ModuleType
+from types import CodeType, FunctionType, ModuleType
 from typing import Any, TypeVar
 
 from cluster.documents.deploy import allowed_modules
@@ -22,8 +23,20 @@ from cluster.documents.handlers.flows import runtime
 from cluster.documents.sandbox import author_builtins
 from cluster.documents.sandbox.stdlib.time_zones import zoneinfo_names
 from cluster.documents.source import declared_by, walk
+from cluster.foundation.frozen_heap import retire
 
 ClassT = TypeVar("ClassT")
+
+
+def retire_code(owner: object, modules: Iterable[ModuleType]) -> None:
+    """Have the garbage collector free unloaded modules, whose classes and functions always form reference cycles."""
+    defined = [
+        value
+        for module in modules
+        for value in vars(module).values()
+        if isinstance(value, type | FunctionType) and value.__module__ == module.__name__
+    ]
+    retire([owner, *defined], objects_max=20_000)
 
 
 class BundleModules:
@@ -128,6 +141,7 @@ class BundleModules:
             if path in self._origins:
                 continue  # the author's own file: linecache can read it again
             linecache.cache.pop(self._filenames[path], None)
+        retire_code(self, self.modules.values())
         self.modules.clear()
 
     def _import(

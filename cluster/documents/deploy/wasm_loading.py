@@ -27,6 +27,7 @@ from cluster.documents.deploy.analysis import filename_of, namespace_of
 from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.checks.findings import Finding, invalid
 from cluster.documents.deploy.checks.typescript_terms import spelt
+from cluster.documents.deploy.importer import retire_code
 from cluster.documents.state import Record
 from cluster.documents.wasm.compiling import compile_module
 from cluster.documents.wasm.document_class import DocumentClasses, ManifestPath
@@ -126,6 +127,7 @@ class ManifestModule:
         sys.modules.pop(self.module.__name__, None)
         if not self._is_authors:
             linecache.cache.pop(self.filename, None)
+        retire_code(self, [self.module])
 
 
 def module_of(bundle: Bundle) -> tuple[str, bytes]:

@@ -7,7 +7,6 @@ data, and each process has a fresh peer ID, so a router can be killed and replac
 from __future__ import annotations
 
 import asyncio
-import gc
 import logging
 import os
 import random
@@ -46,6 +45,7 @@ from cluster.node.router.attachments import Attachments, members_of
 from cluster.node.router.core import NoCrashRecord, build_core
 from cluster.node.router.introductions import Introductions
 from cluster.node.router_failures import FailureRelay
+from cluster.node.sizing import memory_bytes_max
 from cluster.node.telemetry.metrics import MetricSources, NodeMetrics
 from cluster.node.transport.peer import PeerCounters
 from cluster.node.transport.tcp import TcpPeerTransport
@@ -107,8 +107,8 @@ class RouterNode:
                 await server.start()
         self._spawn(self._find_while_isolated(introductions))
         self._spawn(failures.run(partial(run_operation, self.loop)))
-        gc.disable()  # the loop schedules collections
-        gc.freeze()
+        self.loop.collector.start(memory_bytes_max(self.config.cache_bytes_max))
+        self._shutdown.callback(self.loop.collector.stop)
         _log.info(
             "router %(router)s serves on port %(client_port)d",
             log_event("router_started", router=self.node, client_port=self.config.client_port),
@@ -121,7 +121,6 @@ class RouterNode:
     async def stop(self) -> None:
         """Ask the clients to reconnect elsewhere, and close all connections."""
         await self._shutdown.aclose()
-        gc.enable()
         if not self._ended.done():
             self._ended.set_result(None)
 

@@ -1,77 +1,106 @@
-"""Schedules garbage collections between the turns of a node's loop. The interpreter's own schedule would interrupt turns.
+"""Schedules garbage collections between the turns of a node's loop, so that no pause grows with the heap.
 
-Reference counting frees documents that leave memory. Values that a command removes from a document, and replicas that stop,
-have reference cycles, so only a full collection frees them. That pauses the node. It is therefore due only when memory has
-grown, in bytes, and it waits for an idle moment until the growth is twice as large.
+Invariant: a collection visits only the objects that were allocated since the previous one. Its survivors are frozen, and only
+reference counting frees them. So whatever outlives a turn must have no reference cycles, break them when it ends, or be passed
+to `cluster.foundation.frozen_heap.retire`. tests/node/garbage checks this.
+
+A cycle that escapes this rule must not exhaust the memory. As a last resort, a node that nears its documented memory bound
+collects the whole heap, and logs what that achieved.
 """
 
 from __future__ import annotations
 
 import gc
-import sys
+import logging
+from threading import Thread
 from typing import Final
 
+from cluster.documents.meter import METER
+from cluster.foundation.frozen_heap import thaw_retired
+from cluster.foundation.logs import log_event
 from cluster.node.monitoring.resource_usage import resident_bytes
 from cluster.node.watchdogs.allocator import release_free_memory
 
-YOUNG_EVERY_TURNS: Final = 32
-"""A young-generation collection visits every object allocated since the previous one, so it must run often. After 512 turns
-that each create hundreds of documents, it would visit half a million objects and take most of a second.
-"""
+YOUNG_EVERY_MS: Final = 20.0
+"""Time bounds the number of young objects. `gc.get_count` does not, because it subtracts the old objects that were freed."""
 MEASURED_EVERY_MS: Final = 100.0
-"""Counting the allocated blocks takes time in proportion to the size of the heap."""
-FULL_EVERY_TURNS: Final = 20_000
-"""Objects also become garbage while memory does not grow."""
-IDLE_MS: Final = 20.0
-"""A node counts as idle if nothing is due for this long."""
-GROWTH_SHARE: Final = 1 / 4
-GROWTH_BYTES_MIN: Final = 64 << 20
-"""The growth that makes a busy node collect: a share of its memory, which keeps the cost proportional to the allocations."""
-BLOCK_BYTES: Final = 64
-"""The typical size of a small object. These can fill freed memory that is still resident, so they are counted separately."""
+RELEASED_EVERY_BYTES: Final = 32 << 20
+"""The growth of resident memory after which the allocator's free pages are released."""
+HEADROOM_BYTES: Final = 64 << 20
+"""The distance from the memory bound at which the last resort begins."""
+GROWTH_FACTOR: Final = 1.25
+"""The growth before the last resort is repeated, if it found that the memory is in use."""
+LEAKED_OBJECTS_MIN: Final = 100_000
+"""A collection that frees fewer objects has found no leak of small objects."""
+_NEVER: Final = float("inf")
+_log = logging.getLogger(__name__)
 
 
 class GcScheduler:
-    """The collection schedule of one process."""
+    """The collection schedule of a node. It replaces the interpreter's schedule between `start` and `stop`."""
 
     def __init__(self) -> None:
-        self._measured_ms = -MEASURED_EVERY_MS
-        self._turns = self._grown_bytes = self._blocks = self._resident_bytes = 0
-        self._restart()
+        self._collect_at_ms = _NEVER
+        self._measure_at_ms = 0.0
+        self._lowest_bytes = 0
+        """The least resident memory since free pages were last released."""
+        self._bound_bytes = self._allowed_bytes = 0.0
+        self._releasing: Thread | None = None
+
+    def start(self, memory_bytes_max: int) -> None:
+        """Take over from the interpreter. memory_bytes_max: the documented bound on resident memory."""
+        gc.disable()
+        gc.collect()
+        gc.freeze()
+        self._collect_at_ms = 0.0
+        self._lowest_bytes = resident_bytes() or 0
+        self._bound_bytes = memory_bytes_max - HEADROOM_BYTES
+        self._allowed_bytes = max(self._bound_bytes, GROWTH_FACTOR * self._lowest_bytes)
+
+    def stop(self) -> None:
+        """Return to the interpreter's schedule."""
+        self._collect_at_ms = _NEVER
+        gc.enable()
 
     def after_turn(self, now_ms: float) -> None:
-        """Run the collections that cannot wait."""
-        self._turns += 1
-        if self._turns % YOUNG_EVERY_TURNS == 0:
-            self._collect_young()
-        if now_ms >= self._measured_ms + MEASURED_EVERY_MS:
-            self._measured_ms = now_ms
-            if self._measure() > self._allowed_bytes:
-                release_free_memory()  # it is much cheaper than a collection, and often enough
-                if self._measure() > self._allowed_bytes:
-                    self._collect_all()
+        """Run the collection that is due, if any."""
+        if now_ms >= self._collect_at_ms:
+            self._collect_at_ms = now_ms + YOUNG_EVERY_MS
+            self._collect_young(now_ms)
+            if now_ms >= self._measure_at_ms:
+                self._measure_at_ms = now_ms + MEASURED_EVERY_MS
+                self._limit_memory()
 
-    def before_wait(self, delay_ms: float) -> None:
-        """Run a full collection if one is due and the node is idle."""
-        if delay_ms > IDLE_MS and (self._turns > FULL_EVERY_TURNS or 2 * self._grown_bytes > self._allowed_bytes):
-            self._collect_all()
-
-    def _measure(self) -> int:
-        """Return by how many bytes memory has grown since the last full collection."""
-        blocks_bytes = BLOCK_BYTES * (sys.getallocatedblocks() - self._blocks)
-        self._grown_bytes = max(blocks_bytes, (resident_bytes() or 0) - self._resident_bytes)
-        return self._grown_bytes
-
-    def _collect_young(self) -> None:
-        """Collect the young generations. This is a separate function so that the log of slow turns can name it."""
-        gc.collect(1)
-
-    def _collect_all(self) -> None:
+    def _collect_young(self, now_ms: float) -> None:
+        METER.release()
+        thaw_retired(now_ms)
         gc.collect()
-        release_free_memory()
-        self._restart()
+        gc.freeze()
 
-    def _restart(self) -> None:
-        self._turns = self._grown_bytes = 0
-        self._blocks, self._resident_bytes = sys.getallocatedblocks(), resident_bytes() or 0
-        self._allowed_bytes = max(GROWTH_BYTES_MIN, GROWTH_SHARE * self._resident_bytes)
+    def _limit_memory(self) -> None:
+        """Release free pages if memory has grown, and collect the whole heap if that was not enough."""
+        if (self._releasing is not None and self._releasing.is_alive()) or (resident := resident_bytes()) is None:
+            return
+        if self._releasing is not None:
+            self._releasing, self._lowest_bytes = None, resident
+            if resident > self._allowed_bytes:
+                self._collect_all(resident)
+        elif resident > min(self._lowest_bytes + RELEASED_EVERY_BYTES, self._allowed_bytes):
+            # This takes longer in a larger heap, but it does not need the GIL.
+            self._releasing = Thread(target=release_free_memory, name="release-memory", daemon=True)
+            self._releasing.start()
+        else:
+            self._lowest_bytes = min(self._lowest_bytes, resident)
+
+    def _collect_all(self, before: int) -> None:
+        gc.unfreeze()
+        freed = gc.collect()
+        gc.freeze()
+        release_free_memory()
+        after = self._lowest_bytes = resident_bytes() or before
+        # The pages of small objects may stay resident, but they are reused before the process grows again.
+        self._allowed_bytes = max(self._bound_bytes, after if freed >= LEAKED_OBJECTS_MIN else GROWTH_FACTOR * after)
+        _log.warning(
+            "paused for a full garbage collection at %(before_mib)d MiB: freed %(objects)d objects, %(after_mib)d MiB remain",
+            log_event("full_collection", before_mib=before >> 20, objects=freed, after_mib=after >> 20),
+        )

@@ -62,6 +62,11 @@ class LinkGuard:
             self._follow(name)
         self._hurry(name)
 
+    def close(self) -> list[Waiting]:
+        """Break the reference cycle with the freshness, and return the operations that still wait."""
+        self._freshness.keeps, self._freshness.hurry = lambda name: False, lambda name: None
+        return self.waiting.release_all()
+
     def _hurry(self, name: Name) -> None:
         if (links := self._leader_tasks.find(Links)) is not None:
             links.hurry(name)

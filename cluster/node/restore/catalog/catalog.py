@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import math
 import re
+import weakref
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -86,7 +87,8 @@ class Archive:
         self.names = objects.names
         self._objects = objects
         self._mapped = mapped
-        self._log = lru_cache(LOGS_KEPT)(lambda name: self.read(name, self._decode_log))
+        archive = weakref.proxy(self)  # a reference cycle would keep the cached logs in memory
+        self._log: Callable[[str], list[Piece]] = lru_cache(LOGS_KEPT)(lambda name: archive.read(name, archive._decode_log))
 
     def read(self, name: str, decode: Callable[[str, bytes], Content]) -> Content:
         """Read and decode an object. Raises Unavailable, and ArchiveDamaged if it is unusable or needs a newer release."""
