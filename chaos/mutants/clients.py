@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from cluster.shard.reads.connections import _key_of
 from typing import Any
 
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import ALL, only, steady
+from chaos.mutants.reach import only, steady
 from chaos.plans import faults
 from chaos.runaways.cells import Cell
 from chaos.sim.guests import has_guests
@@ -147,9 +148,7 @@ def steered_pages_forgotten(patch: Patch) -> None:
     patch.set(Steering, "_expire", lambda steering, *arguments: steering._asked.clear())
 
 
-@mutant(
-    "a new leader reports the watches that it takes over as new connections", only("lobby", faults=ALL), checker="connections"
-)
+@mutant('a new leader reports the watches that it takes over as new connections', only('lobby'), checker='connections')
 def resumed_as_another(patch: Patch) -> None:
     reported: dict[tuple[int, Any, int], Connections] = {}
 
@@ -158,12 +157,13 @@ def resumed_as_another(patch: Patch) -> None:
 
     def lets_in(connections: Connections, live: Any, stream: Any, operation: Any, who: Principal) -> bool:
         place = (id(connections), stream, operation.id)
-        if admits(connections, live, stream, operation, who) and place not in reported:
-            key = (live.id.space, live.id.key, connection_name(who, stream, operation.id, operation.session))
-            connections._come(key, stream, operation.id, operation, who, live.code_hash)
-            reported[place] = connections
-            return False
-        return place in reported
+        is_connected: bool = admits(connections, live, stream, operation, who)
+        if not is_connected or place in reported:
+            return is_connected
+        reported[place] = connections
+        connections._come(_key_of(stream, operation), stream, operation.id, operation, who, live.code_hash)
+        connections._watches.add(stream, operation)
+        return False
 
     original = patch.set(DocumentConnections, "expect", expect)
     admits = patch.set(Connections, "lets_in", lets_in)

@@ -6,7 +6,8 @@ from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import CONFLICTS, OUTAGES, STORMS, steady
-from chaos.sim.focused.tracks import depositions
+from chaos.sim.focused.tracks import double_failovers
+from chaos.sim.scenario import PATIENT_MS
 from cluster.ids import LogIndex, ReplicaId, Term
 from cluster.node.core.node_core import NodeCore
 from cluster.raft import core, follower, quorum, replication
@@ -163,7 +164,7 @@ def contradicted_entries_kept(patch: Patch) -> None:
 
 @mutant(
     "the entry before an append is not compared (paper 5.3)",
-    steady(depositions, client_window=16, commands_max=1, lagging_entries=2),
+    steady(double_failovers, every_entries=10000, client_window=16, commands_max=64, reply_timeout_ms=PATIENT_MS),
 )
 def previous_entry_not_compared(patch: Patch) -> None:
     def matches(log: Log, index: LogIndex, term: Term) -> bool:

@@ -244,7 +244,7 @@ def given_up_copy_stays(patch: Patch) -> None:
 
 @mutant(
     "giving up the copies of one shard destroys those of all shards",
-    _with("write stall_history split write move move move move give_up give_up"),
+    _with("write split split stall_file write move move move move give_up give_up"),
 )
 def all_copies_given_up(patch: Patch) -> None:
     def copies_of(keeper: Custody, shard: ShardId) -> list[tuple[ShardId, ReplicaRecord]]:

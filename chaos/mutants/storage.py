@@ -256,7 +256,7 @@ def read_error_taken_for_no_record(patch: Patch) -> None:
 
 @mutant(
     "clients get an error for a corrupt checkpoint instead of being served by another replica (once a bug of Moot)",
-    DAMAGED_RECORDS,
+    only("ledger", faults=[faults.BitFlip], where=lambda scenario: len(scenario.faults) > 3, cache_bytes_max=1),
 )
 def rot_told_to_clients(patch: Patch) -> None:
     patch.set(refusals, "UNREADABLE", StorageDamaged("a record does not open"))

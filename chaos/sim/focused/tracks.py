@@ -66,6 +66,14 @@ def depositions(scenario: Scenario, source: random.Random) -> Iterator[Fault]:
         yield faults.LeaderCut(*span, 1, source.choice((1.0, 0.2, 0.2)))
 
 
+def double_failovers(scenario: Scenario, source: random.Random) -> Iterator[Fault]:
+    """Partition a leader and restart its successor, so that the first leader returns with a long log that is two terms old."""
+    for start, end in spans(source, 1_800.0, 200.0):
+        yield faults.LeaderCut(start, end, 1, 0.2)
+        if (at_ms := start + source.randint(450, 700)) < end:
+            yield faults.LeaderCrash(at_ms, min(at_ms + 50.0, end), 1, "anywhere", 1.0)
+
+
 def failed_elections(scenario: Scenario, source: random.Random) -> Iterator[Fault]:
     """Restart each leader, and withhold all votes for several election timeouts."""
     for start, end in spans(source, 1_200.0, 1_000.0):
@@ -98,6 +106,7 @@ TRACKS: Final = {
     client_breaks: 0.5,
     ordinary_faults: 0.3,
     depositions: 0.1,
+    double_failovers: 0.05,
     failed_elections: 0.05,
     unruly_network: 0.05,
 }

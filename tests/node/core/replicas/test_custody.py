@@ -159,6 +159,8 @@ def test_an_operator_can_keep_a_copy_longer_or_forfeit_it():
     world.run(1_500)
     restart(node)
     assert copies(node)[0].left_ms == 2 * KEPT_MS
+    with pytest.raises(InvalidRequest, match="no retired copy of shard 2"):
+        node.core.replica_set.custody.give_up(SHARD + 1)
     node.core.replica_set.custody.give_up(SHARD)
     world.run(1_500)
     assert not has_keys(node)
