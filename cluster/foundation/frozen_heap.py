@@ -48,7 +48,16 @@ def retire(roots: Iterable[object], objects_max: int) -> None:
     _retired.append(_Retired([weakref.ref(root) for root in roots], objects_max))
 
 
-def thaw_retired(now_ms: float) -> None:
+def collect_young(now_ms: float) -> None:
+    """Collect the objects that are not frozen, and freeze the survivors."""
+    _thaw_retired(now_ms)
+    # Collecting all generations would untrack the dicts that hold only plain data. They would escape the freeze, and each
+    # insertion would make them young again, however large they are.
+    gc.collect(0)
+    gc.freeze()
+
+
+def _thaw_retired(now_ms: float) -> None:
     """Expose at most one retired structure to the next collection."""
     while _retired:
         retired = _retired.popleft()

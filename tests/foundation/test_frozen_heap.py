@@ -10,14 +10,14 @@ from tests.pythons import OTHERS, OWN, ROOT, interpreter
 
 SCRIPT = """
 import gc, weakref
-from cluster.foundation.frozen_heap import RETRY_MS_MIN, retire, thaw_retired
+from cluster.foundation.frozen_heap import RETRY_MS_MIN, collect_young, retire
+
+young = {}
+gc.callbacks.append(lambda phase, _: young.update({phase: len(gc.get_objects())}))
 
 def collect(now_ms):
-    thaw_retired(now_ms)
-    visited = len(gc.get_objects())
-    gc.collect()
-    gc.freeze()
-    return visited
+    collect_young(now_ms)
+    return young["start"]
 
 gc.disable()
 heap = [[[] for _ in range(50)] for _ in range(50)], [[] for _ in range(10_000)]
@@ -31,6 +31,12 @@ del retired, forgotten
 assert collect(1) < 20, "the next attempt waits"
 collect(RETRY_MS_MIN)
 assert [reference() is None for reference in references] == [True, False]
+
+index = {}
+for number in range(2):
+    collect(0)
+    index["space", number] = None
+assert not any(each is index for each in gc.get_objects()), "a dict of plain data stays frozen"
 """
 
 

@@ -16,7 +16,7 @@ from threading import Thread
 from typing import Final
 
 from cluster.documents.meter import METER
-from cluster.foundation.frozen_heap import thaw_retired
+from cluster.foundation.frozen_heap import collect_young
 from cluster.foundation.logs import log_event
 from cluster.node.monitoring.resource_usage import resident_bytes
 from cluster.node.watchdogs.allocator import release_free_memory
@@ -73,9 +73,7 @@ class GcScheduler:
 
     def _collect_young(self, now_ms: float) -> None:
         METER.release()
-        thaw_retired(now_ms)
-        gc.collect()
-        gc.freeze()
+        collect_young(now_ms)
 
     def _limit_memory(self) -> None:
         """Release free pages if memory has grown, and collect the whole heap if that was not enough."""

@@ -18,9 +18,7 @@ _REPORTED: list[object] = []
 def leaked_cycles() -> Counter[str]:
     """Count the dead cycles that young collections cannot free, by the names of their members."""
     for _ in range(THAWS * len(frozen_heap._retired) + 1):
-        frozen_heap.thaw_retired(math.inf)
-        gc.collect()
-        gc.freeze()
+        frozen_heap.collect_young(math.inf)
     gc.unfreeze()
     gc.set_debug(gc.DEBUG_SAVEALL)
     gc.collect()

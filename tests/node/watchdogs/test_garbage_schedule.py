@@ -61,7 +61,7 @@ def heap(monkeypatch):
     monkeypatch.setattr(gc_schedule, "gc", heap)
     monkeypatch.setattr(gc_schedule, "resident_bytes", heap.resident_bytes)
     monkeypatch.setattr(gc_schedule, "release_free_memory", heap.release_free_memory)
-    monkeypatch.setattr(gc_schedule, "thaw_retired", lambda now_ms: None)
+    monkeypatch.setattr(gc_schedule, "collect_young", lambda now_ms: None)
     monkeypatch.setattr(gc_schedule, "Thread", lambda target, **_: SimpleNamespace(start=target, is_alive=lambda: False))
     return heap
 
