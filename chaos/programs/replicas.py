@@ -1,7 +1,8 @@
 """Runs each command on instances of one document that have different pasts, and checks that no difference shows.
 
 The leader stays in memory, serves views, and first attempts most messages with too few steps. The follower is loaded from a
-checkpoint before every command. A third instance replays the log at the end.
+checkpoint before every command. A third instance replays the log at the end. Each of the leader's commands interrupts a
+sliced dump.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.meter import ALLOWANCE_PER_STEP
 from cluster.documents.runtime import UPGRADE_CHANNEL, Code, Invocation, Limits, Projection
 from cluster.documents.state import apply_patch
+from cluster.documents.state.sliced_dump import SlicedDump
 from cluster.ids import DocumentId, Principal
 
 DOCUMENT: Final = DocumentId("subject", "one")
@@ -108,7 +110,11 @@ class Replicas:
             require_equal("rollback", f"{channel} failed, but had an effect", (expected.state, expected.events), (before, []))
         interrupts = is_message and expected.code is not Code.BUDGET and expected.steps > 2
         budgets = [self._chance.randrange(1, expected.steps - 1) for _ in range(self._chance.randrange(3) if interrupts else 0)]
+        sliced = SlicedDump(self.leader.tree, slice_bytes=8192)
+        while not sliced.advance():
+            pass
         result, changes = self._run_on_leader(invocation, budgets, before)
+        require_equal("slices", f"a dump that {channel} interrupted differs", sliced.finish(), result.state)
         _require_same("reload", channel, result, expected)
         _check_output(channel, self._program.answers.redact(channel, payload, result.code, result.answer), *result.events)
         if ADDRESS.search(result.printed):

@@ -26,6 +26,7 @@ from cluster.ids import DocumentId, Principal
 
 if TYPE_CHECKING:
     from cluster.documents.state import StateType
+    from cluster.documents.state.root import StateRoot
     from cluster.documents.views.indexes import AffectedRange
 
 VIEW_BYTES_MAX = 64 * 1024 * 1024 - 1024
@@ -790,6 +791,11 @@ class Instance(Protocol):
     @property
     def blobs(self) -> Blobs | None:
         """The document's blobs."""
+        return None
+
+    @property
+    def tree(self) -> StateRoot | None:
+        """The values that `dump` encodes, or None if the state has no declared fields."""
         return None
 
     @property

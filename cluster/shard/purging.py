@@ -23,6 +23,7 @@ from cluster.shard.model.entries import ENTRY_BYTES_MAX, SPLIT_MARK, decode_entr
 from cluster.shard.model.metadata_cache import space_deleted
 from cluster.shard.model.purge_summary import PurgeBounds, merged
 from cluster.shard.model.usage import ACCOUNTS
+from cluster.shard.persistence import slicing
 from cluster.shard.persistence.purged_history import drop_purged
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage import keys
@@ -209,6 +210,8 @@ class Sweeper:
             if replica.health.may_apply and replica.save_some(through, self._turn):
                 replica.compact(self._clock(), self._turn, through)
             yield RETRY_MS
+            while slicing.holds_log(replica.cache, through):
+                yield RETRY_MS  # waiting for large checkpoints uses up no attempt
             if replica.log.snapshot.index >= through:
                 break
         self._scrub(Family.LOG, keys.log_entry(replica.id, 0), keys.log_entry(replica.id, through + 1))

@@ -12,6 +12,7 @@ An entry is encoded once, and the same bytes go to the followers, to the log and
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Collection
 
 from cluster.errors import ApplyHalted, CodeMissing, InvalidRequest, PositionRewound, StorageDamaged
@@ -54,6 +55,7 @@ from cluster.shard.model.digest import AppliedDigest
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.model.parked import ParkedState
+from cluster.shard.persistence import slicing
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.snapshot import ShardMetadata, StoredShard
 from cluster.shard.persistence.split_data import SplitStaging
@@ -88,6 +90,7 @@ class ShardReplica:
         "_messages",
         "_must_campaign",
         "_old",
+        "_overdue",
         "_removed",
         "amnesia",
         "announced_leader",
@@ -195,6 +198,8 @@ class ShardReplica:
         self._compact_looked_at = self.applied
         self._old = self.applied
         """The index up to which the next call of `cut_old_log` truncates the log."""
+        self._overdue = LogIndex(0)
+        """The index up to which housekeeping truncates the log once the checkpoints in progress are written."""
         self.retention = NOTHING_RETAINED
         self.archive: LogHold | None = None
         """The hold on the part of the log that is not archived yet, or None if the node has no archive."""
@@ -324,6 +329,7 @@ class ShardReplica:
             and self.request_tracker.at_rest
             and self.cache.totals is None
             and not self.cache.parked
+            and not self.cache.slicing
             and self.split_staging is None
             and stored.partial is None
             and stored.lacking is None
@@ -353,15 +359,16 @@ class ShardReplica:
 
     @property
     def answers_wait(self) -> bool:
-        """Whether `apply` has work even without new entries: waiting reads, unserved viewers or parked documents."""
-        return self.request_tracker.answerable(self.applied) or bool(self.catching_up)
+        """Whether `apply` has work even without new entries: waiting reads, unserved viewers, parked documents or slices."""
+        return self.request_tracker.answerable(self.applied) or bool(self.catching_up or self.cache.slicing)
 
     @property
     def needs_housekeeping(self) -> bool:
         """Whether the next housekeeping pass has work even if nothing changes before then."""
         cache = self.cache
         upgrades = cache.totals is not None and cache.totals.outdated
-        return bool(cache.unsaved or cache.ended or cache.parked or self.has_stored_work or self.health.stalled or upgrades)
+        has_documents = cache.unsaved or cache.ended or cache.parked
+        return bool(has_documents or self._overdue or self.has_stored_work or self.health.stalled or upgrades)
 
     @property
     def has_stored_work(self) -> bool:
@@ -599,6 +606,8 @@ class ShardReplica:
         clock: monotonic milliseconds. It is read after lease-based responses have been computed.
         """
         self.cache.fresh = NO_ENTRIES  # the previous turn's new documents are written by now
+        if self.cache.slicing:
+            self._encode_slice(turn)
         if self.fanout.unfinished:
             self.fanout.flush(turn, expired)
             if self.fanout.unfinished:
@@ -621,6 +630,13 @@ class ShardReplica:
             self.request_tracker.lead(self.raft.term)
         if self.applied - self._compact_looked_at >= self._compaction.every_entries:
             self.compact(now_ms, turn)
+
+    def _encode_slice(self, turn: ReadyBuilder) -> None:
+        """Continue the checkpoints of large documents."""
+        if self.health.damaged or self.health.failed:
+            self.cache.slicing = NO_ENTRIES
+        else:
+            slicing.advance(self.cache, turn.batch)
 
     def set_room(self, no_room: str) -> None:
         """Record whether the node's disk is full.
@@ -681,6 +697,13 @@ class ShardReplica:
             return True
         except ApplyHalted as error:
             self._halt(error, turn)
+        while self.cache.slicing and self.health.no_room:  # a full node may not call `apply`, but must truncate its logs
+            self._encode_slice(turn)
+            if expired():
+                return False
+        if self._overdue and self.health.may_apply:
+            overdue, self._overdue = min(self._overdue, self.applied), LogIndex(0)
+            self.compact(now_ms, turn, overdue)
         cut = self._compact_looked_at + self._compaction.every_entries - self._compaction.kept_entries
         cut = LogIndex(cut if cut < self.applied else 0)  # any earlier, and active documents would be written twice
         has_room = not self.health.no_room
@@ -783,7 +806,9 @@ class ShardReplica:
         floor = LogIndex(max(self.applied - self._compaction.kept_entries, old or 0))
         if floor <= self.log.snapshot.index or self._snapshot_is_not_enough:
             return
-        self.cache.save_older_than(floor, turn.batch)
+        self.cache.save_older_than(floor, turn.batch, math.inf if old else self.log_size.bytes)
+        if old and slicing.holds_log(self.cache, old):
+            self._overdue = max(self._overdue, old)
         behind = [*self.raft.progress.values(), *self.retention.interrupted.values()] if self.leads else []
         sending = self.retention.sending.values() if self.leads else ()
         floor = safe_floor(floor, self.cache.oldest_unsaved(), behind, sending, self._compaction)

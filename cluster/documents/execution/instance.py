@@ -199,6 +199,7 @@ class DocumentInstance:
         "links",
         "outbox",
         "pending",
+        "tree",
     )
 
     def __init__(self, program: DocumentProgram, document: DocumentId) -> None:
@@ -213,7 +214,7 @@ class DocumentInstance:
         journal.charge = charge
         journal.author = author_line
         self._journal = journal
-        self._root = StateRoot(declaration.fields, journal)
+        self._root = self.tree = StateRoot(declaration.fields, journal)
         self._document: Document = object.__new__(declaration.cls)
         self._document._moot_root = self._root
         arms = bool(declaration.alarms or declaration.answers)

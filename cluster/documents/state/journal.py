@@ -116,6 +116,17 @@ class Changes(msgspec.Struct, frozen=True, eq=False, gc=False):
         return bool(self.operations)
 
 
+class Trail(msgspec.Struct, frozen=True):
+    """The changes that a dump in progress has yet to account for (see sliced_dump.py).
+
+    writes: the committed writes, in order.
+    touched: the values whose stored form may have changed without a write at their location.
+    """
+
+    writes: list[Write]
+    touched: list[Node]
+
+
 class Journal:
     """The transaction journal of one document, which records the running command's writes and how to undo them.
 
@@ -130,6 +141,7 @@ class Journal:
     saved: the ids of values that `undo` restores whole, so that further writes to them need no undo entry.
     unlogged: writes that are excluded from the document's hash chain, each with the length that `log` had when the write was
     made. They are recorded because their old values are needed to compute the patches for viewers.
+    trail: set while a dump is in progress.
     author: returns the line of the author's code that is running.
     """
 
@@ -151,6 +163,7 @@ class Journal:
         "size",
         "size_before",
         "splices_retained_max",
+        "trail",
         "undo",
         "unlogged",
     )
@@ -172,6 +185,7 @@ class Journal:
         self.removed: list[Node] = []
         self.saved: set[int] = set()
         self.size_before = 0
+        self.trail: Trail | None = None
         self.shared: dict[int, Shared] = {}
         self.author: Callable[[], TracebackType | None] | None = None
 
@@ -199,6 +213,8 @@ class Journal:
         if self.unlogged:
             for place, write in reversed(self.unlogged):
                 log.insert(place, write)
+        if self.trail is not None:
+            self.trail.writes.extend(log)
         self.log = []
         self._end()
         if self.removed:
@@ -248,6 +264,8 @@ class Journal:
         """Record the existing location of a value that is being stored again."""
         shared = self.shared.setdefault(id(value), Shared(value))
         shared.places.append((parent, slot))
+        if self.trail is not None:  # storing a value dates its Texts, even if it ends up only where it was
+            self.trail.touched.append(value)
         if self.author is not None:
             shared.traceback = self.author()
 

@@ -37,6 +37,8 @@ from cluster.shard.model.lifetime import Lifetime, first_due_ms
 from cluster.shard.storage.checkpoints import NOT_WAITING, PendingWork
 
 if TYPE_CHECKING:
+    from cluster.documents.state.root import StateRoot
+    from cluster.documents.state.sliced_dump import SlicedDump
     from cluster.shard.apply.events import EventBuffer, Watchers
 
 RECORD_FORMAT = 1
@@ -204,6 +206,7 @@ class LiveDocument:
     replay_through: `applied_through` of the checkpoint that was loaded. Replay skips the entries up to this index.
     first_unsaved: the Raft index of the oldest entry that the stored checkpoint does not include, or 0 if it is up to date.
     unsaved_bytes: the size of the commands that the stored checkpoint does not include.
+    sliced_dump: the partial encoding of the next checkpoint (`cluster.shard.persistence.slicing`).
     touched_ms: the node's clock at the last command or read, for LRU eviction.
     weighed_bytes: the size that the cache has accounted for.
     epoch_floor, purged_epoch: if the document is created, its epoch must exceed these bounds from recoveries and purges.
@@ -249,6 +252,7 @@ class LiveDocument:
         "ring_bytes",
         "sessions",
         "shown",
+        "sliced_dump",
         "stored_waiting",
         "touched_ms",
         "unsaved_bytes",
@@ -285,6 +289,7 @@ class LiveDocument:
         self.replay_through = 0
         self.first_unsaved = 0
         self.unsaved_bytes = 0
+        self.sliced_dump: SlicedDump | None = None
         self.touched_ms = 0.0
         self.stored_waiting = NOT_WAITING
         """The value of `waiting` that the on-disk index reflects."""
@@ -365,6 +370,11 @@ class LiveDocument:
     @property
     def alive(self) -> bool:
         return self.instance is not None
+
+    @property
+    def tree(self) -> StateRoot | None:
+        """See `Instance.tree`."""
+        return None if self.instance is None else self.instance.tree
 
     @property
     def awaits_repair(self) -> bool:
@@ -468,11 +478,14 @@ class LiveDocument:
             self.shown = b"" if self.instance.exports is None else self.instance.exports.shown()
         return self.shown
 
-    def record(self) -> bytes:
-        """Encode the current state as a `DocumentCheckpoint`."""
+    def record(self, dump: SlicedDump | None = None) -> bytes:
+        """Encode the current state as a `DocumentCheckpoint`. This finishes `dump`, unless its tree has been replaced."""
         if self.pack:
             return self._stub()
-        state = self.instance.dump() if self.instance is not None else b""
+        if dump is not None and dump.root is self.tree:
+            state = dump.finish()
+        else:
+            state = self.instance.dump() if self.instance is not None else b""
         return _encoder.encode(
             (
                 RECORD_FORMAT,
@@ -535,6 +548,8 @@ class LiveDocument:
     def size_bytes(self) -> int:
         """Return the approximate size in memory, including the state and the changes that are kept for viewers."""
         state = self.instance.memory_bytes() if self.instance is not None else 0
+        if self.sliced_dump is not None:
+            state += self.sliced_dump.memory_bytes
         heard = self.heard.size_bytes if self.heard is not None else 0
         return DOCUMENT_MEMORY_BYTES + self.sessions.memory_bytes + state + heard + self.parting_bytes + self.ring_bytes
 

@@ -3,6 +3,7 @@
 cache.py               the documents in memory, and when their checkpoints are written
 budget.py              the memory limit that all caches of a node share
 eviction_order.py      sorts the documents by their last use, in steps
+slicing.py             spreads the encoding of a large checkpoint over many turns
 pending_work.py        scans incrementally for documents with pending work
 snapshot.py            a replica's stored state as a whole: sending, receiving and installing snapshots
 history_truncation.py  truncates histories so that the remainder can still be replayed

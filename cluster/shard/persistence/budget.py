@@ -10,6 +10,8 @@ OVERRUN_BYTES: Final = 16 << 20
 """How far the caches may outgrow the budget before eviction starts without waiting for the next round of housekeeping."""
 PINNED_EXCESS_BYTES: Final = 64 << 20
 """How far watched documents, which cannot be evicted, may exceed the budget before watches of other large ones are refused."""
+SLICE_BYTES: Final = 128 << 10
+"""The size of the largest state that is encoded in one turn, which takes a few milliseconds."""
 
 
 class CacheBudget:
@@ -19,15 +21,17 @@ class CacheBudget:
     overrun_bytes: the size at which the next pass starts immediately.
     pinned_bytes: the size of the watched documents, if the last pass could not meet the limit. Otherwise 0.
     newest: the document that was loaded last.
+    slice_bytes: see SLICE_BYTES.
     """
 
-    __slots__ = ("bytes_max", "newest", "overrun_bytes", "pinned_bytes", "used_bytes")
+    __slots__ = ("bytes_max", "newest", "overrun_bytes", "pinned_bytes", "slice_bytes", "used_bytes")
 
     def __init__(self, bytes_max: int) -> None:
         self.bytes_max = bytes_max
         self.used_bytes = 0
         self.overrun_bytes = bytes_max + OVERRUN_BYTES
         self.pinned_bytes = 0
+        self.slice_bytes = SLICE_BYTES
         self.newest: tuple[str, str] | None = None
 
     @property

@@ -192,9 +192,9 @@ def test_records_of_documents_in_use_are_written_in_slices_too_before_the_log_is
     late: list[int] = []
     cut = cache.DocumentCache.save_older_than
 
-    def counted(self: cache.DocumentCache, index: LogIndex, batch: Batch) -> None:
+    def counted(self: cache.DocumentCache, index: LogIndex, batch: Batch, log_bytes: float) -> None:
         late.append(sum(live.first_unsaved <= index for live in self.unsaved.values()))
-        cut(self, index, batch)
+        cut(self, index, batch, log_bytes)
 
     monkeypatch.setattr(cache.DocumentCache, "save_older_than", counted)
     for number in range(130):
