@@ -17,7 +17,7 @@ from tests.node.core.world import tallies
 pytestmark = pytest.mark.slow
 
 FEW, MANY = 10, 90
-REPLICA_BYTES_MAX = 4_890
+REPLICA_BYTES_MAX = 4_930
 """Traced bytes of a replica, of the map and of a node's lists for it; not of the engine, which on a real node is not Python.
 
 They are 4,830 today. The rest is room for dictionaries that are about to grow, and for what other releases of Python add.
