@@ -12,6 +12,7 @@ import json
 import signal
 import time
 from collections import Counter
+from itertools import islice
 from pathlib import Path
 from traceback import walk_stack
 from types import FrameType
@@ -70,12 +71,14 @@ def _record_turns(loop: asyncio.AbstractEventLoop) -> None:
     recorder = TurnRecorder(time.thread_time_ns())
 
     def tick() -> None:
-        signal.setitimer(signal.ITIMER_REAL, TICK_S + SAMPLE_S, SAMPLE_S)
+        signal.setitimer(signal.ITIMER_REAL, TICK_S + SAMPLE_S)
         recorder.tick(time.thread_time_ns())
         loop.call_later(TICK_S, tick)
 
     def sample(_: int, frame: FrameType | None) -> None:
-        recorder.sample(time.thread_time_ns(), tuple(each.f_code.co_qualname for each, _ in walk_stack(frame))[:FRAMES_KEPT])
+        frames = islice(walk_stack(frame), FRAMES_KEPT)
+        recorder.sample(time.thread_time_ns(), tuple(each.f_code.co_qualname for each, _ in frames))
+        signal.setitimer(signal.ITIMER_REAL, SAMPLE_S)  # a periodic timer would interrupt this handler
 
     def report() -> None:
         recorder.tick(time.thread_time_ns())
