@@ -64,7 +64,7 @@ class SharedPort:
     @property
     def pages(self) -> Collection[WebSocketConnection]:
         """The WebSockets whose sessions are open."""
-        return [each for each in self._protocols.live.connections if each.is_open] if self._protocols is not None else ()
+        return self._protocols.live.opened if self._protocols is not None else ()
 
     def end_keep_alive(self) -> None:
         """See `Gateway.end_keep_alive`."""

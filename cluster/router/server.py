@@ -205,7 +205,7 @@ class Gateway:
         now_ms = asyncio.get_running_loop().time() * 1000
         pages: dict[Client, Page] = {
             each: Page(each.session_id, self._with_own_port(each.dialed, directory.here), each.watched)
-            async for each in _paced(self._http.pages)
+            async for each in _paced(list(self._http.pages))
             if each in since_ms
         }
         steps = steering.moves(since_ms, pages, directory, others, now_ms, self._random)

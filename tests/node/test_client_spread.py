@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -49,7 +49,7 @@ async def test_pages_are_examined_only_while_the_node_forwards_or_is_overloaded(
     monkeypatch: pytest.MonkeyPatch, forwarded: int, clients: int, rounds: int
 ) -> None:
     monkeypatch.setattr(client_spread, "LOOK_EVERY_S", 0)
-    gateway, core = Mock(clients=range(clients)), Mock(clients=Mock(routes=Mock(forwarded=7)))
+    gateway, core = AsyncMock(clients=range(clients)), Mock(clients=Mock(routes=Mock(forwarded=7)))
     looks = [[("n2:7400", 0)]] * 3
 
     def others() -> list[tuple[str, int]]:
@@ -58,4 +58,4 @@ async def test_pages_are_examined_only_while_the_node_forwards_or_is_overloaded(
 
     with pytest.raises(IndexError, match="pop from empty list"):
         await client_spread.keep_clients_spread(gateway, core, list, others)
-    assert gateway.spread.call_count == rounds
+    assert gateway.spread.await_count == rounds

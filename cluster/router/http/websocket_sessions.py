@@ -155,6 +155,8 @@ class WebSocketSessions:
         self.dependencies = dependencies
         self._site = site
         self.connections: set[WebSocketConnection] = set()
+        self.opened: set[WebSocketConnection] = set()
+        """The connections whose clients have authenticated."""
         self._resumable: dict[bytes, WebSocketConnection] = {}
         """The connections whose sessions can be resumed, by session ID."""
 
@@ -229,6 +231,7 @@ class WebSocketSessions:
     def forget(self, connection: WebSocketConnection, name: bytes) -> None:
         """Unregister a connection that has ended. `name` is the session ID that was passed to `keep`."""
         self.connections.discard(connection)
+        self.opened.discard(connection)
         if self.keeps(name, connection):
             del self._resumable[name]
 
@@ -447,6 +450,7 @@ class WebSocketConnection:
         name = first.open.session if first.open.resumes else b""
         earlier = sessions.resumed(name, caller)
         self._caller = caller
+        sessions.opened.add(self)
         if has_account(sessions.identity, caller):
             self._hold(0)
             self._stranger = None

@@ -24,6 +24,7 @@ from cluster.router.http import websocket_sessions
 from cluster.router.http.websocket_protocol import FrameParser
 from cluster.router.http_server import HttpGateway
 from cluster.router.sessions.session import Dependencies
+from tests.counting import count_lines
 from tests.foundation.session.leaders import Leaders
 from tests.nesting import TOO_DEEP
 from tests.router.http.exchanges import asked
@@ -274,6 +275,13 @@ async def test_a_silent_page_that_ignores_pings_is_disconnected() -> None:
         assert len(caller.backend.streams) == 1
         with pytest.raises((asyncio.IncompleteReadError, ConnectionError)):
             await page.receive()
+
+
+async def test_listing_the_clients_runs_no_line_per_page() -> None:
+    async with serving() as caller:
+        without_pages = count_lines(lambda: caller.gateway.clients)
+        async with session(caller.port):
+            assert count_lines(lambda: caller.gateway.clients) == without_pages
 
 
 async def test_pages_are_pinged_periodically() -> None:
