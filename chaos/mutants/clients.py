@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from cluster.shard.reads.connections import _key_of
 from typing import Any
 
 import msgspec
@@ -27,9 +26,8 @@ from cluster.ids import LogIndex, NodeId, Principal, ShardId, Term
 from cluster.router.sessions.session import Session
 from cluster.shard.accounting.traces import Traces
 from cluster.shard.proposals.admission import Admission, IncomingOperations, ShedCommand
-from cluster.shard.reads.connections import Connections
+from cluster.shard.reads.connections import Connections, _key_of
 from cluster.shard.reads.fanout import Fanout
-from cluster.shard.reads.presence import connection_name
 from cluster.shard.scheduling.handler_costs import HandlerCost
 from cluster.shard.system import access
 from cluster.shard.system.access import RevokeTokens
@@ -148,7 +146,7 @@ def steered_pages_forgotten(patch: Patch) -> None:
     patch.set(Steering, "_expire", lambda steering, *arguments: steering._asked.clear())
 
 
-@mutant('a new leader reports the watches that it takes over as new connections', only('lobby'), checker='connections')
+@mutant("a new leader reports the watches that it takes over as new connections", only("lobby"), checker="connections")
 def resumed_as_another(patch: Patch) -> None:
     reported: dict[tuple[int, Any, int], Connections] = {}
 

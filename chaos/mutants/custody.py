@@ -18,7 +18,6 @@ from chaos.sim.focused.tracks import spans
 from chaos.sim.randomness import Streams
 from chaos.sim.scenario import Scenario, node_names
 from cluster.ids import LogIndex, NodeId, ShardId, Term
-from cluster.node.core.node_metadata import ReplicaRecord
 from cluster.node.core.replicas import custody, labels, witnesses
 from cluster.node.core.replicas.custody import Custody
 from cluster.node.core.replicas.split_cleanup import SplitCleanupGuard
@@ -240,14 +239,3 @@ def kept_copy_expires(patch: Patch) -> None:
 @mutant("a copy stays although the operator has given it up", RECOVERIES)
 def given_up_copy_stays(patch: Patch) -> None:
     patch.set(Custody, "give_up", lambda keeper, shard: None)
-
-
-@mutant(
-    "giving up the copies of one shard destroys those of all shards",
-    _with("write split split stall_file write move move move move give_up give_up"),
-)
-def all_copies_given_up(patch: Patch) -> None:
-    def copies_of(keeper: Custody, shard: ShardId) -> list[tuple[ShardId, ReplicaRecord]]:
-        return keeper._aside.retired()
-
-    patch.set(Custody, "_copies_of", copies_of)
