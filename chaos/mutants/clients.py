@@ -146,7 +146,9 @@ def steered_pages_forgotten(patch: Patch) -> None:
     patch.set(Steering, "_expire", lambda steering, *arguments: steering._asked.clear())
 
 
-@mutant("a new leader reports the watches that it takes over as new connections", only("lobby"), checker="connections")
+@mutant(
+    "a leader reports a watch as a new connection although the document already has it", only("lobby"), checker="connections"
+)
 def resumed_as_another(patch: Patch) -> None:
     reported: dict[tuple[int, Any, int], Connections] = {}
 

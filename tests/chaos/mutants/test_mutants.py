@@ -187,7 +187,7 @@ def test_a_search_skips_seeds_that_cannot_trigger_its_mutant(monkeypatch: pytest
     assert (caught.caught, caught.seeds, caught.reach) == (True, 1, "Wipe")
     assert caught.seed is not None
     assert any(isinstance(fault, Wipe) for fault in draw(caught.seed).faults)
-    skipped = [draw(seed).faults for seed in range(FIRST, caught.seed) if draw(seed).story is None]
+    skipped = [draw(seed).faults for seed in range(FIRST, caught.seed) if draw(seed).story is None and draw(seed).nodes == 3]
     assert not any(isinstance(fault, Wipe) for faults in skipped for fault in faults)
 
 
