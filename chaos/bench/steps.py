@@ -42,6 +42,7 @@ OPERATIONS: Final = (
     "self.numbers.reverse()",
     "self.scores['1'] += 1",
     "self.scores['1'] = self.scores.pop('1')",
+    "self.scores.update(self.scores)",
     "self.tags.add(self.tags.pop())",
     "self.rows.put(Row('1', 1))",
     "self.rows.put(self.rows.pop('1'))",
@@ -77,6 +78,7 @@ OPERATIONS: Final = (
     "math.prod(few)",
     "dataclasses.replace(row)",
     "unique - {0}",
+    "-1 in iter(range(10**12))",
     "str.maketrans(table)",
     "str.maketrans('', '', letters)",
 )
@@ -131,7 +133,7 @@ def bench_steps(
 
     steps: the budget to run. The time is scaled to the default budget.
     only: a substring that selects operations.
-    format: the bundle format, which determines the step costs.
+    format: the bundle format to pin, which determines the step costs.
     """
     chosen = [operation for operation in OPERATIONS if only in operation]
     source = SOURCE + "".join(HANDLER.format(place=place, operation=each) for place, each in enumerate(chosen))

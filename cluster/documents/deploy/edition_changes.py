@@ -109,6 +109,15 @@ def _asks_behind_a_gate(program: DocumentProgram) -> list[SourceLine]:
     return [*_nodes(ast.Call, r"ctx\.ask\(", containing="ctx.ask")(program), *_manifest(r'"answers": ?\{\s*"')(program)]
 
 
+def _repriced_calls(program: DocumentProgram) -> Iterator[SourceLine]:
+    """Yield the calls that cost more from edition 0.6 on. Tables and dicts are recognized by the names of their fields."""
+    yield from _nodes(ast.Attribute, r".*\.maketrans$", containing="maketrans")(program)
+    fields = [ast.unparse(node) for tree in _trees(program).values() for node in walk(tree) if isinstance(node, ast.AnnAssign)]
+    for kind, use in (("Table", r"\.values$"), ("dict", r"(\.update$| \|= )")):
+        if names := [found[1] for each in fields if (found := re.match(rf"(\w+): [\w.]*{kind}\[", each))]:
+            yield from _nodes((ast.Attribute, ast.AugAssign), rf".*\.({'|'.join(names)}){use}")(program)
+
+
 def _json_bodies(program: DocumentProgram) -> list[SourceLine]:
     return [*_nodes(ast.Call, r"request\.json\(")(program), *_manifest(r'"body": ?"(?!form"|")')(program)]
 
@@ -182,6 +191,7 @@ CHANGES: Final = (
     ),
     EditionChange(6, "only the viewers that may see a presence field appear in it", _restricted_presence),
     EditionChange(6, "the recipient of an ask loses it when the gate no longer admits them", _asks_behind_a_gate),
+    EditionChange(6, "`values()` of a table, `update` of a stored dict and `maketrans` cost more steps", _repriced_calls),
 )
 
 

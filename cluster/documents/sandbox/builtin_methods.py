@@ -25,6 +25,7 @@ from cluster.documents.api.document import Document
 from cluster.documents.meter import (
     ITEMS_PER_STEP,
     METER,
+    VISITED_PER_STEP,
     charge,
     charge_items,
     charge_since,
@@ -208,7 +209,8 @@ def _call_mixin(mixin: _Guard, name: str, receiver: Any, /, *arguments: Any, **n
 def _isdisjoint(value: Set[Any], other: Iterable[Any]) -> bool:
     if isinstance(other, Set) and len(other) > len(value):
         value, other = other, value
-    return not any(contains(item, value) for item in metered(other))
+    free = FREE_TYPES if hasattr(value.__class__, "__contains__") else ()  # the types for which `contains` charges nothing
+    return not any(True for item in metered(other) if (item in value if item.__class__ in free else contains(item, value)))
 
 
 def _searched_range(find: Any, item: Any, /) -> Any:
@@ -343,7 +345,9 @@ def _entries(table: Any, letters: Iterable[str]) -> dict[int, Any]:
 
 def _maketrans(native: Callable[..., Any]) -> _Guard:
     def guarded(*given: Any) -> Any:
-        charge(1 + sum(len(each) for each in given) // COMPARED_PER_STEP)
+        entries = sum(len(each) for each in given)
+        charge(1 + entries // COMPARED_PER_STEP)
+        charge_since(6, entries // VISITED_PER_STEP)
         given = tuple(each._items if isinstance(each, Dict) and each._type.flat else each for each in given)
         plain = (each if each.__class__ is dict or not isinstance(each, dict | Dict) else dict(each.items()) for each in given)
         return native(*plain)

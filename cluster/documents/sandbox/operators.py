@@ -45,7 +45,7 @@ from cluster.documents.sandbox.iteration import (
 from cluster.documents.sandbox.ordered_sets import PlainSet
 from cluster.documents.sandbox.rounded_math import power, power_of_format_1
 from cluster.documents.state import Blob, Dict, Record
-from cluster.documents.state.iterables import metered
+from cluster.documents.state.iterables import is_among, metered
 from cluster.documents.state.large_values import charge_key
 
 T = TypeVar("T")
@@ -127,7 +127,9 @@ def contains(item: Any, container: Any) -> bool:
         return isinstance(item, container) or contains(item, values)  # Python also accepts values since 3.12
     elif kind is not dict and METER.semantics >= 4 and (kind in _VALUE_VIEWS or not hasattr(kind, "__contains__")):
         steps = with_allowance(_steps_to_compare, item)
-        return item in (each for each in metered(container) if not charge_since(4, steps))  # type: ignore[func-returns-value]
+        if kind is ValuesView and container._mapping.__class__ is Dict:
+            container = container._mapping._moot_values()
+        return is_among(item, container, steps)
     else:
         charge_compare(item)
     return item in container

@@ -21,12 +21,32 @@ def metered(items: Iterable[T]) -> Iterable[T]:
     if METER.semantics < 4:
         return items
     iterator = iter(items)
-    return _charging(iterator) if iterator.__class__.__module__ in _NATIVE_MODULES else iterator
+    return _charging(iterator, 1) if iterator.__class__.__module__ in _NATIVE_MODULES else iterator
 
 
-def _charging(iterator: Iterator[T]) -> Iterator[T]:
+def is_among(wanted: object, items: Iterable[object], steps: int) -> bool:
+    """Return `wanted in metered(items)`, and charge `steps` for each comparison. Requires bundle format 4 or later."""
+    iterator = iter(items)
+    if iterator.__class__.__module__ in _NATIVE_MODULES:
+        return wanted in _charging(iterator, 1 + steps)
+    return wanted in (each for each in iterator if not charge_since(4, steps))  # type: ignore[func-returns-value]
+
+
+def _charging(iterator: Iterator[T], steps: int) -> Iterator[T]:
+    """Yield the items, and charge `steps` for each.
+
+    The common cases of `charge_since` are inlined: with the allowance, an endless iterator runs for three budgets.
+    """
+    meter = METER
     for item in iterator:
-        charge_since(4, 1)
+        allowance = meter.allowance_left
+        if allowance >= steps and meter.steps_left >= 0:
+            meter.allowance_left = allowance - steps
+            meter.steps_allowed += steps
+        elif not allowance and meter.steps_left >= steps:
+            meter.steps_left -= steps
+        else:
+            charge_since(4, steps)
         yield item
 
 

@@ -199,7 +199,7 @@ def log(
         log_all(journal, node, added, removed, [(operation, path, kind, plain, old)])
         return
     if added >= _WRITTEN_PER_STEP:
-        charge_written(added)
+        charge_since(2, added >> WRITTEN_SHIFT)  # `charge_written`, inlined
     while (parent := node._parent) is not None:
         if parent._moot_is_root:
             journal.size += added - removed

@@ -58,6 +58,7 @@ SAMPLES = {
     + "    @read.policy\n    def sees(self, who: Principal) -> bool:\n        return True\n"
     + "    here: Presence[Open] = field.visible(sees)\n",
     "recipient of an ask": "        ctx.ask(ctx.sender, 1, self.go, None)\n",
+    "cost more steps": "        self.rows.values()\n        {}.values()\n    rows: Table[Open] = field.private()\n",
     "an adoption": PASS + "    @on.adopt\n    def take(self, ctx: Command, guest: Principal) -> None:\n" + PASS,
 }
 (RECORD_STRINGS,) = [change for change in CHANGES if "string of a record" in change.what]

@@ -49,6 +49,7 @@ from cluster.documents.sandbox.builtin_methods import guarded_method
 from cluster.documents.sandbox.exception_messages import charge_caught
 from cluster.documents.sandbox.rewrite.instrument import instrument, replaced_methods
 from cluster.documents.source import parsed
+from cluster.documents.state.values import dicts
 from tests.documents.conftest import Stage
 from tests.documents.prices.sized_values import (
     COMMON,
@@ -445,6 +446,7 @@ def budget_used(make):
 
 def compare(lab, pattern, in_full):
     """Print each call that uses more of the budget in the newest format than in an earlier one, and at last the totals."""
+    dicts.INSERT_STEPS = 0  # edition 0.6 takes this from the budget on purpose; test_formats.py checks it
     newest = Lab(SEMANTICS, COMPARED_STEPS, Settings().steps_max)
     earlier = {format: Lab(format, COMPARED_STEPS) for format in range(1, SEMANTICS)}
     compared = Counter()

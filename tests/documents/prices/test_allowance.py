@@ -1,9 +1,13 @@
 """Tests for the allowance that pays for work that was free in an earlier bundle format."""
 
+from contextlib import suppress
+
 import pytest
 
 from cluster.documents.meter import ALLOWANCE_PER_STEP, METER, Exhausted, charge, charge_since, uncounted, with_allowance
 from cluster.documents.runtime import Code, Settings
+from cluster.documents.state.iterables import is_among
+from tests.counting import counted_instructions
 from tests.documents.conftest import Stage, handler_source
 
 BUDGET = 100
@@ -76,6 +80,38 @@ def test_a_command_reports_every_step_that_it_used(format, steps):
     stage.create()
     outcome = stage.run("go")
     assert (outcome.code, outcome.answer, outcome.steps) == (Code.BUDGET, b'{"limit":"steps"}', steps)
+
+
+@pytest.mark.parametrize("semantics", [4, 5])
+@pytest.mark.parametrize("steps", [0, 1, 2, 6])
+def test_a_search_counts_like_one_charge_for_each_item_and_each_comparison(semantics, steps):
+    def plainly(wanted, items, steps):
+        for item in items:
+            charge_since(4, 1)
+            charge_since(4, steps)
+            if item == wanted:
+                return
+
+    def counters(search, budget):
+        items = iter(range(10))
+        METER.begin(budget, 8, semantics)
+        with suppress(Exhausted):
+            search(7, items, steps)
+        return METER.limit, METER.steps_left, METER.allowance_left, METER.end(), next(items)
+
+    for budget in range(60):
+        assert counters(is_among, budget) == counters(plainly, budget)
+
+
+def test_an_endless_search_with_its_allowance_does_no_more_work_than_endless_writes():
+    def instructions(body):
+        stage = Stage(handler_source(body), Settings(steps_max=1_000), format=5)
+        stage.create()
+        with counted_instructions() as counts:
+            assert stage.run("go").code is Code.BUDGET
+        return counts.total()
+
+    assert instructions("-1 in iter(range(10**12))") < instructions("while True: self.title = 'a'; self.title = 'b'")
 
 
 @pytest.mark.slow

@@ -91,6 +91,22 @@ def test_an_operation_that_had_a_price_keeps_it(statement):
     assert second(statement, 4).steps == second(statement, 3).steps > 50
 
 
+@pytest.mark.parametrize(
+    ("statement", "before", "after"),
+    [
+        ("self.rows.values()", 400 // 32, 400 // 12),
+        ("self.scores.update(self.scores)", 400 * 2, 400 * 8),
+        ("self.rows.put(Row('new'))", 2, 4),
+        ("self.scores.put(400, 1)", 0, 2),
+        ("self.scores.put(0, 2)", 0, 0),
+        ("str.maketrans(TABLE)", 1 + 880 // 64, 1 + 880 // 64 + 880 // 4),
+    ],
+)
+def test_only_a_pin_to_edition_0_6_raises_a_price(statement, before, after):
+    around = 4  # the handler's other steps
+    assert [second(statement, format).steps - around for format in (None, 5, 6)] == [before, before, after]
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "statement",

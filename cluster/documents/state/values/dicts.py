@@ -35,8 +35,12 @@ from cluster.documents.state.values.local_keys import MAY_BE_LOCAL, in_utc
 K = TypeVar("K")
 V = TypeVar("V")
 
-PUT_STEPS: Final = 2
-"""The steps charged per entry of `update`: fewer than for an assignment in the author's own loop."""
+INSERT_STEPS: Final = 2
+"""The steps charged for a new entry in a stored table, dict or set, from runtime version 6 on."""
+PUT_STEPS: Final = 8
+"""The steps charged per entry of `update`. With the allowance, a command can set about as many as in the author's own loop."""
+_FORMER_PUT_STEPS: Final = 2
+"""The same number in runtime versions 4 and 5."""
 
 
 class _Twin:
@@ -107,6 +111,10 @@ class Keyed(Node):
             self._next += 1
         if journal is not None:
             journal.undo.append((self._undo_insert, key))
+            if METER.semantics >= 6:  # `charge`, inlined
+                METER.steps_left = steps_left = METER.steps_left - INSERT_STEPS
+                if steps_left < 0:
+                    METER.exhausted()
 
     def _undo_insert(self, key: Any) -> None:
         del self._items[key]
@@ -212,6 +220,12 @@ class Dict(Keyed, MutableMapping[K, V]):
         self._check_live()
         return (in_utc(key) if isinstance(key, MAY_BE_LOCAL) else key) in self._items
 
+    def _moot_values(self) -> Iterator[V]:
+        """Yield the same values as `values()`, without a call for each where the key and the value need no conversion."""
+        is_flat = self._type.flat
+        for key in self:
+            yield self._items[key] if is_flat and (type(key) is str or type(key) is int) else self[key]
+
     def copy(self) -> dict[K, V]:
         """The entries as a plain dict."""
         self._check_live()
@@ -264,12 +278,22 @@ class Dict(Keyed, MutableMapping[K, V]):
             place(new, self, admitted, journal)
         if journal is not None:
             step, plain = key_type.step_of(admitted), new if value_type.plain_is_value else value_type.to_plain(new)
-            added = value_type.size(new) + (0 if present else key_type.size(admitted))
-            removed = value_type.size(old) if present else 0
-            was = old if value_type.leaf else snapshot(old)
-            log(journal, self, added, removed, REPLACE if present else ADD, (step,), value_type, plain, was)
             if present:
+                added, removed = value_type.size(new), value_type.size(old)
+                log(
+                    journal,
+                    self,
+                    added,
+                    removed,
+                    REPLACE,
+                    (step,),
+                    value_type,
+                    plain,
+                    old if value_type.leaf else snapshot(old),
+                )
                 journal.undo.append((items.__setitem__, admitted, old))
+            else:
+                log(journal, self, value_type.size(new) + key_type.size(admitted), 0, ADD, (step,), value_type, plain, None)
         if present:
             items[admitted] = new
         else:
@@ -356,8 +380,9 @@ class Dict(Keyed, MutableMapping[K, V]):
 
 
 def _charged(pairs: Iterable[Any]) -> Iterator[Any]:
+    steps = PUT_STEPS if METER.semantics >= 6 else _FORMER_PUT_STEPS
     for pair in pairs:
-        charge_since(4, PUT_STEPS)
+        charge_since(4, steps)
         yield pair
 
 

@@ -53,8 +53,10 @@ ROW_ID_MAX = 2**64 - 1
 ID_DRAWS_MAX = 64
 LOOKED_UP = 4
 """The steps charged for one index lookup."""
-LISTED_PER_STEP: Final = 32
-"""The rows that `values` lists for one step, from bundle format 5 on."""
+LISTED_PER_STEP: Final = 12
+"""The rows that `values` lists for one step."""
+_FORMERLY_LISTED_PER_STEP: Final = {4: VISITED_PER_STEP, 5: 32}
+"""The same number in earlier runtime versions."""
 INSTEAD: Final = {
     **dict.fromkeys(("append", "add", "insert"), "write put(row)"),
     **dict.fromkeys(("extend", "update"), "put the rows one by one: for row in rows: table.put(row)"),
@@ -120,7 +122,9 @@ class Table(Keyed, Generic[R]):
     def _hand_out_all(self, rows: Iterable[R]) -> Iterator[R]:
         items, size, lifetime = self._items, len(self._items), self._lifetime
         for row in rows:
-            yield hand_out(row, lifetime)
+            if lifetime is not None and row._lifetime is not lifetime:  # `hand_out`, inlined
+                set_lifetime(row, lifetime)
+            yield row
             if len(items) != size:
                 raise RuntimeError("the table changed size during iteration: iterate over list(table)")
 
@@ -161,7 +165,7 @@ class Table(Keyed, Generic[R]):
     def values(self) -> list[R]:
         """All rows."""
         check_newer()
-        charge_since(4, len(self) // (LISTED_PER_STEP if METER.semantics >= 5 else VISITED_PER_STEP))
+        charge_since(4, len(self) // _FORMERLY_LISTED_PER_STEP.get(METER.semantics, LISTED_PER_STEP))
         rows, lifetime = list(self._items.values()), self._lifetime
         if lifetime is not None:
             for row in rows:
