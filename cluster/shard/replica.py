@@ -199,7 +199,7 @@ class ShardReplica:
         self._old = self.applied
         """The index up to which the next call of `cut_old_log` truncates the log."""
         self._overdue = LogIndex(0)
-        """The index up to which housekeeping truncates the log once the checkpoints in progress are written."""
+        """The index up to which housekeeping truncates the log once the remaining checkpoints are written."""
         self.retention = NOTHING_RETAINED
         self.archive: LogHold | None = None
         """The hold on the part of the log that is not archived yet, or None if the node has no archive."""
@@ -705,7 +705,9 @@ class ShardReplica:
             overdue, self._overdue = min(self._overdue, self.applied), LogIndex(0)
             self.compact(now_ms, turn, overdue)
         cut = self._compact_looked_at + self._compaction.every_entries - self._compaction.kept_entries
-        cut = LogIndex(cut if cut < self.applied else 0)  # any earlier, and active documents would be written twice
+        if cut >= self.applied:  # active documents would be written twice, so only finish the previous truncation
+            cut -= self._compaction.every_entries
+        cut = LogIndex(max(cut, self._overdue))
         has_room = not self.health.no_room
         return self.cache.housekeep(now_ms, self.applied, turn.batch, self.fanout.documents, cut, expired, has_room=has_room)
 
@@ -807,7 +809,7 @@ class ShardReplica:
         if floor <= self.log.snapshot.index or self._snapshot_is_not_enough:
             return
         self.cache.save_older_than(floor, turn.batch, math.inf if old else self.log_size.bytes)
-        if old and slicing.holds_log(self.cache, old):
+        if old and self.cache.writes_checkpoints and any(live.first_unsaved <= old for live in self.cache.unsaved.values()):
             self._overdue = max(self._overdue, old)
         behind = [*self.raft.progress.values(), *self.retention.interrupted.values()] if self.leads else []
         sending = self.retention.sending.values() if self.leads else ()

@@ -243,3 +243,25 @@ def test_groups_that_cannot_campaign_yield_their_election_slots() -> None:
     world.run(3_000)
     leaders = [shard for node in world.nodes.values() for shard, replica in node.core.replicas.items() if replica.leads]
     assert sorted(leaders) == list(range(STANDING_MAX + 7))
+
+
+@pytest.mark.parametrize("by_age", [False, True])
+def test_housekeeping_writes_the_checkpoints_that_do_not_fit_a_truncation(
+    by_age: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(cache, "TRUNCATION_SAVES_MAX", 2)
+    monkeypatch.setattr(cache, "IDLE_MS", float("inf"))
+    world = World(nodes=1, shards=1, compaction=CompactionConfig(kept_entries=1000 if by_age else 0))
+    keys = [f"d{number}" for number in range(12)]
+    client = world.start(*keys)
+    for key in keys:
+        client.submit(Kind.SEND, key, "add", {"amount": 1})
+    world.run(100)
+    core = world.leader("d0").core
+    replica = core.replicas[ShardId(1)]
+    old = replica.applied if by_age else None
+    replica.compact(world.now_ms, core.context.turn, old)
+    assert len(replica.cache.unsaved) == len(keys) - 2
+    world.run(3000)
+    assert not replica.cache.unsaved
+    assert old is None or replica.log.snapshot.index >= old
