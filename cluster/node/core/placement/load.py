@@ -31,10 +31,10 @@ from cluster.shard.placement.rules import PlacementRules
 from cluster.shard.replica import ShardReplica
 from cluster.shard.size_estimate import SizeEstimate
 
-COUNT_BYTES = 128 * 1024
-"""The bytes of checkpoints to read in one step, which takes a millisecond or two."""
+COUNT_BYTES = 32 * 1024
+"""The bytes of checkpoints to read in one step, which takes a few milliseconds if they are small."""
 
-COUNT_EVERY_MS = 250.0
+COUNT_EVERY_MS = 60.0
 
 COMMANDS_MIN = 64
 COMMANDS_SHARE = 1 / 8
