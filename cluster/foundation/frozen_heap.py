@@ -48,6 +48,11 @@ def retire(roots: Iterable[object], objects_max: int) -> None:
     _retired.append(_Retired([weakref.ref(root) for root in roots], objects_max))
 
 
+def drop_frames(error: BaseException) -> None:
+    """Drop the traceback and the causes of a handled error. They form a cycle if one of the frames can reach the error."""
+    error.__traceback__ = error.__context__ = error.__cause__ = None
+
+
 def collect_young(now_ms: float) -> None:
     """Collect the objects that are not frozen, and freeze the survivors."""
     _thaw_retired(now_ms)

@@ -11,6 +11,7 @@ from typing import Any, Final, Protocol, TypeVar
 from google.protobuf.message import DecodeError, Message
 
 from cluster.errors import ClusterError, InvalidRequest, Unauthenticated
+from cluster.foundation.frozen_heap import drop_frames
 from cluster.foundation.http2.server.call import BidiStreamingMethod, Call, FastPath, UnaryRequestMethod
 from cluster.foundation.http2.status import Metadata
 from cluster.foundation.session.failures import failure_of
@@ -150,6 +151,7 @@ def end(call: Call, error: Exception, what: str) -> None:
     else:
         failure = internal_failure(error, what, call.metadata)
     call.finish(*status_of(failure))
+    drop_frames(error)
 
 
 def serialize(message: Message) -> bytes:

@@ -1,6 +1,6 @@
 """Tests that closed connections leave no reference cycles.
 
-A node rarely collects garbage, so cycles would make memory grow with every visitor.
+A node collects only young objects, so cycles would make memory grow with every visitor.
 """
 
 from __future__ import annotations
@@ -15,7 +15,8 @@ from grpc import aio
 from cluster.router import Limits
 from cluster.v1 import documents_pb2 as wire
 from tests.router.http_serving import Browser
-from tests.router.live_serving import session
+from tests.router.live_serving import HELLO, session, socket
+from tests.router.secure import TRUSTING, serving_securely, token_of
 from tests.router.serving import ALICE, EOF, Caller, ask, eventually, operation, serving
 
 A = wire.Document(space="text", key="a")
@@ -51,6 +52,13 @@ async def close_a_session(caller: Caller) -> None:
     await ask(call, [operation(1, "a", read=wire.Read())])
     await call.done_writing()
     assert await call.read() is EOF
+
+
+async def break_a_session(caller: Caller) -> None:
+    call = await caller.session()
+    await call.write(wire.SessionRequest(operations=[operation(1, "a", read=wire.Read())] * 20_000))
+    with pytest.raises(aio.AioRpcError):
+        await call.read()
 
 
 async def ask_once(caller: Caller) -> None:
@@ -96,6 +104,7 @@ async def ask_over_http(caller: Caller) -> None:
     [
         watch_in_a_session,
         close_a_session,
+        break_a_session,
         ask_once,
         be_refused,
         give_up,
@@ -117,3 +126,14 @@ async def test_a_disconnected_client_leaves_no_garbage(visit: Callable[[Caller],
                 await visit(caller)
             await eventually(lambda: caller.backend.streams == streams and server.connections == connections)
         assert not {name for name in found if name.startswith(("cluster.", "uvloop.", "hpack."))}
+
+
+async def test_a_page_with_a_token_leaves_no_garbage() -> None:
+    hello = HELLO | {"metadata": {"authorization": f"Bearer {token_of('ann@staff')}"}}
+    async with serving_securely(limits=Limits(grace_ms=10)) as caller:
+        streams = set(caller.backend.streams)
+        with collecting() as found:
+            async with socket(caller.port, tls=TRUSTING, first=hello) as page:
+                assert "opened" in await page.message()
+            await eventually(lambda: caller.backend.streams == streams)
+        assert not {name for name in found if name.startswith("cluster.")}

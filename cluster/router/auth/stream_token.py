@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from cluster.errors import PASSING_WITH_SOURCE, ClusterError, TokenExpired, Unauthenticated, Unavailable
+from cluster.foundation.frozen_heap import drop_frames
 from cluster.router.auth.identity import Caller
 from cluster.router.auth.token_identity import TokenIdentity
 
@@ -92,6 +93,7 @@ class StreamToken:
             if self._identity.revalidate(self._proof) != self.caller:
                 self._end(Unavailable("the spaces that this token may use have changed: reopen the stream"))
         except ClusterError as error:
+            drop_frames(error)
             self._end(error)
 
     def _expired(self) -> None:
@@ -99,11 +101,13 @@ class StreamToken:
 
     def _end(self, why: ClusterError) -> None:
         """Report the loss exactly once. The stream may take a while to end, and must not be notified again meanwhile."""
+        lost = self._lost
         self.close()
-        self._lost(why)
+        lost(why)
 
     def close(self) -> None:
         """Stop tracking the token, because its stream has ended."""
         self._identity.streams.discard(self)
+        self._lost = lambda why: None  # breaks the reference cycle with the stream
         if self._timer is not None:
             self._timer.cancel()

@@ -94,6 +94,11 @@ class FrameParser:
         self.has_answers = False
         self._protocol = ServerProtocol(state=State.OPEN, max_size=message_bytes_max, logger=_log)
 
+    def __del__(self) -> None:
+        """Break the library's reference cycles, however the connection ends."""
+        self._protocol.parser.close()
+        self._protocol.parser_exc = None
+
     @property
     def held_bytes(self) -> int:
         """The buffered bytes of an incomplete message."""

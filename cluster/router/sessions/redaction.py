@@ -108,7 +108,11 @@ class _RedactingStream:
         self.submit_to = stream.submit_to
         self.grant = stream.grant
         self.connection = stream.connection
-        self.close = stream.close
+
+    def close(self) -> None:
+        """Close the stream, and break the reference cycle through `follow`."""
+        self.follow = None
+        self._stream.close()
 
     def submit(self, operations: list[Operation]) -> None:
         """Record and forward operations, dropping the trace context of anonymous callers."""

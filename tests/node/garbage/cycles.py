@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import gc
 import math
+import weakref
 from collections import Counter
 from collections.abc import Iterator
-from types import FrameType, FunctionType, MethodType
+from types import AsyncGeneratorType, CoroutineType, FrameType, FunctionType, GeneratorType, MethodType
 
 from cluster.foundation import frozen_heap
 
 THAWS = 4
 """A program is freed in stages, because weak caches hold its classes until their entries die."""
+_GENERATORS = (GeneratorType, CoroutineType, AsyncGeneratorType)
 _REPORTED: list[object] = []
 
 
@@ -20,10 +22,13 @@ def leaked_cycles() -> Counter[str]:
     for _ in range(THAWS * len(frozen_heap._retired) + 1):
         frozen_heap.collect_young(math.inf)
     gc.unfreeze()
+    # The collector closes a dead generator, which dissolves its cycle before it can be saved.
+    generators = [(weakref.ref(each), each.__qualname__) for each in gc.get_objects() if type(each) in _GENERATORS]
     gc.set_debug(gc.DEBUG_SAVEALL)
     gc.collect()
     gc.set_debug(0)
     found = Counter(" ".join(sorted(set(map(_name, cycle)))) for cycle in _cycles(gc.garbage))
+    found.update(f"generator:{name}" for reference, name in generators if reference() is None)
     gc.freeze()  # the garbage stays allocated, so it must stay referenced too, or the next call would report it again
     _REPORTED.extend(gc.garbage)
     gc.garbage.clear()

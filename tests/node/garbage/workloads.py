@@ -28,6 +28,7 @@ from cluster.foundation.session.identity import new_identity
 from cluster.node.node import Node
 from cluster.node.watchdogs import gc_schedule
 from cluster.shard.model.code import program_cache
+from cluster.tools.local.ports import choose_ports
 from tests.node.garbage.cycles import leaked_cycles
 from tests.node.membership.founding import a_cluster, comes, prepared
 from tests.node.routers import a_router
@@ -131,7 +132,7 @@ async def web_viewers(site: Site) -> None:
             assert (await browser.get(f"/{SPACE}/web/size")).status == 500
             assert (await browser.get("/none/none/none")).status == 404
         async with socket(port, first=hello()) as page:
-            page.frame(b"not JSON")
+            page.frame(b"{}", masked=False)
             await page.refusal()
 
 
@@ -181,6 +182,13 @@ async def peer_reconnections(site: Site) -> None:
     await grpc_viewers(site)
 
 
+async def unreachable_peers(site: Site) -> None:
+    transport = site.nodes[0].transport
+    transport.connect("n3", "127.0.0.1", choose_ports(1, 1)[0][0])
+    await comes(lambda: transport._links["n3"].reported_dead)
+    transport.disconnect("n3")
+
+
 async def a_planted_leak(site: Site) -> None:
     knot: list[object] = []
     knot.append(knot)
@@ -194,6 +202,7 @@ WORKLOADS = (
     grpc_viewers,
     web_viewers,
     peer_reconnections,
+    unreachable_peers,
     evictions,
     inspections,
     deployments,
