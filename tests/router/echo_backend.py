@@ -88,6 +88,7 @@ class EchoStream:
 
     def close(self) -> None:
         self.closed = True
+        self.deliver = lambda batch: None
         for watch, document in self.watches.items():
             del document.watchers[self, watch]
         self.watches.clear()

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+import h2.config
+import h2.connection
 import h2.events
 
 SOURCE = '''"""A page."""

@@ -22,14 +22,17 @@ async def dial(host: str, port: int, timeout_ms: float, connect: Callable[[str, 
     until_s = loop.time() + timeout_ms / 1000
     addresses = await addresses_of(host, port)
     failure = OSError(f"{host} resolves to no address")
-    for left, address in zip(range(len(addresses), 0, -1), addresses, strict=True):
-        try:
-            async with asyncio.timeout((until_s - loop.time()) / left):
-                return await connect(*address)
-        except OSError as error:
-            if left == len(addresses) or not isinstance(error, ConnectionRefusedError):
-                failure = error
-    raise failure
+    try:
+        for left, address in zip(range(len(addresses), 0, -1), addresses, strict=True):
+            try:
+                async with asyncio.timeout((until_s - loop.time()) / left):
+                    return await connect(*address)
+            except OSError as error:
+                if left == len(addresses) or not isinstance(error, ConnectionRefusedError):
+                    failure = error
+        raise failure
+    finally:
+        del failure  # avoids a reference cycle through its traceback
 
 
 async def addresses_of(host: str, port: int) -> list[tuple[str, int]]:
