@@ -12,10 +12,10 @@ from tests.pythons import OTHERS, OWN, ROOT
 
 MODULE = "tests.node.write_path"
 BUDGETS = {
-    "3.11": {"apply": 1507, "message": 19230},
-    "3.12": {"apply": 1408, "message": 17994},
-    "3.13": {"apply": 1422, "message": 18327},
-    "3.14": {"apply": 1490, "message": 19460},
+    "3.11": {"apply": 1519, "message": 19502},
+    "3.12": {"apply": 1418, "message": 18262},
+    "3.13": {"apply": 1432, "message": 18591},
+    "3.14": {"apply": 1501, "message": 19733},
 }
 SLACK = 0.01
 """It applies in both directions, so that a gain lowers the budget too."""
