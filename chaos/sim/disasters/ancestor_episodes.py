@@ -88,6 +88,7 @@ async def corrupt_reserve_behind_busy_parent(stage: EpisodeContext) -> None:
     await stage.write(stage.keys_in(child), times=3)
     await stage.write([stage.key_in(PARENT)], times=40)
     await stage.move(PARENT, N1, N5)
+    await stage.give_up(PARENT, N1)  # a halted replica does not cover that copy
     await stage.demote_followers(child)
     await stage.housekeep()  # both learners have received all entries
     stage.destroy(N4)
