@@ -29,6 +29,7 @@ MEMORY_FREE_LOW: Final = 256 << 20
 """With fewer bytes of free memory, the next snapshot or compaction may trigger the kernel's OOM killer."""
 DAY_MS: Final = 86_400_000
 EXPIRES_SOON_MS: Final = 14 * DAY_MS
+REASONS_SHOWN_MAX: Final = 3
 MOVES_SHOWN_MAX: Final = 5
 SLOW: Final = "slow"
 """The topic of the high-latency finding.
@@ -264,8 +265,8 @@ def _placement(model: ClusterModel) -> Iterator[Finding]:
     rest = [each for each in shards if each["state"] not in of] + [
         each for listed in of.values() for each in listed[MOVES_SHOWN_MAX:]
     ]
-    if rest:
-        yield finding("note", "placement", _rest(rest), "moot shards why")
+    for rows in _by_reason(rest):
+        yield finding("note", "placement", _rest(rows), "moot shards why")
     if placement["remaining_ms"] is not None:
         yield finding("note", "move", f"about {duration(placement['remaining_ms'])} remaining at the current rate")
 
@@ -274,6 +275,14 @@ def _move(each: dict[str, Any]) -> str:
     facts = [f"for {duration(each['moving_ms'])}"] if each["moving_ms"] is not None else []
     facts += [f"{counted(each['lag_entries'], 'entry', 'entries')} behind"] if each["lag_entries"] else []
     return f"shard {each['shard']} is moving: {each['why']}" + (f" ({', '.join(facts)})" if facts else "")
+
+
+def _by_reason(rows: list[dict[str, Any]]) -> list[list[dict[str, Any]]]:
+    """Group shards by their reason, unless they are in different states or have too many reasons to list."""
+    reasons = dict.fromkeys(row["why"] for row in rows)
+    if len(reasons) > REASONS_SHOWN_MAX or len({row["state"] for row in rows}) > 1:
+        return [rows]
+    return [[row for row in rows if row["why"] == reason] for reason in reasons]
 
 
 def _rest(rows: list[dict[str, Any]]) -> str:
