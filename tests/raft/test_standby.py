@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.raft.events import Transfer
+from cluster.raft.events import ChangeConfiguration, Transfer
 from cluster.raft.standby import BATCH_BYTES
 from tests.raft.network import TEST_CONFIG
 from tests.raft.solo import accept, appends, leading
@@ -64,3 +64,11 @@ def test_a_leadership_transfer_does_not_wait_for_the_batch(solo):
 def test_without_a_delay_there_are_no_standbys():
     effects = leading(config=replace(CONFIG, standby_delay_ms=0.0)).propose(b"a")
     assert sent(effects, 2) == sent(effects, 3) == [b"a"]
+
+
+def test_a_leader_that_removes_its_last_follower_keeps_no_expired_timer():
+    solo = leading(voters=1, learners=1, config=CONFIG)
+    solo.propose(b"a")
+    solo.step(ChangeConfiguration((1,), ()))
+    solo.at_deadline()
+    assert solo.core.deadline_ms > solo.now_ms
