@@ -1,4 +1,4 @@
-"""Tests for the React and Svelte examples in docs/authoring/browser.md, with the browser client and a live document."""
+"""Tests for the React and Svelte examples in docs/authoring/frameworks.md, with the browser client and a live document."""
 
 from __future__ import annotations
 
@@ -11,9 +11,10 @@ import pytest
 
 from tests.foreign import packages
 from tests.project.code_blocks import ROOT, blocks
-from tests.tools.devserver.live_pages import MANUAL, clicks
+from tests.tools.devserver.live_pages import clicks
 from tests.tools.devserver.serving import serving
 
+MANUAL = ROOT / "docs" / "authoring" / "frameworks.md"
 NODE_MISSING = "Node.js and npm are not installed; this test is about frameworks that run on them"
 
 
