@@ -124,7 +124,6 @@ def failing(monkeypatch: pytest.MonkeyPatch, *errors: ClusterError) -> list[Mess
 async def test_a_write_reports_an_unknown_outcome_unless_its_document_responded(
     monkeypatch: pytest.MonkeyPatch, first: ClusterError, later: ClusterError, applied: Applied
 ) -> None:
-    """The error of the last attempt said that nothing had happened."""
     async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE, call_timeout_ms=300) as client:
         failing(monkeypatch, first, later)
         with pytest.raises(type(later)) as raised:
@@ -159,7 +158,7 @@ async def test_an_indeterminate_write_is_not_retried_if_its_key_may_have_expired
 
 
 async def test_finishing_an_ask_is_retried_with_the_same_idempotency_key(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without one, the repeat found the ask closed by the first attempt, and said that nothing had happened."""
+    """Without the key, the retry would find the ask closed by the first attempt, and report that nothing happened."""
     async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE) as client:
         requests = failing(monkeypatch, LOST, UnknownDocument())
         with pytest.raises(UnknownDocument):
@@ -333,7 +332,7 @@ async def test_refusals_are_raised_as_the_clusters_own_classes() -> None:
 
 
 async def test_oversized_arguments_are_rejected_and_the_client_continues() -> None:
-    """They broke the stream, and the next one, and then the client for good."""
+    """Sending them would break the stream, again after every reconnect."""
     async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE) as client:
         document = client.document("text", "a")
         await document.create()
@@ -462,8 +461,6 @@ async def test_addresses_without_a_gateway_are_unavailable_in_time() -> None:
 
 
 async def test_an_internal_client_error_reaches_all_waiting_calls(monkeypatch: pytest.MonkeyPatch) -> None:
-    """They waited until their time was up, and so did every later call."""
-
     async def converse(*_: object) -> None:
         raise ZeroDivisionError("a mistake")
 
@@ -499,7 +496,7 @@ async def test_an_address_that_accepts_and_does_not_answer_is_skipped() -> None:
 
 
 async def test_a_clock_change_does_not_shift_session_times() -> None:
-    """A session that a client began after its clock was set forward was refused for as long as the step was."""
+    """Gateways refuse sessions from the future."""
     behind_ms = 60_000
     settings = Settings(documents_max=1)  # so each document gets a session of its own
 

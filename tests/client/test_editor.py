@@ -56,7 +56,6 @@ async def test_an_editor_follows_the_text_of_a_row_even_when_the_row_is_replaced
 
 
 async def test_closing_the_client_releases_callers_waiting_on_an_editor() -> None:
-    """Its watch ended without an error, and `reached` waited for ever."""
     async with gateways() as cluster:
         async with connect(cluster.addresses[0], principal="alice@acme") as client:
             await client.create("text", "a")

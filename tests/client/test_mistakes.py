@@ -49,7 +49,6 @@ async def listed(client: Client) -> list[Any]:
     ids=["send", "add", "delete", "read", "create", "answer", "aggregate", "admin", "list", "watch", "edit", "asks"],
 )
 async def test_a_client_refuses_to_be_used_from_another_event_loop(use: Callable[[Client, Document], Awaitable[Any]]) -> None:
-    """The message ran, and then the caller got an error, or waited for ever."""
     async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE) as client:
         document = client.document("text", "a")
         created = await document.create()

@@ -188,7 +188,7 @@ async def test_a_slow_consumer_gets_fewer_and_larger_updates() -> None:
 
 @pytest.mark.slow
 async def test_a_watch_continues_if_it_requests_more_credit_than_gateways_grant() -> None:
-    """It collected half of what it had asked for before it gave any back, and so much never came."""
+    """A client that waited to use half of its requested credit would never return any."""
     settings = Settings(watch_credit_bytes=16 * 1024 * 1024)
     async with gateways() as cluster, connect(cluster.addresses[0], principal=ALICE, settings=settings) as client:
         await client.create("text", "a")

@@ -48,7 +48,6 @@ async def use(client: Client, key: str, done: asyncio.Event) -> int:
 
 @pytest.mark.slow
 async def test_clients_with_the_same_address_list_spread_over_all_gateways() -> None:
-    """All were at the first one, which did the work of three."""
     async with gateways(3) as cluster, AsyncExitStack() as stack:
         for in_order, begin_at in ((False, set(cluster.addresses)), (True, {cluster.addresses[0]})):
             opened = await asyncio.gather(

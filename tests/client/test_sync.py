@@ -103,7 +103,7 @@ def test_a_watch_is_an_iterator_that_can_have_a_time_limit(cluster: Gateways, cl
 
 
 def test_a_timeout_loses_no_update_of_a_watch(client: Client) -> None:
-    """The step was taken in the thread of the client after the wait for it had ended."""
+    """The client's thread may receive an update after the caller has stopped waiting."""
     with client.watch("text", "a") as watch:
         next(watch)
         for number in range(5):

@@ -103,7 +103,7 @@ class CutOff:
 async def test_an_answer_that_may_count_is_not_undone_when_its_key_is_too_old(
     away_ms: int, applied: Applied, undone: bool
 ) -> None:
-    """After five minutes the key may be new again. The repeat found the question closed by its own answer, which was undone."""
+    """After five minutes the key may be new again, so a retry may find the ask closed by its own answer."""
     client = CutOff(away_ms, applied)
     assert await outcome(client, lambda: client.now_ms) == (["receipt"] if undone else [], not undone)
 
@@ -149,7 +149,7 @@ async def test_an_ask_of_a_deleted_document_frees_its_slot() -> None:
 
 
 async def test_a_function_that_awaits_something_cancelled_has_failed() -> None:
-    """Nothing was told, and the question was never given back. So the worker had room for one question less, for good."""
+    """An ask that is never released would occupy one of the worker's slots permanently."""
 
     @worker("payments@acme")
     async def charge(cents: int) -> None:

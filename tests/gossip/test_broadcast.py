@@ -45,7 +45,7 @@ def test_an_update_that_does_not_fit_waits_while_smaller_ones_are_sent() -> None
 
 @given(numbers=st.lists(st.integers(0, 400), max_size=600), room=st.integers(0, 5000))
 def test_a_packet_never_exceeds_its_bytes_or_its_count(numbers: list[int], room: int) -> None:
-    """Trap 15: compound packets beyond 255 messages or 64 KB were corrupt."""
+    """Trap 15: compound packets must not overflow their format."""
     queue = BroadcastQueue()
     for number in numbers:
         queue.put(dead(number))

@@ -158,7 +158,7 @@ def test_a_node_whose_name_a_newer_process_took_is_notified_and_continues() -> N
 
 
 def test_removed_nodes_are_ignored_and_not_contacted() -> None:
-    """Traps 19 and 27: removed members came back, or went on being targets."""
+    """Traps 19 and 27."""
     core = Core(3, seeds=(endpoint(1),))
     core.step(Removed([node(1)], 1))
     core.hear(1, alive(1, incarnation=5), dead(2, 1))
@@ -185,7 +185,7 @@ def test_hints_and_load_reach_others_without_a_new_incarnation_and_oversize_ones
 
 
 def test_hints_and_load_are_relayed_and_not_starved_by_membership_records() -> None:
-    """Trap 14: user broadcasts starved behind a thousand membership records."""
+    """Trap 14: a thousand membership records can crowd out other broadcasts."""
     core = Core(0)
     for number in range(1, 1001):
         core.hear(1, alive(number))
@@ -265,7 +265,7 @@ def test_a_packet_of_another_version_is_reported_to_the_owner() -> None:
 
 
 def test_stream_requests_have_a_bound() -> None:
-    """Trap 16: comparisons started without a bound took down whole clusters."""
+    """Trap 16: unbounded comparisons can overload a whole cluster."""
     core = Core(4)
     requests = [request for effects in core.pass_time(600_000) for request in effects.requests]
     assert len(requests) == REQUESTS_MAX - 1, "one was started when the first member was heard of"
@@ -285,7 +285,7 @@ def test_a_malformed_stream_is_closed() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("reserved", [0, 200])
 def test_no_datagram_exceeds_a_packet_even_with_a_thousand_updates(reserved: int) -> None:
-    """Trap 15: compound packets that grew beyond their format were corrupt."""
+    """Trap 15: compound packets must not overflow their format."""
     core = Core(0)
     core.gossip.reserve(reserved)
     for number in range(1, 1001):

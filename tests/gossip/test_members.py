@@ -141,7 +141,7 @@ def test_a_node_refutes_an_accusation_with_the_next_incarnation_and_loses_health
 
 
 def test_no_peer_can_exhaust_our_incarnation_numbers() -> None:
-    """Trap 3: an accusation at the maximum made refuting overflow and evicted the node for good."""
+    """Trap 3: refuting an accusation at the maximum would overflow."""
     held = table(2)
     held.hear(suspect(0, 1, incarnation=INCARNATION_JUMP_MAX + 1), 100)
     held.hear(alive(1, incarnation=INCARNATION_JUMP_MAX + 1), 100)
@@ -153,7 +153,7 @@ def test_no_peer_can_exhaust_our_incarnation_numbers() -> None:
 
 
 def test_accusations_are_accepted_while_leaving_and_a_rejoin_is_recognized() -> None:
-    """Trap 5: leaving and joining again on one instance never rejoined."""
+    """Trap 5: one instance may leave and join again."""
     held = table(2)
     held.leave()
     held.hear(dead(0, 1), 100)

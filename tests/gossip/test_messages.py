@@ -182,7 +182,7 @@ def test_the_largest_update_of_each_class_fits_its_share_and_all_fit_a_datagram_
 
 
 def test_a_full_frame_of_records_fits_a_stream() -> None:
-    """Trap 15: state of a join that was too large was dropped whole."""
+    """Trap 15: the state for a joining node must not be dropped for its size."""
     name, top = NodeId("n" * 63), 1 << 62
     alive_record = Alive(
         name, top, INCARNATION_MAX, Address("h" * 253, 65535, 65535, 65535), Tags("z" * 63, "z" * 63, "z" * 63)

@@ -113,7 +113,7 @@ def test_a_restarted_node_is_alive_again_as_its_new_process(move: bool, down_ms:
 
 
 def test_a_restart_in_the_middle_of_a_suspicion_survives_it() -> None:
-    """Trap 11: the old timer killed the rejoined node."""
+    """Trap 11: the old timer must not affect the new process."""
     network = joined(3, 7)
     network.crash(1)
     assert network.run(5_000, lambda: network.holds(network[0], network[1]) is SUSPECT) is not None
@@ -169,7 +169,7 @@ def test_a_leaving_node_has_left_and_is_not_dead() -> None:
 
 
 def test_a_removed_node_stays_removed_although_others_still_know_it() -> None:
-    """Trap 19: erased members were learnt again from those that had not erased them yet."""
+    """Trap 19: an erased member must not be relearned from nodes that have yet to erase it."""
     network = joined(5, 11)
     network.crash(4)
     network.run(10_000)
@@ -181,7 +181,7 @@ def test_a_removed_node_stays_removed_although_others_still_know_it() -> None:
 
 
 def test_two_nodes_that_consider_each_other_dead_reconcile_with_few_packets() -> None:
-    """Trap 7: two nodes that each held the other down answered each other forever."""
+    """Trap 7: they must not answer each other forever."""
     network = joined(3, 12)
     network.run(20_000)
     before = network[0].datagrams_sent + network[1].datagrams_sent

@@ -102,7 +102,7 @@ def test_a_certificate_that_cannot_be_used_keeps_the_node_from_starting(config: 
 
 
 def test_an_encrypted_key_is_refused_without_asking_for_its_password(config: NodeConfig) -> None:
-    """At a terminal the node waited for it, also when it read a renewed key."""
+    """At a terminal, the prompt would block the node, even when it reads a renewed key."""
     key = ec.generate_private_key(ec.SECP256R1())
     write(config, key)
     Path(config.client_key).write_bytes(

@@ -188,7 +188,7 @@ async def test_a_sync_in_the_thread_is_measured_too(monkeypatch: pytest.MonkeyPa
 
 
 async def test_no_frame_of_an_output_overtakes_one_that_its_lane_rejected() -> None:
-    """Large deltas did not fit, and the small answer behind them did. It came before the peer was told of the loss."""
+    """A small answer may fit where large deltas do not, but the peer must learn of their loss first."""
     n2, n3 = NodeId("n2"), NodeId("n3")
     others = [(n2, Lane.BULK, b"chunk"), (n3, Lane.RAFT, b"entries")]
     core, transport = quiet_core(), MagicMock()
@@ -205,7 +205,7 @@ async def test_no_frame_of_an_output_overtakes_one_that_its_lane_rejected() -> N
 async def test_metadata_is_followed_even_if_the_first_turn_ran_while_gossip_started(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The transport runs by then, and a refused dial causes a turn. Gossip never heard which nodes were removed."""
+    """The transport runs by then, and a refused dial causes a turn."""
     client, peer, gossip = choose_ports(1, 3)[0]
     ports = {"client_port": client, "peer_port": peer, "gossip_port": gossip}
     node = Node(NodeConfig(node_id="n1", data_dir=str(tmp_path / "d"), init="on", disk_free_bytes_min=0, **ports))
@@ -226,7 +226,7 @@ async def test_metadata_is_followed_even_if_the_first_turn_ran_while_gossip_star
 
 
 async def test_an_engine_that_fails_while_operations_are_routed_ends_the_node(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The gateway got the error. The node went on, and nothing that had come together with the read was answered."""
+    """A node that continued would never answer the operations that arrived together with the read."""
     _, client = tallies("a", nodes=1, shards=1)
     error, failed = StorageError("input/output error"), MagicMock()
     monkeypatch.setattr(MemoryEngine, "get", MagicMock(side_effect=error))

@@ -16,7 +16,7 @@ from cluster.node.system_document import send_until_answered
 async def test_a_command_that_was_once_in_flight_is_not_reported_as_not_applied(
     first: Applied, later: type[ClusterError], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Only the last attempt counted. So clients repeated a payment, a rollback or a repair, and it ran twice."""
+    """Every attempt counts, not only the last. Otherwise the client would repeat a command that has run."""
     monkeypatch.setattr(system_document, "PAUSE_MS_MIN", 0)
     monkeypatch.setattr(system_document, "IN_DOUBT_S", 0)
     errors = iter([Unavailable("the leader is gone", applied=first)])
@@ -30,7 +30,7 @@ async def test_a_command_that_was_once_in_flight_is_not_reported_as_not_applied(
 
 
 async def test_a_command_that_may_have_run_is_repeated_until_an_election_is_over(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Only this node has its key. It gave up after two seconds, and the operator had to find out what had happened."""
+    """Only this node has the command's idempotency key."""
     monkeypatch.setattr(system_document, "PAUSE_MS_MIN", 0)
     election = [Unavailable("no leader yet")] * 2 * system_document.COMMAND_ATTEMPTS_MAX
     errors, keys = iter([Unavailable("the leader is gone", applied=Applied.UNKNOWN), *election]), set()

@@ -62,7 +62,7 @@ def test_key_refuses_control_characters_surrogates_and_more_than_512_bytes(key: 
 
 
 def test_a_key_of_too_many_characters_is_refused_before_they_are_looked_at() -> None:
-    """Four million of them kept a node busy for more than a second."""
+    """Checking four million characters would block the node."""
     with pytest.raises(InvalidName, match="has 1000 characters"):
         ids.check_key("\udc80" * 1000)
 

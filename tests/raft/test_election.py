@@ -317,8 +317,10 @@ def test_partitioned_replica_does_not_depose_the_leader() -> None:
 
 
 def test_the_leader_that_a_node_lists_may_be_a_different_replica_than_the_known_one() -> None:
-    """The node has left the group and joined it again, and this replica lacks the entries about that. The new replica's first
-    message was taken for a second leader of the term, and this one took part in nothing more."""
+    """The node has left the group and rejoined, and this replica lacks those entries.
+
+    The new replica is not a second leader of the term.
+    """
     solo = Solo(term=4, log=[1])
     solo.heard[2, 4] = solo.core.deadline_ms
     solo.at_deadline()

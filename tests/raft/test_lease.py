@@ -264,9 +264,7 @@ def test_a_higher_term_learned_indirectly_does_not_end_a_promise(heard: int) -> 
 
 @pytest.mark.parametrize("config", [LEASES, TEST_CONFIG])
 def test_voter_that_gave_up_on_its_leader_follows_it_again_even_if_it_is_quiescent(config: RaftConfig) -> None:
-    """Its node acknowledges the leader's and promises with that, so it may not campaign; and a leader whose followers have
-    everything says nothing. Both would have gone on for ever, and nobody could have used the group from here.
-    """
+    """Its node's acknowledgements are promises, so it may not campaign, and a quiescent leader sends nothing."""
     solo = follower(config=config)
     solo.at_deadline()
     while solo.core.leader is not None:

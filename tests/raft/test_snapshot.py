@@ -181,7 +181,7 @@ def test_installed_snapshot_replaces_the_log_and_is_acknowledged() -> None:
 
 
 def test_snapshot_ends_the_wait_for_code() -> None:
-    """The entry that apply waited at is gone. The replica went on declining leadership until it had applied another one."""
+    """The entry at which apply was waiting is gone, so the replica has no reason to decline leadership."""
     solo = Solo(term=2, log=[1, 1, 1], voters=3)
     solo.core.apply_stalled()
     newer = SnapshotMeta(LogIndex(9), Term(2), solo.configuration)

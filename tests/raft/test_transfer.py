@@ -75,7 +75,6 @@ def test_transfer_that_does_not_succeed_is_given_up_after_an_election_timeout() 
 
 
 def test_successor_that_was_unreachable_is_probed_immediately() -> None:
-    """The pause between probes had grown to an election timeout, and the group took no proposals until the next one."""
     solo = leading()
     solo.propose(b"a")
     solo.persist()

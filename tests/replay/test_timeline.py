@@ -134,7 +134,7 @@ def test_a_history_without_its_beginning_shows_the_same_from_there_on(game: Simu
 
 
 def test_the_history_of_a_principal_omits_the_initial_checkpoint(game: Simulation) -> None:
-    """The file is for people who may not see the whole document, and it had the record with all private fields."""
+    """The checkpoint has all private fields, and the file is for people who may not see the whole document."""
     history = game.history()
     assert seen_by(without_beginning(history, 3), BEN) == seen_by(history, BEN)
 
@@ -422,7 +422,6 @@ class Wishes(Document):
 
 
 def test_an_audit_replaces_an_uploaded_file_by_another_one() -> None:
-    """Its hash got other letters like any text, so the audit refused its own payload."""
     album = Album.simulate(by="ann@acme")
     ann = album.visitor("ann@acme")
     film = ann.upload(bytes(300_000), "video/mp4")

@@ -455,7 +455,7 @@ def test_a_message_whose_answer_was_lost_is_shown_once() -> None:
 
 
 def test_numbers_of_rejected_writes_with_lost_copies_are_not_reused() -> None:
-    """The next write filled the gap, so those copies ran, and the write behind it was told KEY_REUSED."""
+    """If the next write filled the gap, those copies could run."""
     refused = [["old", 1, "tea"], ["old", 2, "milk"]]
     written = _told("lost_copies.mjs", client=STATIC / "moot" / "session.js")
     assert written == [*refused, *refused, ["old", 3, "cake"], ["new", 1, "cake"]]
@@ -467,7 +467,7 @@ def test_a_page_renews_its_token_at_three_quarters_of_the_time() -> None:
 
 
 def test_a_clock_that_is_set_does_not_move_the_times_of_a_pages_sessions() -> None:
-    """Gateways refuse sessions from the future, and the page sent its message again until the time had come."""
+    """Gateways refuse sessions from the future."""
     assert _told("set_clock.mjs") == [-1, 0], "the first one is older than what the gateway tells"
 
 
@@ -476,7 +476,7 @@ def test_a_page_reads_the_clusters_clock_and_corrects_it_after_sleep() -> None:
 
 
 def test_a_page_sends_no_frame_that_gateways_refuse_for_its_size() -> None:
-    """The gateway ended the connection, and the page sent the same frame again, for ever."""
+    """The gateway would close the connection, and the page would resend the frame forever."""
     told = _told("large_messages.mjs")
     assert told["large"] == "TOO_LARGE no"
     assert len(told["sizes"]) == 2
@@ -484,7 +484,6 @@ def test_a_page_sends_no_frame_that_gateways_refuse_for_its_size() -> None:
 
 
 def test_a_page_continues_when_its_listeners_throw() -> None:
-    """The answer behind the event was lost, and so were later changes."""
     assert _told("throwing_listeners.mjs") == {
         "answer": 6,
         "heard": [6],
@@ -495,7 +494,7 @@ def test_a_page_continues_when_its_listeners_throw() -> None:
 
 
 def test_half_of_a_character_reaches_the_document_as_a_replacement_character() -> None:
-    """No gateway could read the frame, and the page sent it again, for ever."""
+    """No gateway can parse a frame with a lone surrogate."""
     request, _ = frames.decode_request(_told("half_characters.mjs").encode())
     sent = json.loads(request.operations[0].send.payload)
     assert sent == {"half": "tea \ufffd", "typed": '\\ud83d \\\\ud83d "\\n\n\x07', "whole": "\U0001f600"}
@@ -533,7 +532,7 @@ def test_an_increment_whose_response_was_lost_is_not_retried() -> None:
 
 
 def test_large_views_and_messages_arrive_over_a_slow_network() -> None:
-    """Every connection ended at the same time limit, and the page began again, for ever."""
+    """With a fixed timeout, every attempt would be cut off at the same point."""
     assert _told("slow_network.mjs") == {"received": 700_000, "answer": "saved", "shown": 800_000, "few": True}
 
 
@@ -601,7 +600,7 @@ def test_a_page_that_deletes_its_document_is_notified() -> None:
 
 
 def test_input_that_no_gateway_could_parse_is_rejected_in_the_page() -> None:
-    """The gateway ended the connection, and the page sent the same again, for ever."""
+    """The gateway would close the connection, and the page would resend the input forever."""
     ends = ["TypeError"] * 4 + ["TOO_LARGE"] * 3
     assert _told("unreadable.mjs") == {
         "ends": ends,
@@ -613,18 +612,18 @@ def test_input_that_no_gateway_could_parse_is_rejected_in_the_page() -> None:
 
 
 def test_listeners_of_a_hidden_page_are_notified_of_changes() -> None:
-    """They waited for a picture that browsers do not draw."""
+    """Browsers draw no animation frames for a hidden page."""
     assert _told("hidden_page.mjs") == {"before": 0, "after": [1], "heard": [1, 2]}
 
 
 def test_a_hidden_page_that_waits_for_an_answer_connects_again() -> None:
-    """An upload stood still until somebody looked at the page."""
+    """Otherwise an upload would stall until the page is visible again."""
     assert _told("hidden_read.mjs") == {"count": 1}
 
 
 @pytest.mark.parametrize("loss", ["closes", "hangs", "before the watch"])
 def test_a_hidden_page_with_a_watch_connects_again(loss: str) -> None:
-    """Its room expired while the player was waiting in it."""
+    """Otherwise its room could expire while the player waits in it."""
     assert _told("hidden_watch.mjs", loss) == {"idle": 1, "watched": "room"}
 
 
@@ -647,7 +646,7 @@ def test_every_reason_for_not_connecting_is_reported_once(fault: str, reason: st
 
 
 def test_no_snapshot_changes_without_a_notification() -> None:
-    """React removed the component that showed an error as soon as that component subscribed, in an endless loop."""
+    """React relies on this to avoid endless render loops."""
     told = _told("snapshots.mjs")
     assert told["silent"] == []
     assert told["changed"] == ["connection", "error", "position", "principal", "status", "unsent", "view"]

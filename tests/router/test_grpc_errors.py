@@ -112,7 +112,7 @@ async def test_details_that_exceed_the_trailers_are_truncated() -> None:
 
 
 def test_the_arguments_of_a_refusal_are_whole_or_left_out() -> None:
-    """They are JSON, and clients failed at half of it."""
+    """Clients cannot parse truncated JSON."""
     refused = {"name": "Full", "names": '["text"]'}
     for length, kept in ((500, True), (2000, False)):
         arguments = json.dumps(["x" * length])

@@ -66,7 +66,7 @@ async def test_an_invalid_hash_is_treated_as_an_ordinary_path() -> None:
 
 
 async def test_a_download_is_aborted_if_the_rest_of_the_file_is_unreadable() -> None:
-    """The error was sent as a second response. Over HTTP/2 its text went on the stream of the file, which then ended."""
+    """Over HTTP/2, the text of a second response would look like the end of the file."""
     outcomes = [Reply(1, payload=b'{"size":5000000,"media_type":"video/mp4"}'), Reply(2, payload=bytes(PART_BYTES))]
     sent: list[Message] = []
 

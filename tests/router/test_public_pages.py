@@ -78,7 +78,7 @@ async def test_only_files_of_the_bundle_are_public(stranger: SecureBrowser) -> N
 
 
 async def test_a_large_public_file_is_served_regardless_of_the_token() -> None:
-    """The token is first looked at when the answer is written. A time in it that fits no float ended the node there."""
+    """The token is first read when the answer is written, and may contain a time that fits no float."""
     script, backend = b" " * 100_000, MemoryBackend()
     backend.deploy("album", Bundle("album", tuple(sorted((dict(album().files) | {"album/static/page.js": script}).items()))))
     claims = jwt.decode(token_of("alice@staff"), options={"verify_signature": False})

@@ -287,7 +287,6 @@ async def test_a_watch_that_cannot_be_reopened_unchanged_ends() -> None:
 
 
 async def test_a_socket_that_ignores_its_close_frame_ends_even_if_its_page_reconnected(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The return cancelled the end of the old socket, which then stayed open without pings."""
     monkeypatch.setattr(websocket_sessions, "MOVING_S", 0.0)
     monkeypatch.setattr(websocket_sessions, "CLOSING_S", 0.5)
     async with serving(limits=GRACE) as caller, socket(caller.port, first=COMES_BACK) as page:

@@ -49,7 +49,7 @@ def test_there_is_no_node_for_a_shard_whose_leader_is_unknown() -> None:
 
 
 def test_a_refusal_names_a_split_that_no_map_shows_yet() -> None:
-    """The leader of the split shard may be cut off from the system shard for a long time. Found by the simulator."""
+    """The leader of the split shard may be cut off from the system shard for a long time."""
     there, here = router(A), router()
     shard = there.map.shard(there.shard_of("text", "a"))
     split = Split(shard.shard, key_hash("text", "a"), ShardId(6))

@@ -148,7 +148,7 @@ async def test_streams_are_renewed_by_the_same_principal_only() -> None:
 
 @pytest.mark.parametrize(("ahead_ms", "left_ms"), [(0, 600_000), (700, 599_300), (7_200_000, 600_000)])
 async def test_a_client_can_determine_the_remaining_lifetime_of_its_token(ahead_ms: int, left_ms: int) -> None:
-    """If a clock had ever been ahead, every token looked expired, and each client got a new one every second."""
+    """This holds even after a clock has been ahead."""
     now_s = int(time.time())
     token = (("authorization", f"Bearer {SIGNER.create('alice@staff', 600, now_s)}"),)
     async with serving_securely(identity=identity(clock_s=lambda: now_s), clock_ms=lambda: now_s * 1000 + ahead_ms) as caller:

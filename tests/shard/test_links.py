@@ -121,7 +121,7 @@ def test_a_newer_update_does_not_restart_the_backoff() -> None:
 
 
 def test_a_source_that_is_followed_again_waits_for_the_update_in_flight() -> None:
-    """Its value went back to the one that the document still had. That was dropped, and the older update stayed."""
+    """The value returns to the one that the document still has, which the update in flight is about to overwrite."""
     memory: Any = Memory()
     links = Links(memory)
     room = memory.add("a", ".card/b")
@@ -216,7 +216,7 @@ def test_a_document_that_links_to_nothing_takes_no_memory() -> None:
 
 
 def test_a_source_is_followed_again_if_its_value_was_dropped_while_the_link_was_briefly_gone() -> None:
-    """The update of another source cleared it away. The leader saw the same links, so the source did not send it again."""
+    """Another source's update clears the value, while the leader sees the same links as before."""
     memory: Any = Memory()
     links, room, live = Links(memory), Linked("Room", source=SOURCE.replace("next = link", "# ")), memory.add("a")
     room.create()

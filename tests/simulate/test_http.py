@@ -218,7 +218,7 @@ def test_a_caller_that_passes_the_gate_but_fails_a_policy_learns_which_denied_it
 
 
 def test_an_audit_says_that_it_cannot_change_a_body_that_is_nested_too_deep(ann_box: Simulation) -> None:
-    """The request is in the history although its handler refused it, and the audit ended with RecursionError."""
+    """The request is in the history although its handler refused it."""
     with pytest.raises(BadRequest):
         ann_box.visitor(BEN).http.post("/secrets", body=b"[" * 5_000, media_type="application/json")
     with pytest.raises(InvalidRequest, match="no payload values"):

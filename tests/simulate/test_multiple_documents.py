@@ -94,7 +94,6 @@ def test_a_link_is_empty_while_the_other_document_runs_code_whose_values_do_not_
 
 
 def test_links_find_the_document_that_was_simulated_first() -> None:
-    """It was in a space of its own, where nobody looked for it."""
     mirror = Mirror.simulate()
     mirror.visitor("ann@acme").put(number=3)
     echo = mirror.beside(Echo)

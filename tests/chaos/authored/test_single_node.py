@@ -168,8 +168,6 @@ def test_a_bare_assert_is_quoted_and_the_state_there_is_shown() -> None:
 
 @pytest.mark.parametrize("runner", [single_node.run, run_seed])
 def test_the_log_names_the_alarms_and_answers_that_ran(runner: Callable[[Any, int], single_node.Failure | None]) -> None:
-    """A planted bug in an alarm was found, and nothing showed that the alarm had run."""
-
     class Sale(Chaos[Auction]):
         actors = ("ann@acme", "bob@acme")
         create = {"title": "A vase", "minutes": 1}  # noqa: RUF012 - as an author writes it

@@ -16,7 +16,7 @@ from tests.node.core.lobby import leader_of, view, watch, with_lobby
 
 @pytest.mark.parametrize("site", ["early_checkpoint", "early_compaction"])
 def test_a_new_leader_finds_a_connection_just_checkpointed_by_a_buggify_site(site: str) -> None:
-    """It was neither among the unsaved ones nor on disk yet, so the document was never told that its viewer had gone."""
+    """For a moment, the record is neither among the unsaved ones nor on disk."""
     world, _ = with_lobby(compaction=CompactionConfig(kept_entries=0))
     dying, shard = leader_of(world), world.shard_of("one", "lobby")
     watch(world.client(dying.name), "eve")

@@ -55,7 +55,6 @@ class _End:
 
 @pytest.mark.parametrize("seed", range(20))
 def test_frames_of_a_lane_stay_ordered_across_repeated_slow_link_partitions(seed: int) -> None:
-    """Found by the simulator: an operation overtook an earlier one that a cut had held back."""
     clock, source = _Clock(), random.Random(seed)
     network = Network(clock, {A: _End(A), B: (end := _End(B))}, {(A, B): random.Random(seed), (B, A): random.Random(seed)})
     clock.handlers = {"dial": network.dial, "frame": network.arrive, "silence": network.silence}

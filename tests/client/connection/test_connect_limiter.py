@@ -17,7 +17,7 @@ FOREVER_S = 1e6
 
 
 async def test_streams_open_a_few_at_a_time_and_each_frees_a_slot(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each of thousands took longer than its time limit, and all of them began again."""
+    """If thousands opened at once, all of them would time out and start again."""
     monkeypatch.setattr(connect_limiter, "HELD_S", FOREVER_S)
     turns = [asyncio.ensure_future(ConnectLimiter.of_this_loop().turn()) for _ in range(OPENING_MAX + 2)]
     begun = [await turn for turn in turns[:OPENING_MAX]]
@@ -40,7 +40,6 @@ async def test_hung_gateways_do_not_block_other_clients_for_long(monkeypatch: py
 
 
 async def test_a_clients_timeout_starts_when_it_gets_a_slot(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Of thousands that connected at once, the last ones failed although nothing was wrong."""
     monkeypatch.setattr(connect_limiter, "HELD_S", FOREVER_S)
     loop, own, passed_s = asyncio.get_running_loop(), ConnectLimiter.of_this_loop(), 0.0
     clock = loop.time

@@ -93,7 +93,6 @@ def test_code_keeps_the_rules_that_it_was_deployed_with() -> None:
 
 @pytest.mark.parametrize(("format", "is_equal"), [(2, False), (3, True)])
 def test_a_module_that_a_package_hides_costs_nothing(format: int, is_equal: bool) -> None:
-    """The package was instrumented once for each of the two files, and paid for the counting of its steps."""
     counting = DOCUMENT + "    @on.construct\n    def make(self, ctx: Command) -> None:\n        [n * n for n in range(9)]\n"
     files = (("shop/__init__.py", f"from cluster import Command, on\n{counting}".encode()),)
     steps = []

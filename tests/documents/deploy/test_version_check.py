@@ -333,7 +333,6 @@ def test_a_constructor_must_accept_the_previously_valid_arguments() -> None:
     ],
 )
 def test_a_hook_may_set_a_field_in_a_function_wherever_it_calls_that(body: str) -> None:
-    """That depended on the version of Python, and with two methods on the hashes of the process."""
     head = f"{HEAD}def mend(note): note.a = ['x']\n"
     methods = "def one(self): mend(self)\ndef other(self): return lambda: mend(self)"
     hook = f"@on.upgrade(since=1)\ndef lead(self, ctx: Command) -> None: {body}"
@@ -341,7 +340,6 @@ def test_a_hook_may_set_a_field_in_a_function_wherever_it_calls_that(body: str) 
 
 
 def test_names_inside_moot_functions_do_not_count_as_read_by_a_hook() -> None:
-    """A field that had such a name was dropped without a question."""
     hook = "@on.upgrade(since=1)\ndef lead(self, ctx: Command) -> None: self.a = deepcopy(1)"
     after = program(f"a: int = 0\n{hook}", 2, f"from copy import deepcopy\n{HEAD}")
     assert fields_dropped(program("a: int = 0\nsend: int = 0"), after) == ("send",)

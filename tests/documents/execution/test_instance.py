@@ -243,7 +243,6 @@ def test_the_random_stream_is_the_concatenation_of_its_blocks() -> None:
 
 @pytest.mark.slow
 def test_a_long_random_draw_takes_linear_time() -> None:
-    """This one took minutes."""
     blocks = 150_000
     whole = b"".join(block(bytes(32), b"moot.random", counter) for counter in range(blocks))
     assert Random(bytes(32)).bytes(64 * blocks) == whole
@@ -473,7 +472,7 @@ class Stage(Document):
 def test_a_finally_block_cannot_override_a_fault(
     stage: Callable[..., Any], monkeypatch: pytest.MonkeyPatch, place: str, instead: str
 ) -> None:
-    """The replica that had run out of memory denied the command, or ended it at its budget. The others ran it."""
+    """Otherwise a replica that runs out of memory would reach a different outcome than the others."""
 
     def breaks(text: str) -> None:
         raise MemoryError

@@ -90,7 +90,7 @@ def test_a_message_from_an_unauthorized_document_is_not_decoded(monkeypatch: pyt
 
 
 def test_a_key_of_very_many_brackets_is_an_invalid_payload() -> None:
-    """The name of a tuple is JSON inside of a text, whose nesting nothing had bounded: reading it raised RecursionError."""
+    """A tuple key is JSON inside a string, so its nesting needs a bound of its own."""
     program = loaded("""
 from cluster import Command, Document, anyone, on
 

@@ -621,7 +621,7 @@ class Board(Document, version={version}):
 
 
 def test_a_hook_stores_the_old_table_under_another_key() -> None:
-    """The rows of the old document were taken instead of copies, so the hook failed: they were in two places."""
+    """The hook needs copies of the old rows, because a row cannot be in two places."""
     hook = """
     @on.upgrade(since=1)
     def by_code(self, ctx: Command, before: Before) -> None:
@@ -632,7 +632,6 @@ def test_a_hook_stores_the_old_table_under_another_key() -> None:
 
 
 def test_a_class_with_a_blob_as_a_default_is_upgraded() -> None:
-    """The old default was read as if it came from a dump, and TypeError ended the apply of the upgrade."""
     source = """
 from cluster import Blob
 
@@ -645,7 +644,6 @@ class Card(Document, version={}):
 
 
 def test_members_of_a_set_that_become_one_member_are_there_once() -> None:
-    """The old state could not be read with the new Enum, and that error ended the apply of the upgrade."""
     source = """
 import enum
 
@@ -687,7 +685,6 @@ class Box(Document, version={version}):
     ],
 )
 def test_a_hook_sees_all_entries_whose_keys_become_one_member(declared: str, fill: str, pairs: str) -> None:
-    """The last one took the place of the others, and the upgrade lost them without a word."""
     source = f"""
 import enum
 

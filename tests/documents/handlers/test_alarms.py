@@ -185,7 +185,7 @@ def test_alarms_fire_by_time_and_those_of_one_time_in_the_order_of_arming(clock:
 def test_alarms_that_are_set_again_or_repeat_run_in_the_order_of_arming(
     clock: Stage, calls: list[tuple[str, int]], rung: list[str], reload: bool
 ) -> None:
-    """The order depended on whether the document had been loaded since."""
+    """The order does not depend on whether the document has been reloaded."""
     for do, n in calls:
         clock.answer("go", do=do, n=n)
     ring(clock, NOW + 1000)
@@ -360,7 +360,7 @@ def test_too_many_alarms_or_asks_exhaust_a_named_budget(stage: Staged, do: str, 
 
 
 def test_open_asks_are_bounded_by_their_size_and_in_older_code_by_their_number(stage: Staged, monkeypatch) -> None:
-    """Of 1,970 buyers of a popular event 45 were refused, because a payment provider was slow."""
+    """A slow worker can leave thousands of small asks open."""
     made = stage(SOURCE, Settings(asks_bytes_max=400 * 130))
     for _ in range(4):
         assert made.run("go", do="many asks", n=100).code is Code.OK

@@ -207,7 +207,7 @@ def test_literal_path_segments_take_precedence_from_the_left(path: str, text: st
 
 @pytest.mark.parametrize(("format", "text"), [(2, "any"), (3, "edit")])
 def test_literal_segments_win_regardless_of_earlier_parameter_names(format: int, text: str) -> None:
-    """The names were compared by the alphabet, so `edit` got no request. Older code keeps that."""
+    """Older code compares the names alphabetically, so its `edit` gets no request."""
     source = f"""{HEAD}
 class Site(Document):
     gate = anyone
@@ -402,7 +402,6 @@ def test_requests_are_decoded_into_the_handlers_parameter_types() -> None:
 
 @pytest.mark.parametrize("kind", [Any, int | None])
 def test_a_value_with_a_trailing_member_is_invalid_json(kind: Any) -> None:
-    """It was read as null."""
     with pytest.raises(BadRequest, match="not JSON"):
         Request("POST", body=b'1,"more":2').json(kind)
 

@@ -14,7 +14,7 @@ from tests.documents.state.residency import agreed, code_of
     ("kind", "value"), [("str", "'open'"), ("bytes", "b'open'"), ("int", "1000"), ("float", "0.5"), ("bool", "True")]
 )
 def test_a_stored_value_is_identical_to_an_equal_literal(kind: str, value: str, format: int) -> None:
-    """It was that very object, until the document was loaded."""
+    """The result of `is` must not change when the document is reloaded."""
     second = f"return str([self.value is {value}, {value} is not self.value])"
     code = code_of(f"value: {kind} | None = field.public(None)", f"self.value = {value}", second, format=format)
     assert agreed(code).answer == b'"[True, False]"'
@@ -22,7 +22,7 @@ def test_a_stored_value_is_identical_to_an_equal_literal(kind: str, value: str, 
 
 @pytest.mark.parametrize("format", [2, 3])
 def test_equal_blobs_are_identical(format: int) -> None:
-    """A blob in two places was two after a load."""
+    """A blob in two places becomes two objects after a reload."""
     first = "cover = Blob(b'x'); self.pictures = [cover, cover, Blob(b'y')]"
     second = "return str([self.pictures[0] is each for each in self.pictures])"
     assert (
@@ -33,7 +33,6 @@ def test_equal_blobs_are_identical(format: int) -> None:
 
 @pytest.mark.parametrize(("format", "ends"), [(2, Code.FAILED), (3, Code.OK)])
 def test_frozen_values_without_fields_are_identical(format: int, ends: Code) -> None:
-    """`is` raised AttributeError for them."""
     mark = "@dataclasses.dataclass(frozen=True)\nclass Nothing:\n    pass"
     second = "assert self.marks[0] is self.marks[1]; return ''"
     code = code_of("marks: list[Nothing] = field.public()", "self.marks = [Nothing()] * 2", second, mark, format)
@@ -43,7 +42,7 @@ def test_frozen_values_without_fields_are_identical(format: int, ends: Code) -> 
 @pytest.mark.parametrize("format", [1, 2, 3])
 @pytest.mark.parametrize("used", ["f'{self.price:.2f}'", "str(self.price * self.price)"])
 def test_a_decimal_costs_the_same_however_it_was_computed(used: str, format: int) -> None:
-    """It was charged by its size in memory, which still had room for the product before that was rounded."""
+    """Its size in memory may include room for digits that were rounded away."""
     first = "self.price = Decimal(0.1) * Decimal(0.3)"
     code = code_of("price: Decimal = field.public(0)", first, f"return {used}", "from decimal import Decimal", format)
     assert agreed(code).code is Code.OK

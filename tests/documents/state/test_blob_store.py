@@ -369,7 +369,7 @@ class Stage(Document):
 
 
 def test_a_new_blob_costs_the_same_whether_or_not_a_reader_has_built_an_index(stage: Callable[..., Any]) -> None:
-    """The undo entry of the index names the new row. That was taken for a removed blob, and all rows were searched."""
+    """The index's undo entry refers to the new row, which must not count as a removed blob."""
     leader, follower = stage(INDEXED), stage(INDEXED)
     assert leader.view() == {"trips": 0}
     assert [leader.run("add").steps for _ in range(3)] == [follower.run("add").steps for _ in range(3)]

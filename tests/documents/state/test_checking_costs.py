@@ -26,7 +26,7 @@ MADE = ["tree = Tree(); for _ in range(11): tree = Tree(tree, tree); Box(tree)",
 @pytest.mark.parametrize("made", MADE)
 @pytest.mark.parametrize("format", [2, 3])
 def test_a_value_with_repeated_parts_is_charged_for_its_expanded_size(made: str, format: int) -> None:
-    """A few steps made a value whose check held up every replica for hours. Older code keeps its steps."""
+    """A few steps can build a value that takes hours to validate. Older code keeps its step counts."""
     outcome = run(after_first(code_of(FIELD, "pass", f"{made}; return ''", CLASSES, format)), "second")
     assert outcome.code is Code.OK
     assert (outcome.steps > 3000) is (format == 3)

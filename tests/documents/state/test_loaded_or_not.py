@@ -19,7 +19,7 @@ def hands(made: str, format: int, second: str = "self.hands[0].left.append(2); r
 
 @pytest.mark.parametrize("made", TWICE)
 def test_one_list_in_two_fields_of_a_new_record_is_in_two_places(made: str) -> None:
-    """It was stored so. A later change of one field changed both, until the document was loaded."""
+    """Otherwise a change to one field would change both, but only until the document is reloaded."""
     instance = hands(made, 3).new(STAGE)
     run(instance, "")
     assert "StoredTwice" in run(instance, "first").error
@@ -47,7 +47,6 @@ def test_a_list_that_no_code_changes_may_be_in_two_fields_of_a_new_record() -> N
 
 @pytest.mark.parametrize("format", [1, 2, 3])
 def test_each_document_has_its_own_rows_of_a_default(format: int) -> None:
-    """All documents of a node shared them, and writes to them were in no log."""
     declared = "rows: Table[Row] = field.public([Row('a')], key='key')"
     code = code_of(
         declared, "self.rows['a'].state += '!'", "self.rows['a'].state += '?'; return self.rows['a'].state", "", format
@@ -67,7 +66,7 @@ AGAIN = "self.rows['a'].state = 'new'; self.rows = [*self.rows, Row('a', 'change
 
 @pytest.mark.parametrize("format", [2, 3])
 def test_a_row_that_a_list_of_rows_overwrites_is_restored_by_a_refusal(format: int) -> None:
-    """The new table was in no document yet, so it wrote to the row without the journal."""
+    """The write must be journaled, although the new table belongs to no document yet."""
     instance = after_first(code_of(ROWS, INDEXED, f"{AGAIN}; raise Refused('no')", format=format))
     before = instance.dump()
     assert run(instance, "second").code is Code.REFUSED
@@ -80,14 +79,13 @@ def test_a_row_that_a_list_of_rows_overwrites_counts_with_its_size(format: int) 
 
 
 def test_a_table_that_was_replaced_answers_the_same_whether_it_had_built_its_index_or_not() -> None:
-    """Its index did not follow the rows, which had moved to the new table."""
     second = "old = self.rows; self.rows = list(old); self.rows['a'].state = 'done'; return str(old.count(state='done'))"
     assert agreed(code_of(ROWS, INDEXED, second)).answer == b'"1"'
 
 
 @pytest.mark.parametrize("write", ["self.rows.put(Photo('b', picture=Blob(b'x')))", "self.rows['a'].picture = Blob(b'x')"])
 def test_a_new_blob_costs_the_same_whether_an_index_was_built_or_not(write: str) -> None:
-    """The undo of the index named the blob. So it counted as removed, and the command paid for a look through all fields."""
+    """The index's undo entry refers to the blob, which must not count as removed."""
     photo = "class Photo(Record):\n    key: str\n    picture: Blob | None = None"
     declared = "rows: Table[Photo] = field.public(key='key', index=('picture',))"
     first = "self.rows.put(Photo('a')); self.rows.where(picture=None)"
@@ -95,7 +93,7 @@ def test_a_new_blob_costs_the_same_whether_an_index_was_built_or_not(write: str)
 
 
 def test_comparing_records_pays_for_their_texts_whether_they_were_used_before_or_not() -> None:
-    """A text that an earlier command or read had used was compared for nothing."""
+    """Replicas differ in which texts their reads have used."""
     first = "self.cards = [Card(Text()), Card(Text())]; self.cards[0].body.append('x' * 1000)"
     second = "return str(self.cards[0] == self.cards[1])"
     code = code_of("cards: list[Card] = field.public()", first, second, "class Card(Record):\n    body: Text")
@@ -103,7 +101,6 @@ def test_comparing_records_pays_for_their_texts_whether_they_were_used_before_or
 
 
 def test_a_set_subtracts_the_size_of_the_value_that_it_stored() -> None:
-    """It lost that of the equal one by which the value was named."""
     tag = "@dataclasses.dataclass(frozen=True)\nclass Tag:\n    name: str\n    note: str = dataclasses.field(compare=False)"
     first, second = "self.tags.add(Tag('a', 'a long note'))", "self.tags.discard(Tag('a', '')); return ''"
     assert agreed(code_of("tags: OrderedSet[Tag] = field.public()", first, second, tag)).code is Code.OK
@@ -111,7 +108,6 @@ def test_a_set_subtracts_the_size_of_the_value_that_it_stored() -> None:
 
 @pytest.mark.parametrize("row", ["self.rows[1]", "self.rows.pop()"])
 def test_the_error_for_a_list_row_is_the_same_whether_or_not_it_has_moved(row: str) -> None:
-    """The KeyError named the position at which the replica had last seen the row."""
     declared = "rows: list[Row] = field.public()\n    table: Table[Row] = field.public(key='key')"
     first = "self.rows.append(Row('a')); self.rows.insert(0, Row('b'))"
     second = f"try:;     self.table.remove({row}); except KeyError as error:;     return str(error); return ''"

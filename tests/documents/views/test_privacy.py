@@ -116,7 +116,7 @@ NOTES = """
 
 
 def test_values_removed_from_a_row_while_it_was_hidden_are_in_no_patch(stage: Callable[..., Any]) -> None:
-    """The patch had the dictionary as it was written while the row was hidden, and then the removal of the entry."""
+    """The patch must not add the hidden entry and then remove it."""
     document = stage(ROWS.replace("    words:", "    notes: dict[str, str] = {}\n    words:") + NOTES)
     document.run("put", name="r", owner="alice@acme")
     alice = Follower(document, ALICE)

@@ -145,7 +145,7 @@ def test_reads_are_charged_by_result_size_and_have_a_limit(bank: Bank) -> None:
 
 @pytest.mark.slow
 def test_views_that_read_too_much_leave_no_instance_behind() -> None:
-    """Their errors held the instances until the garbage was collected. Then the engine had no slot left, and shards halted."""
+    """An error that holds its instance until garbage collection would use up the engine's slots."""
     program = PROGRAM.replace("({ ok: account(who)?.cents ?? 0 })", '({ ok: mootRead("notes", "").length })')
     bank = Bank()
     bank.instance = BundleLoader().load(bundle(program).encode()).load(DocumentId("bank", "one"), bank.instance.dump())

@@ -159,7 +159,7 @@ async def test_a_decompression_bomb_is_rejected() -> None:
 
 
 async def test_messages_are_decompressed_one_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    """All of a frame were unpacked at once: 60 KB became 60 MB, which no bound counted."""
+    """A frame of 60 KB can decompress to 60 MB."""
     steps: list[str] = []
     plain, write = MessageReader.plain, Call.write
     monkeypatch.setattr(MessageReader, "plain", lambda *given: steps.append("unpacked") or plain(*given))

@@ -143,7 +143,6 @@ def test_a_skewed_clock_is_rejected_and_counted_until_a_reply_proves_the_process
 
 
 def test_a_newly_started_node_accepts_replies_from_a_peer_whose_clock_is_behind(world: World) -> None:
-    """It was deaf to that node until the clock there showed the time at which it began."""
     behind = world.process(ahead_us=-5 * SECOND)
     world.now_us += 3600 * SECOND
     began = world.process()

@@ -151,7 +151,7 @@ def test_a_withdrawn_key_also_invalidates_cached_tokens() -> None:
 
 @pytest.mark.slow
 def test_a_token_is_refused_however_deep_its_claims_are_nested() -> None:
-    """At one depth a claim could be decoded, but not be made a text."""
+    """At some depths, a claim can be decoded but not converted to text."""
     checking = verifier()
     for depth in range(1, sys.getrecursionlimit()):
         claims = f'{{"iss":"{KEYCLOAK.issuer}","sub":"ann","iat":1,"exp":2,"azp":{"[" * depth}{"]" * depth}}}'

@@ -84,7 +84,6 @@ def test_after_a_reconnect_all_unanswered_operations_are_resent_in_order() -> No
 
 
 def test_a_pipeline_that_hits_a_full_disk_resumes_in_order_once_space_is_free() -> None:
-    """Told as final, it left a gap behind which writes that had certainly not run ended as OUTCOME_UNKNOWN."""
     bench = connected(Settings(operation_timeout_ms=10_000))
     first = sent(bench.send(b"1", b"2", b"3"))
     full = [Reply(operation.id, failure=STORAGE_FULL) for operation in first[1:]]
@@ -291,7 +290,7 @@ def test_a_number_that_a_late_copy_has_taken_is_not_used_again() -> None:
 
 
 def test_numbers_of_rejected_writes_with_lost_copies_are_not_reused() -> None:
-    """The next write filled the gap, so those copies ran, and the write behind it was told KEY_REUSED."""
+    """If the next write filled the gap, those copies could run."""
     bench = connected()
     old = bench.client.session
     lost = Failure("UNAVAILABLE", "", True, "unknown")
@@ -423,7 +422,7 @@ def test_idle_documents_are_forgotten_and_their_numbers_are_never_reused() -> No
 
 
 def test_busy_documents_are_rescanned_only_when_their_number_has_doubled() -> None:
-    """Each new document made a new session after a look at all others: a client of 100,000 stood still for minutes."""
+    """A scan for each new document would take quadratic time."""
     bench = Bench(Settings(documents_max=2))
     for n in range(64):
         bench.send(b"1", key=f"d{n}")
@@ -451,7 +450,7 @@ def test_reads_carry_the_last_position_seen_and_no_number() -> None:
 
 
 def test_a_read_without_a_position_continues_in_the_next_epoch_of_its_document() -> None:
-    """The session added its old position to each read, so all were refused once somebody had created the document again."""
+    """The session's old position is invalid once the document has been recreated."""
     rewound = Failure("POSITION_REWOUND", "", False, "no", 0, {"current": "2.1"})
     bench = connected()
     (first,) = sent(bench.read())

@@ -93,7 +93,7 @@ def test_a_client_that_has_waited_long_pings_less_often() -> None:
 
 
 def test_a_gateway_that_answers_is_not_left_however_long_a_reply_takes() -> None:
-    """All clients of a crowd left at the same time. Connecting anew took longer than the replies, so nobody got one."""
+    """Otherwise all clients of a busy gateway would reconnect at once, and none would get a reply."""
     bench = connected(PATIENT)
     (slow,) = sent(bench.send(b"1"))
     for _ in range(70):
@@ -144,7 +144,7 @@ def test_a_process_that_is_always_late_still_suspects_and_leaves_a_dead_gateway(
 
 
 def test_an_operation_that_was_too_slow_gets_twice_the_time() -> None:
-    """A large message on a slow network never arrived: each attempt was cut off after the same time."""
+    """With a fixed timeout, a large message would never arrive over a slow network."""
     bench = Bench(PATIENT)
     bench.send(b"1")
     for times in (1, 2, 4, 8, 16, 32, 32):
@@ -156,7 +156,7 @@ def test_an_operation_that_was_too_slow_gets_twice_the_time() -> None:
 
 
 def test_an_operation_has_its_whole_time_after_the_answer_to_the_one_before() -> None:
-    """A late answer ended the connection that brought it, because a small read had waited behind a large message."""
+    """A small read may wait behind a large message."""
     bench = Bench(Settings(operation_timeout_ms=100_000, reply_timeout_ms=400, lost_reply_ms=1_200))
     bench.send(b"large")
     bench.connect()
@@ -282,7 +282,7 @@ class Crowd:
 
 @pytest.mark.slow
 def test_many_waiting_clients_get_their_replies_without_reconnecting() -> None:
-    """After five seconds all who still waited connected anew. That took longer than all the replies, so it began again."""
+    """Reconnecting all clients takes longer than answering them."""
     clients = 800
     crowd = Crowd(clients)
     for client in range(clients):

@@ -356,7 +356,7 @@ def test_pipelined_writes_keep_their_order_when_the_first_is_temporarily_rejecte
 
 
 def test_a_write_whose_answer_is_lost_repeatedly_is_still_remembered() -> None:
-    """The answers of later writes made room for further ones, and these pushed its own answer out of the document's memory."""
+    """The answers to later writes must not evict its answer from the session table."""
     run = connected()
     run.submit("a", *["send"] * 3 * WINDOW)
     for _ in range(3):
@@ -369,7 +369,7 @@ def test_a_write_whose_answer_is_lost_repeatedly_is_still_remembered() -> None:
 
 
 def test_numbers_forgotten_while_a_stream_opens_are_never_reused_in_its_session() -> None:
-    """The second write had the number of the first one, got its answer, and never ran."""
+    """A write with a reused number would get the earlier write's answer without running."""
     run = connected(documents_max=2)
     for key in ("a", "b"):
         run.submit(key, "send")
@@ -383,7 +383,7 @@ def test_numbers_forgotten_while_a_stream_opens_are_never_reused_in_its_session(
 
 
 def test_a_write_never_gets_a_number_that_was_free_only_when_it_was_refused() -> None:
-    """The later write was judged first. With equal payloads it then got the answer of the earlier one, and never ran."""
+    """The later write is judged first. With equal payloads, it could get the earlier one's answer without running."""
     run = connected()
     run.submit("a", "send", "send")
     run.to_server.reverse()
@@ -392,7 +392,6 @@ def test_a_write_never_gets_a_number_that_was_free_only_when_it_was_refused() ->
 
 
 def test_a_rejection_reports_an_unknown_outcome_while_a_lost_copy_can_run() -> None:
-    """It said that nothing had happened."""
     run = connected()
     run.submit("a", "send")
     run.disconnect()
@@ -408,7 +407,7 @@ def test_a_rejection_reports_an_unknown_outcome_while_a_lost_copy_can_run() -> N
 
 
 def test_a_late_report_of_a_gap_does_not_end_the_session() -> None:
-    """The gap was filled meanwhile. The client took that for a document that has forgotten it, and gave up the third write."""
+    """The gap has been filled meanwhile, so the report does not mean that the document has forgotten the session."""
     run = connected()
     run.submit("a", *["send"] * 3)
     run.to_server.rotate(-1)
@@ -428,7 +427,6 @@ def answered(run: Run, call: Attempt) -> tuple[int, int, Failure | None]:
 
 
 def test_a_retry_is_recognised_although_code_whose_upgrade_failed_encoded_the_original() -> None:
-    """It was told KEY_REUSED."""
     run = connected()
     run.shard.deploy(b"tally 4 sorts broken")
     call = run.other("a", "send", 0)
@@ -436,7 +434,6 @@ def test_a_retry_is_recognised_although_code_whose_upgrade_failed_encoded_the_or
 
 
 def test_a_retried_creation_is_recognised_if_rejected_by_other_code_than_the_deleted_document_had() -> None:
-    """It was told INVALID_PAYLOAD."""
     run = connected()
     run.shard.deploy(b"tally 3 strict")
     answered(run, run.other("a", "delete", 0))
@@ -448,7 +445,6 @@ def test_a_retried_creation_is_recognised_if_rejected_by_other_code_than_the_del
 
 
 def test_a_retried_message_is_recognised_when_checked_against_the_code_of_a_creation_in_flight() -> None:
-    """It was told DOCUMENT_DELETED, and that nothing had happened."""
     run = connected()
     call = run.other("a", "send", 0)
     first = answered(run, call)
@@ -461,7 +457,6 @@ def test_a_retried_message_is_recognised_when_checked_against_the_code_of_a_crea
 
 
 def test_a_retried_creation_is_recognised_by_a_leader_unaware_of_which_nodes_compiled_its_code() -> None:
-    """It was checked against older code, and told INVALID_PAYLOAD."""
     run = connected()
     run.shard.deploy(b"tally 3 strict")
     run.shard.deploy(b"tally 6 native")

@@ -183,7 +183,6 @@ def test_a_watch_continues_without_a_presence_value_that_its_new_gateway_finds_t
 
 
 def test_presence_survives_the_rejection_of_a_watch_that_had_already_ended() -> None:
-    """The gateway ended the watch, and then knew no such watch: the client forgot its cursor and showed nothing any more."""
     bench, operation = watching()
     (present,) = sent(bench.step(PresenceChanged(1, b'{"at":3}')))
     assert (present.kind, present.credit) == (Kind.PRESENT, operation.id)

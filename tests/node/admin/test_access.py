@@ -265,7 +265,7 @@ async def test_a_plain_cluster_explains_how_to_create_a_secure_one() -> None:
 
 
 async def test_expired_invitations_free_capacity_after_a_clock_was_far_ahead() -> None:
-    """They end by the cluster's time, which stays ahead, and were forgotten only by the time of the system document."""
+    """They expire by the cluster's time, which stays ahead of the system document's."""
     node, ahead_ms = Node(), 365 * DAY_MS
     context = cast(Any, node.context)
     context.core.context.cluster_time = SimpleNamespace(read=lambda _: node.cluster.now_ms + ahead_ms, ahead_ms=ahead_ms)

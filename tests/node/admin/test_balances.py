@@ -21,7 +21,7 @@ pytestmark = pytest.mark.slow
 async def test_a_payment_counts_once_if_the_account_cannot_be_read_then(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The error of that read said that nothing had changed. So the client paid again, until its time was up."""
+    """The read's error says that nothing changed, which would make the client pay again."""
     troubles = [Unavailable("the shard of the account has no leader")]
 
     async def read(*arguments: Any, **options: Any) -> Any:

@@ -81,7 +81,7 @@ async def test_deploying_to_the_space_of_another_project_reports_the_conflict() 
 
 @pytest.mark.slow
 async def test_heartbeats_continue_while_a_node_compiles_code(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Code of 50 kB takes seconds. The others took the node for dead, and its shards got other leaders."""
+    """Compiling 50 kB of code takes seconds, long enough for peers to presume the node dead."""
     async with a_cluster(tmp_path, placement="off") as (n1, address):
         n2 = prepared(tmp_path / "n2", join=(address,))
         await n2.start()
@@ -141,7 +141,7 @@ async def test_a_deployment_whose_code_takes_long_to_compile_can_be_repeated(
 
 @pytest.mark.slow
 async def test_other_documents_are_served_while_code_is_analysed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Compiling an app of 25 kB took a fifth of a second, in which nobody else was answered."""
+    """Even a medium-sized app takes long enough to delay other requests."""
     async with (
         a_cluster(tmp_path, placement="off") as (node, _),
         connect(f"127.0.0.1:{node.config.client_port}", principal="ann@acme", call_timeout_ms=60_000) as client,

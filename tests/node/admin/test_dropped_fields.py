@@ -104,7 +104,6 @@ async def test_dropped_values_come_back_from_the_history_unless_there_are_newer_
 
 
 async def test_a_node_that_is_unaware_of_a_split_misses_nothing_in_the_new_shard(tmp_path: Path) -> None:
-    """It asked only the old shard, which said that no document holds a value or waits for a handler."""
     async with (
         a_cluster(tmp_path, placement="off") as (node, _),
         connect(f"127.0.0.1:{node.config.client_port}", principal="ann@acme", call_timeout_ms=60_000) as client,

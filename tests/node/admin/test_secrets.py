@@ -26,7 +26,7 @@ async def test_a_node_on_its_first_run_gets_time_to_report_its_key() -> None:
 
 
 async def test_a_node_that_never_ran_is_waited_for_unless_the_secrets_were_stolen() -> None:
-    """Nobody knows its key, so it could not come back. Found by the simulator."""
+    """Nobody knows its key, so it could not come back."""
     node = Node()
     assert node.context.security is not None
     node.context.security.secrets = own = SimulatedSecrets("n1")

@@ -191,7 +191,7 @@ async def test_a_node_checks_daily_how_the_store_handles_deleted_objects(begun):
 
 
 async def test_a_failed_store_check_stops_nothing(begun, monkeypatch):
-    """A folder on a network disk raises OSError when it is looked for. That ended the thread for good."""
+    """Looking for a folder on a network disk can raise OSError."""
     monkeypatch.setattr(uploads, "PATIENCE_S", 5)
     rig = begun(Created.THERE, Created.THERE)
     rig.archiving.store.keeps_versions = Mock(side_effect=OSError(errno.ESTALE, "Stale file handle"))

@@ -212,7 +212,6 @@ def test_alarms_fire_under_a_new_leader_after_all_clocks_were_ahead() -> None:
 
 @pytest.mark.parametrize("away", [0, 1])
 def test_a_leader_with_a_wrong_clock_hands_over_to_a_voter_that_responds(away: int) -> None:
-    """It tried the same silent one for as long as nobody wrote."""
     world, _ = tallies("a", nodes=5, shards=1, replication_factor=5)
     world.run(1_000)
     leader = world.leader("a")

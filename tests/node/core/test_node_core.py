@@ -207,7 +207,7 @@ def test_full_nodes_accept_the_first_entry_of_a_new_leader_and_no_more_than_fits
 
 
 def test_full_nodes_accept_a_membership_change() -> None:
-    """The first entry of the next leader was behind it, so that one was never committed, and reads stood still."""
+    """The next leader's first entry follows the change, and reads wait until that entry is committed."""
     world, _ = tallies("a")
     world.run_until(lambda: len(set(world.records("a"))) == 1)
     leader, shard = world.leader("a"), ShardId(1)
@@ -224,7 +224,7 @@ def test_full_nodes_accept_a_membership_change() -> None:
 
 
 def test_commands_are_refused_if_only_the_outgoing_voters_have_too_little_space() -> None:
-    """They were proposed, and the full follower did not take them, because the new voters could do without it."""
+    """A full follower does not accept them if the new voters can do without it."""
     world, _ = tallies("a", nodes=4)
     leader, shard = world.leader("a"), world.shard_of("a")
     (joining,) = world.others(*world.holders(shard))

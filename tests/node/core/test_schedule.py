@@ -119,7 +119,6 @@ def test_an_advanced_deadline_fires_on_time() -> None:
 
 
 def test_candidates_without_a_majority_do_not_block_other_elections() -> None:
-    """They held all places for ever, and shards that could elect a leader got none."""
     schedule = Schedule()
     stuck = [Replica(ShardId(number), 100.0, raft=Believer(None, Role.PRE_CANDIDATE)) for number in range(STANDING_MAX)]
     other = Replica(ShardId(STANDING_MAX), 50.0, raft=Believer(None))

@@ -80,7 +80,6 @@ def test_limits_apply_to_one_space_from_one_position_on() -> None:
 
 
 def test_a_retry_gets_its_original_response_after_the_limit_is_lowered() -> None:
-    """It was told TOO_LARGE: that nothing had happened, and to send it in parts."""
     pads, payload, sent = Pads(), {"numbers": [1] * 2_000}, {"space": "mine", "session": session_id(1)}
     first = pads.client.insist(Kind.SEND, "a", "measure", payload, sequence=1, **sent)
     pads.configure(steps_max=1_000)

@@ -67,7 +67,7 @@ def test_a_leader_with_corrupt_state_hands_over_in_a_few_round_trips() -> None:
 
 
 def test_a_corrupt_replica_is_repaired_by_a_quiescent_leader_that_it_had_lost_track_of() -> None:
-    """It has no election timer, at which others find their leader again. So it knew nobody to ask until the next write."""
+    """It has no election timer, at which other replicas rediscover their leader."""
     world = started()
     leader = world.leader("a")
     sick = world.others(leader)[0]
@@ -83,7 +83,7 @@ def test_a_corrupt_replica_is_repaired_by_a_quiescent_leader_that_it_had_lost_tr
 
 @pytest.mark.slow
 def test_a_replica_that_was_repaired_takes_over_although_nothing_is_written() -> None:
-    """Its Raft core still counted the entries that came while it was damaged, and declined until the next one was applied."""
+    """The entries that arrived while it was damaged no longer count as unapplied."""
     world = started()
     leader = world.leader("a")
     sick, client = world.others(leader)[0], world.client(leader.name)
@@ -150,7 +150,7 @@ def test_an_alarm_fires_although_the_leader_cannot_run_its_document() -> None:
 
 
 def test_alarms_continue_when_a_halted_leader_resumes_in_its_term() -> None:
-    """A node without peers stays the leader. It waited for ever for the end of the alarm that it had proposed last."""
+    """A node without peers stays the leader."""
     world, client = with_clock(nodes=1, shards=1)
     send(client, "a", "repeat", name="x", every_ms=1_000)
     node = leader_of(world, "a")

@@ -105,7 +105,7 @@ async def test_an_invited_node_gets_the_secrets_and_is_known_by_its_key(
 
 
 async def test_an_invitation_lasts_no_longer_because_a_clock_was_ahead(tmp_path: Path) -> None:
-    """Its end was set by the time of the cluster, which stays ahead, and compared with the clocks: it lasted for a year."""
+    """The cluster's time stays ahead after the clocks are corrected."""
     async with a_cluster(tmp_path, init="secure", placement="off") as (n1, address):
         cluster_time, minute_ms, began_ms = n1.core.context.cluster_time, 60_000, wall_ms()
         cluster_time.raise_to(began_ms + 365 * 86_400_000, n1.core.now_ms)
@@ -373,7 +373,6 @@ async def replace_at_full_disk(node: Node, monkeypatch: pytest.MonkeyPatch, writ
 async def test_a_node_with_a_full_disk_adopts_new_secrets_once_space_is_free(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, writing: str
 ) -> None:
-    """It ended."""
     async with a_cluster(tmp_path, init="secure") as (node, _):
         own, ended = secrets_of(node), node._ended
         assert ended is not None

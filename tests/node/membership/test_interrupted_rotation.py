@@ -35,7 +35,7 @@ async def rotate(node: Node, *, stolen: bool) -> int:
 
 
 async def test_the_rotation_is_durable_before_the_new_secrets_are(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """After a power cut in between, their maker heard only who had them, and that was nobody."""
+    """Otherwise, after a power cut between the two, the node would accept only secrets that no peer has."""
     async with a_cluster(tmp_path, init="secure") as (node, _):
         own, engine, now = secrets_of(node), node.storage.engine, node.core.metadata.current
         sync, store, steps = type(engine).sync, SecretsDirectory.store, list[str]()
@@ -59,7 +59,7 @@ async def test_the_rotation_is_durable_before_the_new_secrets_are(tmp_path: Path
 async def test_a_node_that_knows_of_a_theft_only_from_its_secrets_accepts_peers_with_later_ones(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Nobody answered while it started. After that it refused all others for as long as it ran."""
+    """No peer answers while the node starts."""
     async with a_cluster(tmp_path, init="secure", placement="off") as (n1, address):
         config = configured(tmp_path / "n2", "n2", choose_ports(1, 3)[0], join=(address,), invitation=await invite(n1))
         await boot(config)
@@ -95,7 +95,7 @@ async def test_a_node_that_knows_of_a_theft_only_from_its_secrets_queries_no_pee
 
 
 def test_a_node_whose_secrets_no_peer_received_adopts_the_newer_ones_from_its_file(tmp_path: Path) -> None:
-    """It made them and stopped, so the others made theirs from the ones before. It went on believing the thief."""
+    """The node stops after generating its secrets, so the others derive theirs from the previous ones."""
     first, data, file = Secrets.create(), tmp_path / "n2", tmp_path / "moot.secrets"
     SecretsDirectory(data).store(first.successor(1, 1_000))
     file.write_text(first.successor(2, 2_000, stolen=True).encode())
@@ -107,7 +107,6 @@ def test_a_node_whose_secrets_no_peer_received_adopts_the_newer_ones_from_its_fi
 async def test_distrusting_a_node_again_replaces_secrets_that_no_node_received(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The node that was asked first is gone. The stolen secrets went on, and the command reported success."""
     monkeypatch.setattr(admin, "NEWEST_S", 0.0)
     async with a_cluster(tmp_path, init="secure", placement="off") as (n1, address):
         await boot(configured(tmp_path / "n2", "n2", join=(address,), invitation=await invite(n1)))
@@ -119,7 +118,7 @@ async def test_distrusting_a_node_again_replaces_secrets_that_no_node_received(
 
 
 async def test_secrets_are_replaced_after_a_recovery_has_lost_the_decision_about_the_present_ones(tmp_path: Path) -> None:
-    """The new ones got the number of the present ones. So no node took them, and the command reported success."""
+    """No node would adopt new secrets that had the number of the present ones."""
     async with a_cluster(tmp_path, init="secure") as (node, _):
         own = secrets_of(node)
         own.take_own(own.make_next(CurrentSecrets(), 0, stolen=False))  # as if the survivor's log ended before the decision

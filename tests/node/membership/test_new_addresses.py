@@ -107,7 +107,7 @@ def test_a_self_reported_address_is_used_until_the_registry_has_a_newer_one() ->
 async def test_a_node_is_found_at_its_old_address_after_a_start_with_a_wrong_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The wrong one was never registered, for lack of a majority. So nothing replaced it, and the other dialled it for ever."""
+    """Without a majority the wrong address is never registered, so no later registration replaces it."""
     monkeypatch.setattr(membership, "RECHECK_S", 0.5)
     places = dict(zip(NAMES, choose_ports(2, 3), strict=False))
     begins = {"initial_nodes": listed(places), "replication_factor": 1}
@@ -129,7 +129,7 @@ async def test_a_node_is_found_at_its_old_address_after_a_start_with_a_wrong_one
 async def test_a_node_whose_disk_is_full_continues_when_another_one_joins(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It ended, because it could not write the addresses of its peers for its next start."""
+    """It cannot save the addresses of its peers for its next start."""
     places = new_places()
     async with a_cluster(tmp_path) as (n1, address):
 

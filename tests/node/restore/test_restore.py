@@ -334,7 +334,7 @@ def test_a_split_that_was_not_archived_is_undone() -> None:
 
 
 def test_a_base_after_a_split_that_was_not_archived_is_not_used() -> None:
-    """It arrived sooner than the log. The documents that had left were in no shard of the restored cluster."""
+    """The base arrives before the log, and lacks the documents that left."""
     world, store, client = started(ArchiveConfig(every_ms=100, base_commands=30))
     fill(client, store, 3)
     store.run(500)
@@ -444,7 +444,7 @@ def test_a_shard_that_was_recovered_before_is_restored_in_a_later_epoch(based: b
 
 
 def test_a_moment_before_a_recovery_has_what_the_survivor_lacked() -> None:
-    """No command of the old line was later than the moment, so the new line was taken for the present one."""
+    """No command of the old timeline is later than the moment."""
     world, store, client = started()
     fill(client, store, 2)
     store.run(300)
@@ -459,7 +459,7 @@ def test_a_moment_before_a_recovery_has_what_the_survivor_lacked() -> None:
 
 
 def test_a_time_before_a_recovery_has_no_later_commands_of_idle_shards() -> None:
-    """The log of the survivor was empty, so nothing in the new line told that it began later."""
+    """The survivor's log is empty, so nothing in the new timeline shows that it began later."""
     world, store, client = started()
     fill(client, store, 2)
     before, at_ms = {key: record(world, key) for key in KEYS}, world.wall_ms
@@ -476,7 +476,6 @@ def test_a_time_before_a_recovery_has_no_later_commands_of_idle_shards() -> None
 
 
 def test_a_moment_before_the_oldest_bases_is_refused() -> None:
-    """Nothing was written while they were made, so they were taken for that moment."""
     world, store, client = started(ArchiveConfig(every_ms=100, base_every_ms=300))
     fill(client, store, 2)
     store.run(500)
@@ -507,7 +506,7 @@ def archived_again(store: Store, at_ms: float = math.inf) -> tuple[Store, Archiv
 
 
 def test_a_shard_that_was_restored_from_the_log_of_another_one_can_be_restored_again() -> None:
-    """It ships the entry that split it off. So it seemed to stem from itself, and reading that archive never ended."""
+    """It ships the entry that split it off, so it appears to be its own parent."""
     world, store, client = started()
     fill(client, store, 1)
     split(world, store)
@@ -536,7 +535,7 @@ def test_a_shard_that_the_restored_cluster_never_had_is_not_reported_missing() -
 
 @pytest.mark.parametrize("base_commands", [3, 1_000_000], ids=["in a base", "in the log"])
 def test_code_that_only_documents_reference_is_reported_missing(base_commands: int) -> None:
-    """The log of the system shard, which has the deployment, did not arrive. The restored shards waited for ever."""
+    """The log of the system shard, which has the deployment, is not in the archive."""
     world, store, client = started(ArchiveConfig(every_ms=100, base_commands=base_commands))
     store.run(300)
     heard, codes = max(store.entries(SYSTEM_SHARD)), store.names(CODE)

@@ -308,7 +308,6 @@ def test_a_document_is_the_same_with_a_trace_and_without():
 
 
 def test_spans_have_the_time_of_day_after_the_machine_has_slept(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The clock of a node goes on in sleep, and that of the conversion did not: spans were in the future."""
     awake_s = time.clock_gettime
     monkeypatch.setattr(time, "clock_gettime", lambda clock: awake_s(clock) + 3_600)
     exporter, now_ms = InMemorySpanExporter(), monotonic_ms()

@@ -80,7 +80,7 @@ async def test_authenticated_nodes_exchange_frames() -> None:
 async def test_a_peer_that_does_not_authenticate_as_a_node_is_rejected_and_changes_nothing(
     who: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """One false Hello with a high boot generation locked the real node out until a restart."""
+    """A forged Hello with a high boot generation would lock out the real node."""
     tls, refusal = IMPOSTORS[who]
     shown, told = proof("n1"), list[tuple[str, str, str]]()
     shown.refused = lambda *said: told.append(said)

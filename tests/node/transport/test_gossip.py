@@ -227,7 +227,7 @@ async def test_an_unknown_host_name_costs_its_datagrams_and_nothing_else() -> No
 
 
 async def test_an_address_of_the_other_family_costs_its_datagrams_and_nothing_else() -> None:
-    """uvloop raises an error for such an address, which ended the node."""
+    """uvloop raises an error for such an address."""
     n0, n1, n2 = trio()
     async with n0, n1:
         await all_see_all(n0, n1)

@@ -601,7 +601,6 @@ async def test_the_same_refusal_is_logged_once(caplog: pytest.LogCaptureFixture)
 
 
 async def test_a_peer_that_stops_responding_is_no_longer_reported_as_refusing(monkeypatch: pytest.MonkeyPatch) -> None:
-    """`moot status` went on saying that two nodes do not understand each other when the host of one was gone."""
     monkeypatch.setattr(tcp_outbound, "HANDSHAKE_TIMEOUT_MS", 200)
     async with Peer("n1") as n1, Peer("n2", cluster_id="cluster-two") as n2:
         n1.connect(n2)

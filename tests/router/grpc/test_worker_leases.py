@@ -110,7 +110,7 @@ async def test_an_order_with_only_a_postponement_postpones_the_ask() -> None:
 
 
 async def test_many_large_asks_come_in_frames_that_every_client_accepts() -> None:
-    """Clients take 4 MiB by default. A larger frame ended the stream of a worker, again and again."""
+    """Clients accept 4 MiB by default."""
     parts = Parts()
     parts.free[1] = [f"{n}".zfill(100_000) for n in range(48)]
     async with serving(parts) as caller:
@@ -136,7 +136,7 @@ async def test_the_leases_of_a_worker_are_released_when_its_stream_ends() -> Non
 
 
 async def test_leases_in_flight_to_a_worker_are_also_released() -> None:
-    """A worker that ends after an answer has just made room for the next ask. That one waited until its lease had ended."""
+    """A worker that stops after an answer has just made room for the next ask."""
     late: asyncio.Future[tuple[EchoStream, int, Operation]] = asyncio.get_running_loop().create_future()
     released = asyncio.Event()
 

@@ -262,7 +262,7 @@ async def test_pipelined_requests_are_answered_in_order(monkeypatch: pytest.Monk
 
 
 async def test_a_malformed_pipelined_request_ends_only_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It is read with the answer before, in a turn of the node. uvicorn raises for this one, and the node ended."""
+    """The request is parsed in the node's turn that sends the previous answer, and uvicorn raises an error for it."""
     heard: list[bytes] = []
     hear = http_server.Connection.data_received
     raised: list[object] = []

@@ -202,7 +202,7 @@ async def test_a_change_that_comes_while_a_comment_is_written_is_not_lost(monkey
 
 
 async def test_a_large_view_is_written_in_chunks_with_a_timeout_each() -> None:
-    """Written at once, it never reached a client that needed longer than the time limit for all of it."""
+    """A slow client may need longer than one timeout for the whole view."""
     backend, shown = EchoBackend(), asyncio.Event()
     writer = backend.open(lambda events: None)
     writer.submit([Operation(1, Kind.CREATE.value, "text", "a", "alice@acme", session=b"s", sequence=1)])

@@ -48,7 +48,7 @@ async def test_a_frame_of_operations_is_one_submit_and_its_replies_one_frame(cal
 
 
 async def test_frames_of_refusals_keep_the_bound_of_all_frames() -> None:
-    """Clients take 4 MiB by default. A larger frame ended their stream, again after every reconnect."""
+    """Clients accept 4 MiB by default."""
     async with serving(limits=Limits(response_frame_bytes=100_000)) as caller:
         call = await created(caller)
         payload = '"{}"'.format("é" * 15_000).encode()
@@ -319,7 +319,6 @@ async def test_a_watch_without_credit_is_sent_nothing_until_it_is_granted_some(c
 
 
 async def test_credit_counts_in_the_frame_that_opens_its_watch(caller: Caller) -> None:
-    """The backend got it before the watch, and the watch stood still."""
     call = await created(caller)
     await ask(call, [echo(3, 2)])
     opening = [operation(2, "a", watch=wire.Watch(credit_bytes=1)), operation(2, grant=wire.Grant(credit_bytes=100_000))]
@@ -485,7 +484,7 @@ def session_over(call: Any, limits: Limits) -> session_grpc.GrpcSession:
 
 
 async def test_the_write_timeout_is_extended_while_the_client_keeps_reading() -> None:
-    """A view of some MiB never reached a client that needed longer than the time limit for all of it."""
+    """A slow client may need longer than one timeout for a large view."""
     left = [900, 500, 100, 100]
 
     class Context:
@@ -636,7 +635,6 @@ def test_the_backlog_is_bounded_however_fast_the_reader_is() -> None:
 
 
 async def test_a_file_chunk_that_is_nested_too_deeply_is_rejected(caller: Caller) -> None:
-    """It ended the whole session with an internal error."""
     deep = wire.Operation(id=1, document=wire.Document(space="text", key="a"), read=wire.Read(upload=b'{"x":' + b"[" * 100_000))
     session = caller.stream()
     await session.write(wire.SessionRequest(open=wire.Open(session=SESSION), operations=[deep]))

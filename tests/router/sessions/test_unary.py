@@ -50,7 +50,6 @@ async def test_an_invalid_blob_hash_is_rejected_at_the_gateway(caller: Caller, h
 
 
 async def test_a_file_that_is_too_large_for_one_answer_is_refused(caller: Caller, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The refusal was raised in the turn that delivered the reply, and ended the node."""
     film = b'{"size":5000000,"media_type":"video/mp4"}'
     monkeypatch.setattr(caller.backend, "read", lambda _, operation: Reply(operation.id, 1, 1, film))
     async with asyncio.timeout(5):
@@ -368,7 +367,6 @@ async def test_calls_are_bounded_in_bytes_until_they_end(fast: bool) -> None:
 
 
 async def test_a_write_that_may_have_run_reports_that_if_its_retry_is_over_capacity() -> None:
-    """Calls pile up when a leader is lost. The caller was told that nothing had happened, and could send its message twice."""
     backend = EchoBackend()
     backend.mute = True
     calls = UnaryCalls(backend, Limits(unary_open_max=1), random.Random(1))

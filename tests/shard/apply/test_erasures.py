@@ -99,7 +99,7 @@ def test_the_chain_reveals_nothing_about_erased_history() -> None:
 
 @pytest.mark.parametrize("semantics", [2, 3])
 def test_the_chain_reveals_nothing_about_an_epoch_that_ended_in_the_same_entry(semantics: int) -> None:
-    """Its last commands were added to the new chain. In logs of version 2 they still are, as on the nodes that wrote those."""
+    """In logs of version 2, that epoch's last commands are added to the new chain, as on the nodes that wrote those logs."""
     chains = set()
     for secret in (SECRET, SECRET + 1):
         parts = told()

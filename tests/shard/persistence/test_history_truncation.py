@@ -107,7 +107,7 @@ def test_a_history_never_begins_with_a_state_that_other_replicas_have_replaced()
 
 @pytest.mark.parametrize("earlier", [False, True], ids=["same batch", "earlier"])
 def test_the_earlier_state_is_viewable_if_a_new_shard_uses_the_document_before_its_history_arrives(earlier: bool) -> None:
-    """In one batch, neither shard saw what the other one wrote. So each left the copy of the record to the other."""
+    """Within one batch, neither shard sees what the other one writes."""
     parts = resting()
     before = parts.cache.stored(A)
     assert before is not None

@@ -58,7 +58,7 @@ def test_after_an_election_orders_wait_a_bounded_time_for_silent_shards() -> Non
 
 
 def test_a_shard_that_has_not_reported_is_unknown_and_not_empty() -> None:
-    """oxidecomputer/omicron#8445: nothing under-replicated was said of what nobody had looked at."""
+    """A shard without a report may be under-replicated; oxidecomputer/omicron#8445."""
     cluster = three_of_four()
     cluster.silent = {ShardId(1)}
     cluster.run(60)
@@ -421,7 +421,7 @@ def test_leaders_are_balanced_one_at_a_time() -> None:
 
 @pytest.mark.slow
 def test_hundreds_of_leaders_are_balanced_in_batches() -> None:
-    """One by one this took a plan a second for as long as a node led too many, each over all shards."""
+    """Each plan covers all shards, so one plan per transfer would be too expensive."""
     cluster = Executor(nodes("abc"), {number: list("abc") for number in range(1, 601)})
     busy = 0
     for _ in range(100):

@@ -241,7 +241,7 @@ def test_load_is_spread_over_leaders_and_converges(seed: int) -> None:
 
 
 def test_a_deferred_load_transfer_happens_without_further_reports() -> None:
-    """Plans are made when something is reported, and a steady load is reported once. So the transfer never came."""
+    """Reports trigger plans, but a steady load is reported only once."""
     half = Weight(HALF, load_permille=200)
     cluster = soon(Executor(nodes("abc"), {1: list("abc"), 2: list("bca"), 3: list("cab"), 4: list("abc")}))
     cluster.shards[ShardId(1)].weight = cluster.shards[ShardId(4)].weight = half

@@ -151,7 +151,6 @@ def with_repeats(count: int, costs: dict[str, float] | None = None) -> Leader:
 
 
 def test_commands_that_do_not_run_are_not_rejected_for_an_unknown_cost():
-    """They went four to an entry, and the rest was told to come again in seconds. So it was behind a gap in a session."""
     leader = with_repeats(5_000)
     leader.finish()
     assert not leader.refused
@@ -187,7 +186,7 @@ def test_many_users_of_one_space_leave_another_space_its_half():
 
 
 def test_a_single_message_overtakes_large_ones_that_fill_an_entry_each():
-    """One of them was always due and came first. So the small one was taken, and put back, again and again."""
+    """One of the large messages is always due, so the small one could starve."""
     leader = Leader({"greedy": 0.6 * SLICE_MS})
     leader.batches_max = 1
     leader.send("ann")

@@ -282,7 +282,6 @@ def test_a_message_after_a_creation_and_a_deletion_in_flight_creates_nothing(mon
 
 
 def test_many_messages_to_a_missing_document_log_one_creation_for_each_sender(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each had its own. Those of a stranger all ran the constructor, and stayed in the history."""
     monkeypatch.setattr(TallyProgram, "creates_missing", True)
     parts = ready()
     sends = [parts.operation(Kind.SEND, "b", "add", session=session_id(number)) for number in range(1_000)]
@@ -389,7 +388,7 @@ def test_a_denied_principal_still_gets_the_response_to_a_command_that_already_ra
 
 
 def test_a_large_message_that_the_gate_refused_in_the_log_gets_that_answer_again() -> None:
-    """The repeat was told that its number is free. So its client gave it to the next message, which was KEY_REUSED."""
+    """If the retry were told that its number is free, the client would reuse it for the next message."""
     parts = Parts()
     create, send = (
         parts.operation(Kind.CREATE, "a"),

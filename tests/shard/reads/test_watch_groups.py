@@ -94,7 +94,6 @@ def test_a_watch_group_whose_node_is_slow_gets_what_it_missed_in_one_patch() -> 
 
 
 def test_a_viewer_whose_arguments_are_refused_gets_what_its_watch_group_has_missed() -> None:
-    """It left the crowd and was not served. If it was the only one at its node, it lacked that until the next change."""
     parts = Crowded(4, WatchGroupLimits(4, 1, 1))
     stream = parts.streams[3]
     parts.fanout.close_stream(parts.streams[1])

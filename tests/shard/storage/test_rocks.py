@@ -484,7 +484,7 @@ engine.close()
 
 @pytest.mark.slow
 def test_a_file_erased_while_the_disk_is_full_is_also_deleted(shim: Path, tmp_path: Path) -> None:
-    """What went to the reserve was not noted, so its bytes stayed for weeks."""
+    """The erasure is written to the reserve."""
     said = run_with_faults(
         shim,
         tmp_path,

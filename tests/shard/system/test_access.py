@@ -276,7 +276,7 @@ def test_a_node_with_stolen_secrets_admits_no_node() -> None:
     ],
 )
 def test_a_leader_adds_no_field_that_release_0_2_refuses(fields: dict[str, object]) -> None:
-    """It wrote out the defaults of new fields. Older replicas refused these commands, and kept a role that was revoked."""
+    """Older replicas refuse a command with a new field, even if the field has its default value."""
     logged = msgspec.json.decode(Cluster().program.check("access", msgspec.json.encode(fields)))
     assert logged.keys() <= {*fields, "space", "reason", "fetched", "ca"}
 

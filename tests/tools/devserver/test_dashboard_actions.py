@@ -83,7 +83,6 @@ async def test_only_the_page_itself_may_run_actions_and_a_read_only_page_may_not
 
 
 async def test_an_action_that_is_not_utf_8_is_an_invalid_request() -> None:
-    """It counted as an error of the dashboard."""
     request = AsyncMock()
     request.body.return_value = b'{"action": "\xff", "fields": {}}'
     with pytest.raises(InvalidRequest, match="cannot parse the action"):

@@ -178,7 +178,7 @@ async def test_an_operator_sees_what_is_wrong_and_how_a_document_came_to_be(tmp_
             await tab.until("!document.querySelector('.undo [type=submit]').disabled")
             last = await tab.run(f"{SLIDER}.max")
             await tab.run("document.querySelector('.undo form').requestSubmit()")
-            await tab.until(f"{SLIDER}.max !== '{last}'")  # a new command once closed the form
+            await tab.until(f"{SLIDER}.max !== '{last}'")  # a new command must not close the form
             await tab.until("document.querySelector('.undo .told').innerText.startsWith('Done')")
             async with live.client(principal="ann@acme") as client:
                 assert (await client.read("chat", "lobby")).value["title"] == "Lobby"

@@ -394,7 +394,7 @@ class Stage(Document):
 def test_all_loses_nothing_that_comes_while_an_earlier_answer_waits_for_capacity(
     stage: Callable[..., Any], second: str, third: str, said: str, waiting: list[str]
 ) -> None:
-    """What came after an answer that was kept was thrown away, as if only the first counted. The flow waited for ever."""
+    """The flow needs every answer, not only the first."""
     document, bob, now_ms = stage(GATHERING, Settings(state_bytes_max=20_000)), Principal.parse(BOB), 1_700_000_000_000
     pending = document.instance.pending
     document.answer("begin")
@@ -424,7 +424,6 @@ CANNOT_WAIT = """
 
 
 def test_a_flow_that_cannot_wait_leaves_nothing_behind_if_its_error_is_caught(stage: Callable[..., Any]) -> None:
-    """Its question stayed open for nobody. The flow below it stayed too, and failed at its end, again and again."""
     document = stage(GATHERING + CANNOT_WAIT)
     document.answer("attempt")
     assert document.view()["said"] == "failed"
@@ -476,7 +475,6 @@ class Stage(Document):
     ],
 )
 def test_a_flow_sees_what_another_flow_does_while_it_suspends(stage: Callable[..., Any], how: str, said: list[str]) -> None:
-    """It went on waiting though it was cancelled, or waited for a pause that was gone. Or it took the pause from the other."""
     document, now_ms = stage(BESIDE), 1_700_000_000_000
     document.answer("begin", how=how)
     for at_ms in (now_ms, now_ms + 86_400_000):

@@ -76,8 +76,9 @@ def said(document: Any) -> str:
 
 @pytest.mark.parametrize("values", ["self.at, self.home", "self.bids[Decimal(1)], Seat('bob')"])
 def test_a_loaded_document_keeps_the_same_data_as_one_that_ran_all_along(stage: Callable[..., Stage], values: str) -> None:
-    """Until the document is loaded, two fields hold one immutable object, and a record knows its key as it was last written.
-    Both showed in the data, so replicas differed.
+    """Until the document is reloaded, two fields may share an immutable object, and a record knows its key as last written.
+
+    Neither may affect the stored data.
     """
     ran, restarted = (stage(source(f"one, other = {values}", "self.said = str(one == other)")) for _ in range(2))
     restarted.instance = restarted.program.load(ID, restarted.instance.dump())
@@ -86,7 +87,6 @@ def test_a_loaded_document_keeps_the_same_data_as_one_that_ran_all_along(stage: 
 
 
 def test_keys_in_the_path_to_a_state_value_are_not_mistaken_for_variables(stage: Callable[..., Stage]) -> None:
-    """The keys were numbered from the value upwards, and read downwards. So a variable got the value of another key."""
     before = "seat = self.seats[Side.LEFT][Side.RIGHT]\nside = Side.LEFT"
     document = stage(source(before, "self.said = f'{seat.name} {side.name}'"))
     document.answer("begin")
@@ -94,7 +94,6 @@ def test_keys_in_the_path_to_a_state_value_are_not_mistaken_for_variables(stage:
 
 
 def test_a_flow_resumes_when_an_ancestor_of_a_stored_value_was_removed(stage: Callable[..., Stage]) -> None:
-    """The rest of the way was taken for names of attributes. The part failed before its first line, each time."""
     before = "seat = self.seats[Side.LEFT][Side.RIGHT]"
     document = stage(source(before, "self.said = seat.name if self.seats else 'nobody'"))
     document.answer("begin")
@@ -104,7 +103,6 @@ def test_a_flow_resumes_when_an_ancestor_of_a_stored_value_was_removed(stage: Ca
 
 @pytest.mark.parametrize("value", ["['@']", "['@', '#', '.']", "('@', 'x', 1)", "{'@': 1}", "[{1: ['@', 'at', 3]}]"])
 def test_new_code_leaves_values_that_resemble_state_paths_unchanged(stage: Callable[..., Stage], value: str) -> None:
-    """A list that began with "@" was cut to two items, or the upgrade failed."""
     code = source(f"board = {value}", "self.said = repr(board)")
     document = stage(code)
     document.answer("begin")
@@ -125,13 +123,13 @@ def test_new_code_leaves_values_that_resemble_state_paths_unchanged(stage: Calla
     ],
 )
 def test_values_behave_the_same_after_an_await(stage: Callable[..., Stage], value: str, use: str, result: str) -> None:
-    """A Counter came back as a plain dictionary, and a local time in UTC, so with another hour and perhaps another day."""
+    """A Counter stays a Counter, and a local time keeps its zone."""
     document = stage(source(f"value = {value}", f"self.said = str({use})"))
     document.answer("begin")
     assert said(document) == result
 
 
 def test_a_defaultdict_cannot_cross_an_await_because_it_holds_a_function(stage: Callable[..., Stage]) -> None:
-    """It came back as a plain dictionary. Then the part behind the await failed at a new key, each time."""
+    """As a plain dictionary, it would fail at the first new key after the await."""
     document = stage(source("groups = defaultdict(list)", "groups['a'].append(1)"))
     assert "groups cannot be kept across an await: it is a defaultdict" in document.run("begin").error

@@ -19,7 +19,7 @@ class Node:
 
 @pytest.mark.parametrize("held", ["{}", "[{}]", "({},)", "{{0: {}}}"])
 def test_a_long_chain_of_objects_is_copied(handler: Callable[..., Outcome], held: str) -> None:
-    """The copy reached the interpreter's limit of recursion, which halted the shard."""
+    """Reaching the interpreter's recursion limit would halt the shard."""
     inside = "" if held == "{}" else "[0]"
     body = f"""
         last = None

@@ -240,7 +240,6 @@ async def test_closing_a_channel_ends_its_calls() -> None:
 
 
 async def test_closing_a_channel_ends_a_call_that_has_just_begun_to_connect() -> None:
-    """The call raised CancelledError, though nobody had cancelled its task."""
     async with served() as (_, to, _):
         waiting = asyncio.ensure_future(unary(to, "Echo", b""))
         await asyncio.sleep(0)

@@ -327,7 +327,6 @@ def test_a_recovered_shard_gets_a_base_in_its_new_timeline() -> None:
 
 
 def test_bases_continue_after_a_leader_whose_clock_was_ahead() -> None:
-    """The next one was due a day after the time that this clock had shown, at every later leader."""
     world, store, client = with_wrong_leader(ArchiveConfig(every_ms=100, base_every_ms=500), 365 * DAY_MS)
     shard = shard_of(world)
     for _ in range(2):

@@ -118,7 +118,7 @@ def test_a_node_that_missed_a_reload_gets_the_last_command_from_its_peers(
 
 @pytest.mark.parametrize(("kind", "left"), [(Kind.SEND, [3, 4]), (Kind.READ, [3])], ids=["changed", "read"])
 def test_a_node_that_missed_an_erasure_and_a_reload_also_erases(kind: Kind, left: list[int]) -> None:
-    """After its first snapshot only the archive had the erasure. After the second, that was older than what it asked for."""
+    """After the node's first snapshot, only the archive has the erasure."""
     world, store, client = started(COLD)
     assert ask(store, client, Kind.SEND, "a", "add", {"amount": 5}).failure is None
     assert ask(store, client, Kind.CREATE, "b").failure is None
@@ -316,7 +316,6 @@ def test_a_leader_with_a_wrong_clock_names_packs_by_the_day_of_its_shard() -> No
 
 
 def test_documents_are_offloaded_after_a_base_started_with_clocks_ahead() -> None:
-    """The mark of that base took the place of all later ones, until its time had come."""
     marks: Marks = ()
     for index, at_ms in enumerate([0, 365 * DAY_MS, *range(DAY_MS, 9 * DAY_MS, DAY_MS)], 1):
         marks = marked(marks, at_ms, LogIndex(index), 3 * DAY_MS)
@@ -324,7 +323,7 @@ def test_documents_are_offloaded_after_a_base_started_with_clocks_ahead() -> Non
 
 
 def test_a_watch_of_a_just_reloaded_document_ends_with_its_gateway() -> None:
-    """It waited behind an entry in flight, in a shard that did not count as watched. Then it was opened for nobody."""
+    """The watch waits behind an entry in flight, in a shard that has no open watch."""
     world, store, _ = with_cold()
     leader = world.leader("a")
     replica, gateway = leader.core.replicas[shard_of(world)], world.others(leader)[0]
@@ -340,7 +339,7 @@ def test_a_watch_of_a_just_reloaded_document_ends_with_its_gateway() -> None:
 
 
 def test_a_request_waiting_for_a_reload_is_answered_by_an_unhealthy_leader(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It left that to the end of its leadership, but nobody took over."""
+    """There may be no successor to answer it."""
     monkeypatch.setattr(ShardReplica, "hand_over", lambda *_: None)
     world, store, client = with_cold()
     core = world.leader("a").core
@@ -358,7 +357,7 @@ def test_a_request_waiting_for_a_reload_is_answered_by_an_unhealthy_leader(monke
 
 @pytest.mark.parametrize("asked_before", [False, True])
 def test_a_request_waiting_for_a_reload_is_answered_by_a_leader_with_a_full_disk(asked_before: bool) -> None:
-    """The record could not be logged, so readers heard nothing until there was room."""
+    """The record cannot be logged until there is room."""
     world, store, client = with_cold()
     core = world.leader("a").core
     number = client.submit(Kind.READ, "a")
@@ -374,7 +373,7 @@ def test_a_request_waiting_for_a_reload_is_answered_by_a_leader_with_a_full_disk
 
 @pytest.mark.parametrize("packed_before", [False, True])
 def test_a_cold_document_can_be_read_at_a_leader_whose_disk_is_too_full_to_offload_it(packed_before: bool) -> None:
-    """It was still on the disks. But it counted as leaving them, and its readers waited until there was room."""
+    """The document is still on the disks."""
     world, store, client = started(COLD)
     core = world.leader("a").core
     for _ in range(500):

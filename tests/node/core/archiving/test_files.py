@@ -124,7 +124,6 @@ def test_a_restored_cluster_serves_documents_first_and_prioritizes_requested_fil
 
 
 def test_a_late_response_from_the_new_archive_is_not_attributed_to_the_old_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The file counted as gone then."""
     monkeypatch.setattr(file_fetcher, "PATIENCE_MS", 1_000.0)
     monkeypatch.setattr(file_fetcher, "RETRY_MS", 100.0)
     _, store, client = archived()
@@ -227,7 +226,7 @@ def test_a_rejoining_node_with_a_file_is_queried_while_the_archive_is_down() -> 
 
 
 def test_a_file_uploaded_while_peers_are_queried_for_it_is_not_missed() -> None:
-    """The last node said that it lacked the file before the next turn had ended the search. That ended this node."""
+    """The last peer reports that it lacks the file before the next turn ends the search."""
     world, store, client = archived()
     hash, data = hung(client)
     store.run(1_000)
@@ -334,7 +333,6 @@ def test_a_leader_with_a_wrong_clock_archives_under_the_shards_date() -> None:
 
 @pytest.mark.parametrize("place", [0, 1], ids=["it is on its way", "it waits"])
 def test_a_file_found_corrupt_before_archiving_is_archived_after_repair(place: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its leader forgot it, and said that the archive lacks nothing."""
     monkeypatch.setattr(shipping, "PIECE_PARTS", 1)
     world, store, client = archived()
     store.repeated += (FILES,)
@@ -348,7 +346,7 @@ def test_a_file_found_corrupt_before_archiving_is_archived_after_repair(place: i
 
 
 def test_a_leader_that_was_briefly_unhealthy_archives_the_pending_files(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It left them to the next leader, but nobody took over."""
+    """There may be no successor to archive them."""
     monkeypatch.setattr(ShardReplica, "hand_over", lambda *_: None)
     world, store, client = archived()
     hashes = [hung(client, seed)[0] for seed in (1, 2)]
@@ -362,7 +360,6 @@ def test_a_leader_that_was_briefly_unhealthy_archives_the_pending_files(monkeypa
 
 
 def test_a_file_referenced_by_two_shards_is_archived_for_the_one_still_led_here() -> None:
-    """Its leader remembered only the other one, whose next leader had no reason to ship it."""
     world, store, client = archived()
     leader = world.leader("wall", "album")
     key = next(key for key in map(str, range(100)) if world.shard_of(key, "album") != world.shard_of("wall", "album"))

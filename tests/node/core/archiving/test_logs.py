@@ -219,7 +219,7 @@ def test_a_long_store_outage_causes_only_a_gap() -> None:
 
 
 def test_an_idle_shard_whose_whole_log_was_truncated_gets_a_base_when_the_store_is_back() -> None:
-    """No entry was left to show the gap. So its last commands stayed out of the archive, and the lag grew without an end."""
+    """No entry is left to show the gap."""
     world, store, client = started(ArchiveConfig(every_ms=100, backlog_bytes=2_000))
     shard = shard_of(world)
     add(client, store, 10)
@@ -432,7 +432,7 @@ def test_an_erasure_is_recorded_even_if_its_history_is_unreadable() -> None:
 
 
 def test_a_leader_with_a_wrong_clock_archives_under_the_other_voters_date() -> None:
-    """A restore reads the newest days only. So it ended without a word where that node had begun to lead."""
+    """A restore reads only the newest days, so it would miss misdated objects."""
     world, store, _ = started()
     store.run(300)
     leader = world.leader("a")

@@ -181,7 +181,6 @@ def test_a_truncated_heap_loses_no_alarm(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def test_a_heap_refilled_from_the_index_loses_no_alarm(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The heap was cut while the index was read, and the cursor then went past the documents that were dropped."""
     monkeypatch.setattr(alarms, "HEAP_MAX", 4)
     world, client = clocks(shards=1)
     keys = [f"d{number}" for number in range(8)]

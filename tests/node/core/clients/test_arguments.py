@@ -164,7 +164,7 @@ def test_arguments_rejected_twice_concurrently_are_not_resent_to_the_next_leader
 
 @pytest.mark.parametrize("later", [None, {"newest": {"latest": 2}}])
 def test_a_watch_continues_if_reopened_with_arguments_that_are_later_rejected(later) -> None:
-    """The leader refuses that request too, and the gateway took this for the end of the watch."""
+    """The leader's rejection of the arguments is not the end of the watch."""
     world = started()
     (gateway, _) = world.others(world.leader("one", SPACE))
     client, streams = world.client(gateway.name), gateway.core.clients.streams

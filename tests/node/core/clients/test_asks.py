@@ -130,7 +130,7 @@ def test_after_a_leader_change_an_ask_is_redispatched_and_completed_once() -> No
 
 
 def test_a_retried_answer_is_recognized_in_an_encoding_that_needs_its_open_ask() -> None:
-    """The leader wrote the first one in the spelling of its type. It could not do so again, and that was KEY_REUSED."""
+    """The leader encodes the first answer by the ask's type, which is unavailable once the ask is closed."""
     source = SOURCE.replace("import timedelta", "import datetime, timedelta").replace("Maybe[str]", "Maybe[datetime]")
     world, client = with_clock(source=source.replace('value.value == "unfit"', "False"))
     asks = [asked(world, client, "a") for _ in range(2)]
@@ -211,7 +211,7 @@ def test_operators_see_how_long_workers_have_lagged() -> None:
 
 
 def test_the_first_worker_gets_an_ask_although_a_snapshot_begins_in_the_same_turn() -> None:
-    """The record was neither among the unsaved ones nor on disk yet."""
+    """For a moment, the record is neither among the unsaved ones nor on disk."""
     world, client = with_clock(shards=1)
     asked(world, client, "a")
     leader, shard = leader_of(world, "a"), world.shard_of("a", "clock")
@@ -265,7 +265,7 @@ def test_a_waiting_worker_is_notified_of_an_ask_once_its_documents_code_arrives(
 
 @pytest.mark.parametrize("postpones", [False, True])
 def test_an_ask_can_be_released_while_the_disk_is_full(postpones: bool) -> None:
-    """Gateways say it only once. So nobody got the ask until its lease had ended, which may take an hour."""
+    """Gateways release an ask only once, and its lease may last an hour."""
     world, client = with_clock(nodes=1, shards=1)
     ask = asked(world, client, "a")
     worker = Worker(world, client)

@@ -269,7 +269,7 @@ def test_alarms_wait_for_a_payment() -> None:
 
 
 def test_asks_wait_for_a_payment() -> None:
-    """No answer is taken without a balance. So workers did their work in vain, again and again, also after the time was up."""
+    """No answer is accepted without a balance, so workers would work in vain."""
     shops = Shops(nodes=1, shards=1)
     shops.fund(10 * shops.cost)
     assert shops.send("bill").failure is None
@@ -297,7 +297,7 @@ def test_a_worker_that_waits_for_a_payment_wakes_no_shard_without_asks() -> None
 
 
 def test_many_alarms_that_wait_for_a_payment_delay_no_other_space(monkeypatch: pytest.MonkeyPatch) -> None:
-    """They filled the heap. Then the index was read from its beginning again, without end."""
+    """There are enough of them to fill the heap."""
     monkeypatch.setattr(alarms, "HEAP_MAX", 4)
     monkeypatch.setattr(alarms, "PREPARED_AT_ONCE", 2)
     shops = Shops(nodes=1, shards=1)

@@ -314,7 +314,6 @@ def test_after_random_faults_the_document_knows_exactly_its_viewers(seed: int) -
 
 
 def test_a_pending_watch_is_not_opened_if_its_gateway_goes_silent(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Only open watches were ended then. So its viewer was there for as long as the gateway hung."""
     world, _ = with_lobby()
     leader = leader_of(world, "one")
     client, bob = world.client(leader.name), elsewhere(world)
@@ -336,7 +335,7 @@ def test_a_pending_watch_is_not_opened_if_its_gateway_goes_silent(monkeypatch: p
 
 @pytest.mark.parametrize("late_ms", [0, 500], ids=["in the turn that notices the silence", "later"])
 def test_a_watch_that_arrives_when_its_gateway_is_silent_is_not_opened(late_ms: int) -> None:
-    """Silence is noticed once, so nothing ended this watch while the gateway hung."""
+    """Silence is noticed only once, so nothing would end this watch."""
     world, _ = with_lobby()
     leader = leader_of(world, "one")
     gateway = world.others(leader)[0]
@@ -356,7 +355,7 @@ def test_a_watch_that_arrives_when_its_gateway_is_silent_is_not_opened(late_ms: 
 
 
 def test_a_watch_ends_also_at_an_earlier_leader_that_never_answered() -> None:
-    """Its request was slow, and arrived when that node led again. Only the leader in between was told of the end."""
+    """The request is delayed, and arrives when that node leads again."""
     world, _ = with_lobby()
     first, shard = leader_of(world), world.shard_of("one", "lobby")
     gateway, second = world.others(first)
@@ -376,7 +375,7 @@ def test_a_watch_ends_also_at_an_earlier_leader_that_never_answered() -> None:
 
 
 def test_a_watch_whose_document_is_deleted_in_the_entry_of_its_connect_leaves_nothing() -> None:
-    """Each kept one of the places for watches that wait. Without any, the shard let nobody in."""
+    """A shard has a limited number of slots for pending watches."""
     world, _ = with_lobby()
     leader = leader_of(world)
     client = world.client(leader.name)
@@ -390,7 +389,7 @@ def test_a_watch_whose_document_is_deleted_in_the_entry_of_its_connect_leaves_no
 
 
 def test_a_new_connect_handler_does_not_see_viewers_of_a_silent_gateway() -> None:
-    """Their watches were left open when the silence was noticed, because the document did not care then."""
+    """The silence is noticed before the document has a connect handler."""
     world, _ = with_lobby(source=DEAF)
     leader = leader_of(world)
     client, bob = world.client(leader.name), elsewhere(world)
@@ -408,7 +407,7 @@ def test_a_new_connect_handler_does_not_see_viewers_of_a_silent_gateway() -> Non
 
 @pytest.mark.parametrize("grants", [False, True], ids=["none comes", "some comes when the shard is idle"])
 def test_a_gate_that_closes_ends_the_connection_of_a_viewer_who_has_no_credit(grants: bool) -> None:
-    """The gate was asked only with the next credit. And nobody looked at the shard when that had ended the watch."""
+    """The gate check does not wait for the next grant of credit."""
     world, client = with_lobby()
     bob = elsewhere(world)
     number = watch(bob, "bob", credit=1)
@@ -423,7 +422,7 @@ def test_a_gate_that_closes_ends_the_connection_of_a_viewer_who_has_no_credit(gr
 
 
 def test_a_new_connect_handler_sees_a_viewer_across_a_leadership_transfer() -> None:
-    """Raft refused the connect, and the handover failed. The leader waited for the next change of the document."""
+    """Raft refuses the connect during the transfer, which then fails."""
     world, _ = with_lobby(source=DEAF)
     leader, shard = leader_of(world), world.shard_of("one", "lobby")
     client, heir = world.client(leader.name), world.others(leader)[0]

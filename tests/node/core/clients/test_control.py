@@ -50,7 +50,7 @@ def test_a_call_reaches_the_named_node_whichever_shards_it_leads() -> None:
 
 
 def test_a_call_to_a_named_node_ignores_leadership() -> None:
-    """Its answer was dropped when another node began to lead the system shard."""
+    """Its answer arrives even if the system shard changes leaders meanwhile."""
     world, _ = tallies()
     leader = world.leader_of(SYSTEM_SHARD)
     asked, named = (node for node in world.nodes.values() if node is not leader)

@@ -61,7 +61,6 @@ def test_concurrent_first_uses_under_random_faults_create_one_document(seed: int
 
 @pytest.mark.parametrize("kind", [Kind.READ, Kind.WATCH])
 def test_a_client_never_gets_the_rejection_of_an_earlier_unauthorized_client(kind: Kind) -> None:
-    """All who waited for a document shared the creation of the first one, and its failure."""
     gate = '@read.gate\n    def enter(self, who: Principal) -> bool:\n        return who.authority == "acme"\n'
     _, client = authored("book", SOURCE.replace("anyone, field, on", "field, on, read").replace("gate = anyone", gate), nodes=1)
     asked = [client.submit(kind, "one", space="book", principal=who) for who in ("eve@other", "alice@acme", "bob@acme")]
@@ -88,7 +87,6 @@ def test_a_read_that_waits_for_its_document_is_answered_although_the_leader_dies
 
 
 def test_a_message_creates_its_document_right_after_an_unauthorized_attempt() -> None:
-    """It counted on the stranger's creation, and was told UNKNOWN_DOCUMENT."""
     gate = """
     @read.gate
     def admits(self, who: Principal) -> bool:
@@ -109,7 +107,7 @@ def test_a_message_creates_its_document_right_after_an_unauthorized_attempt() ->
 
 @pytest.mark.parametrize("kind", [Kind.READ, Kind.WATCH])
 def test_a_late_creation_for_a_reader_does_not_resurrect_a_deleted_document(kind: Kind) -> None:
-    """The read found no document. Its creation was logged behind the deletion, and began a new epoch."""
+    """The read finds no document, and its creation is logged after the deletion."""
     end = "\n    @on.delete\n    def end(self, ctx: Command) -> bool:\n        return True\n"
     world, client = authored("book", SOURCE + end)
     world.sync_ms = lambda: 10.0  # a leader is confirmed sooner than an entry is committed
@@ -124,7 +122,7 @@ def test_a_late_creation_for_a_reader_does_not_resurrect_a_deleted_document(kind
 
 
 def test_a_read_does_not_get_the_outcome_of_a_creation_in_another_shard() -> None:
-    """Both were the first of their shards, and had the same number. The other shard's leader was deposed in the same turn."""
+    """Both creations are the first of their shards, and the other shard's leader is deposed in the same turn."""
     world, _ = authored("book", SOURCE, shards=4)
     keys = {world.shard_of(key, "book"): key for key in map(str, range(40))}
     node = max(world.nodes.values(), key=lambda node: sum(node.core.replicas[shard].leads for shard in keys))

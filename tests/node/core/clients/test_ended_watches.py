@@ -37,7 +37,6 @@ def with_id(client: Client, kind: Kind, identifier: int) -> Operation:
 
 @pytest.mark.parametrize("at_leader", [True, False])
 def test_an_unwatch_has_one_reply_although_the_watch_is_refused_in_the_same_turn(at_leader: bool) -> None:
-    """The refusal of a replica on the client's own node was passed on as a second one."""
     world, client, watch = watching(at_leader=at_leader)
     leader = world.leader("a")
     open_again(world, client, watch)

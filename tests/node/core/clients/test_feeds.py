@@ -219,7 +219,7 @@ def test_an_invalid_feed_token_is_rejected_with_the_reason() -> None:
 
 
 def test_a_token_that_is_nested_deeply_is_refused() -> None:
-    """The decoder has an error of its own for that, and it ended the node."""
+    """The decoder raises a different error for deep nesting."""
     _, client = started(nodes=1)
     token = msgspec.msgpack.encode([b"", 0, False, [], None])[:-1] + b"\x91" * TOO_DEEP + b"\xc0"
     assert failure_of(asked(client, base64.urlsafe_b64encode(token).decode())).reason == "INVALID_REQUEST"

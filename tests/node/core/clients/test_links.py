@@ -200,7 +200,7 @@ def test_an_idle_document_with_a_link_handler_is_notified(crashes: bool) -> None
 
 
 def test_links_continue_when_a_halted_leader_resumes_in_its_term() -> None:
-    """A node without peers stays the leader. It followed nothing until somebody used a document that links."""
+    """A node without peers stays the leader."""
     world, client = echoes("a", near="n", nodes=1, shards=2)
     node = world.leader("a", "echo")
     replica = node.core.replicas[world.shard_of("a", "echo")]
@@ -262,7 +262,6 @@ def badges(*later: str, **options: Any) -> tuple[World, Client]:
 
 @pytest.mark.slow
 def test_an_idle_document_is_notified_once_new_code_adds_a_link_handler() -> None:
-    """The leader went on taking it for one that needs no news when it has left memory."""
     world, client = badges(LINKED + TOLD, cache_bytes_max=1)
     ask(client, Kind.READ, "a", space="badge")
     world.run(3_000)
@@ -276,7 +275,7 @@ def test_an_idle_document_is_notified_once_new_code_adds_a_link_handler() -> Non
 
 @pytest.mark.slow
 def test_a_link_that_one_version_drops_and_the_next_has_again_gets_its_value() -> None:
-    """Both upgrades are in one entry. The leader saw no change, and the source did not send again what it had sent."""
+    """Both upgrades are in one entry, so the links are the same before and after it."""
     world, client = badges("", LINKED)
     ask(client, Kind.READ, "a", space="badge")
     world.run(500)
@@ -296,7 +295,6 @@ LOOKS_AWAY = """
 
 @pytest.mark.slow
 def test_an_update_is_resent_if_its_link_was_briefly_removed_within_its_entry() -> None:
-    """The document did not take it. The leader saw the same links as before, and the source did not send it again."""
     source = "from datetime import timedelta" + BADGE.format(version=1) + LINKED + LOOKS_AWAY
     world, client = authored("badge", source, shards=1)
     for key in ("source", "a"):
@@ -338,7 +336,6 @@ def test_a_space_with_owners_exports_to_spaces_that_share_an_owner() -> None:
 
 @pytest.mark.slow
 def test_a_link_follows_a_change_of_owners_although_its_source_does_not_change() -> None:
-    """Owners were looked at only when the source had changed."""
     world, client = echoes("a", near="m", shards=1)
     ask(client, Kind.SEND, "m", "put", number=1)
     assert client.decide("access", do="add_authority", name="staff").failure is None

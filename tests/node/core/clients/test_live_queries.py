@@ -66,7 +66,7 @@ def test_a_page_tracks_rows_that_are_added_removed_and_moved() -> None:
 
 
 def test_credit_granted_in_the_turn_that_opens_a_page_counts() -> None:
-    """A slow client comes back with little credit, and catches up at once. Its grant was lost, and its page stood still."""
+    """A slow client comes back with little credit, and catches up at once."""
     world, client = started()
     page = Page(client, credit=1, limit=3)
     page.granted = False
@@ -78,7 +78,7 @@ def test_credit_granted_in_the_turn_that_opens_a_page_counts() -> None:
 
 
 def test_timers_of_closed_pages_do_not_keep_a_node_busy(monkeypatch: pytest.MonkeyPatch) -> None:
-    """More of them rang than a turn looks at. Without any question, no later turn looked at the rest."""
+    """More of them are due than one turn handles."""
     monkeypatch.setattr(live_queries, "LOOKED_AT_ONCE", 1)
     world, client = started()
     pages, queries = [first_page(client, limit) for limit in (2, 3)], client.node.core.clients.live_queries
@@ -141,9 +141,7 @@ def test_the_first_rows_reflect_all_acknowledged_writes() -> None:
 
 
 def test_a_viewer_that_joins_between_two_changes_sees_their_reversal() -> None:
-    """A newcomer got rows that the others had not been shown yet. They were undone before the next change was due. So there was
-    no change for the others, and the newcomer kept these rows.
-    """
+    """The change is undone before the other viewers see it, so only the newcomer needs an update."""
     world, client = started(shards=1, nodes=1)
     first = first_page(client, 3)
     put(client, "k0", 100)
@@ -158,7 +156,7 @@ def test_a_viewer_that_joins_between_two_changes_sees_their_reversal() -> None:
 
 
 def test_watches_cancelled_while_a_shard_has_no_leader_are_released() -> None:
-    """They were kept until all shards had answered, and looked at with each refusal. Clients try again all the time."""
+    """Clients keep retrying, so cancelled watches would accumulate."""
     world, client = started(shards=1)
     page = first_page(client, 3)
     for node in world.others(client.node):
@@ -177,7 +175,6 @@ def test_watches_cancelled_while_a_shard_has_no_leader_are_released() -> None:
 
 
 def test_new_arguments_are_answered_even_if_their_watch_is_rejected_in_the_same_frame() -> None:
-    """They got no answer, and the gateway kept them among the open operations of the session."""
     _, client = started(nodes=1)
     watch = client.operation(Kind.WATCH, "", "Scores.ranked", {"limit": 0}, **SCORE)
     other = client.operation(Kind.ARGUMENTS, "", payload={"limit": 3}, **SCORE)
@@ -216,7 +213,7 @@ def test_a_page_survives_the_death_of_leaders(seed: int) -> None:
 
 
 def test_a_page_continues_when_its_query_is_lost_at_a_leader_that_receives_nothing() -> None:
-    """A gateway without a replica sees no election, and it still heard that node. So it waited for a minute."""
+    """A gateway without a replica sees no election, and still hears that node."""
     world, _ = started(nodes=4, shards=1)
     leader = world.leader_of(ShardId(1))
     client = world.client(next(node.name for node in world.nodes.values() if ShardId(1) not in node.core.replicas))
@@ -249,7 +246,7 @@ def test_new_code_changes_pages_without_a_write() -> None:
 
 
 def test_a_page_follows_when_the_same_code_goes_to_more_documents() -> None:
-    """The question stayed the same, and the idle shard did not look at its documents again."""
+    """The query stays the same, and the shard is idle."""
     world, client = started(nodes=1)
     page = first_page(client, 3)
     code = bundle.from_source(SOURCE.read_text().replace("if self.number else None", "if self.number > 2 else None")).encode()
@@ -271,7 +268,7 @@ def test_new_code_may_reject_current_viewers() -> None:
 
 
 def test_a_viewer_waiting_during_a_deployment_must_pass_the_new_gate(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A newcomer between two changes gets a view of its own. For that one the gate was not asked again."""
+    """A newcomer between two changes gets a view of its own."""
     monkeypatch.setattr(totals, "SLICE_BYTES", 1)  # counting takes some turns
     world, client = started(shards=1, nodes=1)
     client.submit(Kind.WATCH, "", "Scores", principal="eve@acme", **SCORE)
@@ -286,7 +283,7 @@ def test_a_viewer_waiting_during_a_deployment_must_pass_the_new_gate(monkeypatch
 
 
 def test_a_one_off_query_waiting_during_a_deployment_must_pass_the_new_gate(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The old code admitted it, and the new code answered."""
+    """Admission by the old code does not entitle it to an answer from the new code."""
     monkeypatch.setattr(totals, "SLICE_BYTES", 1)  # counting takes some turns
     world, client = started(shards=1, nodes=1)
     client.submit(Kind.QUERY, "", "Scores", b"", principal="eve@acme", **SCORE)
@@ -298,7 +295,6 @@ def test_a_one_off_query_waiting_during_a_deployment_must_pass_the_new_gate(monk
 
 
 def test_a_page_continues_when_new_code_restricts_viewers_to_their_own_rows() -> None:
-    """All watchers went on with the question that they shared, and so with the documents of nobody."""
     world, client = started(nodes=1)
     page = first_page(client, 3)
     deploy(
@@ -461,7 +457,7 @@ def test_an_index_that_is_gone_ends_its_watches() -> None:
 
 @pytest.mark.parametrize("dies", [False, True], ids=["its stream", "its node"])
 def test_a_query_due_for_reevaluation_ends_with_its_stream(dies: bool) -> None:
-    """Its answer was the same, so it began to wait again, for nobody."""
+    """It must not wait again if its answer is unchanged."""
     world, _ = started(shards=1)
     leader = world.leader("k0", "score")
     client = world.client(world.others(leader)[0].name)

@@ -125,7 +125,7 @@ def test_presence_from_a_silent_gateway_disappears_and_returns_with_the_gateway(
 
 
 def test_a_viewer_without_credit_loses_its_presence_when_the_gate_closes() -> None:
-    """The gate was asked only before something was sent. So who granted nothing went on showing the others values."""
+    """Otherwise a viewer could stay visible to others by granting no credit."""
     world, client = lobbies(WITH_CURSORS)
     watch(client, "alice")
     bob = world.client("n2")

@@ -77,7 +77,7 @@ def asked_twice(credit: int, arguments: object = None) -> tuple[Client, int]:
 
 
 def test_credit_is_not_lost_when_the_reply_to_an_earlier_request_comes_first() -> None:
-    """The credit went to the leader before the second request had opened the watch, and the watch stood still for ever."""
+    """The credit must not reach the leader before the second request opens the watch."""
     bob, number = asked_twice(credit=1)
     bob.node.core.clients.streams.grant(bob.number, number, 1 << 20)
     bob.world.run(500)
@@ -97,7 +97,6 @@ def test_a_refusal_is_not_lost_when_the_reply_to_an_earlier_request_comes_first(
 @pytest.mark.parametrize("remote", [False, True])
 @pytest.mark.parametrize("after_ms", [0, 20, 50, 80, 110])
 def test_a_watch_that_ends_while_reopening_is_answered_once(remote: bool, after_ms: int) -> None:
-    """Without a reply the gateway kept the id open, and ended the stream of a client that closed the watch."""
     world, _ = with_lobby()
     writer = world.client(leader_of(world).name)
     bob = elsewhere(world) if remote else world.client(writer.node.name)

@@ -174,7 +174,7 @@ def test_a_gateway_partitioned_from_the_system_shard_still_serves_documents() ->
 @pytest.mark.parametrize("restarted", [False, True], ids=["has answered before", "has never answered"])
 @pytest.mark.parametrize("nodes", [3, 4], ids=["with a replica", "without one"])
 def test_a_leader_that_can_send_but_not_receive_is_unreachable(nodes: int, restarted: bool) -> None:
-    """Operations went there as long as the connection stood, and each waited ten seconds."""
+    """An open connection does not prove that operations arrive."""
     world, _ = tallies("a", nodes=nodes, shards=1)
     leader = world.leader("a")
     gateway = (world.others(*world.holders(world.shard_of("a"))) or world.others(leader))[0]
@@ -218,7 +218,7 @@ def learner_apart() -> tuple[World, SimulatedNode, SimulatedNode]:
 
 
 def test_a_learner_does_not_hold_on_to_a_leader_that_has_stepped_down() -> None:
-    """It has no election timeout. Its clients were sent to the old leader for as long as the new one did not write to it."""
+    """A learner has no election timeout, and the new leader may have nothing to send to it."""
     world, learner, new = learner_apart()
     failure = refused(world.client(learner.name))
     assert (failure.reason, failure.details["leader"]) == (LeaderOutOfReach.reason, new.name)

@@ -130,7 +130,7 @@ def test_a_leader_regains_its_credit_even_if_all_viewers_have_left() -> None:
 
 
 def test_a_viewer_that_runs_out_of_credit_during_a_reopen_later_resumes() -> None:
-    """The earlier subscription brought it into a crowd. It left that, and its credit waited for an answer that had come."""
+    """Its earlier subscription puts it in a watch group, which it leaves when its credit runs out."""
     world, _ = tallies("a", shards=1, crowds=LIMITS)
     leader = world.leader("a")
     gateway = world.others(leader)[0]

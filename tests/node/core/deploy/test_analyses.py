@@ -107,7 +107,7 @@ def test_a_replica_that_waits_for_code_is_replaying_only_if_the_entries_predate_
 
 
 def test_a_new_leader_that_waits_for_code_yields_to_a_voter_that_has_it() -> None:
-    """It had to win, because it alone had the last entry. The shard stood still until it had compiled the code."""
+    """It has to win the election, because it alone has the last entry."""
     cluster = _Cluster()
     world = cluster.world
     old = world.leader("a")
@@ -129,7 +129,7 @@ def test_a_new_leader_that_waits_for_code_yields_to_a_voter_that_has_it() -> Non
 
 
 def test_all_code_is_compiled_however_much_is_analysed_at_once() -> None:
-    """The loader keeps few analyses. Code that waited for its turn was pushed out by others, and those by it."""
+    """The loader keeps few analyses, so waiting bundles could evict each other forever."""
     cluster = _Cluster()
     world = cluster.world
     node = next(node for node in world.nodes.values() if node not in (world.leader("a"), cluster.client.node))

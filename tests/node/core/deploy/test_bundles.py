@@ -81,7 +81,7 @@ def test_the_last_part_of_a_bundle_is_refused_without_the_earlier_ones() -> None
 
 
 def test_code_outlives_the_only_node_that_has_applied_its_deployment() -> None:
-    """The other voter with the entry was away, and then skipped it by a snapshot of one that had not fetched the code yet."""
+    """The other voter with the entry is offline, and could skip it by a snapshot from a node that lacks the code."""
     world, _ = tallies(compaction=SHORT_LOGS, core=CoreConfig(log_kept_ms=2_000))
     leader = world.leader_of(SYSTEM_SHARD)
     late, acking = world.others(leader)
@@ -106,7 +106,7 @@ def test_code_outlives_the_only_node_that_has_applied_its_deployment() -> None:
 
 
 def test_corrupt_code_is_refetched_from_a_peer_and_harms_no_replica() -> None:
-    """Each replica that needed it counted as damaged, and took one snapshot after the other. None of these brings code."""
+    """A snapshot would not help, because it contains no code."""
     world, _ = tallies("a")
     world.run(2_000)
     node, code_hash = world.others(world.leader("a"))[0], bundle_hash(BUNDLE)
@@ -123,7 +123,6 @@ def test_corrupt_code_is_refetched_from_a_peer_and_harms_no_replica() -> None:
 
 
 def test_a_single_node_with_corrupt_code_resumes_after_a_redeployment() -> None:
-    """Its replicas stayed damaged for good, and operators could neither list spaces nor deploy."""
     world, client = tallies("a", nodes=1, core=CoreConfig(log_kept_ms=2_000))
     world.run(8_000)  # old logs are cut, so that no start brings the code back
     node, code_hash = client.node, bundle_hash(BUNDLE)

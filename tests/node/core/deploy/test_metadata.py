@@ -28,7 +28,7 @@ def test_a_node_whose_system_replica_is_corrupt_queries_its_peers_immediately(mo
 
 
 def test_an_idle_node_keeps_its_metadata_through_a_power_cut() -> None:
-    """Until the system shard had a leader again, it did not know new spaces, and let in whose tokens were revoked."""
+    """Otherwise it would miss new spaces and accept revoked tokens until the system shard has a leader again."""
     world, _ = tallies()
     world.tell_system("access", {"do": "invite", "secret": "ab" * 32, "expires_ms": world.wall_ms + 60_000})
     world.run_until(lambda: all(node.core.metadata.current.access.invitations for node in world.nodes.values()))
@@ -50,7 +50,7 @@ def test_metadata_with_invalid_utf_8_is_rejected() -> None:
 
 @pytest.mark.parametrize("connected", [True, False])
 def test_a_peer_reachable_in_one_direction_does_not_block_metadata_updates(connected: bool) -> None:
-    """Its heartbeat came first in each round, so nobody else was ever asked."""
+    """Other peers are asked too, although this one's heartbeat comes first in each round."""
     world, client = tallies(registry=True)
     node = world.join("n4", client)
     world.run(1_000)

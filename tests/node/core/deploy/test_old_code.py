@@ -33,7 +33,7 @@ def _with_old_code() -> tuple[World, Client]:
 def test_a_new_replica_gets_the_code_of_its_documents_that_no_timeline_names(
     restarts: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Only the nodes of that time had it. Once they were all replaced, nobody could use such documents any more."""
+    """All nodes that originally had the code may be replaced."""
     monkeypatch.setattr(deployments, "DEPLOYMENTS_KEPT_MAX", 2)
     world, client = _with_old_code()
     new = world.join("n4", client)
@@ -78,7 +78,7 @@ def _leaving() -> tuple[World, Client]:
 
 
 def test_a_node_is_removed_only_when_the_others_have_the_code() -> None:
-    """New nodes fetch it one by one. Meanwhile all nodes that had it could be removed, and their directories deleted."""
+    """New nodes fetch bundles one at a time."""
     world, client = _leaving()
     new = world.join("n5", client)
     world.run(1_000)

@@ -90,7 +90,6 @@ def test_a_read_and_an_open_watch_trigger_an_upgrade() -> None:
 
 
 def test_a_watched_document_is_upgraded_despite_a_failed_leadership_transfer() -> None:
-    """Raft refused the upgrade, and nothing proposed it again."""
     world, client = started("a", "b", shards=1)
     leader, shard = world.leader("a"), world.shard_of("a")
     replica = leader.core.replicas[shard]
@@ -556,7 +555,6 @@ REORDERED, STRICTER = "two: int, one: int", "one: int, two: int, three: int"
 
 @pytest.mark.parametrize("parameters", [REORDERED, STRICTER])
 def test_a_retried_creation_gets_its_original_response_after_a_deployment(parameters: str) -> None:
-    """It was told KEY_REUSED or INVALID_PAYLOAD, and that nothing had happened."""
     books = _Books()
     books.deploy(2, parameters)
     assert books.create(session_id(4)) == (1, 1, None)
@@ -564,7 +562,7 @@ def test_a_retried_creation_gets_its_original_response_after_a_deployment(parame
 
 @pytest.mark.parametrize("parameters", [REORDERED, STRICTER])
 def test_a_retried_failed_creation_gets_its_original_error_after_a_deployment(parameters: str) -> None:
-    """Nothing says which code has answered. It was taken for the present one."""
+    """Nothing records which code gave the answer."""
     books = _Books()
     creation = (Kind.CREATE, "c", "", {"one": 0, "two": 2})
     first = books.client.insist(*creation, space="book", session=session_id(6))
@@ -575,7 +573,7 @@ def test_a_retried_failed_creation_gets_its_original_error_after_a_deployment(pa
 
 @pytest.mark.parametrize("deleted", [False, True])
 def test_a_retry_gets_its_original_response_even_if_newer_code_would_reject_it(deleted: bool) -> None:
-    """It was told that nothing had happened: if its document was deleted, or the upgrade that it caused was on its way."""
+    """This holds if its document has been deleted, and while the upgrade that it caused is in flight."""
     books = _Books()
     told = books.write(1)
     if deleted:
@@ -610,7 +608,6 @@ def test_a_watched_document_gets_the_code_that_came_while_it_was_compared() -> N
 
 
 def test_all_watched_documents_get_new_code_however_many_they_are(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Always the same first ones were listed. The others kept their old gate until they were used."""
     keys = [f"k{number}" for number in range(12)]
     world, client = started(*keys)
     for key in keys:

@@ -84,7 +84,7 @@ def test_divergence_in_state_alone_is_found_although_every_answer_was_the_same()
 
 
 def test_a_document_evicted_during_a_comparison_keeps_its_commands() -> None:
-    """Housekeeping evicted it and then loaded it for a comparison, from a disk that did not have its new record yet."""
+    """The disk does not have the new record yet when the comparison loads the document."""
     world, victim, _ = with_one_that_differs(cache_bytes_max=1)
     leader = leader_of(world)
     replica = replica_of(leader)
@@ -165,7 +165,7 @@ def test_a_replica_is_healthy_once_a_split_removes_its_diverged_document() -> No
 
 
 def test_a_diverged_replica_applies_a_split_and_is_healed_afterwards() -> None:
-    """It was cut off before it was healed. Its apply waited for the copies, which it did not make."""
+    """The replica is cut off before it can be healed."""
     world, wrong = led_by_one_that_differs()
     assert claim(world.client(followers_of(world)[0].name), 1, MARKER).failure is None
     replica = replica_of(wrong)
@@ -421,7 +421,7 @@ def test_a_report_is_settled_when_the_replica_that_diverged_is_moved_away(replac
 
 
 def test_a_corrupt_record_marks_no_replica_of_another_shard_as_diverged(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A question about its shard waited until now and was answered along with one about the other shard."""
+    """A query about the corrupt shard is pending when one about the other shard arrives."""
     world, _ = tallies(shards=2)
     node = world.nodes[NodeId("n1")]
     damaged, well = node.core.replicas[ShardId(1)], node.core.replicas[ShardId(2)]

@@ -100,9 +100,7 @@ def test_an_offline_replica_converges_after_rejoining() -> None:
 
 
 def test_a_voter_that_missed_the_freeze_keeps_its_state_and_is_frozen_too() -> None:
-    """Found by the simulator: a frozen replica and a copy of it outvoted the replica that was away, which could not be set back
-    to an earlier position. Nor should it be: an operator may choose its state.
-    """
+    """A frozen replica and a copy of it must not outvote the voter that was away: an operator may choose its state."""
     world, _ = frozen_world()
     leader, (copy, sleeper) = leader_of(world), followers_of(world)
     copied = replica_of(copy)

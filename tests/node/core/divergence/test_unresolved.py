@@ -66,8 +66,9 @@ def beside(client: Client, cell: int) -> Reply:
 
 
 def test_a_shard_progresses_when_its_quorum_needs_a_snapshot_withheld_by_a_dispute() -> None:
-    """The document could only be examined after the entries in flight were committed. These needed a replica that waited for a
-    snapshot, and no snapshot was sent while the document was examined.
+    """The examination waits for entries in flight, whose commit needs a replica that waits for a snapshot.
+
+    Withholding that snapshot until the examination ends would deadlock.
     """
     world, leader, victim, third = differing_without_the_third()
     victim.crash(lose_unsynced=False)
@@ -83,7 +84,6 @@ def test_a_shard_progresses_when_its_quorum_needs_a_snapshot_withheld_by_a_dispu
 
 
 def test_a_voter_without_evidence_of_its_own_is_not_waited_for() -> None:
-    """It needed the snapshot that was withheld, and the leader waited 30 s for its answer."""
     world, leader, _, third = differing_without_the_third()
     assert replica_of(third).applied < replica_of(leader).raft.snapshot.index
     third.boot()
@@ -96,9 +96,7 @@ def test_a_voter_without_evidence_of_its_own_is_not_waited_for() -> None:
 
 
 def test_a_voter_that_is_only_partitioned_is_waited_for_although_it_was_offered_a_snapshot() -> None:
-    """It had the whole log and could have run the command. The withheld snapshot counted as one that it needed, and the
-    document was frozen after a second.
-    """
+    """It has the whole log and can run the command, so it does not need the snapshot."""
     world, victim, _ = with_one_that_differs()
     leader = leader_of(world)
     third = next(node for node in followers_of(world) if node is not victim)
@@ -114,9 +112,7 @@ def test_a_voter_that_is_only_partitioned_is_waited_for_although_it_was_offered_
 
 
 def test_a_suspected_difference_survives_the_leader_that_found_it() -> None:
-    """The next leader was the wrong one. It knew nothing of the difference and sent its state as a snapshot, so two of three
-    were wrong.
-    """
+    """The next leader is the diverged replica, which must not spread its state by a snapshot."""
     world, victim, leaking = with_one_that_differs(compaction=FAR_BEHIND)
     leader = leader_of(world)
     third = next(node for node in followers_of(world) if node is not victim)
@@ -155,7 +151,6 @@ def test_the_next_leader_reports_that_its_predecessors_responses_were_wrong() ->
 
 
 def test_a_rejoining_voter_is_queried_immediately() -> None:
-    """The next examination was due most of a second later, and the document takes no commands meanwhile."""
     world, victim, _ = with_one_that_differs()
     leader = leader_of(world)
     third = next(node for node in followers_of(world) if node is not victim)
@@ -191,7 +186,7 @@ def test_a_copied_state_does_not_outvote_a_replica_that_ran_the_command() -> Non
 
 
 def test_a_copy_has_no_vote_even_if_its_snapshot_finished_without_a_dispute() -> None:
-    """Only the last chunk told of doubt. It came from a leader that had restarted, and knew of no difference any more."""
+    """The last chunk comes from a leader that has restarted and forgotten the difference."""
     world, leader, victim, third = differing_without_the_third()
     tap = Tap(world)
     tap.loses = lambda chunk: bool(chunk.end)
@@ -213,7 +208,7 @@ def test_a_copy_has_no_vote_even_if_its_snapshot_finished_without_a_dispute() ->
 
 
 def test_a_report_may_stay_open_for_days(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A halted voter never answers. After 1,024 examinations, or nine hours, the next pause was too large for a float."""
+    """A halted voter never answers. The backoff must not overflow a float after 1,024 examinations."""
     for name in ("ANSWER_MS", "RETRY_MS", "RETRY_MS_MAX"):
         monkeypatch.setattr(detector, name, 5.0)
     world, victim, _ = with_one_that_differs(nodes=5, replication_factor=5)
@@ -265,7 +260,6 @@ def test_the_log_is_kept_for_a_lagging_voter_whose_answer_decides() -> None:
 
 
 def test_a_majority_decides_while_the_diverged_replica_is_offline() -> None:
-    """The third replica answered when the wrong one was down. The report stayed open, although the majority was known."""
     world, victim, leaking = with_one_that_differs()
     leader = leader_of(world)
     third = next(node for node in followers_of(world) if node is not victim)
@@ -322,8 +316,9 @@ def test_a_repaired_leader_is_healthy_while_another_divergence_is_undecided() ->
 
 
 def test_a_divergence_in_a_followers_first_digest_is_found_if_the_leaders_began_later() -> None:
-    """After a crash of all nodes, the leader's sums began later than the follower's, so it compared nothing. The command that
-    showed the difference was the document's last.
+    """After a crash of all nodes, the leader's sums begin later than the follower's.
+
+    The diverging command is the document's last.
     """
     world, leaking = leaky()
     assert world.client(leader_of(world).name).insist(Kind.CREATE, "b", space="board").failure is None
@@ -361,7 +356,6 @@ def test_a_divergence_in_a_followers_first_digest_is_found_if_the_leaders_began_
 
 
 def test_a_decision_stands_when_a_member_of_the_majority_is_offline() -> None:
-    """The next leader knew the right replicas, but examined the document again, heard only the wrong replica, and froze it."""
     world, victim, _ = with_one_that_differs()
     leader = leader_of(world)
     third = next(node for node in followers_of(world) if node is not victim)
@@ -385,7 +379,7 @@ def test_a_decision_stands_when_a_member_of_the_majority_is_offline() -> None:
 
 
 def test_a_leader_that_missed_the_decision_learns_it_from_a_follower(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It ignored the reminder, because it had a report of its own. The document went on, so the chains in that were useless."""
+    """The leader has a report of its own, whose chains are outdated."""
     monkeypatch.setattr(FollowerComparer, "_take_over", lambda *given: None)
     world, victim, _ = with_one_that_differs()
     leader = leader_of(world)
@@ -415,7 +409,6 @@ def assert_held_until_healed(world: World, victim: SimulatedNode, client: Client
 
 
 def test_a_new_leader_accepts_no_command_for_a_disputed_document() -> None:
-    """It took them until it examined the document, a second later if its log was long. A wrong leader answered them."""
     world, victim, _ = with_one_that_differs()
     leader = leader_of(world)
     third = next(node for node in followers_of(world) if node is not victim)
@@ -454,7 +447,6 @@ def outvoted_and_not_healed(monkeypatch: pytest.MonkeyPatch, world: World, victi
 
 
 def test_a_new_leader_that_was_outvoted_takes_no_command_for_the_document(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Only undecided documents were held from the election on, not those about which this leader is known to be wrong."""
     world, victim, _ = with_one_that_differs()
     leader = leader_of(world)
     client = world.client(leader.name)
@@ -467,7 +459,7 @@ def test_a_new_leader_that_was_outvoted_takes_no_command_for_the_document(monkey
 
 
 def test_a_new_leader_that_was_outvoted_makes_no_majority_with_a_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A decided document was not in doubt. So the wrong state was copied, and the copy overruled the replica that was right."""
+    """A copy of the wrong state must not overrule the correct replica."""
     world, victim, _ = with_one_that_differs()
     leader = leader_of(world)
     third = next(node for node in followers_of(world) if node is not victim)
@@ -506,7 +498,7 @@ def test_an_outvoted_leader_that_is_now_correct_holds_the_document_only_once() -
 
 
 def test_a_second_difference_is_found_while_the_first_report_waits_for_a_voter() -> None:
-    """A document with an open report was not compared, and not examined either, because all who could answer had been equal."""
+    """An open report does not exempt a document from comparison."""
     world, victim, _ = with_one_that_differs(nodes=5, replication_factor=5)
     next(node for node in followers_of(world) if node is not victim).crash()
     client = world.client(leader_of(world).name)
@@ -517,7 +509,6 @@ def test_a_second_difference_is_found_while_the_first_report_waits_for_a_voter()
 
 
 def test_a_leader_that_differs_while_an_earlier_report_waits_for_a_voter_is_outvoted() -> None:
-    """It answered with its wrong state for as long as that voter was away."""
     world, victim, _ = with_one_that_differs(nodes=5, replication_factor=5)
     next(node for node in followers_of(world) if node is not victim).crash()
     assert claim(world.client(leader_of(world).name), 1, MARKER).failure is None

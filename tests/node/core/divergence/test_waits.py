@@ -47,7 +47,7 @@ def test_a_follower_that_missed_the_freeze_does_not_delay_the_thaw() -> None:
 
 
 def test_a_decision_stands_when_a_member_of_the_majority_has_become_a_copy() -> None:
-    """It had less of a vote than if it were away. The document was held, and then frozen, although all who answered agreed."""
+    """That member counts no less than if it were offline."""
     world, victim, _ = with_one_that_differs()
     leader = leader_of(world)
     third = next(node for node in followers_of(world) if node is not victim)
@@ -63,7 +63,6 @@ def test_a_decision_stands_when_a_member_of_the_majority_has_become_a_copy() -> 
 
 
 def test_a_report_that_is_open_since_an_earlier_epoch_repairs_the_present_history() -> None:
-    """The repair brought the history of the report's epoch, and deleted all that came after it."""
     world, victim, _ = with_one_that_differs(nodes=5, replication_factor=5)
     next(node for node in followers_of(world) if node is not victim).crash()
     client = world.client(leader_of(world).name)
@@ -79,7 +78,7 @@ def test_a_report_that_is_open_since_an_earlier_epoch_repairs_the_present_histor
 
 
 def test_a_replica_that_alone_ran_the_last_command_is_repaired() -> None:
-    """The others had deleted the document. Their record seemed too old, so it was refused for ever."""
+    """The others have deleted the document, so their record looks older."""
     world, _, _ = with_one_that_differs()
     client = world.client(leader_of(world).name)
     assert erase(client, history=False).failure is None

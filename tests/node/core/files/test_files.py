@@ -79,7 +79,7 @@ def test_no_command_references_a_file_that_only_a_minority_has() -> None:
 
 
 def test_a_voter_with_a_full_disk_blocks_no_uploads(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It never answers. The leader asked it about each upload for an hour, until there was no room for another question."""
+    """It never answers, and the leader can have only a limited number of open queries."""
     monkeypatch.setattr(file_model, "SOUGHT_MAX", 2)
     world, client, _ = with_upload()
     world.others(world.leader("wall", "album"))[0].core.disk.set_room("full", world.now_ms)
@@ -173,7 +173,6 @@ def test_a_node_that_was_offline_fetches_what_it_missed() -> None:
 
 @pytest.mark.parametrize("damaged", [b"\0files\x02", keys.file_whole("")], ids=["part", "note"])
 def test_corrupt_bytes_are_refetched_from_another_node(damaged: bytes) -> None:
-    """A reader had the replica count as damaged. That got all its records anew, and the file stayed as it was."""
     world, client, sent = with_upload()
     hang(client, "wall", "a", sent)
     world.run_until(lambda: all(has(node, sent["hash"]) for node in world.nodes.values()))
@@ -188,7 +187,6 @@ def test_corrupt_bytes_are_refetched_from_another_node(damaged: bytes) -> None:
 
 @pytest.mark.parametrize("then", ["it is uploaded again", "another node asks for it"])
 def test_a_file_with_corrupt_metadata_is_refetched(then: str) -> None:
-    """The upload ended the node. The question made it forget the file, and never fetch it."""
     world, client, sent = with_upload()
     hang(client, "wall", "a", sent)
     world.run_until(lambda: all(has(node, sent["hash"]) for node in world.nodes.values()))
@@ -206,7 +204,7 @@ def test_a_file_with_corrupt_metadata_is_refetched(then: str) -> None:
 @pytest.mark.parametrize("crashes", [False, True])
 @pytest.mark.extended
 def test_the_chunks_of_a_file_are_deleted_despite_corrupt_metadata(crashes: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nothing said where they were. So they stayed on the disk for ever, also after an erasure."""
+    """Otherwise they would stay on the disk forever, even after an erasure."""
     world, client, sent = with_upload()
     kept = uploaded(client, "wall", film(2))
     hang(client, "wall", "a", kept)
@@ -228,7 +226,6 @@ def test_the_chunks_of_a_file_are_deleted_despite_corrupt_metadata(crashes: bool
 
 
 def test_a_file_is_not_deemed_corrupt_in_the_turn_its_last_chunk_arrives() -> None:
-    """That part was not written yet. So the node erased the file if somebody asked for it at once."""
     world, client, sent = with_upload()
     hang(client, "wall", "a", sent)
     hash, leader = sent["hash"], world.leader("wall", "album")
@@ -246,7 +243,6 @@ def test_a_file_is_not_deemed_corrupt_in_the_turn_its_last_chunk_arrives() -> No
 
 
 def test_a_file_with_no_copy_is_lost_even_where_a_leader_once_waited_for_it() -> None:
-    """The promise outlived the question. Until a restart that node asked no archive, and told readers to try again."""
     world, client = opened()
     leader = world.leader("wall", "album")
     slow = world.others(leader)[0]
@@ -292,7 +288,6 @@ def test_unreferenced_files_cannot_fill_a_disk(monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_referenced_files_do_not_count_as_unreferenced_after_a_restart(monkeypatch: pytest.MonkeyPatch) -> None:
-    """They did for the rest of their hour, and their uploader was told to use them first."""
     monkeypatch.setattr(uploads, "UNNAMED_BYTES_MAX", 2 * PART_BYTES)
     world, client, sent = with_upload()
     hang(client, "wall", "a", sent)
@@ -398,7 +393,7 @@ def test_a_replica_moves_only_with_the_files_that_its_documents_reference() -> N
 
 
 def test_a_corrupt_file_reference_does_not_block_a_move() -> None:
-    """The leader reads the first name to know whether it must ask the new node, so every step failed."""
+    """The leader reads the first reference to decide whether it must ask the new node."""
     world, client, sent = with_upload(nodes=4)
     hang(client, "wall", "a", sent)
     shard, leader = world.shard_of("wall", "album"), world.leader("wall", "album")
@@ -428,7 +423,6 @@ def test_a_snapshot_carries_file_references_and_the_node_fetches_the_files() -> 
 
 
 def test_references_are_rescanned_from_the_start_after_a_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A node that was reading the names of the old records went on where it was, and never fetched the files before that."""
     monkeypatch.setattr(file_reconciler, "ROWS_AT_ONCE", 1)
     world, client = opened(compaction=CompactionConfig(every_entries=8, kept_entries=2, lagging_entries=4))
     first, second = sorted([film(1), film(2)], key=lambda data: hashlib.sha256(data).digest())
@@ -501,7 +495,6 @@ def test_a_file_that_is_referenced_during_a_scan_is_retained() -> None:
 
 
 def test_a_retried_message_gets_its_original_response_after_its_upload_expires() -> None:
-    """It was told UPLOAD_LOST: that nothing had happened, and to send the message anew."""
     world, client, sent = with_upload()
     payload, session = {"name": "a", "film": sent}, session_id(1)
     first = client.insist(Kind.SEND, "wall", "hang", payload, session=session, sequence=1, **ALBUM)
@@ -512,7 +505,6 @@ def test_a_retried_message_gets_its_original_response_after_its_upload_expires()
 
 
 def test_a_leader_asks_for_an_upload_again_as_soon_as_its_voters_are_back() -> None:
-    """Their answers were gone with their connections, and the leader asked nobody for ten seconds."""
     world, _, sent = with_upload()
     leader = world.leader("wall", "album")
     client, lost = world.client(leader.name), {**sent, "upload": "f" * 32}
@@ -527,7 +519,7 @@ def test_a_leader_asks_for_an_upload_again_as_soon_as_its_voters_are_back() -> N
 
 
 def test_a_hung_voter_blocks_no_uploads(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The leader went on asking it about each lost upload, until there was no room for another question."""
+    """It never answers, and the leader can have only a limited number of open queries."""
     monkeypatch.setattr(file_model, "SOUGHT_MAX", 1)
     world, _, sent = with_upload()
     leader = world.leader("wall", "album")
@@ -540,7 +532,6 @@ def test_a_hung_voter_blocks_no_uploads(monkeypatch: pytest.MonkeyPatch) -> None
 
 @pytest.mark.parametrize("hanging", [0, 1])
 def test_a_file_is_fetched_from_a_node_that_answers(hanging: int) -> None:
-    """One that hung cost two seconds for every other file."""
     world, _ = opened()
     leader = world.leader("wall", "album")
     late = world.others(leader)[0]
@@ -556,7 +547,7 @@ def test_a_file_is_fetched_from_a_node_that_answers(hanging: int) -> None:
 
 
 def test_a_file_that_only_a_lost_node_may_have_does_not_keep_its_replica_there() -> None:
-    """The move waited until that node was removed, and a node is removed only when its replicas have moved."""
+    """A node is removed only after its replicas have moved, so the move cannot wait for the removal."""
     world, client, sent = with_upload(nodes=4)
     hang(client, "wall", "a", sent)
     world.run(1_000)
@@ -585,7 +576,7 @@ def before_a_move(monkeypatch: pytest.MonkeyPatch) -> tuple[World, dict[str, Any
 
 
 def test_a_node_stops_fetching_a_file_that_left_with_its_replica(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It asked for ever. If the file came after all, it stayed there, also when its document was erased."""
+    """No erasure would reach a file that arrived later."""
     monkeypatch.setattr(file_reconciler, "LEFT_MS", 1_000.0)
     world, sent, leader, leaving, joining = before_a_move(monkeypatch)
     shard = world.shard_of("wall", "album")
@@ -633,7 +624,6 @@ def left_behind(monkeypatch: pytest.MonkeyPatch) -> tuple[World, SimulatedNode, 
 
 
 def test_an_orphaned_file_is_deleted_although_replicas_keep_leaving(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each of them began the hour anew. No erasure reaches such a file."""
     world, node, sent = left_behind(monkeypatch)
     leave_often(world, node, 3)
     assert has(node, sent["hash"]), "the next replica may still fetch it"
@@ -651,7 +641,7 @@ def test_a_new_reference_restarts_the_grace_period_of_an_orphaned_file(monkeypat
 
 @pytest.mark.parametrize("ends", ["before", "after"])
 def test_a_file_is_retained_if_its_hold_expires_as_its_replica_leaves(monkeypatch: pytest.MonkeyPatch, ends: str) -> None:
-    """It went with the next look, and may have been the last copy."""
+    """It may be the last copy."""
     monkeypatch.setattr(file_reconciler, "LOOK_MS", 1_000.0)
     monkeypatch.setattr(file_reconciler, "LEFT_MS", 8_000.0)
     world, client, sent = with_upload(nodes=4, core=CoreConfig(uploads_kept_ms=2_000))
@@ -674,7 +664,7 @@ def test_a_file_is_retained_if_its_hold_expires_as_its_replica_leaves(monkeypatc
 
 
 def test_a_file_unreferenced_just_before_a_split_is_deleted(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The record without the name was written by the new shard, which had never known the name."""
+    """The new shard writes the record without ever having seen the reference."""
     world, client, hash = with_saved_name(monkeypatch)
     client.insist(Kind.SEND, "wall", "take_down", {"name": "a"}, **ALBUM)
     world.tell_system("split", {"shard": 1, "at": key_hash("album", "wall")})
@@ -693,7 +683,7 @@ def test_a_file_referenced_only_by_a_replaced_record_is_deleted(monkeypatch: pyt
 
 
 def test_a_file_referenced_by_a_record_adopted_just_before_a_scan_is_retained(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The name was in the batch of the turn, and the look read the disk."""
+    """The reference is in the turn's batch, and not on disk yet."""
     world, _, hash = with_saved_name(monkeypatch)
     node = world.others(world.leader("wall", "album"))[0]
     cache, wall = node.core.replicas[world.shard_of("wall", "album")].cache, DocumentId("album", "wall")
@@ -710,7 +700,7 @@ def test_a_file_referenced_by_a_record_adopted_just_before_a_scan_is_retained(mo
 
 
 def test_a_file_unreferenced_soon_after_a_split_is_deleted(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Only what the old shard had not cleared away named it. When that was gone, nobody looked at the file again."""
+    """Its last reference is in the data that the old shard has yet to clear."""
     world, client, hash = with_saved_name(monkeypatch)
     with monkeypatch.context() as slow:
         slow.setattr(StoredShard, "clear_away", lambda *_: None)
@@ -740,7 +730,6 @@ def with_lost_bytes() -> tuple[World, list[SimulatedNode], str, bytes]:
 
 @pytest.mark.parametrize("restarted", [False, True])
 def test_an_upload_is_lost_when_its_bytes_were_lost_with_the_leader(restarted: bool) -> None:
-    """The others had promised to keep it, so the next leader let its client wait until the promise was over, an hour later."""
     world, others, upload, data = with_lost_bytes()
     for node in others if restarted else ():
         node.crash(lose_unsynced=False)
@@ -753,7 +742,7 @@ def test_an_upload_is_lost_when_its_bytes_were_lost_with_the_leader(restarted: b
 
 
 def test_a_duplicate_chunk_does_not_make_a_new_leader_count_as_having_the_file() -> None:
-    """It had only promised. With one other voter that was a majority."""
+    """The new leader has only promised to keep the file."""
     world, others, upload, data = with_lost_bytes()
     client = world.client(others[0].name)
     client.insist(Kind.UPLOAD, "wall", upload, data[PART_BYTES:], credit=len(data), index=PART_BYTES, **ALBUM)
@@ -764,7 +753,6 @@ def test_a_duplicate_chunk_does_not_make_a_new_leader_count_as_having_the_file()
 
 @pytest.mark.parametrize("told", [False, True])
 def test_a_message_is_rejected_if_its_file_was_lost_with_the_leader(told: bool) -> None:
-    """It waited for an hour. So long a leader that had ended the upload asked the others for it, twice a second."""
     world, others, upload, data = with_lost_bytes()
     client = world.client(others[0].name)
     if told:
@@ -774,7 +762,6 @@ def test_a_message_is_rejected_if_its_file_was_lost_with_the_leader(told: bool) 
 
 
 def test_a_hold_for_a_copy_is_renewed_by_all_voters() -> None:
-    """They answered for the new one, and kept the file only until the old one was over."""
     world, _, sent = with_upload()
     leader = world.leader("wall", "album")
     hold = leader.core.files.holds[sent["upload"]]
@@ -787,7 +774,7 @@ def test_a_hold_for_a_copy_is_renewed_by_all_voters() -> None:
 
 
 def test_a_hold_expires_in_an_idle_shard_whose_leader_did_not_grant_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Only a leader with the same promise had the later entry appended. The bytes stayed, and counted against the uploader."""
+    """Expiry needs a later entry, which any leader must append."""
     monkeypatch.setattr(file_reconciler, "LOOK_MS", 500.0)
     world, _ = opened(core=CoreConfig(uploads_kept_ms=5_000))
     shard, leader = world.shard_of("wall", "album"), world.leader("wall", "album")

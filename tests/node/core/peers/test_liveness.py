@@ -282,7 +282,7 @@ def test_a_connected_peer_that_sends_nothing_is_deemed_silent(restarted: bool) -
 
 
 def test_no_group_deems_a_peer_silent_before_its_node_does() -> None:
-    """It fell asleep without a leader, and the peer's next heartbeat was no news that would have woken it."""
+    """Otherwise the group would quiesce without a leader, and the peer's next heartbeat would not wake it."""
     pair = Pair()
     pair.round(100, {}, arrives_ms=101)
     group = GroupLiveness(pair.b, SHARD, Members(Configuration((ReplicaId(1),), places=((ReplicaId(1), A),))))

@@ -153,7 +153,7 @@ def test_an_impossible_weight_is_rejected(weight: Weight) -> None:
 
 
 def test_a_shard_is_not_split_repeatedly_for_one_large_document() -> None:
-    """Each split left the document whole, and made an empty shard. Shards never merge."""
+    """Each split would leave the document whole and create an empty shard. Shards never merge."""
     world = grown(1, split_bytes=200)
     client = world.client()
     for _ in range(3):

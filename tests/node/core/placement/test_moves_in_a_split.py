@@ -39,7 +39,7 @@ def moves(world: World, leader: SimulatedNode, leaving: SimulatedNode) -> bool:
 
 @pytest.mark.slow
 def test_a_voter_that_has_not_applied_a_split_stays_until_the_new_shard_is_safe() -> None:
-    """Its log and its copies were erased. Then the documents that left were lost with one node."""
+    """Without its log and its copies, the documents that left would depend on one node."""
     world, leader, slow, away = split_at_the_leader_alone()
     slow.ignore(InviteItem, lambda item: leader.up)  # the state of the new shard is slow to come
     moves(world, leader, slow)

@@ -50,7 +50,6 @@ def move_all(world: World) -> None:
 
 @pytest.mark.parametrize("replicas", [1, 3])
 def test_history_survives_quick_moves_of_all_replicas(replicas: int) -> None:
-    """The last replica that had it was removed while the new ones still fetched it."""
     world = with_long_history(2 * replicas, replicas)
     move_all(world)
     stored = [node.core.replicas[SHARD].stored for node in world.holders(SHARD)]
@@ -94,7 +93,7 @@ def test_a_dead_replica_is_replaced_while_the_leader_fetches_history() -> None:
 
 
 def test_the_only_replica_with_the_history_stays_although_another_one_is_offline() -> None:
-    """It was removed while the leader fetched from it. Only the move of the one that is away need not wait."""
+    """Only the move of the offline replica need not wait."""
     world = with_long_history(6, 3)
     whole = leader_of(world).name
     leader, away, last = [name for name in world.names if name not in holders(world)]
@@ -111,7 +110,6 @@ def test_the_only_replica_with_the_history_stays_although_another_one_is_offline
 
 
 def test_a_leader_that_fetches_history_splits_only_once_it_is_complete() -> None:
-    """It split at once. The new shard had no replica that would ever get its history."""
     world = with_long_history(2, 1)
     (old,) = world.holders(SHARD)
     (new,) = world.others(old)
@@ -125,7 +123,6 @@ def test_a_leader_that_fetches_history_splits_only_once_it_is_complete() -> None
 
 @pytest.mark.parametrize("moved", [SHARD, CHILD], ids=["old", "new"])
 def test_a_shard_that_is_moved_right_after_a_split_takes_no_history_with_it(moved: ShardId) -> None:
-    """The replica was erased while the old shard still handed histories to the new one."""
     world, old, new = just_split()
     while moved in old.core.replicas:
         for node in world.holders(moved):

@@ -1,4 +1,4 @@
-"""Tests for edge cases in configuration changes that the simulator found."""
+"""Tests for edge cases in configuration changes."""
 
 from __future__ import annotations
 
@@ -17,9 +17,7 @@ from tests.node.core.moving import KEY, SHARD, leader_of, move, started, step_of
 
 
 def test_commands_queued_at_a_removed_replica_are_rejected_not_dropped() -> None:
-    """They waited behind entries in flight, so they were neither proposed nor refused. The leader's clock was slow, and the
-    shard had continued without it.
-    """
+    """They wait behind entries in flight. The leader's clock is slow, and the shard continues without it."""
     world = started()
     leader = next(node for node in world.holders(SHARD) if node.core.replicas[SHARD].leads)
     client = world.client(leader.name)
@@ -41,7 +39,7 @@ def test_commands_queued_at_a_removed_replica_are_rejected_not_dropped() -> None
 
 @pytest.mark.slow
 def test_a_refused_change_does_not_keep_a_quiescent_leader_from_its_learner() -> None:
-    """The refused change woke the leader, but the schedule did not know of it, so it never contacted the learner again."""
+    """The refused change wakes the leader, which the schedule must notice."""
     world = started()
     there = [node for node in world.nodes.values() if node.name != "n4"]
     absent = world.nodes[NodeId("n4")]
@@ -69,9 +67,7 @@ def test_a_leader_sends_its_own_node_no_removal_notice_for_an_earlier_replica() 
 
 
 def test_an_active_leader_probes_a_restarted_follower() -> None:
-    """The leader may have slept when the connection to the earlier process broke. It took the follower for one that still knew
-    what was committed.
-    """
+    """The leader may have been quiescent when the connection to the earlier process broke."""
     world = started()
     leader = leader_of(world)
     replica = leader.core.replicas[SHARD]

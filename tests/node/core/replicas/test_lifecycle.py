@@ -244,9 +244,7 @@ def test_a_new_replica_acknowledges_no_leader_older_than_its_inviter() -> None:
 
 @pytest.mark.slow
 def test_a_replica_that_alone_reached_a_later_term_passes_it_to_its_successor() -> None:
-    """The node does not vouch for a leader of the earlier term. Such a leader never learned why, and every move to this node
-    waited for ever.
-    """
+    """The node does not vouch for a leader of the earlier term, so moves to it wait until the leader learns the later one."""
     world = started()
     leader, away = leader_of(world), NodeId(followers(world)[0])
     term = leader.core.replicas[SHARD].raft.term
@@ -355,7 +353,7 @@ def test_a_node_does_not_acknowledge_a_leader_whose_successor_removed_its_replic
 
 @pytest.mark.parametrize("entries", [0, 40], ids=["by_log", "by_snapshot"])
 def test_a_replica_follows_a_leader_that_its_uncommitted_entry_puts_on_another_node(entries: int) -> None:
-    """The next leader gave the same id to another node. The first one dropped all that came from there, and stayed behind."""
+    """The next leader gives the same replica ID to another node."""
     world = started(5, compaction=SHORT_LOGS)
     first, (leaving, _) = leader_of(world), followers(world)
     world.cut_off(first.name)

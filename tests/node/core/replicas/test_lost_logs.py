@@ -221,9 +221,7 @@ def test_a_replacement_resumes_after_an_interruption_at_any_step() -> None:
 
 
 def test_a_move_to_where_a_lost_replica_is_being_replaced_waits_and_then_is_refused() -> None:
-    """The move took the replacement for its own learner and put it in the place of another voter. Two of three voters were
-    left.
-    """
+    """If the move used the replacement as its own learner, only two of three voters would be left."""
     world = started()
     leader, victim = world.leader_of(SHARD), follower(world)
     other = next(node for node in world.holders(SHARD) if node is not leader and node is not victim)
@@ -324,7 +322,7 @@ def test_losing_two_stores_in_sequence_loses_no_acknowledged_write() -> None:
 
 
 def test_a_follower_whose_log_was_rolled_back_is_replaced() -> None:
-    """Its disk forgot that they were replaced. The log was not too short, so it was rejected for the rest of the term."""
+    """Its disk forgets that entries were replaced, so the log is wrong without being too short."""
     world, _ = tallies("a", shards=1)
     victim = world.leader_of(SHARD)
     old, client = victim.core.replicas[SHARD].replica, world.client(victim.name)

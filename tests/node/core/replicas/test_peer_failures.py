@@ -32,9 +32,7 @@ def test_a_leader_that_fails_silently_is_replaced_in_all_its_groups() -> None:
 
 @pytest.mark.parametrize("seed", tiered(share(range(8), 3)))
 def test_the_silent_leader_of_an_active_group_is_replaced_after_one_election_timeout(seed: int) -> None:
-    """Followers campaign in the order of their ranks. With random timeouts, this took more than two election timeouts if the
-    first candidate had a short log.
-    """
+    """Followers campaign in rank order, so a first candidate with a short log costs no second timeout."""
     world, _ = tallies("a", seed=seed)
     leader = world.leader("a")
     shard = leader.core.router.shard_of("tally", "a")
@@ -82,7 +80,6 @@ def test_a_refused_connection_triggers_failover_without_a_timeout() -> None:
 
 
 def test_a_crash_triggers_failover_without_a_timeout_for_a_just_quiesced_follower() -> None:
-    """It was not told of the crash, and refused votes until the leader's last message was an election timeout ago."""
     world, _ = tallies("a")
     leader = world.leader("a")
     shard = leader.core.router.shard_of("tally", "a")

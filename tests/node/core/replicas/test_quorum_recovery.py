@@ -293,7 +293,7 @@ def bereft_in_a_split(survivor: str) -> tuple[World, list[str]]:
 
 @pytest.mark.parametrize("survivor", ["n1", "n4"], ids=["voter", "learner"])
 def test_a_survivor_finishes_a_split_and_keeps_the_documents_that_leave(survivor: str) -> None:
-    """Under its new id it was no member of the new shard. So it erased the only copy of these documents."""
+    """Under its new ID it is not a member of the new shard, but it has the only copy of these documents."""
     world, leaving = bereft_in_a_split(survivor)
     lost = [name for name in world.names if name != survivor]
     recover(world, *lost)
@@ -315,7 +315,7 @@ def test_a_reopening_survivor_rejects_invitations_for_ranges_it_will_split_off()
 
 
 def test_a_split_that_the_system_shards_survivor_missed_is_added_to_the_map() -> None:
-    """Only planned splits were reported. So no node found the new shard after a restart, and its id was given out again."""
+    """Otherwise no node would find the new shard after a restart, and its ID would be reused."""
     world, _ = tallies(*"abcdef", shards=1, registry=True)
     node, child = world.others(world.leader_of(SYSTEM_SHARD), world.leader_of(SHARD))[0], ShardId(2)
     lost = [other.name for other in world.others(node)]
@@ -330,7 +330,6 @@ def test_a_split_that_the_system_shards_survivor_missed_is_added_to_the_map() ->
 
 
 def test_a_recovery_is_answered_when_the_survivor_has_finished_its_split() -> None:
-    """It was answered as soon as the survivor led. The next plan did not find the new shard, and the command said done."""
     world, _ = bereft_in_a_split("n1")
     node, lost = world.nodes[NodeId("n1")], ("n2", "n3", "n4")
     order = recover(world, *lost, steps=3).shards[1]
@@ -511,7 +510,6 @@ def test_a_replica_that_could_not_serve_is_skipped_for_a_better_one() -> None:
 
 @pytest.mark.parametrize("damaged", ["log", "store"])
 def test_a_voter_that_has_lost_its_log_does_not_count_toward_a_majority(damaged: str) -> None:
-    """The survivor counted it, and refused the plan after the lost node was barred for ever."""
     world = written()
     lose(world, "n3")
     second = world.nodes[NodeId("n2")]

@@ -40,7 +40,7 @@ def skip(world: World, leader: SimulatedNode, late: SimulatedNode, *, damaged: b
 
 @pytest.mark.parametrize("damaged", [False, True])
 def test_a_new_shard_outlives_two_of_five_voters(damaged: bool) -> None:
-    """The next leader's log began behind the split. So the last voter with the entry skipped it by a snapshot."""
+    """The last voter with the split entry must not skip it by a snapshot from the next leader."""
     world, _ = tallies(*KEYS, nodes=5, replication_factor=5, shards=1, compaction=SHORT_LOGS)
     leader = world.leader(STAYS)
     acking, slow, late, successor = world.others(leader)
@@ -117,7 +117,6 @@ def bereft_behind_a_split(*, planned_there: bool = True, reserve: bool = False) 
 
 @pytest.mark.parametrize("planned_there", [True, False])
 def test_a_recovery_names_the_shard_that_its_survivor_has_skipped(planned_there: bool) -> None:
-    """The operator was not told of the loss."""
     world, _, lost = bereft_behind_a_split(planned_there=planned_there)
     assert planned(world, *lost).dead == (CHILD if planned_there else len(lost) * SHARD_IDS_SKIPPED,)
 
@@ -130,7 +129,6 @@ def test_a_skipped_shard_is_recovered_from_the_retired_copy_of_its_parent(planne
 
 
 def test_a_shard_that_has_skipped_a_split_can_be_recovered_alone() -> None:
-    """It was refused even with --give-up, because of the new shard, which nobody had named."""
     world, _, lost = bereft_behind_a_split()
     plan = planned(world, *lost, only=frozenset({SYSTEM_SHARD, PARENT}))
     assert [(each.shard, each.origin) for each in plan.shards[1:]] == [(PARENT, Origin.SURVIVOR), (CHILD, Origin.NOTHING)]
@@ -139,7 +137,7 @@ def test_a_shard_that_has_skipped_a_split_can_be_recovered_alone() -> None:
 
 @pytest.mark.parametrize("planned_there", [True, False])
 def test_log_truncation_resumes_when_a_new_shard_is_abandoned(planned_there: bool) -> None:
-    """Nobody was left to report the split."""
+    """No replica is left to report the split."""
     world, survivor, lost = bereft_behind_a_split(planned_there=planned_there)
     recover(world, *lost)
     replica = survivor.core.replicas[PARENT]

@@ -81,7 +81,6 @@ def test_a_listing_across_a_split_returns_every_document_once() -> None:
 
 
 def test_a_listing_continues_at_a_gateway_that_is_unaware_of_a_split() -> None:
-    """The token named a shard that this gateway did not know, and was refused for good."""
     world, client = started()
     behind = world.others(client.node)[-1]
     world.cut_off(behind.name)
@@ -119,7 +118,7 @@ def blank_follower(world: World) -> SimulatedNode:
 
 
 def test_a_node_that_once_lost_its_store_carries_out_a_split_later_than_the_others() -> None:
-    """The new shard's leader took the replica that the split was about to create for a lost one."""
+    """The new shard's leader must not mistake the replica that the split will create for a lost one."""
     world, _ = started()
     late = blank_follower(world)
     late.crash()
@@ -188,7 +187,7 @@ def with_history(node: SimulatedNode, shard: ShardId) -> set[str]:
 
 
 def test_history_follows_its_document_through_two_splits_in_a_row() -> None:
-    """The new shard was split before it had its history. What came later stayed with it, and the third shard never got that."""
+    """The new shard is split before it has received its history."""
     world, third = handing_over(3), ShardId(3)
     world.tell_system("split", {"shard": CHILD, "at": AT})
     leader = world.leader_of(CHILD)
@@ -205,7 +204,7 @@ def test_history_follows_its_document_through_two_splits_in_a_row() -> None:
 
 
 def test_no_history_is_handed_to_a_replica_that_has_left() -> None:
-    """It stayed on that disk for ever, out of reach of erasures."""
+    """It would stay on that disk forever, out of reach of erasures."""
     world = handing_over(4)
     node = next(node for node in world.holders(CHILD) if node is not world.leader_of(CHILD))
     erase, node.core.replica_set.splits._erase = (
@@ -223,7 +222,7 @@ def test_no_history_is_handed_to_a_replica_that_has_left() -> None:
 
 
 def test_history_is_handed_over_after_a_truncation_point_received_from_a_peer() -> None:
-    """The peer had deleted more of it. So the old shard dropped all of it, and then told the new one that it lacks nothing."""
+    """The peer has deleted more history than this replica."""
     world, client = started()
     key = min(key for key in KEYS if key_hash("tally", key) >= AT)
     document, slow = DocumentId("tally", key), world.others(world.leader_of(PARENT))[0]
@@ -254,7 +253,6 @@ def test_history_is_handed_over_after_a_truncation_point_received_from_a_peer() 
 
 
 def test_a_copy_made_during_a_dispute_has_no_vote_in_the_new_shard_either() -> None:
-    """The new replica began without the mark, so its copy counted for the state that it was copied from."""
     world, _ = started()
     node = world.others(world.leader_of(PARENT))[0]
     copied_through = node.core.replicas[PARENT].cache.copied_through = node.core.replicas[PARENT].applied
@@ -309,7 +307,7 @@ def test_one_corrupt_row_does_not_cost_the_rest_of_a_history(corrupt: int) -> No
 
 @pytest.mark.parametrize("when", ["it copies", "it erases"])
 def test_damage_that_a_split_finds_in_an_idle_shard_is_repaired(when: str) -> None:
-    """After a copy, nothing looked at the replica until a client came. So it went on leading, and the split stood still."""
+    """The repair does not wait for a client's request."""
     world, _ = started()
     world.run(10_000)
     leader = world.leader_of(PARENT)
@@ -363,7 +361,7 @@ def test_documents_that_move_in_a_split_are_unavailable_for_one_election() -> No
 
 
 def test_a_snapshot_during_the_document_copy_restarts_the_copy() -> None:
-    """Found by a split storm: the new shard began with records that the snapshot had replaced."""
+    """The new shard must not begin with records that the snapshot has replaced."""
     world, client = started(compaction=SHORT_LOGS)
     follower = next(node for node in world.nodes.values() if not node.core.replicas[PARENT].leads and node is not client.node)
     held = world.leader_of(PARENT).core.replicas[PARENT].cache.held = {("tally", STAYS): None}  # the entry has to wait
@@ -398,7 +396,7 @@ def test_a_voter_that_skipped_the_split_by_snapshot_gets_its_replica_when_its_vo
 
 
 def test_a_node_rejects_an_invitation_for_a_subrange_of_a_shard_it_is_about_to_open() -> None:
-    """It then had that part twice, and ended when its log came to the second split."""
+    """Otherwise it would have that range twice when its log reaches the second split."""
     world, _ = started()
     leader, third = world.leader_of(PARENT), ShardId(3)
     late = world.others(leader)[0]
@@ -481,7 +479,7 @@ def test_a_split_that_waits_for_a_majority_is_rarely_polled() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("cut_by", ["the leader", "the voter that took a snapshot"])
 def test_a_new_shard_outlives_the_only_node_that_has_applied_the_split(cut_by: str) -> None:
-    """The other voter with the entry was away, and then skipped it by a snapshot. So no node had the documents that left."""
+    """The other voter with the entry is offline, and must not skip it by a snapshot later."""
     world, _ = started(compaction=SHORT_LOGS)
     leader = world.leader(STAYS)
     late, acking = world.others(leader)
@@ -534,7 +532,6 @@ def test_a_node_without_metadata_retains_the_log_after_a_split() -> None:
 
 @pytest.mark.parametrize("moves", ["the voter with the entry", "the voter that took a snapshot"])
 def test_no_replica_leaves_a_split_shard_before_the_new_one_is_safe(moves: str) -> None:
-    """The voter with the entry was erased, or the new voter began with a snapshot from behind its log."""
     world, _ = tallies(*KEYS, nodes=4, shards=1, compaction=SHORT_LOGS)
     leader = world.leader(STAYS)
     (spare,) = world.others(*world.holders(PARENT))

@@ -99,7 +99,7 @@ def beginnings(world: World) -> list[str]:
 
 
 def test_a_move_waits_for_the_history_of_a_node_that_is_back() -> None:
-    """The leader had asked in vain while it was away, and removed its replica before it asked again."""
+    """The leader's request failed while the node was away, so it has to ask again."""
     world, only = with_one_history()
     world.go_on_without(only)
     world.run_until(lambda: world.leader_of(PARENT).core.replicas[PARENT].stored.asked_in_vain, 120_000)
@@ -110,7 +110,6 @@ def test_a_move_waits_for_the_history_of_a_node_that_is_back() -> None:
 
 
 def test_a_move_by_another_leader_waits_for_history_that_is_handed_over() -> None:
-    """That leader had got the history of the old half, and removed the replica that had the only one of the new half."""
     world, only = with_one_history()
     erase, only.core.replica_set.splits._erase = (
         only.core.replica_set.splits._erase,
@@ -130,7 +129,6 @@ def test_a_move_by_another_leader_waits_for_history_that_is_handed_over() -> Non
 
 
 def test_replicas_with_different_gaps_complete_each_other_after_a_restart() -> None:
-    """They forgot what they had been handed, and asked each other for everything."""
     world, only = back_after_splits(AT)
     for node in world.others(only):
         world.run_until(lambda node=node: node.core.replicas[PARENT].stored.leaving is None)

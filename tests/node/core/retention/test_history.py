@@ -140,7 +140,7 @@ def test_a_shard_whose_history_cannot_be_searched_keeps_it_and_others_are_trimme
 
 @pytest.mark.parametrize("alone", [False, True])
 def test_a_node_whose_clock_is_ahead_deletes_nothing_early(alone: bool) -> None:
-    """With one other node, the mean of both clocks was hours ahead. Without any, its own was all that it knew."""
+    """With one peer, the mean of both clocks is hours ahead. Without any, the node has only its own clock."""
     world, client = started(3_600_000.0)
     add(client, 20)
     wrong = world.holders(moving.SHARD)[0]
@@ -162,7 +162,6 @@ def test_by_default_everything_is_kept() -> None:
 
 @pytest.mark.parametrize("then", ["nothing", "move", "split"])
 def test_retained_history_can_be_replayed_after_the_setting_is_removed(then: str) -> None:
-    """Without the setting, nothing gave the first row its copy when the stored record was replaced."""
     world, client = started()
     add(client, 50)
     world.run(KEEP_MS + 7_000)

@@ -111,7 +111,7 @@ def interrupt_sender(world: World, late: SimulatedNode) -> None:
 
 
 def test_a_recovered_shard_keeps_nothing_of_a_snapshot_that_a_lost_leader_was_sending() -> None:
-    """A later transfer went on with records that have commands which are gone. Replay skipped new ones in their places."""
+    """Those records contain lost commands, so replay would skip the new commands at the same positions."""
     world, late = half_sent(registry=True)
     lost = [node for node in world.nodes.values() if node is not late]
     for node in lost:
@@ -339,7 +339,7 @@ def test_missing_history_is_requested_again_after_any_interruption(
 
 
 def test_an_idle_node_takes_a_turn_for_a_request() -> None:
-    """It answered at its next heartbeat. So an idle node sent ten chunks a second, whatever its rate limit was."""
+    """Waiting for the next heartbeat would limit it to ten chunks a second."""
     world, late, _ = without_history()
     leader = world.leader(KEYS[0])
     asking, asked = late.core.replicas[SHARD], leader_replica(world)
@@ -349,7 +349,6 @@ def test_an_idle_node_takes_a_turn_for_a_request() -> None:
 
 
 def test_a_response_to_a_request_from_before_the_newest_snapshot_is_not_all_history() -> None:
-    """The answer to the old question came when the new one could be asked, and the rest was never fetched."""
     world, late = with_laggard()
     tap, lost = Tap(world), []
     tap.loses_history = lambda chunk: not lost.append(chunk)
@@ -366,7 +365,7 @@ def test_a_response_to_a_request_from_before_the_newest_snapshot_is_not_all_hist
 
 
 def test_history_from_a_peer_that_has_split_the_shard_is_incomplete() -> None:
-    """It has given the documents that left to the new shard. A replica that was behind took the rest for everything."""
+    """The peer has handed the documents that left to the new shard."""
     world, late, tap = without_history()
     tap.deaf = late.name
     child = ShardId(SHARD + 1)
@@ -388,7 +387,7 @@ def test_history_from_a_peer_that_has_split_the_shard_is_incomplete() -> None:
 
 
 def test_history_resumed_from_a_pre_split_peer_has_no_gap() -> None:
-    """The first peer left out the documents of the new shard. The second one had nothing to add behind its last row."""
+    """The first peer omits the documents of the new shard."""
     world, late, tap = without_history()
     tap.deaf, child = late.name, ShardId(SHARD + 1)
     first = world.leader(KEYS[0])
@@ -415,7 +414,7 @@ def test_history_resumed_from_a_pre_split_peer_has_no_gap() -> None:
 
 
 def test_a_snapshot_resumed_from_a_pre_split_leader_loses_no_document() -> None:
-    """The first leader left out the documents of the new shard. The replica took the rest for all, and split it by itself."""
+    """The first leader omits the documents of the new shard."""
     world, late = with_laggard()
     tap, child = Tap(world), ShardId(SHARD + 1)
     first = world.leader(KEYS[0])
@@ -445,7 +444,7 @@ def test_a_snapshot_resumed_from_a_pre_split_leader_loses_no_document() -> None:
 
 
 def test_a_snapshot_brings_no_documents_that_have_left_the_receiver() -> None:
-    """Its sender applied the split during the transfer. What it had sent until then stayed, and was listed by both shards."""
+    """The sender applies the split during the transfer."""
     world, _ = tallies(*KEYS, nodes=4, shards=1, compaction=CUT, core=SMALL_CHUNKS)
     write(world, 20)
     tap, child = Tap(world), ShardId(SHARD + 1)
@@ -472,7 +471,6 @@ def test_a_snapshot_brings_no_documents_that_have_left_the_receiver() -> None:
 
 
 def test_a_replica_that_is_behind_a_split_takes_a_snapshot_from_before_it() -> None:
-    """It refused the snapshot of a leader that had not applied the split, and so the shard had no majority."""
     world, late = with_laggard()
     tap, child = Tap(world), ShardId(SHARD + 1)
     first = world.leader(KEYS[0])
@@ -634,7 +632,7 @@ def test_all_receivers_get_a_snapshot_although_few_transfers_run_at_a_time(monke
 
 
 def test_a_leader_quiesces_although_a_dead_follower_needs_a_snapshot() -> None:
-    """It began a transfer each second, and saved all changed records for it."""
+    """Each attempt at a transfer would save all changed records."""
     world, late = with_laggard()
     world.refusing |= {(name, late.name) for name in world.names}
     tap = Tap(world)
@@ -651,7 +649,7 @@ def test_a_leader_quiesces_although_a_dead_follower_needs_a_snapshot() -> None:
 
 @pytest.mark.parametrize("is_heard", [False, True])
 def test_a_node_that_receives_nothing_does_not_block_snapshots_for_others(is_heard: bool) -> None:
-    """Each of its shards held a place among the transfers for ten election timeouts, again and again."""
+    """Its shards must not keep occupying the transfer slots."""
     world, client = tallies(*KEYS, nodes=5, shards=8, replication_factor=5, compaction=CUT)
     leader, hung, late = (world.nodes[NodeId(name)] for name in ("n1", "n4", "n5"))
     shards = sorted({world.shard_of(key) for key in KEYS})

@@ -129,7 +129,7 @@ def test_a_base_shows_whether_a_survivor_had_a_split_that_its_archived_log_lacks
 
 
 def test_a_shard_that_is_not_yet_split_off_has_no_splits_of_its_own() -> None:
-    """Nothing was written to it between the two splits, so its log did not tell that the second one came later."""
+    """Nothing is written to it between the two splits, so its log does not show that the second one is later."""
     bucket = Bucket()
     bucket.log(1, 5)
     bucket.log(6, 10, day=1)
@@ -150,7 +150,6 @@ def test_only_days_since_the_newest_bases_are_read() -> None:
 
 @pytest.mark.parametrize("days", [(0, 1, 2, -365), (365, 366, 367, 0)], ids=["falls behind", "was ahead"])
 def test_the_newest_entries_are_found_whatever_the_clock_of_their_node_showed(days: tuple[int, ...]) -> None:
-    """The days before the newest ones were not read, and nothing said that entries were missing."""
     bucket = Bucket()
     for number, day in enumerate(days):
         for shard in (0, 1):

@@ -120,7 +120,7 @@ def test_entries_that_were_shipped_again_do_not_count_as_a_later_erasure() -> No
 
 @pytest.mark.slow
 def test_an_erasure_that_a_survivor_ships_again_does_not_count_as_later() -> None:
-    """It has a note in each line. For a moment between it and the recovery, the second one left the document out."""
+    """The erasure has a note in each timeline. The restored moment lies between the erasure and the recovery."""
     world, store, client = told(ArchiveConfig(every_ms=100))
     assert client.insist(Kind.ERASE, "a", "", {**ORDER, "history": True}).failure is None
     world.run(50)
