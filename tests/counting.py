@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import sys
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -10,6 +11,19 @@ from types import CodeType, FrameType
 from typing import Any
 
 
+@contextmanager
+def without_collections() -> Iterator[None]:
+    """Suspend garbage collection, whose callbacks and finalizers would run the code of earlier tests during a count."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
+
+
+@without_collections()
 def count_lines(call: Callable[[], object]) -> int:
     """How many lines of Python a call runs."""
     lines = 0
@@ -43,8 +57,9 @@ def counted_instructions() -> Iterator[Counter[CodeType]]:
 
     sys._getframe().f_trace_opcodes = True  # Python 3.12 reports them only if a frame asked before tracing began
     outer = sys.gettrace()
-    sys.settrace(trace)
-    try:
-        yield counts
-    finally:
-        sys.settrace(outer)
+    with without_collections():
+        sys.settrace(trace)
+        try:
+            yield counts
+        finally:
+            sys.settrace(outer)

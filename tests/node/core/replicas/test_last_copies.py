@@ -18,6 +18,7 @@ from cluster.shard.recovery.plan import Origin
 from cluster.shard.recovery.planner import plan_recovery
 from cluster.shard.recovery.sources import Sources
 from cluster.shard.recovery.surveys import ArchivedHistory, LoggedSplit, ShardStart
+from tests.counting import without_collections
 from tests.node.core.archiving.store import add, ask, shard_of, started
 from tests.node.core.recoveries import command, recover
 from tests.node.core.replicas.surveys import HALF, LOST, WHOLE_IN_ARCHIVE, replica, survey
@@ -209,6 +210,7 @@ def test_a_later_plan_may_keep_a_lower_index_of_a_child_but_not_of_the_same_log(
 
 @pytest.mark.slow
 def test_planning_takes_a_number_of_calls_that_is_linear_in_the_shards():
+    @without_collections()
     def calls(shards):
         """Every third shard has a survivor, is in the archive, or has no copy."""
         ranges = {shard: ((shard - 1) * 1000, shard * 1000 if shard < shards else HASH_SPACE) for shard in range(1, shards + 1)}

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import sys
-from itertools import count
-
 import pytest
 
 from cluster.ids import LogIndex, ShardId, Term
@@ -18,6 +15,7 @@ from cluster.shard.archive.logs import LogPart, encode_log
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.map.map import Split
 from cluster.shard.model.entries import Entry, SplitEntry, encode_entry, encode_split
+from tests.counting import count_lines
 from tests.node.restore.catalog.buckets import CLUSTER, DAY_MS, NOON_MS, Bucket
 
 CODE_NAME = "code/" + "0" * 64
@@ -318,22 +316,12 @@ def test_the_archive_of_a_newer_release_is_not_misread(semantics: int) -> None:
 
 def test_the_histories_of_all_shards_take_linear_time() -> None:
     def steps(shards: int) -> int:
-        bucket, counted = Bucket(), count()
+        bucket = Bucket()
         for shard in range(shards):
             bucket.base(5, 5, shard=shard)
         catalog = read_catalog(Archive(bucket, CLUSTER))
-
-        def trace(frame, event, argument):
-            next(counted)
-            return trace
-
-        before = sys.gettrace()
-        sys.settrace(trace)
-        try:
-            for shard in catalog.pasts()[0]:
-                list(earlier_pasts(catalog.lines, catalog.divisions, shard))
-        finally:
-            sys.settrace(before)
-        return next(counted)
+        return count_lines(
+            lambda: [list(earlier_pasts(catalog.lines, catalog.divisions, shard)) for shard in catalog.pasts()[0]]
+        )
 
     assert steps(80) < 4.5 * steps(20)
