@@ -1,8 +1,9 @@
 """The generators of the manual's reference pages. `make pages` runs them.
 
-settings.py   prints docs/settings.md
-client.py     prints docs/authoring/python-client.md
-workers.py    prints docs/authoring/python-workers.md
-commands.py   prints docs/cli.md
-authoring.py  prints docs/authoring/reference.md
+settings.py    prints docs/settings.md
+client.py      prints docs/authoring/python-client.md
+workers.py     prints docs/authoring/python-workers.md
+commands.py    prints docs/cli.md
+authoring.py   prints docs/authoring/reference.md
+javascript.py  prints docs/authoring/javascript-client.md
 """

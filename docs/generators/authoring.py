@@ -9,8 +9,10 @@ import inspect
 import re
 import textwrap
 from collections.abc import Callable, Iterator
+from importlib import import_module
 from typing import Any, Final
 
+from cluster import replay
 from cluster.documents.deploy.allowed_modules import AUTHOR_NAMES, NAMES
 from cluster.documents.handlers.context import Command
 from cluster.documents.handlers.events import EVENTS_BYTES_MAX, EVENTS_MAX
@@ -89,6 +91,8 @@ _GUIDES: Final = {
     "Response": "web.md",
 }
 """The guide that explains a name or member."""
+_SUPERSEDED: Final = {"verify.concludes_parting", "verify.deleted", "verify.repaired"}
+"""The functions of `moot.replay` that only programs of earlier releases call."""
 _WIDTH: Final = 160
 _RECEIVERS: Final[dict[str, str]] = {
     "Command": "ctx",
@@ -216,8 +220,21 @@ def page() -> str:
         if module not in ("moot", "cluster")
     ]
     lines += ["", f"The built-in names are {', '.join(f'`{name}`' for name in sorted(BUILTIN_NAMES) if name[0] != '_')}."]
-    lines += ["", *PYTHON, *_limits()]
+    lines += ["", *PYTHON, *_limits(), *_replay_functions()]
     return "\n".join(map(_wrapped, lines)) + "\n"
+
+
+def _replay_functions() -> Iterator[str]:
+    """Yield the section on `moot.replay`, with the summary of each function and class that it exports."""
+    yield from ("", "## Replay functions", "")
+    yield "Tests and tools can use these to [inspect a history](tools.md#replay-functions). `help()` describes their arguments."
+    yield from ("", "| Module | Name | Description |", "|---|---|---|")
+    for path in replay.__all__:
+        module = import_module(f"{replay.__name__}.{path}")
+        for name in module.__all__:
+            value = getattr(module, name)
+            if (inspect.isfunction(value) or inspect.isclass(value)) and f"{path}.{name}" not in _SUPERSEDED:
+                yield f"| `moot.replay.{path}` | `{name}` | {cell(described(value)[:1])} |"
 
 
 def _wrapped(line: str) -> str:

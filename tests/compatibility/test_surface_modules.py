@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-import inspect
 import re
 from importlib import import_module
 
 import pytest
 
-from cluster import errors, replay
+from cluster import errors
 from tests.compatibility.surface import ROOT
 from tests.compatibility.surface_declared import DOCUMENT_CODE, MODULES, definitions, imported_by, manual
 
 MANUAL = manual(ROOT)
 NOT_IMPORTS = re.compile(r"python -m (moot|cluster)\S*|^INFO +\S+|^Spans have the attributes.*", re.M)
 """Commands, which test_import_paths.py runs, the loggers in sample output, and the attributes of traces."""
-SUPERSEDED = {"concludes_parting", "deleted", "repaired"}
-"""The functions of `replay.verify` that only programs of earlier releases call."""
 
 
 def module_of(name):
@@ -53,12 +50,3 @@ def test_the_manual_imports_only_exported_names():
 
 def test_every_error_is_exported():
     assert {name for name in definitions(errors) if not name.startswith("_")} <= set(errors.__all__)
-
-
-@pytest.mark.parametrize("name", replay.__all__)
-def test_the_manual_lists_the_functions_of_replay(name):
-    module = import_module(f"cluster.replay.{name}")
-    (row,) = re.findall(rf"^\| `moot\.replay\.{name}` \|(.*)", MANUAL, re.M)
-    listed = set(re.findall(r"`(\w+)`", row))
-    functions = {each for each in module.__all__ if inspect.isfunction(getattr(module, each))}
-    assert functions - (SUPERSEDED if name == "verify" else set()) <= listed <= set(module.__all__)

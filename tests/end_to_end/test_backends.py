@@ -172,7 +172,12 @@ def test_a_worker_replies_to_documents_that_ask(shop: Path, client: Client) -> N
     talk = client.acting_as("17@acme").document("assistant", "talk")
     talk.create({"assistant": "bot@acme"})
     talk.send("say", {"text": "hello"})
-    with serving(shop, "-uc", "import tasks; print('ready'); tasks.reply_to_all()", ready="ready"), talk.watch() as watch:
+    worker = """import tasks
+print("ready")
+for ask in tasks.moot().acting_as("bot@acme").asks("assistant"):
+    ask.answer(f"You said: {ask.request['prompt']}")
+"""
+    with serving(shop, "-uc", worker, ready="ready"), talk.watch() as watch:
         while len(turns := watch.next(timeout=60).view["turns"]) < 2 or not turns[1]["done"]:
             pass
     assert [(turn["who"], turn["text"]) for turn in turns] == [("17@acme", "hello"), ("bot@acme", "You said: hello")]
@@ -203,7 +208,12 @@ def test_tests_share_a_cluster_and_a_client(tmp_path: Path) -> None:
 
 
 def test_notebook_cells_run_in_sequence(shop: Path) -> None:
-    (cell,) = [block for block in RECIPES if ast.get_docstring(ast.parse(block)) is None]
+    cell = """from moot.sync import connect
+
+client = connect(context="shop.toml")
+lobby = client.acting_as("17@acme").document("chat", "lobby")
+lobby.read().value
+"""
     waiting = """from moot.client import connect
 async with connect(context="shop.toml") as client:
     print((await client.acting_as("17@acme").read("chat", "lobby")).value == lobby.read().value, lobby.read().value)

@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 
 from cluster.pytest_plugin import Simulate
-from tests.documents.wasm import example
 from tests.simulate.guide_documents import BLOCK, GUIDE, files_of
 
 
@@ -38,9 +37,6 @@ def test_the_guide_shows_tests() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize(("page", "name", "source"), shown_tests())
 def test_shown_test_passes(page: str, name: str, source: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    if page == "wasm.md":
-        pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
-        example.write(tmp_path / "auction")
     modules = [module_of(file, tmp_path) for file in files_of(GUIDE / page, tmp_path)]
     monkeypatch.syspath_prepend(tmp_path)
     for name_of_module in modules:

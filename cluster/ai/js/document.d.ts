@@ -33,7 +33,10 @@ export declare const chatState: {
 /** Returns the entries for a document's `visible`. The policy must admit the assistant. */
 export declare function chatVisible<P>(policy: P): Record<"messages" | "reply" | "reply_attempt" | "reply_chunks" | "approvals", P>;
 
-/** Declares the handlers and refusals of a chat. The document's file must export each of them under its name. */
+/**
+ * Declares the handlers and refusals of a chat. The document's file must export each of them under its name.
+ * @param options `mayChat` decides who may chat. `bytesMax` limits the size of the conversation, to 2 MiB by default.
+ */
 export declare function chatHandlers<S extends typeof chatState>(
   chat: Document<S, any, any>,
   options: { mayChat: Policy<NoInfer<S>>; bytesMax?: number },

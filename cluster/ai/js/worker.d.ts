@@ -3,6 +3,7 @@
 import type { ModelMessage, ToolSet, UIMessageChunk } from "ai";
 import type { ChatHandle, MootMessage } from "./transport.js";
 
+/** The argument of `generate`, which returns a `ReplyOutput`. */
 export interface ReplyRequest {
   /** The conversation, ready for `streamText`. */
   messages: ModelMessage[];

@@ -11,5 +11,6 @@ export type { Listed, Measured, ViewOf } from "./outside.js";
  * connect().document()`.
  */
 export interface Live<M> extends LiveDocument<ViewOf<M>, MessagesOf<M>, EventsOf<M>, CreationOf<M>> {
+  /** Publishes a presence value of the type that the document declares. */
   present(value: (PresenceOf<M> & object) | null): void;
 }

@@ -3,7 +3,10 @@
 /** The identity of a user or program, such as "ann@acme". */
 export type Principal = `${string}@${string}`;
 
-/** A placeholder for a feature that only Python documents support. I is the workaround, which appears in the compiler's error. */
+/**
+ * A placeholder for a feature that only Python documents support. I is the workaround, which appears in the compiler's error.
+ * @hidden
+ */
 export interface NotYet<I extends string> {
   readonly instead: I;
 }
@@ -12,8 +15,9 @@ export interface NotYet<I extends string> {
 
 /** The type of a field, argument or result. T is its type in handlers, and W is its JSON type in clients. */
 export interface Type<out T, out W = T> {
-  /** The type's name in the schema. */
+  /** The type's name in the schema. @hidden */
   readonly spelt: string;
+  /** @hidden */
   readonly wire?: W;
   /** Sets the default value. An argument with a default is optional. */
   default(value: T): Defaulted<T, W>;
@@ -22,24 +26,30 @@ export interface Type<out T, out W = T> {
   readonly private: NotYet<"record fields cannot be private: keep secrets in a separate table or field">;
 }
 
+/** @hidden */
 export interface Defaulted<out T, out W = T> extends Type<T, W> {
   readonly given: {} | null;
 }
 
+/** A boolean. */
 export declare const bool: Type<boolean>;
+/** A string. */
 export declare const str: Type<string>;
 /** An integer up to 2 ** 53 - 1. Nodes reject larger arguments. Use `bigint` for 64 bits. */
 export declare const int: Type<number>;
+/** A finite number. */
 export declare const float: Type<number>;
+/** A 64-bit integer. */
 export declare const bigint: Type<bigint, number | string>;
 /** A decimal number of up to 34 digits, as a string such as "12.50". Only extreme values have an exponent: "1E+40". */
 export declare const decimal: Type<string>;
-/** A timestamp with millisecond precision. */
+/** A timestamp with millisecond precision, which handlers see as a `Date`. */
 export declare const datetime: Type<Date, string>;
 /** A duration, rounded to milliseconds. See `seconds` and `minutes`. */
 export declare const duration: Type<number, string>;
 /** A calendar date, such as "2030-01-31". */
 export declare const date: Type<string>;
+/** A UUID, as a string. */
 export declare const uuid: Type<string>;
 /** A principal. Pages and tests represent it as a plain string, such as `client.principal`. */
 export declare const principal: Type<Principal, string>;
@@ -58,9 +68,11 @@ export declare function set<T, W>(of: Type<T, W>): Defaulted<Set<T>, W[]>;
 /** A reference to a file, whose contents are served at /SPACE/KEY/-blob/HASH. */
 export interface Blob {
   readonly hash: string;
+  /** The number of rows. */
   readonly size: number;
   readonly media_type: string;
 }
+/** A file. A handler can store or return any blob from its arguments or the state, unmodified. It cannot create one. */
 export declare const blob: Type<Blob>;
 export declare const bytes: NotYet<"the bytes type is not supported: use a blob or a string">;
 /** A counter that many clients can increment concurrently. See the option `add` of `document`. */
@@ -68,47 +80,62 @@ export declare const tally: Defaulted<number>;
 /** A long string. Viewers receive only the changed range. */
 export declare const text: Defaulted<string>;
 
+/** @hidden */
 export type Fields = Readonly<Record<string, Type<unknown, unknown>>>;
+/** The type that handlers see for a declared type, as in `Value<typeof Bid>`. */
 export type Value<T> = T extends Type<infer V, any> ? V : never;
+/** @hidden */
 export type Wire<T> = T extends Type<any, infer W> ? W : never;
+/** @hidden */
 export type Flat<T> = { [K in keyof T]: T[K] } & {};
-/** The values of all fields, as handlers see them. */
+/** The values of all fields, as handlers see them. Helper functions can accept `Values<typeof auction.state>`. */
 export type Values<F extends Fields> = Flat<{ -readonly [K in keyof F]: Value<F[K]> }>;
-/** The names of the fields that have a default. */
+/** The names of the fields that have a default. @hidden */
 export type Optional<F extends Fields> = { [K in keyof F]: F[K] extends Defaulted<any, any> ? K : never }[keyof F];
-/** The values that a caller provides. Fields with a default are optional. */
+/** The values that a caller provides. Fields with a default are optional. @hidden */
 export type Given<F extends Fields> = Flat<
   { [K in Exclude<keyof F, Optional<F>>]: Value<F[K]> } & { [K in Optional<F>]?: Value<F[K]> }
 >;
 
 /** Declares an object type with the given fields. `name` is its name in the schema. */
 export declare function record<F extends Fields>(name: string, fields: F): RecordType<F>;
+/** @hidden */
 export interface RecordType<F extends Fields> extends Type<Values<F>, Flat<{ -readonly [K in keyof F]: Wire<F[K]> }>> {
   readonly fields: F;
 }
 
 /** A collection of rows by key, in insertion order. Rows are ordinary mutable objects. G is the type of a row to insert. */
 export interface Table<R, K = string, G = R> extends ReadonlyTable<R, K> {
+  /** Returns the row with this key, if any. */
   get(key: K): R | undefined;
   /** Inserts a row, or replaces the row with the same key, and returns the key. Fields with a default are optional. */
   put(row: G): K;
+  /** Deletes a row, and returns whether it existed. */
   delete(key: K): boolean;
   /** Deletes all rows. */
   clear(): void;
+  /** Returns an array of the keys with their rows. */
   entries(): [K, R][];
+  /** Returns an array of the rows. */
   values(): R[];
   [Symbol.iterator](): Iterator<R>;
 }
-/** A read-only table, as views see it. A lookup reads only the requested row. */
+/** A read-only table, as in views, in `before` and from a link. A lookup reads only the requested row. */
 export interface ReadonlyTable<R, K = string> extends Iterable<Readonly<R>> {
+  /** Returns the row with this key, if any. */
   get(key: K): Readonly<R> | undefined;
+  /** Whether a row has this key. */
   has(key: K): boolean;
   readonly size: number;
+  /** Returns an array of the keys with their rows. */
   entries(): [K, Readonly<R>][];
+  /** Returns an array of the keys. */
   keys(): K[];
+  /** Returns an array of the rows. */
   values(): Readonly<R>[];
   readonly where: NotYet<"tables have no indexes: iterate over the rows, or maintain a separate dict">;
 }
+/** @hidden */
 export interface TableType<R, K, W, G = any> extends Type<Table<R, K, G>, W> {
   readonly row: Type<R>;
 }
@@ -145,6 +172,7 @@ export declare function table<F extends Fields>(
 
 /** The policy that allows every principal. */
 export declare const anyone: Anyone;
+/** @hidden */
 export interface Anyone {
   readonly anyone: true;
 }
@@ -171,6 +199,10 @@ type Conditional<S> = { readonly [K in keyof S]: Asked<S[K]> };
 /**
  * An access policy: an arrow function that compares and looks up fields and constants. The build compiles its source text, so it
  * can call only other policies.
+ *
+ * A policy can use fields, `who`, constants, comparisons, `&&`, `||`, `!`, `has`, `includes`, `in`, `size`, `length`, and lookups
+ * such as `doc.seats[doc.turn]` and `doc.members.get(who)?.role`. Only table policies receive a row. A denial by the gate or
+ * `allow` has the reason PERMISSION_DENIED.
  */
 export type Policy<S extends Fields> = Anyone | ((doc: Conditional<Values<S>>, who: Principal) => boolean);
 type RowPolicy<S extends Fields, R> = Anyone | ((doc: Conditional<Values<S>>, who: Principal, row: Conditional<R>) => boolean);
@@ -178,18 +210,24 @@ type PolicyFor<S extends Fields, T> = T extends TableType<infer R, any, any> ? R
 
 // Handlers
 
+/** Converts seconds to milliseconds. */
 export declare const seconds: (count: number) => number;
+/** Converts minutes to milliseconds. */
 export declare const minutes: (count: number) => number;
+/** Converts hours to milliseconds. */
 export declare const hours: (count: number) => number;
+/** Converts days to milliseconds. */
 export declare const days: (count: number) => number;
 
 /** The arguments of a call. An empty set is not `{}`, which would accept any object, including misplaced options. */
 type Exactly<A extends Fields> = [keyof A] extends [never] ? Record<string, never> : Given<A>;
 type Args<A extends Fields, O = AlarmOptions> = {} extends Given<A> ? [args?: Exactly<A>, options?: O] : [args: Given<A>, options?: O];
+/** The options of `ctx.after`, `ctx.every` and `ctx.at`. For a timeout: `ctx.after(seconds(30), timeUp, {}, { id: "turn" })`. */
 export interface AlarmOptions {
   /** An ID for the alarm, which replaces any pending alarm with the same ID. Alarms without an ID do not replace each other. */
   id?: string;
 }
+/** The options of `ctx.cron`. */
 export interface CronOptions extends AlarmOptions {
   /** The time zone of the expression. The default is UTC. */
   zone?: TimeZone;
@@ -214,6 +252,7 @@ export interface LocalTime {
 }
 /** A time zone. Its methods work in handlers and views, and throw a RangeError if the zone does not exist. */
 export interface TimeZone {
+  /** The IANA name. */
   readonly name: string;
   /** Converts an instant to local time. */
   local(time: Date): LocalTime;
@@ -231,6 +270,7 @@ export declare function isTimeZone(name: string): boolean;
 type SendArgs<A extends Fields, R> = {} extends Given<A>
   ? [args?: Exactly<A>, options?: SendOptions<R>]
   : [args: Given<A>, options?: SendOptions<R>];
+/** The options of `ctx.send`. */
 export interface SendOptions<R> {
   /**
    * The handler that receives the result, or null if the message did not execute (see `ctx.refused`). Available only for messages
@@ -259,8 +299,12 @@ export interface Ctx {
   after<A extends Fields>(ms: number, alarm: Alarm<A>, ...args: Args<A>): void;
   /** Schedules an alarm to fire repeatedly at the given interval. */
   every<A extends Fields>(ms: number, alarm: Alarm<A>, ...args: Args<A>): void;
+  /** Schedules an alarm to fire at the given time. */
   at<A extends Fields>(time: Date, alarm: Alarm<A>, ...args: Args<A>): void;
-  /** Schedules an alarm to fire whenever the time matches a cron expression, such as "0 9 * * mon-fri". */
+  /**
+   * Schedules an alarm to fire whenever the time matches a cron expression, such as "0 9 * * mon-fri". An invalid expression
+   * fails the command.
+   */
   cron<A extends Fields>(expression: string, alarm: Alarm<A>, ...args: Args<A, CronOptions>): void;
   /** Cancels all pending calls of an alarm, all pending asks for an answer handler, or the item with the given ID. */
   cancel(what: Alarm<any> | Answer<any> | string): void;
@@ -298,9 +342,11 @@ export interface Request<B = string> {
   /** The headers that are exposed to documents, by lowercase name. */
   readonly headers: Readonly<Record<string, string>>;
   readonly media_type: string;
+  /** A string, the fields of a `form`, or JSON of the route's `body` type. */
   readonly body: B;
   readonly files: NotYet<"file uploads in HTTP requests are not supported: send a message with a blob">;
 }
+/** An HTTP response. */
 export interface Response {
   /** The response body. Escape any user-provided content. */
   body?: string;
@@ -348,37 +394,46 @@ export type Reading<S extends Fields> = {
   readonly [K in keyof S]: S[K] extends TableType<infer R, infer K, any> ? ReadonlyTable<R, K> : Value<S[K]>;
 };
 
+/** @hidden */
 export interface Construct<A extends Fields> {
   readonly kind: "construct";
   readonly args: A;
 }
+/** @hidden */
 export interface Message<A extends Fields, R, W = R> {
   readonly kind: "message";
   readonly args: A;
   readonly returns?: Type<R, W>;
 }
+/** @hidden */
 export interface Alarm<A extends Fields> {
   readonly kind: "alarm";
   readonly args: A;
 }
+/** @hidden */
 export interface Answer<T> {
   readonly kind: "answer";
   readonly value: Type<T, unknown>;
 }
+/** @hidden */
 export interface ViewPart<A extends Fields, R, W> {
   readonly kind: "view";
   readonly args: A;
   readonly returns: Type<R, W>;
 }
+/** @hidden */
 export interface Event<F extends Fields> {
   readonly kind: "event";
   readonly fields: F;
 }
+/** @hidden */
 export interface Export<R, W = R> {
   readonly kind: "export";
   readonly returns: Type<R, W>;
 }
+/** A link to another document's export. For `links`, the value is a `Map` by key. */
 export interface Link<S extends Fields, T> {
+  /** @hidden */
   readonly kind: "link";
   /** Returns the latest value received, or null if there is none yet. Available in handlers, views and exports. */
   of(doc: Reading<S>): T;
@@ -388,17 +443,22 @@ interface News<S extends Fields> {
   /** Called when a new value arrives, even if the document is idle. `ctx.cause` is the key of the linked document. */
   run?(doc: Values<S>, ctx: Ctx): Nothing;
 }
+/** @hidden */
 export interface Presence<W> {
   readonly kind: "presence";
   readonly value: Type<unknown, W>;
 }
+/** @hidden */
 export interface Part<K extends string> {
   readonly kind: K;
 }
 
 // Aggregates
 
-/** A measure of an aggregate. K is its kind, B the exported fields that it uses, and O the measure applied to each group. */
+/**
+ * A measure of an aggregate. K is its kind, B the exported fields that it uses, and O the measure applied to each group.
+ * @hidden
+ */
 export interface Measure<K extends string, B extends string = never, O = unknown> {
   readonly kind: K;
   readonly by?: B | readonly B[];
@@ -410,10 +470,13 @@ type FieldsOf<W> = NonNullable<W> extends object ? keyof NonNullable<W> & string
  * in which the field is null are ignored.
  */
 export declare const measure: {
+  /** The number of documents. */
   count(): Measure<"count">;
   /** The sum of an `int` or `decimal` value. */
   sum<const B extends string = never>(by?: B): Measure<"sum", NoInfer<B>>;
+  /** The lowest value. */
   min<const B extends string = never>(by?: B): Measure<"min", NoInfer<B>>;
+  /** The highest value. */
   max<const B extends string = never>(by?: B): Measure<"max", NoInfer<B>>;
   /** The documents with the highest values, or with the lowest if `lowest` is set. At most 1,000. */
   top<const B extends string = never>(most: number, options?: { by?: B; lowest?: boolean }): Measure<"top", NoInfer<B>>;
@@ -428,6 +491,7 @@ export declare const measure: {
    */
   index<const B extends string = never, const O extends string = never>(by: readonly B[], options?: { of?: O }): Measure<"index", NoInfer<B | O>>;
 };
+/** @hidden */
 export interface Aggregate<W, M> {
   readonly kind: "aggregate";
   readonly source: Export<unknown, W | null>;
@@ -437,11 +501,18 @@ export interface Aggregate<W, M> {
 /**
  * A document type. Its methods declare handlers, views and other parts. Export each part, because the export's name is the part's
  * name. Handlers cannot be async.
+ *
+ * The names of fields, messages, views and alarms must be distinct, and cannot be `on`, `read`, `field` or `gate`. Arguments
+ * cannot be named `self`, `ctx` or `document`; `who` is also reserved in views, and `who` and `request` in HTTP handlers.
  */
 export interface Document<S extends Fields, V = unknown, T = unknown> {
+  /** @hidden */
   readonly kind: "document";
+  /** The declared fields, for types such as `Policy<typeof auction.state>`. */
   readonly state: S;
+  /** @hidden */
   readonly visible: V;
+  /** @hidden */
   readonly add: T;
   /** Declares the constructor, which runs when the document is created. */
   construct<A extends Fields = Empty>(of: { args?: A; run(doc: Values<S>, ctx: Ctx, args: Values<A>): Nothing }): Construct<A>;
@@ -474,7 +545,10 @@ export interface Document<S extends Fields, V = unknown, T = unknown> {
   event<F extends Fields = Empty>(of: { fields?: F; to?: Policy<S> }): Event<F>;
   /** Declares a value that other documents can link to. `to` restricts who may read it. */
   export<R, W>(of: { returns: Type<R, W>; to?: Policy<S>; run(doc: Reading<S>): NoInfer<R> }): Export<R, W>;
-  /** Declares a subscription to another document's export. `key` returns that document's key, or null or "" for none. */
+  /**
+   * Declares a subscription to another document's export. `key` returns that document's key, or null or "" for none. The optional
+   * `run(doc, ctx)` is called on each update, with the source's key in `ctx.cause`.
+   */
   link<R>(source: Export<R, any>, of: { key(doc: Reading<S>): string | null } & News<S>): Link<S, R | null>;
   /** Like `link`, but for up to 256 documents. */
   links<R>(source: Export<R, any>, of: { keys(doc: Reading<S>): Iterable<string> } & News<S>): Link<S, ReadonlyMap<string, R | null>>;
@@ -500,9 +574,15 @@ export interface Document<S extends Fields, V = unknown, T = unknown> {
       run(doc: Reading<S>, who: Principal, args: RouteArgs<P, A>, request: Request): Answered<NoInfer<R>>;
     },
   ): Part<"get">;
-  /** Declares a POST route, which can change state like a message handler. */
+  /**
+   * Declares a POST route, which can change state like a message handler. `args` declares the path parameters that are not
+   * strings, and the query parameters, which need defaults. `body` is the type of a JSON body, or `form`. The handler returns its
+   * `returns` type, a string, a `Response`, or nothing (status 204).
+   */
   readonly post: Route<S>;
+  /** Declares a PUT route, like `post`. */
   readonly put: Route<S>;
+  /** Declares a PATCH route, like `post`. */
   readonly patch: Route<S>;
   /**
    * Declares the handler of the signed deliveries to `POST /SPACE/KEY/-webhook/NAME`. A valid signature replaces the gate.
@@ -513,8 +593,8 @@ export interface Document<S extends Fields, V = unknown, T = unknown> {
     of: { body?: Type<B, unknown>; run(doc: Values<S>, ctx: Ctx, args: Empty, request: Request<NoInfer<B>>): Nothing },
   ): Part<"route">;
   /**
-   * With a path, declares a DELETE route. Without one, declares a handler that decides whether the sender may delete the
-   * document.
+   * With a path, declares a DELETE route. Without one, `delete({ run(doc, ctx) })` declares a handler that returns whether the
+   * sender may delete the document.
    */
   readonly delete: Route<S> & ((of: { run(doc: Values<S>, ctx: Ctx): boolean }) => Part<"delete">);
   /**
@@ -549,6 +629,7 @@ export declare function document<
   const V extends { readonly [K in keyof S]?: PolicyFor<S, S[K]> },
   const T extends { readonly [K in Tallies<S>]?: Policy<S> },
 >(of: {
+  /** The fields and their types. */
   state: S;
   /** The policy that decides who may use the document at all. */
   gate: Policy<S>;
@@ -583,9 +664,11 @@ export declare function space(name: string): {
 
 /**
  * Declares an application error. When a handler throws it, the command is rolled back, and the caller receives the error's name,
- * text and fields. Export the class, because the export's name is the error's name.
+ * text and fields. Export the class, because the export's name is the error's name. For example: `export const Taken =
+ * refusal("Taken.", { by: principal })`.
  */
 export declare function refusal<F extends Fields = Empty>(text: string, fields?: F): RefusalClass<F>;
+/** @hidden */
 export interface RefusalClass<F extends Fields> {
   new (...given: {} extends F ? [] : [fields: Values<F>]): Error;
   readonly kind: "refusal";

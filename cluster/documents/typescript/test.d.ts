@@ -4,6 +4,7 @@ import type { Page, Refused } from "../moot.js";
 import type { Request } from "./document.js";
 import type { AggregatesOf, CreationOf, EventsOf, Listed, Measured, MessagesOf, PresenceOf, ViewOf } from "./outside.js";
 
+/** The options of `simulate`. */
 export interface Options {
   /** The principal that creates the document. Default: "creator@test". */
   by?: string;
@@ -30,6 +31,7 @@ export function simulate<M>(...given: Creation<M, Options>): Promise<Simulation<
  */
 export function assertHidden<S>(scenario: (secret: S) => Promise<unknown>, options: { secrets: readonly S[]; viewer: string }): Promise<void>;
 
+/** A simulated document. Background failures, such as those of alarms and exports, are printed. */
 export interface Simulation<M> {
   /** Returns a client that acts as the given principal, such as "ann@acme". */
   visitor(who: string): Visitor<M>;
@@ -64,6 +66,7 @@ export interface Sent {
   media_type?: string;
   headers?: Record<string, string>;
 }
+/** An HTTP response. */
 export interface Answer {
   status: number;
   media_type: string;
@@ -71,6 +74,7 @@ export interface Answer {
   text: string;
 }
 
+/** A simulated client. */
 export interface Visitor<M> {
   /** The principal. */
   readonly who: string;
@@ -98,11 +102,14 @@ export interface Visitor<M> {
   find<A extends keyof AggregatesOf<M> & string>(index: `${A}/${string}`, page?: Page): Promise<{ rows: Listed<AggregatesOf<M>[A]>; next: string }>;
   /** Returns the open asks that are addressed to this principal. */
   asks(): Promise<{ id: string; request: any }[]>;
+  /** Answers the ask with this ID, and resolves to the handler's result. */
   answer(ask: string, value: unknown): Promise<unknown>;
+  /** Deletes the document. */
   delete(): Promise<void>;
 }
 
 type Shown<E> = { [N in keyof E]: { name: N; fields: E[N] } }[keyof E];
+/** A visitor's watch. */
 export interface Screen<M> {
   /** The view as of the last awaited call. Reading it throws while a computed view fails. */
   readonly view: ViewOf<M>;
@@ -110,11 +117,13 @@ export interface Screen<M> {
    * The error that ended the subscription, because access was revoked or the document was deleted. `view` keeps its last value.
    */
   readonly error: Refused | undefined;
+  /** The events received so far, each with `name` and `fields`. */
   readonly events: readonly Shown<EventsOf<M>>[];
   /**
    * Publishes a presence value to the other viewers. null clears it. Above 30 updates per second, the latest value appears once
    * the clock advances.
    */
   present(value: PresenceOf<M> | null): Promise<void>;
+  /** Closes the watch. */
   close(): Promise<void>;
 }

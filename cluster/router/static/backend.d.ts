@@ -25,6 +25,7 @@ export function feed<V = any>(
   options?: { after?: string; signal?: AbortSignal },
 ): AsyncGenerator<FeedChange<V>, void>;
 
+/** The token that `createToken` issues. */
 export interface TokenRequest {
   /** The user whom the token identifies, such as "17@acme". */
   principal: string;

@@ -2,6 +2,7 @@
 
 import type { Plugin } from "vite";
 
+/** The options of the plugin. */
 export interface Options {
   /** The document's project directory or source file. Default: the project in the current directory. */
   source?: string;
@@ -11,4 +12,5 @@ export interface Options {
   atRoot?: boolean;
 }
 
+/** The default export: a plugin that runs `moot dev` together with Vite. */
 export default function moot(options?: Options): Plugin;

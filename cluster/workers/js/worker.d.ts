@@ -23,6 +23,7 @@ export interface Ask extends AskMetadata {
   readonly signal: AbortSignal;
 }
 
+/** The options of `worker`. */
 export interface WorkerOptions<Request, Answer> {
   /** The backoff after a failed attempt. The delay doubles from `firstMs` (1 s) up to `mostMs` (5 minutes), with jitter. */
   retry?: { firstMs?: number; mostMs?: number };
@@ -45,6 +46,7 @@ export interface WorkerOptions<Request, Answer> {
 /** A worker function. It can still be called like the original function. */
 export interface Worker<Request = any, Answer = any> {
   (request: Request, ask: Ask): Answer | Promise<Answer>;
+  /** The principal whose asks it answers. */
   readonly principal: string;
 }
 
@@ -61,6 +63,7 @@ export function worker<Request = any, Answer = unknown>(
 /** A non-retryable error that a worker function throws to close its ask without an answer. The document receives the message. */
 export class Final extends Error {}
 
+/** The functions that `serve` runs. Await `stop` at shutdown. */
 export interface Pool {
   /** Stops accepting asks, waits up to `graceMs` (25 s) for running functions, and releases the remaining asks. */
   stop(graceMs?: number): Promise<void>;
@@ -79,6 +82,7 @@ export function serve(
 
 /** An ask that is leased to this process. It is delivered again if the lease expires, or the connection or the leader is lost. */
 export interface LeasedAsk<Request = any> extends AskMetadata {
+  /** The request, as plain JSON. */
   readonly request: Request;
   /** The handler that receives the answer. */
   readonly handler: string;
@@ -90,6 +94,7 @@ export interface LeasedAsk<Request = any> extends AskMetadata {
   release(afterMs?: number): void;
 }
 
+/** The options of `asks`. */
 export interface AsksOptions {
   /** The maximum number of asks that are leased at a time, from 1 to 1,000. Default: 1. */
   take?: number;

@@ -26,7 +26,7 @@ def run_pytest(folder: Path, source: str, *options: str) -> tuple[int, str]:
 @pytest.mark.extended
 def test_all_files_run_as_printed(tmp_path: Path) -> None:
     code, said = run_pytest(tmp_path, "\n".join(printed()), "--chaos-seeds", "1")
-    assert (code, "3 passed" in said) == (0, True), said
+    assert (code, "2 passed" in said) == (0, True), said
 
 
 def test_a_failure_reports_what_happened_and_how_to_reproduce_it(tmp_path: Path) -> None:

@@ -16,6 +16,31 @@ from tests.documents.conftest import loaded
 
 PAGE = Path(__file__).parents[3] / "docs" / "authoring" / "versions.md"
 PLACE, ALICE = DocumentId("note", "one"), Principal("alice", "acme")
+FIRST_SHOP = """
+import enum
+
+from moot import Command, Document, Record, Table, anyone, field, on
+
+
+class State(enum.Enum):
+    OPEN = "open"
+    SENT = "sent"
+
+
+class Order(Record):
+    name: str
+    cents: int
+    state: State = State.OPEN
+
+
+class Shop(Document, version=1):
+    gate = anyone
+    orders: Table[Order] = field.public(key="name")
+
+    @on.message
+    def order(self, ctx: Command, name: str, cents: int) -> None:
+        self.orders.put(Order(name, cents))
+"""
 
 
 def samples(name: str) -> list[DocumentProgram]:
@@ -49,7 +74,7 @@ def test_the_samples_form_a_sequence_that_upgrades_a_document() -> None:
 
 
 def test_the_hook_for_a_record_makes_the_new_rows() -> None:
-    first, second = samples("Shop")
+    first, (second,) = loaded(FIRST_SHOP), samples("Shop")
     check_successor([first], second, clients=None)
     order = Invocation(UPGRADE_CHANNEL, b"{}", Principal("upgrade", "moot"), 2_000, bytes(32), 3)
     upgraded, outcome = second.upgrade(PLACE, filled(first, "order", b'{"name":"tea","cents":250}').dump(), first, order)

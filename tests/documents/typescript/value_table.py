@@ -14,7 +14,8 @@ from typing import Any, NamedTuple
 
 from cluster.ids import Principal
 
-PAGE = Path(__file__).parents[3] / "docs" / "authoring" / "values.md"
+DOCS = Path(__file__).parents[3] / "docs"
+PAGES = (DOCS / "authoring" / "values.md", DOCS / "internals" / "value-cases.md")
 REJECTED = "Rejected"
 IN_TYPESCRIPT = {
     "float | None": "m.maybe(m.float)",
@@ -54,7 +55,8 @@ class Row(NamedTuple):
 
 ROWS = [
     Row(*(cell.strip(" `").replace(r"\|", "|") for cell in re.split(r"(?<!\\)\|", line)[1:-1]))
-    for line in PAGE.read_text().splitlines()
+    for page in PAGES
+    for line in page.read_text().splitlines()
     if line.startswith("| `")
 ]
 

@@ -105,7 +105,7 @@ def test_a_document_changes_its_language_under_load_and_back(tmp_path: Path, lan
     """To C and back. Meanwhile one of the other nodes is down now and then, and some commands take too many steps."""
     module = b""
     if language == "js":
-        (tmp_path / "auction.js").write_text(example.block("js"))
+        (tmp_path / "auction.js").write_text((example.HERE / "auction.js").read_text())
         module = example.built(tmp_path, tmp_path / "auction.js", joined=False)
     world, client = tallies(shards=1, loader=lambda node: AnyLoader())
 
