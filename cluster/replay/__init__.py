@@ -1,7 +1,7 @@
 """Offline replay of a document's history. State is a function of the commands, so every earlier state can be reconstructed.
 
 The debugging and audit tools build on this package, which runs commands with the same code as a replica. Its modules are
-public, and docs/authoring/tools.md lists their functions.
+public, and docs/authoring/reference.md lists their functions.
 
 file.py             the file format of an exported history
 gaps.py             finds the commands that are missing from a history

@@ -1,4 +1,4 @@
-// The entry point of a deployed document, which turns a JSON request into a JSON response. docs/authoring/wasm.md defines both.
+// The entry point of a deployed document, which turns a JSON request into a JSON response. docs/internals/documents.md defines both.
 
 import { contextOf } from "./context.js";
 import { call } from "./current.js";
