@@ -104,9 +104,10 @@ async def test_exported_documents_are_imported_once_and_only_by_the_importer(liv
     for space, fields in exported.items():
         await live.deploy(space, here / f"{space}.py")
         lines = [json.dumps({"key": f"k{number}", "fields": fields}) for number in range(3)]
-        (here / f"{space}.jsonl").write_text("\n".join([json.dumps({"key": "odd", "fields": {"size": 3}}), *lines]))
-        for _ in range(2):
-            assert (await run(here, "import_documents.py", space, f"{space}.jsonl")).startswith("odd: ")
+        (here / f"{space}.jsonl").write_text("\n".join(lines))
+        for imported, existing in ((3, 0), (0, 3)):
+            done = await run_moot(live, "space", "import", space, str(here / f"{space}.jsonl"), "--as", "import@staff")
+            assert (done.json["imported"], done.json["existing"]) == (imported, existing), done.out
     async with live.client(principal="ann@acme") as ann:
         note = (await ann.read("notes", "k0")).value
         assert note == {"owner": "ann@acme", "text": "tea", "changed": "2030-01-31T12:00:00.123Z"}

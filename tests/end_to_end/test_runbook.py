@@ -1,4 +1,4 @@
-"""Runs the commands of docs/recovery.md on secure machines with two processes each, behind a router."""
+"""Runs the commands of the recovery runbooks on secure machines with two processes each, behind a router."""
 
 import json
 import random
@@ -21,7 +21,7 @@ from tests.cli.terminal import ROOT, TIMEOUT_S, called, environment, until
 
 pytestmark = pytest.mark.extended
 
-RUNBOOK = (ROOT / "docs/recovery.md").read_text()
+RUNBOOK = (ROOT / "docs/quorum-loss.md").read_text() + (ROOT / "docs/restore.md").read_text()
 NAMES = ("n1", "n2", "n3", "r1")
 PORTS_EACH = 30
 

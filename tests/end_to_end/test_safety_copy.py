@@ -1,4 +1,4 @@
-"""Tests that documents can be exported from the safety copy of a recovery, as docs/recovery.md describes."""
+"""Tests that documents can be exported from the safety copy of a recovery, as docs/quorum-loss.md describes."""
 
 from __future__ import annotations
 

@@ -7,7 +7,6 @@ the output that the page shows, to distinguish identical commands. Commands with
 from __future__ import annotations
 
 import asyncio
-import re
 import shutil
 import time
 from collections.abc import Callable, Mapping
@@ -370,13 +369,3 @@ AFTER: Final[dict[str, Stage]] = {
     "moot status\nerror  latency is high": GREEDY.end,
 }
 """What is done after a command, so that others run."""
-_CLOCKS: Final = "needs clocks that were hours ahead; tests/node and the simulator have them"
-OTHER_OUTPUT: Final = {
-    "moot nodes\n": "needs nodes of two releases; tests/upgrade has them",
-    "moot status\nwarning  document time": _CLOCKS,
-    "moot shards time": _CLOCKS,
-    "moot shards move 1 --from n1": "a step that ends between two questions to the leader is not shown",
-}
-"""Why a command runs, but shows something else here than on the page."""
-PROGRESS: Final = re.compile(r"(\d+ shards?|nothing is) left on n\d|n\d still has retired copies")
-"""Lines that a command prints only if it polls while the work is in that state. tests/cli checks them with a scripted node."""

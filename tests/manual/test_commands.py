@@ -118,28 +118,27 @@ def attempted(reader: Reader, clusters: Clusters, typed: Typed) -> str:
     reader.local = clusters.secure if entry(stages.SECURE, typed) else clusters.plain
     if before := entry(stages.BEFORE, typed):
         before(reader)
-    shown = () if entry(stages.OTHER_OUTPUT, typed) else [line for line in typed.shown if not stages.PROGRESS.match(line)]
     if begun := entry(stages.FOLLOWED, typed):
         following = reader.follow(typed.text, begun)
         if meanwhile := entry(stages.MEANWHILE, typed):
             meanwhile(reader)
-            until(lambda: missing(shown, following.output.read_text()), lambda line: not line)
-        return missing(shown, following.output.read_text())
+            until(lambda: missing(typed.shown, following.output.read_text()), lambda line: not line)
+        return missing(typed.shown, following.output.read_text())
     deadline = time.monotonic() + (LOOK_AGAIN_S if entry(stages.LOOKS, typed) else 0)
-    while (wrong := compared(reader, typed, shown)) and time.monotonic() < deadline:
+    while (wrong := compared(reader, typed)) and time.monotonic() < deadline:
         time.sleep(0.3)
     if after := entry(stages.AFTER, typed):
         after(reader)
     return wrong
 
 
-def compared(reader: Reader, typed: Typed, shown: Sequence[str]) -> str:
+def compared(reader: Reader, typed: Typed) -> str:
     """Run a command to its end. Says how its exit code or its output differ from the page."""
     done = reader.type(typed.text)
-    refused = any(line.startswith("error:") for line in shown)
+    refused = any(line.startswith("error:") for line in typed.shown)
     if done.code != bool(entry(stages.ANSWERS_NO, typed)) and not refused:
         return f"exit code {done.code}: {done.out}{done.err}"
-    return missing([reader.here(line) for line in shown], done.out + done.err)
+    return missing([reader.here(line) for line in typed.shown], done.out + done.err)
 
 
 def missing(shown: Sequence[str], output: str) -> str:
@@ -174,7 +173,6 @@ def test_output_that_varies_between_runs_is_ignored() -> None:
 
 def test_the_skip_list_names_only_commands_of_the_manual() -> None:
     typed = [each for found in TYPED.values() for each in found]
-    for table in (stages.CANNOT_RUN, stages.OTHER_OUTPUT):
-        unused = [beginning for beginning in table if not any(entry({beginning: True}, each) for each in typed)]
-        assert unused == [], "the manual has no such command any more"
+    unused = [beginning for beginning in stages.CANNOT_RUN if not any(entry({beginning: True}, each) for each in typed)]
+    assert unused == [], "the manual has no such command any more"
     assert sum(not stages.why_not(each) for each in typed) > 80

@@ -1,4 +1,4 @@
-"""Tests that every guarantee in the table at the end of docs/security.md names existing tests."""
+"""Tests that every security claim in the table of tests/README.md names existing tests."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 TESTS = Path(__file__).parents[1]
-PAGE = TESTS.parent / "docs" / "security.md"
-ROWS = re.findall(r"^\| (.+?) \| (.+) \|$", PAGE.read_text().partition("## Claims and their tests")[2], re.MULTILINE)[1:]
+SECTION = (TESTS / "README.md").read_text().partition("## Security claims")[2].partition("\n## ")[0]
+ROWS = re.findall(r"^\| (.+?) \| (.+) \|$", SECTION, re.MULTILINE)[1:]
 
 
 def test_the_page_has_the_table() -> None:

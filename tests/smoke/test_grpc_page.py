@@ -49,6 +49,6 @@ def test_calls_run_as_printed(tmp_path: Path) -> None:
                 check_watch(shell, block)
                 continue
             done = shell.run(block)
-            assert (done.code != 0) == shown.startswith("ERROR:"), f"exit code {done.code}\n{block}\n{done.out}"
+            assert done.code == 0, f"exit code {done.code}\n{block}\n{done.out}"
             assert matches(shown, done.out), f"{block}\nthe page shows:\n{shown}\nthe output is:\n{done.out}"
         until(shell.processes, lambda left: not left)

@@ -258,7 +258,7 @@ required only while all nodes support it.
 INTERNAL: Mapping[str, str] = {
     "cluster.shard.model.link_freshness": "a leader keeps it in memory",
     "cluster.client.credentials": "JSON web tokens, which have their own standard",
-    "cluster.foundation.command_errors:Exit": "exit codes; docs/operations.md lists them",
+    "cluster.foundation.command_errors:Exit": "exit codes; docs/cli.md lists them",
     "cluster.documents": "values inside one process; the recorded store has what documents store",
     "cluster.router.sessions.codec:AggregateResult": "the gateway's view of an aggregate",
     "cluster.router.sessions.codec:FeedBatch": "the gateway's view of changes",
