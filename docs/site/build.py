@@ -8,14 +8,12 @@ from __future__ import annotations
 
 import ast
 import json
-import posixpath
 import re
 import shutil
 import subprocess
 import sys
 import tomllib
 from collections.abc import Mapping
-from itertools import groupby
 from pathlib import Path
 from typing import Final
 
@@ -66,20 +64,10 @@ def undocumented(package: Mapping[str, str]) -> list[str]:
     return missing
 
 
-def navigation(site: Mapping[str, str | bytes], sections: dict[str, list[str]]) -> str:
-    """Return the `nav` setting as TOML. Pages that follow the README of their directory are nested below its title."""
-
-    def entry(label: str, *children: str) -> str:
-        return f"{{ {json.dumps(label)} = [{', '.join(children)}] }}"
-
+def navigation(sections: dict[str, list[str]]) -> str:
+    """Return the `nav` setting as TOML, with one tab for each section."""
     tabs = [f'{{ Home = "{pages.INDEX}" }}']
-    for heading, listed in sections.items():
-        entries = []
-        for _, group in groupby(listed, posixpath.dirname):
-            first, *others = group
-            links = [json.dumps(page) for page in (first, *others)]
-            entries += [entry(pages.title(str(site[first])), *links)] if first.endswith("README.md") and others else links
-        tabs.append(entry(heading, *entries))
+    tabs += [f"{{ {json.dumps(heading)} = {json.dumps(listed)} }}" for heading, listed in sections.items()]
     return f"nav = [{', '.join(tabs)}]"
 
 
@@ -110,7 +98,7 @@ def main() -> int:
         print(error, file=sys.stderr)
         return 1
     sections, api, package = pages.sections(site), api_pages(), installed_package()
-    nav = navigation(site, sections | {"Python API": list(api)})
+    nav = navigation(sections | {"Python API": list(api)})
     shutil.rmtree(BUILD, ignore_errors=True)
     write(BUILD, {"zensical.toml": SETTINGS.replace("[project]\n", f"[project]\n{nav}\n")})
     assets = {pages.MERMAID: MERMAID.read_bytes(), "assets/site.css": (HERE / "site.css").read_bytes()}

@@ -1,7 +1,8 @@
 """Converts the repository's Markdown files to the pages of the site.
 
 The files in docs/ form the root of the site. Every other file that a page links to appears below `repository/`: a Markdown file
-as a page, an image as a copy, a source file as a listing, and a directory as a list of its files.
+as a page, an image as a copy, a source file as a listing, and a directory as a list of its files. Pages for maintainers are
+built so that links to them resolve, but are left out of the navigation and the search.
 """
 
 from __future__ import annotations
@@ -22,7 +23,17 @@ _LABEL: Final = r"(?<=\])\[(?P<label>[^]\n]+)\]"
 _LINK: Final = re.compile("|".join((_FENCE, _SPAN, _TARGET, _LABEL)), re.MULTILINE)
 """Matches code as well, so that a link inside code is skipped."""
 UNSEARCHED: Final = "---\nsearch:\n  exclude: true\n---\n\n"
-"""The front matter that excludes a page from the search index."""
+"""The front matter that excludes a page from the search index and from the navigation."""
+FOR_MAINTAINERS: Final = (
+    "CONTRIBUTING.md",
+    "chaos/",
+    "cluster/",
+    "docs/architecture.md",
+    "docs/decisions/",
+    "docs/internals/",
+    "tests/",
+)
+"""The path prefixes of the pages for maintainers, whose index is docs/internals/README.md."""
 
 
 class BrokenLink(Exception):
@@ -78,7 +89,7 @@ def _page(root: Path, source: Path, found: Callable[[Path], None], broken: Calla
     text = _LINK.sub(relinked, source.read_text(encoding="utf-8"))
     if "```mermaid" in text:  # the theme would otherwise load this script from a CDN
         text += f'\n<script src="{posixpath.relpath(MERMAID, folder)}"></script>\n'
-    return text
+    return UNSEARCHED + text if source.relative_to(root).as_posix().startswith(FOR_MAINTAINERS) else text
 
 
 def _listing(root: Path, source: Path) -> str:
@@ -91,7 +102,7 @@ def _listing(root: Path, source: Path) -> str:
 
 
 def sections(site: dict[str, str | bytes]) -> dict[str, list[str]]:
-    """Group the pages as the tables and lists of docs/index.md do. Pages that it omits follow the README of their directory."""
+    """Group the pages as the tables and lists of docs/index.md do. Pages for users that it omits come last."""
     pages = [place for place, text in site.items() if isinstance(text, str) and not text.startswith(UNSEARCHED)]
     unlisted = dict.fromkeys(page for page in pages if page != INDEX)
     grouped: dict[str, list[str]] = {}
@@ -101,11 +112,6 @@ def sections(site: dict[str, str | bytes]) -> dict[str, list[str]]:
             if page in unlisted:
                 del unlisted[page]
                 grouped.setdefault(heading, []).append(page)
-    for listed in grouped.values():
-        for page in list(reversed(unlisted)):
-            if (readme := posixpath.join(posixpath.dirname(page), "README.md")) in listed:
-                del unlisted[page]
-                listed.insert(listed.index(readme) + 1, page)
     return grouped | ({"More": list(unlisted)} if unlisted else {})
 
 

@@ -68,12 +68,39 @@ def test_only_pages_with_diagrams_load_the_local_script(tmp_path: Path) -> None:
     assert '<script src="../assets/mermaid.js">' in loading["decisions/1.md"]
 
 
-def test_navigation_and_llms_txt_follow_the_index_and_omit_no_page(tmp_path: Path) -> None:
+def test_navigation_and_llms_txt_follow_the_index_and_omit_no_page_for_users(tmp_path: Path) -> None:
     site = collected(tmp_path)
     sections = pages.sections(site)
-    assert tomllib.loads(build.navigation(site, sections))["nav"] == [
+    assert tomllib.loads(build.navigation(sections))["nav"] == [
         {"Home": "index.md"},
-        {"Guides": ["repository/deploy/README.md", {"Decisions": ["decisions/README.md", "decisions/1.md"]}]},
+        {"Guides": ["repository/deploy/README.md"]},
         {"More": ["extra.md", "repository/README.md"]},
     ]
     assert "## Guides\n\n- [Deploy](repository/deploy/README.md): This page covers disks.\n" in build.llms_txt(site, sections)
+
+
+@pytest.mark.parametrize(
+    ("path", "place"),
+    [
+        ("docs/architecture.md", "architecture.md"),
+        ("docs/internals/raft.md", "internals/raft.md"),
+        ("docs/decisions/2.md", "decisions/2.md"),
+        ("CONTRIBUTING.md", "repository/CONTRIBUTING.md"),
+        ("chaos/bench/README.md", "repository/chaos/bench/README.md"),
+        ("tests/README.md", "repository/tests/README.md"),
+    ],
+)
+def test_a_page_for_maintainers_is_linked_but_neither_listed_nor_searched(tmp_path: Path, path: str, place: str) -> None:
+    build.write(tmp_path, {path: "# Details\n"})
+    site = collected(tmp_path, f"[details](../{path})")
+    assert site["extra.md"] == f"[details]({place})"
+    assert site[place] == f"{pages.UNSEARCHED}# Details\n"
+    assert place not in build.navigation(pages.sections(site))
+
+
+def test_the_index_for_maintainers_lists_every_page_on_internals() -> None:
+    """Neither the navigation nor the search leads to these pages."""
+    folder = build.ROOT / "docs" / "internals"
+    index = (folder / "README.md").read_text()
+    assert [page.name for page in folder.glob("*.md") if f"]({page.name})" not in index] == ["README.md"]
+    assert "](internals/README.md)" in (folder.parent / pages.INDEX).read_text()
