@@ -419,10 +419,9 @@ class NodeConfig:
         Range(0, 50),
         "How long a leader waits for its fastest followers to commit a write, before it sends the write to the others too. "
         "Otherwise, those standby followers receive writes in batches, within 50 ms, which saves CPU time and fsyncs. With 0, "
-        "every follower receives each write immediately. An acknowledged write is on a majority of disks in either case. "
-        "Try 10 on a local network if nodes are short of CPU. A failover may then take longer.",
+        "every follower receives each write immediately. An acknowledged write is on a majority of disks in either case.",
         unit="ms",
-        default=0,
+        default=10,
     )
     fsync_mode: str = _setting(
         Choice(FSYNC_MODES),
