@@ -26,6 +26,7 @@ FOR_MAINTAINERS = ("CONTRIBUTING.md", "chaos/", "docs/architecture.md", "docs/de
 EXCEPTIONS = {
     *("CLOCK_BOOTTIME", "Date", "HashKV", "INCR"),  # names in other systems
     "ARGS",  # an argument of make
+    *("HTTPStatus.OK", "NaN"),  # values that clients send
     *("box.py", "deploy/moot.secrets", "shop/profiles.py", "tests/game.py"),  # the user's files
     *("deploy/worker.secrets", "deploy/worker-env.secrets"),  # the operator's files
     "cluster.audit",  # a logger
