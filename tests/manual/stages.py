@@ -318,6 +318,7 @@ BEFORE: Final[dict[str, Stage]] = {
     "moot status\nerror  latency is high": GREEDY.begin,
     "moot status": without(),
     "moot nodes --why n4": without("n4", told="will be rebuilt in"),
+    "moot shards time": without(),
     "moot node maintenance n3": n3_leads,
     "moot dashboard --context prod": lambda reader: typed(
         reader, f"moot context add prod --address {reader.places['127.0.0.1:7400']}"
