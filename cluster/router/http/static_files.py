@@ -59,9 +59,9 @@ def hosted_file(scope: Scope, space: str, key: str, request: Request, headers: M
 def _candidates(path: str, original: str) -> list[str]:
     """The paths to try in order. What was taken for a route may be a file or a directory, which wins over the page."""
     file = f"/{STATIC}{original}"
-    if path != "/" or original == "/" or len(file.encode()) >= REQUEST_PATH_BYTES_MAX:
+    if path != "/" or original == "/" or len(f"{file}.html".encode()) > REQUEST_PATH_BYTES_MAX:
         return [path]
-    return [file, "/"] if file.endswith("/") else [file, f"{file}/", "/"]
+    return [file, "/"] if file.endswith("/") else [file, f"{file}/", f"{file}.html", "/"]
 
 
 def static_answer(file: Reply, method: str, headers: Mapping[str, str]) -> Steps:

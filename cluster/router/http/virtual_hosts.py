@@ -4,6 +4,7 @@
     /SPACE/KEY/PATH        unchanged for the host's own space: the HTTP interface of its documents
     /assets/app.js         the static file `static/assets/app.js`
     /docs/                 the static file `static/docs/index.html`, if it exists
+    /about                 the static file `static/about.html`, if it exists
     /, /room/ABCD          the public page, whose script handles the route
 
 The host name serves as the document key of the page and its files, so a rollout plan selects one version for all of them.
