@@ -45,7 +45,7 @@ SHOWN_MAX: Final = 20
 PAYLOAD_CHARACTERS: Final = 100
 MISSED: Final = "moot_missed"
 """The name of the test property that lists what a chaos test never exercised."""
-OWN_TABLE: Final = b"[tool.moot]"
+OWN_TABLE: Final = b"tool.moot"
 _BEGAN: Final = pytest.StashKey[int]()
 _SEED: Final = pytest.StashKey[int]()
 _FINDER: Final = pytest.StashKey[Any]()
@@ -185,16 +185,11 @@ def pytest_configure(config: pytest.Config) -> None:
     """If the project is a document type, load its modules from the bundle."""
     config.stash[_SEED] = config.getoption("--moot-seed")
     file = config.rootpath / "pyproject.toml"
-    if file.is_file() and OWN_TABLE in file.read_bytes() and _has_document(config.rootpath):
-        finder = import_module("cluster.simulate.importing").BundleFinder(config.rootpath)
-        config.stash[_FINDER] = finder
-        sys.meta_path.insert(0, finder)
-
-
-def _has_document(project: Path) -> bool:
-    """Whether a project with Moot's table is a document type. The table may only pin the edition of code below it."""
-    settings = import_module("cluster.documents.deploy.editions").settings_in(project / "pyproject.toml")
-    return set(settings) != {"edition"} or any((project / name).is_file() for name in ("document.json", "__init__.py"))
+    if file.is_file() and OWN_TABLE in file.read_bytes():  # other projects do not pay for the import
+        importing = import_module("cluster.simulate.importing")
+        if importing.has_importable_document(config.rootpath):
+            finder = config.stash[_FINDER] = importing.BundleFinder(config.rootpath)
+            sys.meta_path.insert(0, finder)
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

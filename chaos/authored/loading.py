@@ -7,12 +7,11 @@ from functools import cache
 from importlib.machinery import SourceFileLoader
 from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 from cluster.chaos.declaration import Chaos, Declaration, read_declaration
-from cluster.simulate.importing import BundleFinder
-
-PROJECT: Final = "pyproject.toml"
+from cluster.documents.deploy.project import PYPROJECT
+from cluster.simulate.importing import BundleFinder, has_importable_document
 
 
 class NoSuchTest(Exception):
@@ -50,9 +49,9 @@ def _imported(file: Path) -> Any:
     """Import a test file as pytest does: relative to its project root, and with the project's document classes."""
     if b"\0" in file.read_bytes():
         raise ValueError("it is in UTF-16 or has null bytes: save it as UTF-8")
-    root = next((folder for folder in file.parents if (folder / PROJECT).is_file()), file.parent)
+    root = next((folder for folder in file.parents if (folder / PYPROJECT).is_file()), file.parent)
     sys.path[:0] = [str(folder) for folder in dict.fromkeys((root, file.parent)) if str(folder) not in sys.path]
-    if (root / PROJECT).is_file() and b"[tool.moot]" in (root / PROJECT).read_bytes():
+    if has_importable_document(root):
         sys.meta_path.insert(0, BundleFinder(root))
     spec = spec_from_file_location(file.stem, file, loader=SourceFileLoader(file.stem, str(file)))  # for any extension
     assert spec is not None

@@ -19,6 +19,8 @@ readable.py         reads everything that one viewer may read
 entropy.py          random bytes with which two seeds yield the same IDs
 kit.py              a JSON protocol for tests in other languages
 importing.py        makes tests import the deployed classes
+project.py          the classes and settings of a project
+unbuilt_pages.py    placeholders for pages that are not built yet
 partition.py        simulated network partitions between documents
 node.py             the real node core with simulated time, storage and randomness
 driver.py           runs a node core's turns in the order of a real node; the simulator in chaos/ uses it too

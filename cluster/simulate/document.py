@@ -24,7 +24,7 @@ import msgspec
 from cluster.documents import sent_values
 from cluster.documents.api.document import Document
 from cluster.documents.declaration.aggregates import Aggregate
-from cluster.documents.deploy.bundle import Bundle, decode, from_path, origins
+from cluster.documents.deploy.bundle import Bundle, decode, origins
 from cluster.documents.deploy.checks.typescript_terms import spelt_for
 from cluster.documents.deploy.edition_choice import choose
 from cluster.documents.deploy.loader import BundleLoader
@@ -69,6 +69,8 @@ from cluster.simulate.connection import Arguments, Connection, Screen
 from cluster.simulate.http import Http
 from cluster.simulate.importing import inside, local_loader, warn
 from cluster.simulate.node import SimulatedNode
+from cluster.simulate.project import DeclaredSettings, declared_settings
+from cluster.simulate.unbuilt_pages import local_bundle
 from cluster.simulate.workers import SimulatedWorkers, WorkerDriver
 from cluster.workers.functions import Function
 
@@ -206,11 +208,17 @@ class Simulation:
                 raise
             armed = self._node.pending(self.space, handlers_lost(before, program))
             check_successor([], program, armed=armed, waiting=[before])
+        declared = declared_settings(root / files.entry.partition(":")[0].partition(".")[0])
+        if self._settings is not None:  # the test's own limits take precedence
+            declared = DeclaredSettings()
         self._node.deploy(self.space, bundle)
+        self._node.configure(self.space, declared.of(self.space))
         self._program = program
         for other in program.declaration.documents:
             if (space := space_of(other)) != SPACE:
-                self._node.offer(space, replace(decode(bundle), entry=f"{inside(other)}:{other.__name__}").encode())
+                self._node.offer(
+                    space, replace(decode(bundle), entry=f"{inside(other)}:{other.__name__}").encode(), declared.of(space)
+                )
         for name, channel in program.declaration.channels.items():
             self.messages[name] = ", ".join(f"{parameter.name}=..." for parameter in channel.parameters)
         self._refusals = refusals_of(self._program, cls.__module__)
@@ -681,14 +689,14 @@ def files_of(cls: type[Document]) -> tuple[Bundle, Path]:
         name = inside(cls)
         root = file.parents[name.count(".") + (file.name == "__init__.py")]
         whole = file if root == file.parent else root / name.partition(".")[0]
-        return from_path(whole, entry=f"{name}:{cls.__name__}"), root
+        return local_bundle(whole, entry=f"{name}:{cls.__name__}"), root
     top = cls.__module__.partition(".")[0]
     if not _imports(file, top):
         if file.name == "__init__.py":  # a single-module package, which may have static files
-            return from_path(file.parent, entry=f"{file.parent.name}:{cls.__name__}"), file.parent.parent
-        return from_path(file, entry=f"{file.stem}:{cls.__name__}"), file.parent
+            return local_bundle(file.parent, entry=f"{file.parent.name}:{cls.__name__}"), file.parent.parent
+        return local_bundle(file, entry=f"{file.stem}:{cls.__name__}"), file.parent
     package = Path(str(sys.modules[top].__file__)).parent
-    return from_path(package, entry=f"{cls.__module__}:{cls.__name__}"), package.parent
+    return local_bundle(package, entry=f"{cls.__module__}:{cls.__name__}"), package.parent
 
 
 def _imports(file: Path, package: str) -> bool:

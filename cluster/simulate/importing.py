@@ -25,22 +25,24 @@ from typing import Any, Final
 
 from cluster.documents.api.document import Document
 from cluster.documents.deploy.bundle import (
+    MANIFEST,
     Bundle,
     classes_as_typed,
     document_and_class,
     document_path,
     from_path,
     origins,
-    split_class,
 )
 from cluster.documents.deploy.edition_choice import Choice, Loaded, choose
 from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.deploy.project import PYPROJECT, read_description, split_class
 from cluster.documents.deploy.vendoring import BASES
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Settings
 from cluster.documents.sandbox.author_types import PREFIX
 from cluster.documents.typescript.building import build
 from cluster.errors import EditionWarning, InvalidBundle, TooLarge
+from cluster.simulate.unbuilt_pages import local_bundle
 
 _LOADED: Final[dict[Path, DocumentProgram]] = {}
 """The programs loaded by path. They are retained so that their classes keep their identity."""
@@ -91,7 +93,7 @@ def each_class(files: Bundle, program_of: Callable[[Bundle], Loaded]) -> list[Ch
 
 
 def _loaded(file: Path, entry: str) -> DocumentProgram:
-    return choose(from_path(file, entry=entry), local_loader(file.parent)).program
+    return choose(local_bundle(file, entry=entry), local_loader(file.parent)).program
 
 
 def local_loader(root: Path, settings: Settings | None = None) -> Callable[[Bundle], DocumentProgram]:
@@ -120,6 +122,13 @@ def inside(cls: type) -> str:
     """The name of a class's module inside its bundle."""
     assert cls.__module__.startswith(PREFIX), "it is a class of a loaded bundle"
     return cls.__module__.partition(".")[2]
+
+
+def has_importable_document(project: Path) -> bool:
+    """Whether a project's tests need a `BundleFinder`. Its description may only configure code below it."""
+    members = read_description(project / PYPROJECT).members
+    is_code = any((project / name).is_file() for name in (MANIFEST, "__init__.py"))
+    return bool(members) and (is_code or not members.keys() <= {"edition", "settings"})
 
 
 class _Alias(Loader):

@@ -1,4 +1,4 @@
-"""A fixture that builds the package's wheel once for all pytest workers."""
+"""Fixtures that build the package's wheel once for all pytest workers, and install it."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import re
 import shutil
 import subprocess
 import sys
+import zipfile
 from pathlib import Path
 
 import pytest
@@ -30,6 +31,15 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
             (context / "dist").rename(shared / "wheel")
     (built,) = (shared / "wheel").iterdir()
     return built
+
+
+@pytest.fixture(scope="module")
+def installed(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A folder with the installed wheel."""
+    folder = tmp_path_factory.mktemp("installed")
+    with zipfile.ZipFile(wheel) as archive:
+        archive.extractall(folder)
+    return folder
 
 
 def copy_as_the_image_does(context: Path) -> None:

@@ -98,15 +98,6 @@ def test_the_wheel_contains_only_the_package_and_its_alias(wheel: Path) -> None:
     assert len(roots) == 3
 
 
-@pytest.fixture(scope="module")
-def installed(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder with the installed wheel."""
-    folder = tmp_path_factory.mktemp("installed")
-    with zipfile.ZipFile(wheel) as archive:
-        archive.extractall(folder)
-    return folder
-
-
 def run(folder: Path, *arguments: str) -> str:
     """What Python prints outside of the checkout, where `folder` comes first of all that is installed."""
     command = [sys.executable, *arguments]

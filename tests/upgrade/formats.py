@@ -149,6 +149,9 @@ _SINCE_5 = {
 _SINCE_6: Mapping[str, str] = {
     "SnapshotMeta.term_ends": "0.6.0: older releases ignore it; without it, a snapshot confirms only entries of its own term",
     "RetiredHistoryPull.committed": "0.6.0: 0.5.0 ignores it, and serves only the rows that its copy has applied",
+    **dict.fromkeys(("Configure.page_spaces", "SpaceSettings.page_spaces"), "0.6.0: left out until log semantics 6 allow it"),
+    **dict.fromkeys(("Deploy.replaces", "DeployParts.replaces"), "0.6.0: left out until log semantics 6 allow it"),
+    "FindPurgedResponse.unused": "0.6.0: older releases ignore it or omit it; the space then counts as used",
     "WholeState.rewinds": "0.6.0: left out until log semantics 6, which older releases refuse",
     "WorkOrder.lost": "0.6.0: an older leader refuses the order, which has nothing else, and the next one releases the asks",
     "Work.lost": "0.6.0: 0 from an older leader, so a worker retries at once; an older gateway ignores it",

@@ -14,12 +14,13 @@ from rich.live import Live
 
 from cluster.cli.cluster_calls import reached, run
 from cluster.cli.local.dashboard import LocalDashboard
-from cluster.cli.local.project_workers import has_workers, is_python_project, project_workers
+from cluster.cli.local.project_workers import has_workers, project_workers
 from cluster.cli.local.supervisor import resume_supervisor, start_supervisor, stop_supervisor, supervised
 from cluster.cli.output import command, if_json, note, out, print_line, say, table, wants_json
 from cluster.cli.status.report import overview
 from cluster.cli.target_options import DEFAULT_FOLDER, Folder
 from cluster.client import Client
+from cluster.documents.deploy.project import is_project
 from cluster.errors import ClusterError
 from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.foundation.config import SHARDS_MAX
@@ -227,8 +228,6 @@ def _described(local: LocalCluster) -> dict[str, Any]:
 
 
 def _print_places(local: LocalCluster, deployed: list[str], page: str) -> None:
-    from cluster.documents.deploy.bundle import source_in_typescript
-
     shown = table("node", "gateway", *(("http",) if local.secure else ()), "pid", "log")
     for node in local.servers:
         http = (node.url or "off",) if local.secure else ()  # in a plain cluster, the gateway port also serves HTTP
@@ -240,7 +239,7 @@ def _print_places(local: LocalCluster, deployed: list[str], page: str) -> None:
         say(f"spaces   {', '.join(deployed)} deployed")
     say(f'apps     connect(context="{_short(local.context_path)}")')
     say(f"look     {page or 'moot dashboard'}")
-    if is_python_project(Path()) or source_in_typescript(Path()):
+    if is_project(Path()):
         say("project  moot deploy", hint="builds and deploys this directory")
     say("try      moot doc create text/notes; moot doc watch text/notes\n         moot kill 1; moot status", "dim")
     url = next((_pages(local, node) for node in local.nodes if node.url and not local.secure), "")

@@ -12,9 +12,8 @@ from pathlib import Path
 from typing import Final
 
 from cluster.cli.project.worker import GRACE_S
-from cluster.documents.typescript.building import is_typescript
+from cluster.documents.deploy.project import is_project
 from cluster.foundation.import_alias import PACKAGE
-from cluster.foundation.text_files import toml_of
 from cluster.tools.local.local_cluster import LocalCluster, environment_of_children
 from cluster.tools.projects.node_workers import typescript_workers
 from cluster.workers.loading import worker_files
@@ -27,16 +26,7 @@ def has_workers(folder: Path) -> bool:
 
     Other directories are not searched, as they may be large.
     """
-    is_project = is_python_project(folder) or is_typescript(folder)
-    return is_project and bool(typescript_workers(folder) or worker_files(folder))
-
-
-def is_python_project(folder: Path) -> bool:
-    """Whether a directory has a pyproject.toml with a `tool.moot` table."""
-    try:
-        return "moot" in toml_of((folder / "pyproject.toml").read_bytes()).get("tool", {})
-    except (OSError, ValueError):
-        return False
+    return is_project(folder) and bool(typescript_workers(folder) or worker_files(folder))
 
 
 @contextlib.asynccontextmanager

@@ -3,6 +3,7 @@
 new.py               `moot new`
 dev.py               `moot dev`
 deploy.py            `moot deploy`
+deploy_scope.py      checks which spaces a deployment must include, and which it must not
 dev_supervisor.py    restarts the server of `moot dev` when it gets stuck
 testkit.py           `moot testkit`
 worker.py            `moot worker`

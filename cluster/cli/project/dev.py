@@ -15,8 +15,7 @@ from rich.text import Text
 
 from cluster.cli.output import cannot_listen, command, err, if_json, out, print_line, say, wants_json
 from cluster.cli.project.dev_supervisor import Supervisor, supervise
-from cluster.documents.deploy.bundle import split_class
-from cluster.documents.deploy.project_spaces import space_paths
+from cluster.documents.deploy.project import space_paths, split_class
 from cluster.documents.typescript.building import build
 from cluster.errors import InvalidBundle
 from cluster.foundation.command_errors import Exit, WrongUsage

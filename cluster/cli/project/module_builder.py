@@ -16,9 +16,9 @@ from types import TracebackType
 from typing import Final, NamedTuple
 
 from cluster.cli.project.wasm import module_of
-from cluster.documents.deploy.bundle import MANIFEST, document_path, source_in_typescript
+from cluster.documents.deploy.bundle import MANIFEST, document_path
+from cluster.documents.deploy.project import source_in_typescript, space_paths
 from cluster.documents.deploy.project_files import saved_files
-from cluster.documents.deploy.project_spaces import space_paths
 from cluster.documents.typescript.building import build_command as typescript_command
 from cluster.documents.typescript.building import is_typescript
 from cluster.errors import ClusterError

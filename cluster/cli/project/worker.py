@@ -22,8 +22,8 @@ from cluster.cli.standard_streams import outlive_hangups
 from cluster.client import Client
 from cluster.client.credentials import Credentials, claims_of
 from cluster.client.worker_runner import WorkerPool
-from cluster.documents.deploy.project_spaces import space_paths
-from cluster.documents.typescript.building import is_typescript
+from cluster.documents.deploy.project import is_project, space_paths
+from cluster.documents.typescript.building import build
 from cluster.errors import ClusterError, InvalidName, UnknownSpace
 from cluster.foundation import queued_output
 from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
@@ -185,8 +185,13 @@ def _loaded(order: _WorkerConfig) -> tuple[Project, tuple[str, ...]]:
         told = str(error) if type(error) is ValueError else traceback_of(error)
         raise WrongUsage(told, state="no function runs") from None
     spaces = order.spaces or project.spaces
-    if not spaces and (typescript or is_typescript(order.path)):
-        spaces = _declared_spaces(typescript.parent if typescript else order.path)
+    root = typescript.parent if typescript else order.path
+    if not order.spaces and (is_project(root) or (typescript and not spaces)):
+        try:
+            spaces = tuple(dict.fromkeys((*spaces, *_declared_spaces(root))))
+        except (ClusterError, OSError) as error:
+            if not spaces:  # a worker's image may lack what it takes to build the other documents
+                raise WrongUsage(f"cannot determine the space to serve: {error}", next_step="name it: --space shop") from None
     if not project.functions and not typescript:
         raise WrongUsage(f"{order.path} has no functions with @worker", next_step="from moot.workers import worker")
     if not spaces:
@@ -197,16 +202,13 @@ def _loaded(order: _WorkerConfig) -> tuple[Project, tuple[str, ...]]:
 
 
 def _declared_spaces(project: Path) -> tuple[str, ...]:
-    """Return the spaces to which `moot deploy` deploys a project. Raises WrongUsage."""
-    from cluster.cli.space.deploy import read_bundle
+    """Return the spaces to which `moot deploy` deploys a project. Raises ClusterError or OSError."""
     from cluster.cli.space.deploy_edition import load as load_document
-    from cluster.simulate.importing import each_class
+    from cluster.simulate import project as described
 
-    try:
-        classes = [each for path in space_paths(project) for each in each_class(read_bundle(path), load_document)]
-    except (ClusterError, CommandFailed) as error:
-        raise WrongUsage(f"cannot determine the space to serve: {error}", next_step="name it: --space shop") from None
-    return tuple(each.program.declaration.cls._moot_space for each in classes)
+    for path in space_paths(project):
+        build(path)
+    return tuple(each.space for each in described.Project.read(project).classes(load_document))
 
 
 def _tell_typescript(spaces: tuple[str, ...], functions: Mapping[str, str]) -> None:

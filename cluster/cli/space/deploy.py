@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -36,11 +37,11 @@ LOST_MAX: Final = 20
 """How many attempts may have an unknown outcome. A proxy that limits the size of requests fails every one."""
 
 
-def read_bundle(path: Path) -> Bundle:
+def read_bundle(path: Path, bundle_of: Callable[[Path], Bundle] = from_path) -> Bundle:
     """Bundle a file or directory, building TypeScript first. Raises CommandFailed if it is unreadable, or InvalidBundle."""
     try:
         build(path)
-        return from_path(path)
+        return bundle_of(path)
     except OSError as error:
         raise WrongUsage(f"cannot read {path}: {error.strerror}", state="nothing was deployed") from None
 

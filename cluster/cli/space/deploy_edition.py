@@ -73,7 +73,7 @@ def deployed_bundle(cluster: Cluster, space: str) -> bytes:
 
 def agree(cluster: Cluster, space: str, files: Bundle, dry_run: Callable[[bytes], Any]) -> NegotiatedCode:
     """Choose the edition of code for a space, and have the cluster check the deployment. Raises ClusterError."""
-    deployed = None if files.is_pinned else _code_of(cluster, space)
+    deployed = None if files.is_pinned else authors_code(cluster, space)
     newest, choice = FORMAT, _local_choice(files, deployed, FORMAT)
     while True:
         bundle = choice.bundle if choice else candidates(files, deployed, newest)[0]
@@ -104,11 +104,13 @@ def _too_new(bundle: Bundle, cause: InvalidBundle) -> InvalidBundle:
     )
 
 
-def _code_of(cluster: Cluster, space: str) -> Bundle | None:
+def authors_code(cluster: Cluster, space: str) -> Bundle | None:
+    """Return the code of a space, or None if it has none or only an example."""
     try:
-        return decode(deployed_bundle(cluster, space))
+        code = decode(deployed_bundle(cluster, space))
     except UnknownSpace:
         return None
+    return None if code.is_example else code
 
 
 def _local_choice(files: Bundle, deployed: Bundle | None, newest: int) -> Choice[DocumentProgram] | None:

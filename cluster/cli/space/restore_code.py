@@ -30,6 +30,7 @@ def restore_code(cluster: Cluster, file: CodePath) -> None:
     bundles = [read_bundle(file)]
     with suppress(InvalidBundle):  # this release may reject code that an earlier one accepted
         bundles += [each.bundle for each in each_class(bundles[0], load)]
+    bundles.append(bundles[0].as_example())
     candidates = (
         replace(bundle.pinned(pin), format=format).encode()
         for bundle in bundles

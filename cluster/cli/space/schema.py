@@ -67,8 +67,11 @@ def schema(
 def _read(source: str, space: str, cluster: Cluster) -> tuple[dict[str, Any], str]:
     """Return the schema and the space name."""
     if not {".", "/", ":"}.isdisjoint(source):
+        from cluster.simulate.unbuilt_pages import local_bundle
+
         path = Path(source)
-        return choose(read_bundle(path), load).program.schema(), checked_space(space) if space else path.absolute().stem
+        program = choose(read_bundle(path, local_bundle), load).program
+        return program.schema(), checked_space(space) if space else path.absolute().stem
 
     found: dict[str, Any] = json.loads(cluster.ask("GetSpace", space=checked_space(source)).schema)
     return found, source

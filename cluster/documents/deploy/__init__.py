@@ -13,8 +13,8 @@ entry.py                    finds the document class, which `cluster.documents.d
 
 Helpers of these stages:
 
+project.py                  reads the description of a project
 project_files.py            selects an author's files, and the static files of each edition
-project_spaces.py           finds the code of all spaces of a project
 vendoring.py                copies pure-Python dependencies into a bundle
 allowed_modules.py          the allowlist of standard library modules and names
 outline.py                  reduces a module with findings to its declarations, so that they can be checked too

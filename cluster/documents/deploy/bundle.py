@@ -21,6 +21,7 @@ import msgspec
 
 from cluster.documents.deploy import vendoring
 from cluster.documents.deploy.editions import EDITIONS, UNPINNED, pin_in_source, pin_of_project
+from cluster.documents.deploy.project import PACKAGE_JSON, PYPROJECT, read_description, source_in_typescript, split_class
 from cluster.documents.deploy.project_files import Listing, in_every_edition, is_authors, is_servable, with_site
 from cluster.documents.deploy.vendoring import module_name
 from cluster.documents.http.static_files import STATIC, is_static
@@ -32,7 +33,7 @@ from cluster.documents.wasm.packing import MODULE_BYTES_MAX, packed
 from cluster.documents.wasm.source_map import BUILD, MAP
 from cluster.errors import InvalidBundle, TooLarge
 from cluster.foundation.decoding import UNDECODABLE
-from cluster.foundation.text_files import MARKS, InvalidToml, json_of, toml_of, utf8_of
+from cluster.foundation.text_files import MARKS, json_of, utf8_of
 
 FORMAT: Final = SEMANTICS
 """The newest bundle format. All formats have the same layout; the number and the pin select the edition of the code."""
@@ -45,7 +46,8 @@ BUNDLE_BYTES_MAX: Final = 8 * 1024 * 1024
 CODE_HASH_BYTES: Final = 32
 MANIFEST: Final = "document.json"
 """The file that marks a directory as a WebAssembly document."""
-PACKAGE_JSON: Final = "package.json"
+EXAMPLE_FILE: Final = "moot-example"
+"""The file that marks an example of `moot up`, which other code replaces as long as its space is unused."""
 PIN_FILE: Final = "moot-edition"
 """The file that marks a bundle whose author has pinned its edition. It makes a changed pin changed code for every release."""
 
@@ -100,6 +102,15 @@ class Bundle:
         sources = [(path, source) for name, path, source in self.modules() if name == entry]
         own = next(filter(None, (pin_in_source(source, path) for path, source in sources)), None)
         return self.pinned(own or otherwise())
+
+    def as_example(self) -> Bundle:
+        """Return this bundle with the mark of an example."""
+        return replace(self, files=tuple(sorted({*self.files, (EXAMPLE_FILE, b"")})))
+
+    @property
+    def is_example(self) -> bool:
+        """Whether the bundle has the mark of an example."""
+        return any(path == EXAMPLE_FILE for path, _ in self.files)
 
     @property
     def is_pinned(self) -> bool:
@@ -233,12 +244,6 @@ def _completed(files: dict[str, bytes]) -> tuple[tuple[str, bytes], ...]:
     return tuple(sorted((files | vendoring.bases(names) | rules).items()))
 
 
-def split_class(path: Path) -> tuple[Path, str]:
-    """Split `game.py:Lobby` into `game.py` and `:Lobby`. The second part is empty if the path names no class."""
-    before, colon, name = str(path).rpartition(":")
-    return (Path(before), colon + name) if colon and name.isidentifier() and not path.exists() else (path, "")
-
-
 @contextmanager
 def classes_as_typed(path: Path) -> Iterator[None]:
     """Rewrite class references in findings to use the path that the user typed, such as `tests/game.py:Lobby`.
@@ -350,14 +355,6 @@ def document_and_class(path: Path) -> tuple[Path, str]:
     return found, cls or named
 
 
-def source_in_typescript(folder: Path) -> Path | None:
-    """Return the document that a project's package.json names, or None."""
-    try:
-        return folder / str(json_of((folder / PACKAGE_JSON).read_bytes())["moot"]["document"])
-    except (OSError, ValueError, RecursionError, LookupError, TypeError):
-        return None
-
-
 def _named_document(folder: Path) -> Path:
     """Return a project's document: the one that pyproject.toml names, optionally with a class, or else its manifest.
 
@@ -367,20 +364,15 @@ def _named_document(folder: Path) -> Path:
         if not (folder / BUILD / MANIFEST).is_file():
             raise InvalidBundle(f"{folder} has not been built: run moot wasm build {folder}")
         return folder / BUILD / MANIFEST
-    named: object = None
-    file = folder / "pyproject.toml"
-    if file.is_file():
-        try:
-            named = toml_of(file.read_bytes()).get("tool", {}).get("moot", {}).get("document")
-        except (InvalidToml, UnicodeDecodeError, AttributeError) as error:
-            raise InvalidBundle(f"{file} cannot be read: {error}") from None
+    file, members = read_description(folder / PYPROJECT)
+    named = members.get("document")
     if named is None and (folder / MANIFEST).is_file():
         return folder / MANIFEST
     if not folder.exists():
         raise InvalidBundle(f"{folder} does not exist")
     if named is None:
         check_file_names(folder)
-        _check_json(folder / PACKAGE_JSON)
+        read_description(folder / PACKAGE_JSON)  # reports a syntax error
         raise InvalidBundle(
             f"{folder} is neither a Python file nor a package with an __init__.py, and has no pyproject.toml that names one: "
             '[tool.moot] document = "FILE.py"'
@@ -397,21 +389,8 @@ def check_file_names(folder: Path) -> None:
     """Raise InvalidBundle if a project file is overlooked because of its letter case, as it would be by pip and npm."""
     for file in folder.glob("*.*"):
         name = file.name.lower()
-        if (
-            name in (MANIFEST, PACKAGE_JSON, "pyproject.toml", "__init__.py")
-            and name != file.name
-            and not (folder / name).exists()
-        ):
+        if name in (MANIFEST, PACKAGE_JSON, PYPROJECT, "__init__.py") and name != file.name and not (folder / name).exists():
             raise InvalidBundle(f"{file} must have a lower-case name: rename it to {name}")
-
-
-def _check_json(file: Path) -> None:
-    """Raise InvalidBundle if the file exists and is not valid JSON."""
-    try:
-        with suppress(FileNotFoundError):
-            json_of(file.read_bytes())
-    except (ValueError, RecursionError) as error:
-        raise InvalidBundle(f"{file} cannot be read: {error}") from None
 
 
 def origins(data: bytes, root: Path) -> dict[str, str]:

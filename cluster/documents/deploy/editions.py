@@ -12,13 +12,13 @@ The pin nearest to the document's code applies.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
+from cluster.documents.deploy.project import nearest_with
 from cluster.documents.meter import SEMANTICS
 from cluster.errors import InvalidBundle
-from cluster.foundation.text_files import json_of, toml_of
+from cluster.foundation.text_files import toml_of
 
 EDITIONS: Final = {1: "0.1", 2: "0.2", 3: "0.3", 4: "0.4", 5: "0.5", 6: "0.6"}
 """The name of each runtime version."""
@@ -27,7 +27,6 @@ UNPINNED: Final = 5
 """The last edition that code gets without a pin. It never changes, so that such code behaves the same in every release."""
 
 _COMMENT: Final = re.compile(rb"(?:^|\r)#[ \t]*moot:[ \t]*edition\b([^\r\n]*)", re.MULTILINE)
-_INSTALLED: Final = frozenset({"site-packages", "dist-packages", "node_modules"})
 
 
 def format_named(edition: object, where: object) -> int:
@@ -53,11 +52,8 @@ def pin_in_source(source: bytes, where: object) -> int | None:
 
 def pin_of_project(code: Path) -> int | None:
     """Return the format that the nearest project around a file or package pins. Raises InvalidBundle."""
-    for directory in _enclosing(code):
-        for file in (directory / "pyproject.toml", directory / "package.json"):
-            if (edition := settings_in(file).get("edition")) is not None:
-                return format_named(edition, file)
-    return None
+    found = nearest_with("edition", code)
+    return None if found is None else format_named(found.members["edition"], found.file)
 
 
 def how_to_pin(format: int, *, is_typescript: bool) -> str:
@@ -66,33 +62,3 @@ def how_to_pin(format: int, *, is_typescript: bool) -> str:
     if is_typescript:
         return f'add `"edition": "{name}"` under "moot" in package.json'
     return f'add `edition = "{name}"` under [tool.moot] in pyproject.toml, or `# moot: edition = "{name}"` to a single file'
-
-
-def _enclosing(code: Path) -> Iterator[Path]:
-    """Yield the directories around the code, innermost first.
-
-    A pin does not reach into installed packages, or into a repository below its own.
-    """
-    code = code.resolve()
-    for directory in (code, *code.parents) if code.is_dir() else code.parents:
-        if directory.name in _INSTALLED:
-            return
-        yield directory
-        if (directory / ".git").exists():
-            return
-
-
-def settings_in(file: Path) -> dict[str, Any]:
-    """Return Moot's settings in a project file that mentions an edition. Raises InvalidBundle if it cannot be parsed."""
-    try:
-        content = file.read_bytes()
-    except OSError:
-        return {}
-    if b"edition" not in content.replace(b"\0", b""):  # in UTF-8 or UTF-16; an unrelated broken file must not stop the search
-        return {}
-    try:
-        members = json_of(content) if file.suffix == ".json" else toml_of(content).get("tool")
-    except (ValueError, RecursionError) as error:
-        raise InvalidBundle(f"{file} cannot be read: {error}") from None
-    settings = members.get("moot") if isinstance(members, dict) else None
-    return settings if isinstance(settings, dict) else {}

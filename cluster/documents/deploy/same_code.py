@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from cluster.documents.deploy.bundle import Bundle, decode
+from cluster.documents.deploy.bundle import EXAMPLE_FILE, Bundle, decode
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.deploy.wasm_loading import module_of
 from cluster.documents.execution.program import DocumentProgram
@@ -33,7 +33,7 @@ def as_deployed(bundle: bytes, deployed: bytes | None, load: Callable[[bytes], D
 
 def _contents(bundle: Bundle) -> dict[str, bytes]:
     """Return the files with the WebAssembly module decompressed, because releases may compress it differently."""
-    files = dict(bundle.files)
+    files = {path: content for path, content in bundle.files if path != EXAMPLE_FILE}
     if bundle.manifest:
         path, module = module_of(bundle)
         files |= {path: module} if path else {}

@@ -22,9 +22,9 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
+from cluster.documents.deploy.project import PYPROJECT, read_description
 from cluster.documents.source import parsed, walk
 from cluster.errors import InvalidBundle
-from cluster.foundation.text_files import InvalidToml, toml_of
 
 PINS: Final = "vendored.json"
 BASES: Final = {
@@ -39,12 +39,9 @@ _COMPILED: Final = (".so", ".pyd", ".dll", ".dylib")
 
 def requirements(package: Path) -> list[str]:
     """Return `[tool.moot] vendor` from the pyproject.toml inside or next to the package. Raises InvalidBundle."""
-    for file in (package / "pyproject.toml", package.parent / "pyproject.toml"):
+    for file in (package / PYPROJECT, package.parent / PYPROJECT):
         if file.is_file():
-            try:
-                named = toml_of(file.read_bytes()).get("tool", {}).get("moot", {}).get("vendor", [])
-            except (InvalidToml, UnicodeDecodeError, AttributeError) as error:
-                raise InvalidBundle(f"{file} cannot be read: {error}") from None
+            named = read_description(file).members.get("vendor", [])
             if not isinstance(named, list) or not all(isinstance(one, str) for one in named):
                 raise InvalidBundle(f"{file}: [tool.moot] vendor must be a list of names like 'shapes' or 'shapes==1.2'")
             return named

@@ -7,8 +7,8 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
-from cluster.documents.deploy.bundle import source_in_typescript
 from cluster.documents.deploy.editions import EDITIONS, pin_of_project
+from cluster.documents.deploy.project import source_in_typescript
 from cluster.errors import InvalidBundle
 
 SCRIPT: Final = Path("node_modules", "moot-client", "document", "build.js")

@@ -107,7 +107,7 @@ class FindHeldResponse(Struct, frozen=True):
 
 
 class FindPurgedRequest(Struct, frozen=True):
-    """A query that asks whether a shard has purged all documents of a deleted space.
+    """A query that asks whether a shard has any documents of a space, which may be deleted.
 
     end: the end of the shard's hash range in the caller's shard map.
     """
@@ -118,9 +118,13 @@ class FindPurgedRequest(Struct, frozen=True):
 
 
 class FindPurgedResponse(Struct, frozen=True):
-    """Whether the shard's leader knows of the deletion and stores no document of the space."""
+    """Whether the shard's leader knows of the deletion and stores no document of the space.
+
+    unused: whether the space still exists, and the shard has none of its documents.
+    """
 
     purged: bool = False
+    unused: bool = False
 
 
 class FindMiddleRequest(Struct, frozen=True):

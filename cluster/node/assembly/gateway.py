@@ -120,6 +120,7 @@ class _SessionSource:
             space_at=self._core.metadata.space_at,
             code_keeps=self._reserved.code_keeps,
             page_policies=self._core.metadata.settings.page_policies,
+            open_to_pages=self._core.metadata.settings.open_to_pages,
         )
 
     def _leader_gateway(self, space: str, key: str) -> str:

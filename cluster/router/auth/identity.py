@@ -68,7 +68,9 @@ class Caller(NamedTuple):
         common = self.spaces & spaces if self.spaces else spaces
         if not common:
             self.check(min(spaces))
-        return self._replace(spaces=common, proof=f"the permission of {site}")
+        return self._replace(
+            spaces=common, proof=f"the permission of {site} (see the space settings http_origins and page_spaces)"
+        )
 
 
 def is_loopback_host(host: str) -> bool:

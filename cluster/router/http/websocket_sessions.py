@@ -203,10 +203,11 @@ class WebSocketSessions:
             raise PermissionDenied("this origin has the wrong scheme or port: add it to the space's setting http_origins")
 
     def spaces_open_to(self, site: str) -> frozenset[str]:
-        """The spaces that allow this origin or have its host name. Raises PermissionDenied if there are none."""
-        spaces = self.dependencies().sites.get(site, frozenset())
+        """The spaces that have this origin's host name, or allow it or its space. Raises PermissionDenied if there are none."""
+        known = self.dependencies()
+        spaces = known.sites.get(site, frozenset())
         if hosted := self._site.space_of(site.encode("latin-1")):
-            spaces |= {hosted}
+            spaces |= {hosted, *known.open_to_pages.get(hosted, ())}
         if not spaces:
             raise PermissionDenied("this origin is not allowed to connect: add it to the setting http_origins")
         return spaces

@@ -71,6 +71,7 @@ class Dependencies:
     space_at: returns the space to which a host name is assigned, or "".
     code_keeps: returns whether the code for a space and key has its own handlers at a reserved name. Raises CodeMissing.
     page_policies: the additions to the Content Security Policy, by space.
+    open_to_pages: the other spaces that the pages at each space's host names may use.
     """
 
     cluster_id: str = ""
@@ -83,6 +84,7 @@ class Dependencies:
     space_at: Callable[[str], str] = lambda host: ""
     code_keeps: Callable[[str, str, str], bool] = lambda space, key, name: False
     page_policies: Mapping[str, str] = field(default_factory=dict)
+    open_to_pages: Mapping[str, set[str]] = field(default_factory=dict)
 
 
 EVENT_OVERHEAD_BYTES: Final = 64

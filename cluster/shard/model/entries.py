@@ -61,6 +61,8 @@ class Rules(NamedTuple):
     rewinds: leaders log restores that start a new epoch (`WholeState.rewinds`).
     limits_steps: the messages to one document, from clients or documents, may use `ENTRY_STEPS_MAX` steps in one entry.
     follows_recoveries: the shard map accepts the voters of a later recovery, whatever their log index.
+    replaces_examples: a deployment may start a new timeline (`Deploy.replaces`).
+    admits_pages: a space may have the setting `page_spaces`.
     """
 
     keeps_keys: bool = True
@@ -89,9 +91,11 @@ class Rules(NamedTuple):
     rewinds: bool = True
     limits_steps: bool = True
     follows_recoveries: bool = True
+    replaces_examples: bool = True
+    admits_pages: bool = True
 
 
-_RULES_5 = Rules(rewinds=False, limits_steps=False, follows_recoveries=False)
+_RULES_5 = Rules(rewinds=False, limits_steps=False, follows_recoveries=False, replaces_examples=False, admits_pages=False)
 _RULES_4 = _RULES_5._replace(
     cuts_batches=False,
     awaits_debts=False,

@@ -5,6 +5,7 @@ file_bytes_max, files_bytes_max               the shard's leader checks them bef
 history_days                                  each node uses it when it deletes old history
 http_origins                                  each gateway checks it for cross-origin requests
 page_policy                                   each gateway adds it to the Content Security Policy of pages
+page_spaces                                   each gateway checks it for the sessions of pages at host names
 """
 
 from __future__ import annotations
@@ -21,12 +22,14 @@ from msgspec.structs import astuple
 from cluster.documents.http.content_policy import checked_extension
 from cluster.documents.runtime import Limits, Settings
 from cluster.documents.state.values.blob import FILE_BYTES_MAX
-from cluster.errors import InvalidSetting
+from cluster.errors import InvalidName, InvalidSetting
 from cluster.foundation.access import AccessChange
 from cluster.foundation.config import Range, is_origin, number_of
+from cluster.ids import check_space
 from cluster.shard.archive.names import DAY_MS
 
 PAGE_POLICY: Final = "page_policy"
+PAGE_SPACES: Final = "page_spaces"
 ORIGINS_MAX: Final = 32
 STEPS_MIN: Final = 1_000
 STEPS_MAX: Final = 2_000_000
@@ -59,6 +62,7 @@ class SpaceSettings(Struct, frozen=True, array_like=True):
     file_bytes_max: int | None = None
     files_bytes_max: int | None = None
     page_policy: str | None = None
+    page_spaces: tuple[str, ...] | None = None
 
     def encodable(self) -> tuple[Any, ...]:
         """Return the fields as every release encodes them: trailing defaults from `asks_bytes_max` onward are omitted."""
@@ -84,6 +88,7 @@ class SettingsIndex:
     limits: the limits of each space that overrides the defaults.
     sites: the spaces that each cross-origin site may use.
     page_policies: the `page_policy` of each space that has one.
+    open_to_pages: the other spaces that the pages at each space's host names may use.
     history_ms: the minimum history retention for spaces that do not set their own.
     """
 
@@ -92,6 +97,7 @@ class SettingsIndex:
         self.limits: dict[str, Limits] = {}
         self.sites: dict[str, frozenset[str]] = {}
         self.page_policies: dict[str, str] = {}
+        self.open_to_pages: dict[str, set[str]] = {}
         self.history_ms = history_ms
         self._kept_ms: dict[str, float] = {}
         self._some_cut = False
@@ -107,8 +113,10 @@ class SettingsIndex:
         }
         self._some_cut = any(kept_ms < math.inf for kept_ms in self._kept_ms.values())
         self.page_policies = {each.space: each.page_policy for each in settings if each.page_policy}
-        self.sites = {}
+        self.sites, self.open_to_pages = {}, {}
         for each in settings:
+            for space in each.page_spaces or ():
+                self.open_to_pages.setdefault(space, set()).add(each.space)
             for site in each.http_origins or ():
                 self.sites[site] = self.sites.get(site, frozenset()) | {each.space}
 
@@ -174,6 +182,9 @@ SETTINGS: Final[Mapping[str, SettingDefinition]] = {
         f"at most {ORIGINS_MAX} of http[s]://host[:port]", _AS_CONFIGURED, "further web sites whose pages may use the documents"
     ),
     PAGE_POLICY: SettingDefinition("DIRECTIVE SOURCE ...; ...", "none", "additions to the Content Security Policy of pages"),
+    PAGE_SPACES: SettingDefinition(
+        f"at most {ORIGINS_MAX} space names", "none", "spaces whose pages may use the documents from their host names"
+    ),
 }
 
 
@@ -216,13 +227,22 @@ def parse(name: str, encoded: str) -> int | str | tuple[str, ...] | None:
             return int(number)
         raise _refused(name, described, value)
     listed = [part.strip() for part in value.split(",") if part.strip()] if isinstance(value, str) else value
-    if not isinstance(listed, list) or len(listed) > ORIGINS_MAX or not all(map(_is_origin, listed)):
+    is_valid = _is_space if name == PAGE_SPACES else _is_origin
+    if not isinstance(listed, list) or len(listed) > ORIGINS_MAX or not all(map(is_valid, listed)):
         raise _refused(name, described, value)
-    return tuple(dict.fromkeys(origin.lower() for origin in listed))
+    return tuple(dict.fromkeys(each.lower() for each in listed))
 
 
 def _is_origin(value: Any) -> bool:
     return isinstance(value, str) and is_origin(value)
+
+
+def _is_space(value: Any) -> bool:
+    try:
+        check_space(value if isinstance(value, str) else "")
+    except InvalidName:
+        return False
+    return True
 
 
 def _refused(name: str, described: SettingDefinition, value: object) -> InvalidSetting:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Annotated, Final
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from cluster.shard.system.spaces import ANY, Number, PlanRequest
 
@@ -47,3 +47,4 @@ class DeployParts(Struct, forbid_unknown_fields=True, frozen=True):
     format: int = PARTS_FORMAT_MIN
     version: Number = 0
     expected: Number = ANY
+    replaces: bool | UnsetType = UNSET

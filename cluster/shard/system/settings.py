@@ -33,6 +33,8 @@ class Configure(Struct, forbid_unknown_fields=True, frozen=True):
     reason: Annotated[str, Meta(max_length=1_000)] = ""
     page_policy: Annotated[str, Meta(max_length=4_096)] | UnsetType | None = UNSET
     """Sent only with log version 5."""
+    page_spaces: Annotated[tuple[Annotated[str, Meta(max_length=300)], ...], Meta(max_length=1000)] | UnsetType | None = UNSET
+    """Sent only with log version 6."""
 
 
 def needs_newer_nodes(request: Configure) -> bool:

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Annotated
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec.structs import replace
 
 from cluster.documents.deploy.checks.typescript_terms import spelt_for
 from cluster.errors import InvalidBundle, InvalidRequest
@@ -45,6 +46,7 @@ class Deploy(Struct, forbid_unknown_fields=True, frozen=True):
     bundle: the bundle, in base64.
     version: the version that the code declares. The leader fills it in.
     expected: the space's deployment count at the time when the new code was checked for compatibility with the old.
+    replaces: whether the code starts a new timeline, in place of an unused example. Sent only with log version 6.
     """
 
     space: str
@@ -52,6 +54,7 @@ class Deploy(Struct, forbid_unknown_fields=True, frozen=True):
     plan: PlanRequest = PlanRequest()
     version: Number = 0
     expected: Number = ANY
+    replaces: bool | UnsetType = UNSET
 
 
 class Rollback(Struct, forbid_unknown_fields=True, frozen=True):
@@ -82,6 +85,8 @@ def deploy(
     _check_expected(request.expected, before)
     if before is None:
         return space_of(request.space, deployment)
+    if request.replaces is True:
+        return replace(before.deployed(deployment), timeline=(deployment,))
     newest = before.walked[-1]
     if newest.code_hash == code_hash and not newest.withdrawn:
         return before if newest.plan == deployment.plan else before.deployed(deployment)

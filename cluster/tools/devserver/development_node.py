@@ -15,7 +15,6 @@ from typing import Any, Final
 import msgspec
 
 from cluster.documents.api.document import Document
-from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.version_check import OR_DROP, check_successor, fields_dropped, values_lost
 from cluster.documents.runtime import OpenAsk
 from cluster.errors import (
@@ -33,12 +32,15 @@ from cluster.ids import DocumentId, Position, Principal, check_key
 from cluster.node.core.clients.reserved_paths import ReservedPaths
 from cluster.replay.timeline import shown, steps
 from cluster.router.auth.identity import whole_name
+from cluster.router.http.responses.page_policy import policy_of
 from cluster.router.sessions.codec import BlobReply, LargeBlobReply, shown_blob
+from cluster.shard.model.settings import SETTINGS
 from cluster.shard.storage.files import part_count
 from cluster.simulate.connection import Arguments, Connection
 from cluster.simulate.document import space_of
 from cluster.simulate.node import SimulatedNode, to_stdout
-from cluster.tools.devserver.saved_code import SavedProgram, SavingLoader, as_save, deployments, read_files
+from cluster.simulate.project import Project
+from cluster.tools.devserver.saved_code import SavedProgram, SavingLoader, as_save
 from cluster.tools.devserver.viewer import Viewer, error_body, shown_asks
 
 SPACE: Final = "dev"
@@ -106,7 +108,7 @@ class DevelopmentNode:
         self.needs_fresh_start = False
         self._clock_ms = clock_ms
         self._random = random.Random(seed)
-        self._files: dict[Path, Bundle] | None = None
+        self._files: Project | None = None
         self._spaces: list[str] = []
         """The spaces of the document classes, in source order."""
         self._programs: dict[str, SavedProgram] = {}
@@ -126,7 +128,7 @@ class DevelopmentNode:
     def look_at_files(self) -> bool:
         """Deploy the author's files if they have changed. Returns whether the code or the findings changed."""
         try:
-            files = read_files(self.path)
+            files = Project.read(self.path)
         except (ClusterError, OSError) as error:
             return self.refuse(error.message if isinstance(error, ClusterError) else f"{self.path}: {error.strerror}")
         if files == self._files:
@@ -134,12 +136,12 @@ class DevelopmentNode:
         self._files = files
         return self._deploy(files)
 
-    def _deploy(self, files: dict[Path, Bundle]) -> bool:
+    def _deploy(self, files: Project) -> bool:
         """Deploy one save. If the documents cannot be upgraded to it, they and the UI keep the previous code."""
         number = self.saves + 1
         self.needs_fresh_start = False
         try:
-            choices = deployments(self._loader, files, number)
+            choices = [each.choice for each in files.classes(lambda one: self._loader.load(as_save(one, number)))]
             made = [(as_save(each.bundle, number), each.program) for each in choices]
             spaces = spaces_of([program.declaration.cls for _, program in made], self._spaces)
             self.needs_fresh_start = True
@@ -150,6 +152,7 @@ class DevelopmentNode:
                 if space in self._programs:
                     self._tell_dropped(space, self._programs[space], program)
                 self._node.deploy(space, bundle)
+                self._node.configure(space, dict.fromkeys(SETTINGS) | files.settings.of(space_of(program.declaration.cls)))
         except ClusterError as error:
             return self.refuse(error.message, files)
         self.saves = number
@@ -169,7 +172,7 @@ class DevelopmentNode:
             if refusal is not None:
                 self._on_print(f"{refusal.message.replace(OR_DROP, '')}\n")
 
-    def refuse(self, findings: str, files: dict[Path, Bundle] | None = None) -> bool:
+    def refuse(self, findings: str, files: Project | None = None) -> bool:
         """Keep the previous code. Rejected `files` are remembered so they are not retried. Returns whether the findings
         changed.
         """
@@ -212,6 +215,11 @@ class DevelopmentNode:
     def code_keeps(self, space: str, key: str, name: str) -> bool:
         """See `ReservedPaths.code_keeps`."""
         return self._reserved.code_keeps(self.space(space), key, name)
+
+    def page_policy(self, path: str) -> bytes:
+        """Return the Content Security Policy of the page at a URL path."""
+        space = self.space(path.lstrip("/").partition("/")[0])
+        return policy_of(f"/{space}/", self._node.core.metadata.settings.page_policies, ())
 
     def pages(self) -> list[str]:
         """Return the URL path of the document `main` for each class that serves its own page."""

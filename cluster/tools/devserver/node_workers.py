@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.documents.deploy.bundle import split_class
+from cluster.documents.deploy.project import split_class
 from cluster.documents.deploy.project_files import saved_files
 from cluster.foundation.command_errors import CommandFailed
 from cluster.tools.devserver.development_node import DevelopmentNode

@@ -11,25 +11,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
-from pathlib import Path
 from types import MappingProxyType
 from typing import Any, Final
 
-from cluster.documents.deploy.bundle import Bundle, decode, from_path
-from cluster.documents.deploy.edition_choice import Choice
+from cluster.documents.deploy.bundle import Bundle, decode
 from cluster.documents.deploy.loader import BundleLoader, Loadable
-from cluster.documents.deploy.project_spaces import check_distinct, space_paths
 from cluster.documents.execution.program import DocumentProgram
-from cluster.simulate.document import space_of
-from cluster.simulate.importing import each_class
 
 MARK: Final = "zz-save"
 """The bundle file that holds the save number. It is not a Python file, so no code can import it."""
-
-
-def read_files(project: Path) -> dict[Path, Bundle]:
-    """Read the author's files for each of a project's `space_paths`. Raises InvalidBundle, TooLarge or OSError."""
-    return {path: from_path(path) for path in space_paths(project)}
 
 
 def as_save(bundle: Bundle, number: int) -> bytes:
@@ -66,12 +56,3 @@ class SavingLoader(BundleLoader):
         files = decode(bundle).files if isinstance(bundle, bytes) else bundle.bundle.files
         program.save = next((int(content) for path, content in files if path == MARK), 0)
         return program
-
-
-def deployments(loader: SavingLoader, files: Mapping[Path, Bundle], number: int) -> list[Choice[SavedProgram]]:
-    """Load each document class of a save. Raises InvalidBundle or TooLarge."""
-    made = {path: each_class(bundle, lambda one: loader.load(as_save(one, number))) for path, bundle in files.items()}
-    check_distinct(
-        (space, path) for path in made for space in sorted({space_of(each.program.declaration.cls) for each in made[path]})
-    )
-    return [choice for classes in made.values() for choice in classes]

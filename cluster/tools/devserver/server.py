@@ -246,7 +246,8 @@ class DevelopmentServer:
             webhooks=self._webhooks,
             code_keeps=self._node.code_keeps,
         )
-        files = ClientFiles(Guard(edge, site, RULES, is_streamed=edge.is_upload, body_limit=edge.body_limit), site)
+        guard = Guard(edge, site, RULES, self._node.page_policy, is_streamed=edge.is_upload, body_limit=edge.body_limit)
+        files = ClientFiles(guard, site)
         documents = LoginPath(files, site, identity, self._dependencies)
         self._sessions = WebSocketSessions(backend, Limits(), identity, _unix_ms, self._dependencies, site)
 

@@ -18,7 +18,7 @@ from typing import Any, Final
 import msgspec
 
 from cluster.client import Client
-from cluster.documents.deploy.bundle import split_class
+from cluster.documents.deploy.project import split_class
 from cluster.documents.deploy.project_files import saved_files
 from cluster.documents.handlers.context import EPOCH
 from cluster.errors import ClusterError

@@ -20,7 +20,7 @@ async def deploy_examples(client: Client, names: tuple[str, ...] = EXAMPLES) -> 
         if name in present:
             continue
         try:
-            await client.admin("DeploySpace", space=name, bundle=from_path(example(name)).encode())
+            await client.admin("DeploySpace", space=name, bundle=from_path(example(name)).as_example().encode())
             deployed.append(name)
         except HandlerRefused:
             if name not in await _spaces(client):  # otherwise a concurrent `moot up` deployed it

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import json
 import shutil
 import subprocess
 from pathlib import Path
 from typing import Final
 
-from cluster.documents.deploy.bundle import PACKAGE_JSON
+from cluster.documents.deploy.project import has_build_script
+from cluster.errors import InvalidBundle
 from cluster.foundation.command_errors import WrongUsage
-from cluster.foundation.text_files import text_of
 
 STDERR: Final = 2
 """The script writes to this descriptor, because stdout is reserved for the --json result."""
@@ -19,12 +18,10 @@ STDERR: Final = 2
 def build_pages(project: Path) -> None:
     """Run `npm run build` if the project has that script. Raises WrongUsage if it fails."""
     try:
-        if "build" not in json.loads(text_of((project / PACKAGE_JSON).read_bytes()))["scripts"]:
+        if not has_build_script(project):
             return
-    except (FileNotFoundError, NotADirectoryError, LookupError, TypeError):
-        return
-    except (OSError, ValueError, RecursionError) as error:
-        raise _failed(f"cannot read {project / PACKAGE_JSON}: {error}", "correct the file") from None
+    except InvalidBundle as error:
+        raise _failed(error.message, "correct the file") from None
     if shutil.which("npm") is None:
         raise _failed("the project has a build script, but `npm` was not found", "install Node.js")
     if subprocess.run(["npm", "run", "build"], cwd=project, stdin=subprocess.DEVNULL, stdout=STDERR, check=False).returncode:

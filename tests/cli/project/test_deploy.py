@@ -18,7 +18,7 @@ from tests.cli.terminal import Finished, called, until
 from tests.documents.typescript.project import needs_node
 from tests.seeds import at_both_sizes
 from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
-from tests.tools.devserver.projects import save
+from tests.tools.devserver.projects import save, write_wiki
 from tests.tools.devserver.vite_site import write_site
 
 pytestmark = pytest.mark.slow
@@ -108,6 +108,34 @@ def test_no_space_changes_unless_the_cluster_accepts_all(deploy: Deploy, tmp_pat
     assert deploy(cwd=tmp_path).code == 4
     save(hall, "Hall")
     assert sorted(changed()) == ["chair", "desk"]
+
+
+def test_a_project_is_deployed_whole_or_not_at_all(local: LocalCluster, deploy: Deploy, tmp_path: Path) -> None:
+    settings = partial(called, "space", "settings", "--json", cwd=tmp_path, MOOT_CLUSTER=str(local.folder))
+    save(tmp_path / "porch.py", "Porch")
+    write_wiki(tmp_path, 'document = "porch.py"\nspaces = ["wiki:Page"]')
+    assert "wiki needs the class Search" in deploy(cwd=tmp_path).out
+    assert settings("wiki").code == settings("porch").code == 4
+
+    write_wiki(tmp_path, 'document = "wiki"\nsettings.wiki.page_policy = "img-src https:"')
+    assert list(deploy("--host", "wiki.localhost", cwd=tmp_path).json["spaces"]) == ["search", "wiki"]
+    wiki, search = (settings(space).json["settings"] for space in ("wiki", "search"))
+    assert (wiki["hosts"], wiki["page_policy"], search["page_spaces"]) == (["wiki.localhost"], "img-src https:", ["wiki"])
+
+    write_wiki(tmp_path, 'document = "renamed:Page"\nsettings.page_spaces = []')
+    (tmp_path / "wiki").rename(tmp_path / "renamed")
+    assert list(deploy(cwd=tmp_path).json["spaces"]) == ["search", "wiki"]
+    assert settings("search").json["settings"]["page_spaces"] == []
+
+
+def test_an_implied_class_does_not_replace_another_project(deploy: Deploy, tmp_path: Path) -> None:
+    save(tmp_path / "people.py", "Person")
+    assert deploy("people.py", cwd=tmp_path).code == 0
+    save(tmp_path / "club.py", "Person", "Club")
+    (tmp_path / "pyproject.toml").write_text('[tool.moot]\ndocument = "club.py:Club"\n')
+    done = deploy(cwd=tmp_path).json
+    assert list(done["spaces"]) == ["club"]
+    assert "person keeps the code of another project" in done["warnings"][0]
 
 
 @needs_node

@@ -20,6 +20,7 @@ from cluster.node import code_analysis
 from cluster.node.admin.spaces import deployments
 from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from cluster.simulate.node import SimulatedNode
+from cluster.tools.local.examples import deploy_examples
 from tests.node.membership.founding import a_cluster, comes, prepared
 
 CODE = bundle.from_source("x = 1\n")
@@ -202,3 +203,21 @@ async def test_an_ignored_override_is_reported_until_the_same_source_is_deployed
         assert await exposures() == []
         with pytest.raises(PermissionDenied):
             await board.send("quote")
+
+
+@pytest.mark.slow
+async def test_only_an_unused_example_gives_way_to_other_code(tmp_path: Path) -> None:
+    first, other = (bundle.from_source(FIRST + more).encode() for more in ("", "    stars: int = 0\n"))
+    async with (
+        a_cluster(tmp_path) as (node, _),
+        connect(f"127.0.0.1:{node.config.client_port}", principal="ann@acme") as client,
+    ):
+        await deploy_examples(client, ("assistant", "counter"))
+        await client.admin("DeploySpace", space="assistant", bundle=first)
+        assert [each.version for each in (await client.admin("GetSpace", space="assistant")).timeline] == [1]
+        with pytest.raises(InvalidBundle, match="write version=2"):
+            await client.admin("DeploySpace", space="assistant", bundle=other)
+
+        await client.document("counter", "mine").create()
+        with pytest.raises(InvalidBundle, match="replace the example and take over its documents"):
+            await client.admin("DeploySpace", space="counter", bundle=first)

@@ -74,8 +74,9 @@ async def test_a_value_that_python_cannot_read_is_refused_like_other_wrong_ones(
         await configure_space(context, {"space": "chat", "settings": settings, "reason": ""})
 
 
-async def test_a_page_policy_is_not_logged_while_older_nodes_may_apply_it() -> None:
-    metadata = SimpleNamespace(space=lambda name: SimpleNamespace(name=name), semantics=4)
+@pytest.mark.parametrize(("semantics", "settings"), [(4, {"page_policy": '"img-src https:"'}), (5, {"page_spaces": '"wiki"'})])
+async def test_a_setting_is_not_logged_while_older_nodes_may_apply_it(semantics: int, settings: dict[str, str]) -> None:
+    metadata = SimpleNamespace(space=lambda name: SimpleNamespace(name=name), semantics=semantics)
     context = cast(AdminContext, SimpleNamespace(core=SimpleNamespace(metadata=metadata), system_document=AsyncMock()))
     with pytest.raises(InvalidRequest, match="finish-upgrade"):
-        await configure_space(context, {"space": "chat", "settings": {"page_policy": '"img-src https:"'}, "reason": ""})
+        await configure_space(context, {"space": "chat", "settings": settings, "reason": ""})

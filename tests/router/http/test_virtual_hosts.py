@@ -12,6 +12,7 @@ from cluster.router import Limits
 from cluster.router.http.fast_path import FastPathHandler
 from cluster.router.sessions.session import Dependencies
 from cluster.shard.model.code.deployments import RECENT_CODES_MAX
+from cluster.shard.model.settings import SettingsIndex, SpaceSettings
 from tests.router.http.exchanges import asked
 from tests.router.http.secure_browser import SecureBrowser
 from tests.router.http.sites import QUIZ, SOURCE, TEXT, site
@@ -30,7 +31,7 @@ HASHED = "assets/index-B7xq2LmA.js"
 
 def backend() -> MemoryBackend:
     made = MemoryBackend()
-    made.deploy("quiz", site("quiz", "favicon.ico", "docs/index.html", "notes/done.md", "LICENSE", HASHED))
+    made.deploy("quiz", site("quiz", "favicon.ico", "docs/index.html", "notes/done.md", "post/1.html", "LICENSE", HASHED))
     made.deploy("shop", site("shop"))
     made.deploy("vault", site("vault", HASHED, source=GATED))
     made.create("quiz", "a", "alice@staff")
@@ -75,6 +76,7 @@ async def test_a_file_or_a_directory_wins_over_a_route(browser: SecureBrowser) -
         "/docs/": "docs/index.html",
         "/quiz/a/static/docs/": "docs/index.html",
         "/notes/done.md": "notes/done.md",
+        "/post/1": "post/1.html",
         "/LICENSE": "LICENSE",
         "/notes/todo.md": "index.html",
         "/notes/": "index.html",
@@ -197,6 +199,20 @@ async def test_sessions_use_only_the_space_of_their_page_and_those_that_allow_it
             assert (await page.reply(1))["error"]["details"]["spaces"] == "quiz, scores"
         async with session(caller.port, host=QUIZ, origin=f"http://{QUIZ}") as page:
             hosts.clear()
+            assert (await page.refusal())["reason"] == "PERMISSION_DENIED"
+
+
+async def test_a_space_admits_the_pages_of_the_spaces_that_it_lists() -> None:
+    index, elsewhere = SettingsIndex(0), f"http://{QUIZ}:5173"
+    index.decided((SpaceSettings("scores", page_spaces=("quiz",)), SpaceSettings("vault", page_spaces=("scores", "shop"))))
+    known = hosting(open_to_pages=index.open_to_pages)
+    async with serving(dependencies=lambda: known) as caller:
+        async with session(caller.port, host=f"{QUIZ}:8080", origin=f"http://{QUIZ}:8080") as page:
+            page.send(asked(1, read={}))
+            error = (await page.reply(1))["error"]
+            assert error["details"]["spaces"] == "quiz, scores"
+            assert "http_origins" in error["message"]
+        async with socket(caller.port, first=HELLO, origin=elsewhere) as page:
             assert (await page.refusal())["reason"] == "PERMISSION_DENIED"
 
 

@@ -35,6 +35,32 @@ def save(path: Path, *names: str) -> None:
     path.write_text(HEAD + "".join(map(document, names)))
 
 
+WIKI = """
+class Search(Document, on_missing="create"):
+    gate = anyone
+
+    @on.message
+    def put(self, ctx: Command, words: list[str]) -> None:
+        pass
+
+
+class Page(Document, space="wiki", page="static/index.html"):
+    gate = anyone
+
+    @on.message
+    def rename(self, ctx: Command, title: str) -> None:
+        ctx.send(Search.put, "all", [word.lower() for word in title.split()], on_missing="create")
+"""
+
+
+def write_wiki(folder: Path, description: str) -> None:
+    """Write a project whose second class has the page, and sends to the first."""
+    (folder / "wiki/static").mkdir(parents=True, exist_ok=True)
+    (folder / "wiki/static/index.html").write_text("<p>Hello</p>")
+    (folder / "wiki/__init__.py").write_text(f"{HEAD}{WIKI}# {folder}\n")  # equal code would share its loaded modules
+    (folder / "pyproject.toml").write_text(f"[tool.moot]\n{description}")
+
+
 def add(node: DevelopmentNode, space: str) -> int:
     """How often this was called for the document `main` of a space."""
     main = node.document(space, "main")

@@ -17,6 +17,7 @@ SOURCE = "from moot import Document, anyone\n\nclass Site(Document):\n    gate =
 VALUES = {
     "http_origins": "https://a.example,https://b.example",
     "hosts": "a.localhost,b.localhost",
+    "page_spaces": "wiki,shop",
     "page_policy": shlex.quote("style-src 'unsafe-inline'; img-src https://a.example"),
 }
 """The values of the settings that are not numbers. The others get their default as an explicit value."""

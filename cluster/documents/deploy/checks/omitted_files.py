@@ -10,8 +10,9 @@ from collections.abc import Iterator, Set
 from pathlib import Path
 from typing import Final
 
-from cluster.documents.deploy.bundle import Bundle, document_path, source_in_typescript
+from cluster.documents.deploy.bundle import Bundle, document_path
 from cluster.documents.deploy.editions import how_to_pin
+from cluster.documents.deploy.project import source_in_typescript
 from cluster.documents.deploy.project_files import WHOLE_SINCE, is_authors, is_servable
 from cluster.documents.http.hashed_names import VITE_MANIFEST
 from cluster.documents.http.static_files import STATIC, is_static

@@ -4,6 +4,7 @@ deployments.py  deploys and rolls back the code of spaces
 documents.py    reads the history of a document, and inspects, repairs, thaws, forks or erases it
 held_alarms.py  releases the alarms and asks of a restored cluster
 deletion.py     deletes spaces
+examples.py     decides whether a deployment replaces an example
 hosts.py        changes the host names of spaces
 transfer.py     exports and imports the documents and files of a space
 """

@@ -57,5 +57,9 @@ async def _waiting_for(context: AdminContext, space: str) -> str:
 async def find_purged_as_leader(context: AdminContext, request: FindPurgedRequest) -> FindPurgedResponse:
     """Serve FindPurged. Raises NotLeader."""
     replica = serving_replica(context.core, ShardId(request.shard_id))
-    informed = request.space in context.core.metadata.deleted and replica.request_tracker.led_term is not None
-    return FindPurgedResponse(informed and replica.shard.end >= request.end and not holds_documents(replica, request.space))
+    informed = replica.request_tracker.led_term is not None and replica.shard.end >= request.end
+    if not informed or holds_documents(replica, request.space):
+        return FindPurgedResponse()
+    if request.space in context.core.metadata.deleted:
+        return FindPurgedResponse(purged=True)
+    return FindPurgedResponse(unused=all(live.id.space != request.space for live in replica.cache.living()))

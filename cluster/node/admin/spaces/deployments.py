@@ -47,7 +47,7 @@ from cluster.node.admin.leader_messages import (
     FindPendingRequest,
     FindPendingResponse,
 )
-from cluster.node.admin.spaces import hosts
+from cluster.node.admin.spaces import examples, hosts
 from cluster.node.admin.upgrade import peers_below
 from cluster.node.core.node_core import NodeCore
 from cluster.node.membership.join_server import BUNDLE_PROTOCOL_VERSIONS
@@ -86,7 +86,8 @@ async def deploy_space(context: AdminContext, request: Row) -> Row:
     before = metadata.find_space(name)
     deployed = context.core.code.bundles.get(before.code_hash) if before is not None else None
     load = context.code.loader.load
-    given = request["bundle"] or await _in_edition(context, files, deployed)
+    is_example = before is not None and examples.is_example(context, before)
+    given = request["bundle"] or await _in_edition(context, files, None if is_example else deployed)
     bundle = await context.code.run_long(lambda: as_deployed(given, deployed, load))
     _check_releases(context, bundle)
     program = await context.code.run_long(lambda: load(bundle))
@@ -96,7 +97,8 @@ async def deploy_space(context: AdminContext, request: Row) -> Row:
         option = spelt_for(author_file(program), 'option page="static/index.html"')
         raise InvalidRequest(f"a host name serves the public page, but the code has none; add the {option}")
     told: Row = {"fields_dropped": [], "warnings": []}
-    if before is not None and (before.code_hash != program.code_hash or before.walked[-1].plan != plan):
+    replaces = before is not None and is_example and bundle != deployed and await examples.is_unused(context, before)
+    if before is not None and not replaces and (before.code_hash != program.code_hash or before.walked[-1].plan != plan):
         told = await _compare(context, before, program, plan, request)
     if request["check_only"]:
         return {"space": _checked_row(name, before, program, len(bundle)), "changed": False, **told}
@@ -104,6 +106,7 @@ async def deploy_space(context: AdminContext, request: Row) -> Row:
         "space": name,
         "plan": {"keys": plan.keys, "prefix": plan.prefix, "percent": plan.percent},
         "expected": before.deployments if before is not None else 0,
+        **({"replaces": True} if replaces else {}),
     }
     answer = await _propose(context, message, bundle)
     version = await hosts.commit(context, names) if adds_hosts else answer["version"]
@@ -202,13 +205,14 @@ async def _check_follows(
 def _other_space(context: AdminContext, space: Space, newest: Program, after: Program) -> str:
     """Return advice for code that appears to come from another project with the same space name, or an empty string."""
     had, has = document_place(newest), document_place(after)
-    if had == has:
+    if examples.is_example(context, space):
+        had = "the example and take over its documents"
+    elif had == has:
         return ""
+    else:
+        had += f", which {space.deployed_by} deployed there"
     free = next(name for number in count(2) if context.core.metadata.find_space(name := f"{space.name}{number}") is None)
-    return (
-        f" if {has} should replace {had}, which {space.deployed_by} deployed there; otherwise deploy it under another name, "
-        f"such as {free}"
-    )
+    return f" if {has} should replace {had}; otherwise deploy it under another name, such as {free}"
 
 
 async def _programs(context: AdminContext, *codes: bytes) -> list[Program]:

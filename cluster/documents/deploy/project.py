@@ -1,0 +1,122 @@
+"""The description of a project: `[tool.moot]` in its pyproject.toml, or the member `moot` of its package.json.
+
+    document    the main code: a file or package, optionally with its main class
+    spaces      the paths of further document types, in any language
+    edition     see editions.py
+    settings    the settings of all its spaces, and a table for each space that differs
+    vendor      see vendoring.py
+
+Only this module parses those files. `cluster.simulate.project` loads the classes that they describe.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from cluster.errors import InvalidBundle
+from cluster.foundation.text_files import json_of, toml_of
+
+PYPROJECT: Final = "pyproject.toml"
+PACKAGE_JSON: Final = "package.json"
+_INSTALLED: Final = frozenset({"site-packages", "dist-packages", "node_modules"})
+
+
+class Description(NamedTuple):
+    """A project file, and the members of Moot's table in it."""
+
+    file: Path
+    members: Mapping[str, Any]
+
+
+def read_description(file: Path) -> Description:
+    """Read a project file. It has no members if it or Moot's table is missing. Raises InvalidBundle."""
+    return Description(file, _table(file, "moot") if file.name == PACKAGE_JSON else _table(file, "tool", "moot"))
+
+
+def description_of(folder: Path) -> Description:
+    """Return the description of the project in a directory. Raises InvalidBundle."""
+    return read_description(folder / (PACKAGE_JSON if source_in_typescript(folder) else PYPROJECT))
+
+
+def nearest_with(member: str, code: Path) -> Description | None:
+    """Return the innermost description around a file or package that has a member. Raises InvalidBundle."""
+    for folder in enclosing(code):
+        for file in (folder / PYPROJECT, folder / PACKAGE_JSON):
+            if _mentions(file, "moot", member) and (found := read_description(file)).members.get(member) is not None:
+                return found
+    return None
+
+
+def is_project(folder: Path) -> bool:
+    """Whether a directory has a readable description."""
+    with suppress(InvalidBundle):
+        return bool(description_of(folder).members)
+    return False
+
+
+def source_in_typescript(folder: Path) -> Path | None:
+    """Return the document that a project's package.json names, or None."""
+    with suppress(InvalidBundle, KeyError):
+        return folder / str(read_description(folder / PACKAGE_JSON).members["document"])
+    return None
+
+
+def has_build_script(folder: Path) -> bool:
+    """Whether `npm run build` builds the pages of a project. Raises InvalidBundle."""
+    return "build" in _table(folder / PACKAGE_JSON, "scripts")
+
+
+def space_paths(project: Path) -> list[Path]:
+    """Return `project`, followed by the paths that it lists. Raises InvalidBundle."""
+    file, members = description_of(project)
+    listed = members.get("spaces", [])
+    if not isinstance(listed, list) or not all(isinstance(name, str) for name in listed):
+        raise InvalidBundle(f'{file}: spaces must be a list of paths, such as ["people", "scores.py"]')
+    for name in listed:
+        path = Path(name)
+        if path.is_absolute() or not path.parts or ".." in path.parts or not split_class(project / path)[0].exists():
+            raise InvalidBundle(f"{file}: spaces lists {name!r}, which is not a file or directory inside the project")
+    return [project, *(project / name for name in listed)]
+
+
+def split_class(path: Path) -> tuple[Path, str]:
+    """Split `game.py:Lobby` into `game.py` and `:Lobby`. The second part is empty if the path names no class."""
+    before, colon, name = str(path).rpartition(":")
+    return (Path(before), colon + name) if colon and name.isidentifier() and not path.exists() else (path, "")
+
+
+def enclosing(code: Path) -> Iterator[Path]:
+    """Yield the directories around the code, innermost first.
+
+    A project does not reach into installed packages, or into a repository below its own.
+    """
+    code = code.resolve()
+    for directory in (code, *code.parents) if code.is_dir() else code.parents:
+        if directory.name in _INSTALLED:
+            return
+        yield directory
+        if (directory / ".git").exists():
+            return
+
+
+def _mentions(file: Path, *words: str) -> bool:
+    """Whether a file has all words, in UTF-8 or UTF-16. An unrelated broken file must not stop a search."""
+    try:
+        content = file.read_bytes().replace(b"\0", b"")
+    except OSError:
+        return False
+    return all(word.encode() in content for word in words)
+
+
+def _table(file: Path, *keys: str) -> Mapping[str, Any]:
+    """Return a nested table of a JSON or TOML file, or an empty one. Raises InvalidBundle."""
+    try:
+        found = (json_of if file.suffix == ".json" else toml_of)(file.read_bytes()) if file.is_file() else None
+    except (OSError, ValueError, RecursionError) as error:
+        raise InvalidBundle(f"{file} cannot be read: {error}") from None
+    for key in keys:
+        found = found.get(key) if isinstance(found, dict) else None
+    return found if isinstance(found, dict) else {}

@@ -1,0 +1,124 @@
+"""Resolves a project's description to its classes and settings, for tests, `moot dev`, `moot deploy` and `moot worker`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any, Generic
+
+import msgspec
+
+from cluster.documents.deploy.bundle import Bundle
+from cluster.documents.deploy.edition_choice import Choice, Loaded, choose
+from cluster.documents.deploy.project import nearest_with, space_paths, split_class
+from cluster.errors import InvalidBundle, InvalidSetting
+from cluster.shard.model.settings import SETTINGS, parse
+from cluster.simulate.importing import each_class, inside
+from cluster.simulate.unbuilt_pages import local_bundle
+
+
+@dataclass(frozen=True, slots=True)
+class DeclaredSettings:
+    """The validated space settings in a project file: those for all spaces, and those for single ones."""
+
+    file: Path | None = None
+    common: Mapping[str, Any] = field(default_factory=dict)
+    by_space: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+
+    def of(self, space: str) -> dict[str, Any]:
+        """Return the settings of a space."""
+        return {**self.common, **self.by_space.get(space, {})}
+
+
+def declared_settings(code: Path) -> DeclaredSettings:
+    """Return the settings of the nearest project around a file or directory that has any. Raises InvalidBundle."""
+    found = nearest_with("settings", code)
+    if found is None:
+        return DeclaredSettings()
+    file, table = found.file, found.members["settings"]
+    if not isinstance(table, dict):
+        raise InvalidBundle(f"{file}: settings must be a table of names and values")
+
+    def validated(values: Mapping[str, Any]) -> dict[str, Any]:
+        try:
+            return {name: parse(name, msgspec.json.encode(value).decode()) for name, value in values.items()}
+        except InvalidSetting as error:
+            raise InvalidBundle(f"{file}: {error.message}") from None
+
+    by_space = {name: validated(value) for name, value in table.items() if isinstance(value, dict) and name not in SETTINGS}
+    return DeclaredSettings(file, validated({name: table[name] for name in table if name not in by_space}), by_space)
+
+
+@dataclass(frozen=True, slots=True)
+class ProjectClass(Generic[Loaded]):
+    """A document class of a project.
+
+    path: the one of the project's `space_paths` that has its code.
+    is_implied: whether it belongs to the project only because it is in the code of a main class.
+    """
+
+    path: Path
+    choice: Choice[Loaded]
+    is_implied: bool = False
+
+    @property
+    def space(self) -> str:
+        """The space that the class declares."""
+        return self.choice.program.declaration.cls._moot_space
+
+    @property
+    def has_page(self) -> bool:
+        """Whether the class has a public page."""
+        return bool(self.choice.program.declaration.routes.page)
+
+
+@dataclass(frozen=True, slots=True)
+class Project:
+    """A project's code, by path, and its settings. A single file or package counts as a project too."""
+
+    path: Path
+    code: Mapping[Path, Bundle]
+    settings: DeclaredSettings
+
+    @classmethod
+    def read(cls, path: Path, bundle_of: Callable[[Path], Bundle] = local_bundle) -> Project:
+        """Read the project at a path. Raises InvalidBundle, or the errors of `bundle_of`."""
+        return cls(path, {each: bundle_of(each) for each in space_paths(path)}, declared_settings(split_class(path)[0]))
+
+    def classes(self, load: Callable[[Bundle], Loaded]) -> list[ProjectClass[Loaded]]:
+        """Load the document classes, the main one first. Raises InvalidBundle or TooLarge.
+
+        A class in `document` is the main one, and the others in its code get the spaces that are still free. A class in any
+        other path is the only one that the path contributes.
+        """
+        named = [ProjectClass(path, each) for path, files in self.code.items() for each in each_class(files, load)]
+        check_distinct(list({(each.space, each.path): each for each in named}.values()))
+        taken = {each.space for each in named}
+        implied = [
+            ProjectClass(path, choose(replace(self.code[path], entry=f"{inside(other)}:{other.__name__}"), load), True)
+            for path, program in {each.path: each.choice.program for each in named}.items()
+            if not split_class(path)[1]
+            for other in program.declaration.documents
+            if other._moot_space not in taken
+        ]
+        self._check_settings(taken | {each.space for each in implied})
+        return named + implied
+
+    def _check_settings(self, spaces: set[str]) -> None:
+        """Raise InvalidBundle if the project's own file has settings for a space that it lacks."""
+        file, unknown = self.settings.file, self.settings.by_space.keys() - spaces
+        if unknown and file is not None and file.parent == self.path.resolve():
+            raise InvalidBundle(f"{file} has settings for {min(unknown)}, but its spaces are {', '.join(sorted(spaces))}")
+
+
+def check_distinct(classes: list[ProjectClass[Loaded]]) -> None:
+    """Raise InvalidBundle if two classes declare the same space."""
+    seen: dict[str, Path] = {}
+    for each in classes:
+        if each.space in seen:
+            raise InvalidBundle(
+                f"the space {each.space} is defined twice, by {seen[each.space]} and by {each.path}: "
+                "declare another space in one of them, or select a single class with FILE.py:Class"
+            )
+        seen[each.space] = each.path
