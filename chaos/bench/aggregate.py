@@ -44,7 +44,7 @@ async def bench_aggregate(
         async with live.client(*live.nodes[1:], settings=PATIENT) as client:
             say(f"creating {documents:,} documents")
             began = time.monotonic()
-            await _each(documents, lambda number: _create(client, number))
+            await for_each(documents, lambda number: _create(client, number))
             created_s = time.monotonic() - began
             began = time.monotonic()
             await client.aggregate(SPACE, AGGREGATE)
@@ -70,7 +70,7 @@ async def _create(client: Client, number: int) -> None:
     await client.send(SPACE, f"d{number}", "put", {"number": number + 1})
 
 
-async def _each(count: int, act: Callable[[int], Any]) -> None:
+async def for_each(count: int, act: Callable[[int], Any]) -> None:
     """Call `act` for each number in `range(count)`, with IN_FLIGHT concurrent calls."""
     numbers = iter(range(count))
 
@@ -122,7 +122,7 @@ async def _compare(client: Client, documents: int) -> None:
 
     while True:
         before = await client.aggregate(SPACE, AGGREGATE)
-        await _each(documents, read)
+        await for_each(documents, read)
         told = await client.aggregate(SPACE, AGGREGATE)
         if told == before:  # no in-flight message was applied during the reads
             break

@@ -130,8 +130,8 @@ def bench_wasm(tell: Callable[[str], None], *, commands: int) -> dict[str, Any]:
             except WrongUsage as error:
                 missing[str(lang)] = error.next_step
     workers = {lang: TimedInstance(_working(lang)) for lang in (Language.PYTHON, Language.C, Language.RUST)}
-    _take_turns(counters.values(), commands, "add", b'{"amount":1}')
-    _take_turns(workers.values(), commands, "work", b'{"operations":%d}' % OPERATIONS)
+    take_turns(counters.values(), commands, "add", b'{"amount":1}')
+    take_turns(workers.values(), commands, "work", b'{"operations":%d}' % OPERATIONS)
     measured = {lang: counter.found(commands) for lang, counter in counters.items()}
     for lang, worker in workers.items():
         measured[lang]["work_us"] = worker.found(commands)["command_us"]
@@ -143,7 +143,7 @@ def bench_wasm(tell: Callable[[str], None], *, commands: int) -> dict[str, Any]:
     }
 
 
-def _take_turns(documents: Collection[TimedInstance], commands: int, channel: str, payload: bytes) -> None:
+def take_turns(documents: Collection[TimedInstance], commands: int, channel: str, payload: bytes) -> None:
     for begin in range(0, commands, TURN):
         for document in documents:
             for _ in range(min(TURN, commands - begin)):

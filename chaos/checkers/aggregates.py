@@ -4,7 +4,8 @@ A leader's incremental total equals a full recount of its shard. For a document 
 recount uses the previous value. A query result counts each document once, with a value that it had at some time since the query
 began, and includes every document that is known to exist.
 
-A client that pages through an index finds each unmodified document exactly once, in sort order.
+A client that pages through an index finds each unmodified document exactly once, in sort order. A search finds only the
+caller's documents that match.
 """
 
 from __future__ import annotations
@@ -29,6 +30,9 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 SPACE = "score"
+SEARCHED = "Scores.searched"
+SEARCH = {"text": "score ev*"}
+"""The filter of every query on `SEARCHED`. It matches the documents with an even number."""
 AGGREGATE = "Scores"
 
 
@@ -150,17 +154,17 @@ class Aggregates(WorkloadChecker):
     def found(self, call: Call, principal: str, rows: list[dict[str, Any]]) -> None:
         """Check a complete scan of an index. rows: the `Found.rows` of all pages."""
         self.world.marks["indexes_searched"] += 1
-        own = call.channel.endswith(".own")
         places = [(row["value"]["number"], row["document"]) for row in rows]
         if places != sorted(set(places), reverse=msgspec.json.decode(call.payload)["reverse"]):
             raise Violation(
                 "aggregates", f"{call.client} received an index page with unordered or duplicate documents: {places}"
             )
-        if own and any(row["value"]["owner"] != principal for row in rows):
-            raise Violation("aggregates", f"{principal} received index rows that other users own: {rows}")
+        if not all(finds(call.channel, principal, row["value"]) for row in rows):
+            raise Violation("aggregates", f"{principal} received index rows that its query excludes: {rows}")
         for key, number, owner in self._still(call):
             times = [each[1] for each in places].count(key)
-            if times != (not own or owner == principal) or (times and (number, key) not in places):
+            is_expected = finds(call.channel, principal, {"number": number, "owner": owner})
+            if times != is_expected or (times and (number, key) not in places):
                 raise Violation(
                     "aggregates",
                     f"{key}, owned by {owner}, had the value {number} throughout the query, but {principal} received {places}",
@@ -178,6 +182,13 @@ class Aggregates(WorkloadChecker):
             before = all(each.ok and each.ended_ms is not None and each.ended_ms < call.began_ms for each in calls)
             if before and numbers and len(created) == 1 and len(created) + len(numbers) == len(calls):
                 yield key, max(numbers), self.world.principals[created[0].client]
+
+
+def finds(index: str, principal: str, score: dict[str, Any]) -> bool:
+    """Whether a principal's query on an index includes a document with this number and owner."""
+    if index == SEARCHED and score["number"] % 2:
+        return False
+    return index == "Scores.ranked" or score["owner"] == principal
 
 
 def _told(total: Any) -> tuple[dict[str, Any], dict[str, Any]]:

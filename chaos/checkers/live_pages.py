@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from chaos.checkers.aggregates import SPACE
+from chaos.checkers.aggregates import SEARCHED, SPACE, finds
 from chaos.checkers.checker import WorkloadChecker
 from chaos.checkers.violation import Violation
 from cluster.documents.state.patches.patch import apply_patch
@@ -88,8 +88,8 @@ class LiveQueryChecker(WorkloadChecker):
             raise Violation(
                 "live pages", f"{page.client} has a live page with unordered, duplicate or too many documents: {places}"
             )
-        if page.name.endswith(".own") and any(row["value"]["owner"] != page.principal for row in rows):
-            raise Violation("live pages", f"{page.principal} has a live page with rows that other users own: {rows}")
+        if not all(finds(page.name, page.principal, row["value"]) for row in rows):
+            raise Violation("live pages", f"{page.principal} has a live page with rows that its query excludes: {rows}")
         self._compare(page, {key: number for number, key in places}, places[-1] if page.view["next"] else None)
 
     def _compare(self, page: LiveQuery, numbers: dict[str, int], last: tuple[int, str] | None) -> None:
@@ -116,7 +116,7 @@ class LiveQueryChecker(WorkloadChecker):
                 continue
             if key in numbers:
                 wrong = numbers[key] < least
-            elif self.world.aggregates.may_omit:
+            elif self.world.aggregates.may_omit or page.name == SEARCHED:  # a later number may not match
                 wrong = False
             elif last is None:
                 wrong = True
@@ -151,10 +151,7 @@ class LiveQueryChecker(WorkloadChecker):
                 if page.view["value"]["numbers"] != numbers:
                     found.append(f"{page.client} has the aggregate {page.view['value']['numbers']} instead of {numbers}")
             else:
-                own = page.name.endswith(".own")
-                places = [
-                    (view["number"], key) for key, view in documents.items() if not own or view["owner"] == page.principal
-                ]
+                places = [(view["number"], key) for key, view in documents.items() if finds(page.name, page.principal, view)]
                 places.sort(reverse=page.pages[max(page.pages)]["reverse"])
                 wanted = places[: page.pages[max(page.pages)]["limit"]], len(places) > page.pages[max(page.pages)]["limit"]
                 shown = _places(page.view), bool(page.view["next"])

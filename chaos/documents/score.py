@@ -6,6 +6,7 @@ from cluster import Aggregate, Command, Document, Principal, Record, anyone, fie
 class Given(Record):
     name: str
     number: int
+    text: str = field.private()
     owner: Principal
 
 
@@ -32,7 +33,8 @@ class Score(Document, version=1):
 
     @read.export
     def given(self) -> Given | None:
-        return Given(self.name, self.number, self.owner) if self.number else None
+        text = "Odd score" if self.number % 2 else "Even score"
+        return Given(self.name, self.number, text, self.owner) if self.number else None
 
 
 class Scores(Aggregate, source=Score.given):

@@ -280,6 +280,9 @@ def _query(subject: Simulation) -> None:
     for ask, name in questions:
         with contextlib.suppress(PermissionDenied):
             ask(name, by=VIEWER)
+    with contextlib.suppress(PermissionDenied):
+        for row in subject.find("Totals.listed", by=VIEWER).rows:
+            subject.find("Totals.searched", {"name": f"{row['value']['name']}*"}, by=VIEWER)
 
 
 def _view_of_a_chosen_viewer(kind: str) -> LeakPath:
@@ -355,7 +358,7 @@ EXITS: Final = {
         _EXPORT,
         beside="class Totals(Aggregate, source=Subject.exported):\n"
         "    @read.gate\n    def enter(self, who: Principal) -> bool:\n        return {asks}\n\n"
-        '    best = measure.top(3, by="rank")\n    listed = measure.index("name")',
+        '    best = measure.top(3, by="rank")\n    listed = measure.index("name")\n    searched = measure.index(words="name")',
     ),
 }
 

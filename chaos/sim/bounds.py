@@ -48,6 +48,8 @@ ALWAYS: Final = (
     Bound("shard.reads.totals", "CHANGED_AT_ONCE", 1),
     Bound("shard.reads.totals", "CHANGED_MAX", 2),
     Bound("node.core.clients.aggregates", "MERGED_BYTES", 1),
+    # A search visits two rows per turn, and uses the inverted index only for a single candidate.
+    Bound("documents.views.search", "STEP_BYTES", 4096),
     # Top-N lists keep so few candidates that leaders must recount often, and unused totals are dropped quickly.
     Bound("documents.views.measures", "KEPT", 2),
     Bound("documents.views.measures", "RECENT_MAX", 2),

@@ -14,6 +14,7 @@ import random
 from dataclasses import dataclass, replace
 from typing import TypeGuard
 
+from chaos.checkers.aggregates import SEARCHED
 from chaos.checkers.own_writes import CREDIT_BYTES_MIN
 from chaos.plans.aimed import AimedPlan
 from chaos.plans.disasters import SPARES, DisasterPlan
@@ -392,7 +393,8 @@ def draw(seed: int, story: MembershipPlan | None = None) -> Scenario:
         scenario = replace(scenario, limits=_with_log_budget(limits, source))
     source = streams.named("older code")
     if source.random() < OLDER_CODE_SHARE:
-        known = tuple(work for work in scenario.work if work.space != "kiosk")  # its asks may end in ways that need format 3
+        # A kiosk's asks may end in ways that need format 3, and searches need format 6.
+        known = tuple(work for work in scenario.work if work.space != "kiosk" and work.channel != SEARCHED)
         scenario = replace(scenario, newest_code_ms=source.uniform(50.0, SAFETY_MS * 0.8), work=known)
     elif theme is not Theme.LEASES:
         share = UPLOADS if archive is None else ARCHIVED_UPLOADS

@@ -88,4 +88,4 @@ def _spaces(world: World) -> dict[str, bytes]:
     spaces |= world.divergences.spaces()
     if world.scenario.newest_code_ms is None:
         return spaces
-    return {name: as_of_0_2(bundle) for name, bundle in spaces.items()}
+    return {name: world.watchers.bundle if name == "score" else as_of_0_2(bundle) for name, bundle in spaces.items()}

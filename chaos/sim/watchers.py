@@ -7,6 +7,7 @@ more write follows, and all pages must reflect it.
 from __future__ import annotations
 
 import base64
+from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
@@ -19,7 +20,7 @@ from chaos.checkers.violation import Violation
 from chaos.plans.faults import SAFETY_MS
 from chaos.plans.operations import ScheduledOperation
 from chaos.sim.clients import SessionClient
-from cluster.documents.deploy.bundle import Bundle, decode
+from cluster.documents.deploy.bundle import FORMAT, Bundle, decode
 from cluster.errors import CodeMissing, StorageDamaged, UnknownSpace
 from cluster.foundation.session.client_events import (
     Answered,
@@ -48,13 +49,29 @@ IDLE = 20
 _QUESTIONS = ("Scores.ranked", "Scores.ranked", "Scores.own", "Scores")
 
 
+def _questions(world: World) -> tuple[str, ...]:
+    return (*_QUESTIONS, aggregates.SEARCHED) if world.scenario.newest_code_ms is None else _QUESTIONS
+
+
+def searchable(bundle: bytes) -> bytes:
+    """The same bundle with a search index. The file lacks it, because some seeds deploy the file as release 0.2 would."""
+    index = b'    searched = measure.index("number", of="owner", words="text", disclose=True)\n'
+    return decode(edited(bundle, lambda source: source + index)).pinned(FORMAT).encode()
+
+
+def edited(bundle: bytes, edit: Callable[[bytes], bytes]) -> bytes:
+    """The same bundle with a change to its source."""
+    before = decode(bundle)
+    files = tuple((path, edit(content) if path.endswith(".py") else content) for path, content in before.files)
+    assert files != before.files
+    return Bundle(before.entry, files, before.format).encode()
+
+
 def newer(bundle: bytes) -> bytes:
     """The same bundle with one more exported field, so that all rows change without a write."""
-    before = decode(bundle)
-    ((path, source),) = before.files
-    changed = source.replace(b"    owner: Principal\n\n", b"    owner: Principal\n    grade: int = 2\n\n", 1)
-    assert changed != source
-    return Bundle(before.entry, ((path, changed),), before.format).encode()
+    return edited(
+        bundle, lambda source: source.replace(b"    owner: Principal\n\n", b"    owner: Principal\n    grade: int = 2\n\n", 1)
+    )
 
 
 class Watcher(SessionClient):
@@ -75,19 +92,20 @@ class Watcher(SessionClient):
         elif self._pages and chance < 0.45:
             self._ask_for_another()
         elif len(self._pages) < 4:
-            self.open_page(self._source.choice(_QUESTIONS))
+            self.open_page(self._source.choice(_questions(self.world)))
 
     def open_page(self, name: str, asked: dict[str, Any] | None = None) -> None:
         """Open a watch. asked: the page to request; random by default."""
         self._ticket += 1
-        page = LiveQuery(self.name, self.principal, name, {0: asked or self._drawn()})
+        page = LiveQuery(self.name, self.principal, name, {0: asked or self._drawn(name)})
         self._pages[self._ticket] = page
         self.watching[(aggregates.SPACE, str(self._ticket))] = self._ticket
         self.world.live_pages.opened(page)
         self._step(WatchOpened(self._ticket, aggregates.SPACE, "", arguments=msgspec.json.encode(page.asked), query=name))
 
-    def _drawn(self) -> dict[str, Any]:
-        return {"limit": self._source.choice((1, 2, 5, 30)), "reverse": self._source.random() < 0.5}
+    def _drawn(self, name: str) -> dict[str, Any]:
+        where = aggregates.SEARCH if name == aggregates.SEARCHED else {}
+        return {"where": where, "limit": self._source.choice((1, 2, 5, 30)), "reverse": self._source.random() < 0.5}
 
     def _leave(self, watch: int) -> None:
         self._forget(watch)
@@ -103,7 +121,7 @@ class Watcher(SessionClient):
         watch = self._source.choice(list(self._pages))
         page = self._pages[watch]
         version = max(page.pages) + 1
-        page.pages[version] = self._drawn()
+        page.pages[version] = self._drawn(page.name)
         self._step(ArgumentsChanged(watch, msgspec.json.encode(page.pages[version]), version))
 
     def _on_happened(self, happened: list[Answered | Changed | ArgumentsRefused | WatchEnded]) -> None:
@@ -134,7 +152,7 @@ class Watchers(Observer):
     def begin(self) -> None:
         for watcher in self.all:
             watcher.start()
-            for name in dict.fromkeys(_QUESTIONS):
+            for name in dict.fromkeys(_questions(self.world)):
                 self.world.after(self._source.uniform(0.0, 500.0), "call", watcher.open_page, name)
             at_ms = 500.0
             while at_ms < SAFETY_MS:

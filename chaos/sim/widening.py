@@ -12,7 +12,7 @@ import msgspec
 
 from chaos.checkers.aggregates import SPACE
 from chaos.checkers.violation import Violation
-from cluster.documents.deploy.bundle import Bundle, decode
+from chaos.sim.watchers import edited
 from cluster.foundation.session.operations import Kind, Reply
 
 if TYPE_CHECKING:
@@ -23,9 +23,7 @@ WAIT_MS = 30_000.0
 
 def wider(bundle: bytes) -> bytes:
     """The same bundle with one more measure, so that the aggregate withholds documents that run other code."""
-    before = decode(bundle)
-    ((path, source),) = before.files
-    return Bundle(before.entry, ((path, source + b'    most = measure.max("number")\n'),), before.format).encode()
+    return edited(bundle, lambda source: source + b'    most = measure.max("number")\n')
 
 
 def widen_and_roll_back(world: World) -> None:

@@ -112,7 +112,7 @@ from chaos.sim.store import SimulatedArchiveIo
 from chaos.sim.thaws import Thaws
 from chaos.sim.uploading import UploadWorkload
 from chaos.sim.watch_churn import WatchChurn
-from chaos.sim.watchers import Watchers
+from chaos.sim.watchers import Watchers, searchable
 from cluster import examples
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.loader import BundleLoader
@@ -143,6 +143,7 @@ INSTANT_MS = 25.0
 """More than EVENTS_PER_INSTANT_MAX events within this time indicate an endless loop, or a timer that is always due."""
 
 _EXAMPLES = Path(examples.__file__).parent
+_SCORE = from_path(Path(ledger.__file__).with_name("score.py")).encode()
 SPACES: dict[str, bytes] = {
     "ledger": from_path(Path(ledger.__file__)).encode(),
     "clock": from_path(Path(clock.__file__)).encode(),
@@ -152,7 +153,7 @@ SPACES: dict[str, bytes] = {
     "mirror": from_path(Path(ledger.__file__).with_name("mirror.py:Mirror")).encode(),
     "echo": from_path(Path(ledger.__file__).with_name("mirror.py:Echo")).encode(),
     "purse": from_path(Path(ledger.__file__).with_name("purse.py")).encode(),
-    "score": from_path(Path(ledger.__file__).with_name("score.py")).encode(),
+    "score": searchable(_SCORE),
     "kiosk": from_path(Path(ledger.__file__).with_name("kiosk.py")).encode(),
     "album": from_path(Path(ledger.__file__).with_name("album.py")).encode(),
     "till": from_path(Path(ledger.__file__).with_name("till.py")).encode(),
@@ -283,8 +284,7 @@ class World:
         self.late_repeats = LateRetries(self)
         self.late_items = LateDuplicates(self)
         self.following = FeedConsumer(self)
-        scores = SPACES["score"]
-        self.watchers = Watchers(self, scores if scenario.newest_code_ms is None else as_of_0_2(scores))
+        self.watchers = Watchers(self, SPACES["score"] if scenario.newest_code_ms is None else as_of_0_2(_SCORE))
         self.operator_edits = OperatorEdits(self)
         self.erasures = Erasures(self)
         self.uploading = UploadWorkload(self)

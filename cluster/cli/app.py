@@ -159,6 +159,7 @@ COMMANDS: Final[dict[str, LazyCommand | Group]] = {
             ".bench.commands": "send flood runaways strangers watch recover failover gossip idle aggregate query grow "
             "links services crowd tally http views steps wasm",
             ".bench.peers": "peers",
+            ".bench.search": "search",
             ".bench.transfer": "transfer",
             ".bench.rooms": "rooms",
             ".bench.editors": "editors",

@@ -36,6 +36,7 @@ from cluster.client.pages import page_after, page_before
 from cluster.client.watch import Change, Watch
 from cluster.documents.refusal import Refusal
 from cluster.documents.state.values.blob import Blob, BlobReference
+from cluster.documents.words import words
 from cluster.foundation.session.client_events import Settings
 from cluster.foundation.session.operations import Consistency, Counted, FeedChange, Found
 
@@ -69,4 +70,5 @@ __all__ = [
     "connect",
     "page_after",
     "page_before",
+    "words",
 ]

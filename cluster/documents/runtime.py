@@ -512,16 +512,21 @@ class Total(LiveResult, Protocol):
         """Return the partial aggregate to pass to `absorb`."""
         ...
 
-    def page(self, index: str, asked: bytes, who: str) -> bytes:
+    def page(self, index: str, asked: bytes, who: str) -> bytes | None:
         """Return a page of one of the aggregate's indexes, to pass to `MergedPage.absorb`. Raises InvalidRequest or TooLarge.
 
         asked: the page query, as passed to `DeclaredAggregate.page`.
         who: the caller, if the page is personal.
+        Returns None if a search needs another step, which the same call takes in a later turn.
         """
         ...
 
     def reach(self, index: str, asked: bytes, who: str) -> AffectedRange:
         """Return the range of rows whose change (see `replace`) may affect that page. Raises the same errors as `page`."""
+        ...
+
+    def housekeep(self) -> None:
+        """Forget the unfinished searches that have taken no step since the previous call."""
         ...
 
 

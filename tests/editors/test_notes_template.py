@@ -31,6 +31,7 @@ STATUS = "document.querySelector('[role=status]').textContent"
 REPLY = "document.querySelector('li.assistant').textContent"
 CARET = "document.querySelector('.collaboration-carets__label').textContent"
 COPIES = "indexedDB.databases().then((all) => all.map(({ name }) => name).filter((name) => name.startsWith('my_notes ')))"
+FINDS_NOTHING = "document.querySelector('nav').textContent.includes('No notes found')"
 IS_REPLYING = "document.querySelector('[role=log]').ariaBusy === 'true'"
 
 
@@ -162,6 +163,12 @@ async def ask(tab: Tab, question: str) -> None:
     await click(tab, "Ask")
 
 
+async def search(tab: Tab, text: str, *, finds: bool) -> None:
+    await tab.run("box = document.querySelector('[type=search]'); box.focus(); box.select()")
+    await tab.call("Input.insertText", text=text)
+    await tab.until("document.querySelector('nav > a') !== null" if finds else FINDS_NOTHING)
+
+
 async def reload(tab: Tab) -> None:
     await tab.until(f"{STATUS} === 'Saved' && (window.isOld = true)")
     await tab.call("Page.reload")
@@ -203,6 +210,8 @@ async def test_typing_and_a_reply_survive_a_killed_leader_and_a_reload(
             for tab in (first, second):
                 await tab.until(f"{LINES}.length >= {len(text)} && {CARET}")
                 assert await tab.run(LINES) == text
+                await search(tab, "ann cake", finds=False)
+                await search(tab, "BÉN an", finds=True)
                 assert tab.complaints == []
     (request,) = model.requests
     instructions, question = request["messages"]
@@ -236,7 +245,10 @@ async def test_offline_edits_outlive_their_tab_but_not_the_users_access(
             await ann.until(f"{LINES} === 'Bring tea and cake'")
 
             await ann.run("window.confirm = () => true")
+            await search(ben, "coffee", finds=False)
+            await search(ben, "tea ca", finds=True)
             await click(ann, "Remove")
+            await ben.until(FINDS_NOTHING)
             await ben.until("document.querySelector('.notice').textContent.includes('Ask for a link')")
             await until_copies(ben, 0)
             await ben.call("Page.navigate", url=link)

@@ -129,6 +129,10 @@ WIDENED = {
     "top": (GIFTS, TOP),
     "group": (GIFTS, GIFTS + '    names = measure.group("name")\n'),
     "index": (GIFTS, GIFTS + '    names = measure.index("name")\n'),
+    "search": (
+        GIFTS + "    all = measure.index()\n",
+        GIFTS + '    all = measure.index(words="name")\n# moot: edition = "0.6"\n',
+    ),
     "gate": (TOP.replace("    gate = anyone\n    total", FOR_BOSS), TOP),
     "listing": (GIFTS, GIFTS.replace("    donor:", "    listing = anyone\n    donor:")),
     "field": (TOP.replace("name: str\n    cents: int", 'name: str = field.private("")\n    cents: int = 0'), TOP),

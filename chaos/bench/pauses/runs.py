@@ -62,9 +62,9 @@ async def _run_moot(launcher: HookedLauncher, name: str, folder: Path, size: int
     async with live:
         async with ON_MOOT[name](live, size) as load:
             await load(plan.rate, WARM_UP_SHARE * plan.seconds)
-            await _take_turns(live)
+            await take_turns(live)
             latencies_ms = await load(plan.rate, plan.seconds)
-            turns = await _take_turns(live)
+            turns = await take_turns(live)
         loading = await _reload_sheet(live) if name == "rows" else {}
     return {**_summarize(latencies_ms), **loading, "longest_turn_ms": turns[0]["cpu_ms"], "longest_turns": turns}
 
@@ -90,10 +90,10 @@ async def _reload_sheet(live: LiveCluster) -> dict[str, float]:
     await live.healthy()
     async with live.client(settings=workloads.PATIENT) as client:
         await client.send(*workloads.SHEET, "edit", {"row": 0})
-    return {"restart_s": round(time.monotonic() - began, 2), "loading_turn_ms": (await _take_turns(live))[0]["cpu_ms"]}
+    return {"restart_s": round(time.monotonic() - began, 2), "loading_turn_ms": (await take_turns(live))[0]["cpu_ms"]}
 
 
-async def _take_turns(live: LiveCluster) -> list[dict[str, Any]]:
+async def take_turns(live: LiveCluster) -> list[dict[str, Any]]:
     """Return the longest turns of all nodes since the last call, longest first."""
     turns = []
     for node in live.nodes:

@@ -121,6 +121,7 @@ _LINE: Final = "@read.export\ndef line(self) -> Line:\n    return Line(self.secr
 _INDEX: Final = """class Lines(Aggregate, source=Subject.line):
     gate = anyone
     mine = measure.index("text", of="readers")
+    searched = measure.index(of="readers", words="text")
 """
 _READER: Final = """class Reader(Document, space="readers"):
     subject: str = field.private("")
@@ -188,7 +189,7 @@ GUARDS: Final = {
     "linked handler": Guard(_OPEN + _CHECKS + _CHECKING_HANDLERS, (*_REQUESTS, "post")),
     "linked connect handler": Guard(_CHECKS + _CONNECT, ("new watch",)),
     "linked delete handler": Guard(_OPEN + _DELETE, ("deletion",)),
-    "linked index": Guard(_OPEN + _LINE, ("query",), beside=_INDEX),
+    "linked index": Guard(_OPEN + _LINE, ("query", "search"), beside=_INDEX),
     "linked export": Guard(
         _OPEN + _LINE.replace("export", "export(to=is_staff)"), ("new link", "open link"), beside=_READER + _KEEPS
     ),

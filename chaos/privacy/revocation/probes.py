@@ -80,6 +80,14 @@ def _query(world: World, subject: Simulation, who: str) -> Attempt:
     return lambda secret: _reveals(secret, _response(subject, who, Kind.QUERY, "Lines.mine", page))
 
 
+def _search(world: World, subject: Simulation, who: str) -> Attempt:
+    def attempt(secret: str) -> bool:
+        page = sent_values.encode_arguments(IndexQuery({"text": f"{secret}*"}))
+        return _reveals(secret, _response(subject, who, Kind.QUERY, "Lines.searched", page))
+
+    return attempt
+
+
 def _watch(world: World, subject: Simulation, who: str, *, resumed: bool = False) -> Attempt:
     """Every delta counts, because a later one could take the secret back."""
     watcher = Watcher(subject, who, DENIALS)
@@ -133,6 +141,7 @@ PROBES: Final = {
     "http": Probe(partial(_http, Kind.READ)),
     "post": Probe(partial(_http, Kind.SEND)),
     "query": Probe(_query),
+    "search": Probe(_search),
     "new link": Probe(_new_link),
     "open link": Probe(_through_reader, keeps_copy=True),
     "relayed read": Probe(_through_reader),

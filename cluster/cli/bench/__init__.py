@@ -6,5 +6,6 @@ transfer.py  `moot bench transfer`
 rooms.py     `moot bench rooms`
 editors.py   `moot bench editors`
 pauses.py    `moot bench pauses`
+search.py    `moot bench search`
 scale.py     `moot bench scale`
 """

@@ -79,7 +79,7 @@ def find(
     name: SpaceName,
     index: Annotated[str, typer.Argument(help="Aggregate and index name, such as Market.listed.", metavar="INDEX")],
     where: Annotated[
-        list[str] | None, typer.Argument(help="Values of the index's leading fields.", metavar="[FIELD=VALUE]...")
+        list[str] | None, typer.Argument(help="Values of the index's leading or searched fields.", metavar="[FIELD=VALUE]...")
     ] = None,
     start: Annotated[
         str | None, typer.Option("--start", help="Inclusive lower bound on the first index field without a FIELD=VALUE.")

@@ -28,12 +28,14 @@ from cluster.documents.state.fields import check_option
 from cluster.documents.state.record_redaction import is_public, public_part
 from cluster.documents.state.types import MembersType, OptionalType, Use
 from cluster.documents.state.values.lists import ListType
-from cluster.documents.state.values.scalars import DecimalType, FloatType, LiteralType, PrincipalType
+from cluster.documents.state.values.scalars import DecimalType, FloatType, LiteralType, PrincipalType, StrType
 from cluster.documents.state.values.sets import OrderedSetType
 from cluster.documents.state.values.tuples import TupleType
 from cluster.documents.views.exports import COUNTED_BYTES_MAX, EXPORT_BYTES_MAX
 from cluster.documents.views.indexes import Index, MergedPage, Order, Show, whole
 from cluster.documents.views.measures import AggregateTotal, Amount, DecimalAmount, Extreme, Group, Measure, Sum, Top, fields_of
+from cluster.documents.views.search import SearchIndex
+from cluster.documents.views.terms import NO_SEARCH, SearchFields
 from cluster.errors import InvalidName, InvalidRequest
 from cluster.ids import Principal
 
@@ -76,6 +78,15 @@ class DeclaredIndex:
 
     by: tuple[str, ...]
     of: str
+
+
+@dataclass(frozen=True, slots=True)
+class DeclaredSearch(DeclaredIndex):
+    """The declaration of an index that can be searched."""
+
+    words: str
+    tags: str
+    disclose: bool
 
 
 class _Measures:
@@ -122,16 +133,22 @@ class _Measures:
         check_option("of", of, fits, 'measure.count() or measure.sum("points")')
         return Declared("group", _name(by), of=of, disclose=_disclosed(disclose))
 
-    def index(self, *by: str, of: str = "") -> DeclaredIndex:
+    def index(self, *by: str, of: str = "", words: str = "", tags: str = "", disclose: bool = False) -> DeclaredIndex:
         """A list of the documents, sorted by the fields `by` and then by document key. The fields must be public.
 
         Clients read the list page by page with `client.find`.
         of: the name of a field that holds a Principal, or a list or set of principals. If it is given, a client finds only the
         documents that have the client's principal in that field.
+        words, tags: the names of fields that hold a string, or a list or set of strings. A query can require words of the first
+        field and exact elements of the second. A field that is not public needs `disclose=True`, and stays out of the rows.
         """
         named = all(type(name) is str and name != "" for name in by)
         check_option("by", by, named, 'names of fields of the exported record: "closed", "cents"')
         check_option("of", of, type(of) is str, 'the name of a field with principals: of="bidders"')
+        check_option("words", words, type(words) is str, 'the name of a field with text: words="body"')
+        check_option("tags", tags, type(tags) is str, 'the name of a field with strings: tags="labels"')
+        if words or tags or _disclosed(disclose):
+            return DeclaredSearch(by, of, words, tags, _disclosed(disclose))
         return DeclaredIndex(by, of)
 
 
@@ -238,7 +255,7 @@ class AggregateDeclaration:
 
     def total(self) -> AggregateTotal:
         """See runtime.DeclaredAggregate."""
-        indexes = {name: Index(order) for name, order in self.indexes.items()}
+        indexes = {name: SearchIndex(order) if order.search.names else Index(order) for name, order in self.indexes.items()}
         measures = {name: make() for name, make in self.measures.items()}
         shows = bool(indexes) or any(type(each) is Top for each in measures.values())
         return AggregateTotal(self.export, self.kinds, measures, indexes, self.show if shows else whole)
@@ -281,6 +298,8 @@ def read_aggregates(
         kinds: dict[str, StateType] = {}
         measures, indexes = {}, {}
         for measured, one in declared.items() if export is not None else ():
+            if isinstance(one, DeclaredSearch) and semantics < 6:
+                refuse((each, measured), "aggregate", f"{name}.{measured}: search needs edition 0.6", 'pin edition = "0.6"')
             try:
                 if isinstance(one, DeclaredIndex):
                     indexes[measured] = _order(f"{name}.{measured}", one, export.type, kinds)  # type: ignore[union-attr]
@@ -388,7 +407,26 @@ def _order(name: str, declared: DeclaredIndex, exported: StateType, kinds: dict[
             raise ValueError(
                 f"of={declared.of!r} must name a field that holds a Principal, or a list or set of them, not {people.name}"
             )
-    return Order(name, fields, declared.of, partial(public_part, exported, viewing=True))
+    search = _search_fields(declared, exported, kinds) if isinstance(declared, DeclaredSearch) else NO_SEARCH
+    return Order(name, fields, declared.of, partial(public_part, exported, viewing=True), search)
+
+
+def _search_fields(declared: DeclaredSearch, exported: StateType, kinds: dict[str, StateType]) -> SearchFields:
+    """Return the fields by which an index can be searched. `kinds` and errors are as in `_made`."""
+    if declared.words == declared.tags:
+        raise ValueError("words and tags must be different fields" if declared.words else "disclose needs words or tags")
+    search = SearchFields(declared.words, declared.tags)
+    for name in search.names:
+        kinds[name] = _kind_of(Declared("index", name), exported, Use(0))
+        kind = kinds[name].without_none
+        if not isinstance(kind.item if isinstance(kind, _SEVERAL) else kind, StrType):
+            raise ValueError(f"a search needs a string, or a list or set of strings, but {name} is {kind.name}")
+        if not (declared.disclose or is_public(exported.without_none, name, viewing=True)):
+            raise ValueError(
+                f"{name} is not public, and searches reveal its content. If everyone who finds a document in this index may "
+                "read that content, write disclose=True"
+            )
+    return search
 
 
 def _amount(declared: Declared, exported: StateType, kinds: dict[str, StateType]) -> Amount:

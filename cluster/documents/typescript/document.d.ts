@@ -487,9 +487,13 @@ export declare const measure: {
   ): Measure<"group", NoInfer<B | A>, Measure<"sum", NoInfer<A>>>;
   /**
    * A paginated index of the documents, sorted by the given fields. `of` names a field that holds principals, and restricts each
-   * caller to their own documents.
+   * caller to their own documents. `words` and `tags` name fields of strings that queries can search, and need `disclose` if
+   * those fields are not public.
    */
-  index<const B extends string = never, const O extends string = never>(by: readonly B[], options?: { of?: O }): Measure<"index", NoInfer<B | O>>;
+  index<const B extends string = never, const O extends string = never, const S extends string = never>(
+    by: readonly B[],
+    options?: { of?: O; words?: S; tags?: S; disclose?: boolean },
+  ): Measure<"index", NoInfer<B | O | S>>;
 };
 /** @hidden */
 export interface Aggregate<W, M> {

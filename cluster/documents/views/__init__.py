@@ -14,5 +14,8 @@ visible_blobs.py     finds a blob in a view without building the view
 exports.py           evaluates exports for other documents and aggregates
 measures.py          aggregates the exports of documents incrementally
 indexes.py           ordered, paginated indexes over the exports of documents
+search.py            filters the rows of an index by words and tags
+terms.py             encodes the words and tags of documents and queries
+postings.py          the inverted index from terms to documents
 arguments.py         validates the arguments of views and windows
 """

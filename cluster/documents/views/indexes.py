@@ -24,6 +24,7 @@ from cluster.documents import canonical_json
 from cluster.documents.state import StateType
 from cluster.documents.state.json_coercion import read
 from cluster.documents.state.values.scalars import DecimalType, StrType
+from cluster.documents.views.terms import NO_SEARCH, Patterns, SearchFields, matches
 from cluster.errors import InvalidName, InvalidRequest, TooLarge
 from cluster.foundation.empty import NO_ITEMS
 
@@ -51,7 +52,7 @@ _KEY: Final = StrType("str")
 class IndexQuery(Struct, omit_defaults=True, forbid_unknown_fields=True):
     """A query for one page of an aggregate's index. Values are JSON values, or JSON strings that encode them, as in URLs.
 
-    where: the required values of the index's leading sort fields.
+    where: the required values of the index's leading sort fields, and the words and tags to search for.
     start, stop: the inclusive lower bound and exclusive upper bound of the sort field that follows those in `where`.
     reverse: whether to sort in descending order.
     after: the `next` token of the previous page.
@@ -89,8 +90,10 @@ class _Last:
     def __lt__(self, other: object) -> bool:
         return False
 
+    __ge__, __le__ = __gt__, __lt__  # tuples compare identical elements without these
 
-_LAST: Final = _Last()
+
+LAST: Final = _Last()
 
 
 class Range(NamedTuple):
@@ -98,6 +101,7 @@ class Range(NamedTuple):
 
     first: the key prefix that all rows in the range share.
     mark: a hash of the query, which is embedded in its page tokens.
+    patterns: the words and tags that a row must have.
     """
 
     first: Row
@@ -106,6 +110,7 @@ class Range(NamedTuple):
     limit: int
     reverse: bool
     mark: str
+    patterns: Patterns
 
 
 class AffectedRange(NamedTuple):
@@ -114,14 +119,19 @@ class AffectedRange(NamedTuple):
     It extends from `low` (inclusive) to `high` (exclusive).
 
     first: the key prefix that all rows in the range share.
+    patterns: the words and tags that a row must have.
     """
 
     first: Row
     low: Row
     high: Row
+    patterns: Patterns = ()
+
+    def includes(self, row: Row) -> bool:
+        return self.low <= row < self.high and (not self.patterns or matches(row[-1], self.patterns))
 
 
-EVERYWHERE: Final = AffectedRange((), (), (_LAST,))
+EVERYWHERE: Final = AffectedRange((), (), (LAST,))
 """The reach of a result that depends on all documents."""
 
 
@@ -131,14 +141,18 @@ class Order:
     name: the name by which it is queried, such as `Market.listed`.
     fields: the types of the sort fields, by name.
     people: the field that lists the principals who can find a document, or empty if all can.
+    search: the fields that hold a document's words and tags.
     """
 
-    __slots__ = ("_decimals", "_kinds", "_show", "fields", "name", "people")
+    __slots__ = ("_decimals", "_kinds", "_show", "fields", "name", "people", "search")
 
-    def __init__(self, name: str, fields: Mapping[str, StateType], people: str = "", show: Show = whole) -> None:
+    def __init__(
+        self, name: str, fields: Mapping[str, StateType], people: str = "", show: Show = whole, search: SearchFields = NO_SEARCH
+    ) -> None:
         self.name = name
         self.fields = fields
         self.people = people
+        self.search = search
         self._show = show
         self._kinds = [*fields.values(), _KEY]
         self._decimals = [place for place, kind in enumerate(self._kinds) if isinstance(kind, DecimalType)]
@@ -183,21 +197,25 @@ class Order:
             raise InvalidRequest(f"invalid index query: {error}") from None
         if not 1 <= question.limit <= PAGE_SIZE_MAX:
             raise InvalidRequest(f"the page limit must be 1 to {PAGE_SIZE_MAX} documents, not {question.limit}")
-        fixed = self._fixed(question.where)
+        try:
+            patterns = self.search.patterns(question.where) if self.search.names else ()
+        except ValueError as error:
+            raise InvalidRequest(f"{self.name}: {error}") from None
+        fixed = self._fixed({name: value for name, value in question.where.items() if name not in self.search.names})
         names = [*self.fields, "key"]
         start, stop = (
             () if bound is None else (self._value(names[len(fixed)], self._kinds[len(fixed)], bound),)
             for bound in (question.start, question.stop)
         )
         said = canonical_json.encode([self.name, names, fixed, start, stop, question.reverse])
-        mark = blake2b(said, digest_size=6).hexdigest()
+        mark = blake2b(said + b"".join(patterns), digest_size=6).hexdigest()
         own = (who,) if self.people else ()
         first = (*own, *fixed)
-        low, high = (*first, *start), (*first, *(stop or (_LAST,)))
+        low, high = (*first, *start), (*first, *(stop or (LAST,)))
         if question.after:
             last = self._last_row(question.after, mark)
-            low, high = (low, (*own, *last)) if question.reverse else ((*own, *last, _LAST), high)
-        return Range(first, low, high, question.limit, question.reverse, mark)
+            low, high = (low, (*own, *last)) if question.reverse else ((*own, *last, LAST), high)
+        return Range(first, low, high, question.limit, question.reverse, mark, patterns)
 
     def _fixed(self, where: dict[str, Any]) -> Row:
         """Convert `where` to a key prefix. Raises InvalidRequest unless it names exactly the leading fields."""
@@ -259,17 +277,24 @@ class Index:
     If it exceeds INDEX_BYTES_MAX, it drops all rows and is unavailable until it is rebuilt.
     """
 
-    __slots__ = ("_bytes", "_order", "_rows")
+    __slots__ = ("_bytes", "_bytes_max", "_order", "_rows")
 
     def __init__(self, order: Order) -> None:
         self._order = order
         self._rows: SortedList | None = SortedList()
         self._bytes = 0
+        self._bytes_max = 0
+        """The size of the rows at which the index became too large."""
+
+    @property
+    def size(self) -> int:
+        """An estimate of the memory that the index needs, in bytes."""
+        return self._bytes
 
     @property
     def spent(self) -> bool:
         """See measures.Measure."""
-        return self._rows is None and 2 * self._bytes < INDEX_BYTES_MAX
+        return self._rows is None and 2 * self._bytes < self._bytes_max
 
     def rows(self, key: str, value: Any, fields: Mapping[str, Any], shown: bytes) -> list[Row]:
         """See Order.rows."""
@@ -279,18 +304,29 @@ class Index:
         """Replace a document's rows. Returns the rows that were removed or added."""
         if gone == come:
             return NO_ITEMS
-        self._bytes += _size_of(come) - _size_of(gone)
+        self._bytes += self._size_of(come) - self._size_of(gone)
         if self._rows is not None:
-            for row in gone:
-                self._rows.remove(row)
-            for row in come:
-                self._rows.add(row)
-        if self._bytes > INDEX_BYTES_MAX:
-            self._rows = None
+            self._store(gone, come)
+            if self.size > INDEX_BYTES_MAX:
+                self._drop()
         return gone + come
 
-    def page(self, asked: bytes, who: str) -> bytes:
-        """Return one page, encoded for `MergedPage.read`. Raises InvalidRequest or TooLarge."""
+    def _size_of(self, rows: list[Row]) -> int:
+        """Return the memory that one document's rows use. They share their last element."""
+        return ROW_BYTES * len(rows) + len(rows[0][-1]) if rows else 0
+
+    def _store(self, gone: list[Row], come: list[Row]) -> None:
+        assert self._rows is not None
+        for row in gone:
+            self._rows.remove(row)
+        for row in come:
+            self._rows.add(row)
+
+    def _drop(self) -> None:
+        self._rows, self._bytes_max = None, min(self._bytes, INDEX_BYTES_MAX)
+
+    def page(self, asked: bytes, who: str) -> bytes | None:
+        """Return one page, encoded for `MergedPage.read`. See runtime.Total.page."""
         rows, behind = self._page(self._order.range(asked, who))
         return self._order.part(rows, behind is not None)
 
@@ -305,16 +341,19 @@ class Index:
             return AffectedRange(wanted.first, wanted.low, wanted.high)
         if wanted.reverse:
             return AffectedRange(wanted.first, behind, wanted.high)
-        return AffectedRange(wanted.first, wanted.low, (*behind, _LAST))
+        return AffectedRange(wanted.first, wanted.low, (*behind, LAST))
 
     def _page(self, wanted: Range) -> tuple[list[Row], Row | None]:
+        return first_rows(self._between(wanted.low, wanted.high, wanted.reverse), wanted.limit)
+
+    def _between(self, low: Row, high: Row, reverse: bool) -> Iterator[Row]:
         if self._rows is None:
             raise TooLarge(
                 f"the rows of {self._order.name} in one shard exceed {INDEX_BYTES_MAX >> 20} MiB: split the shard, or "
                 "export None for documents that need not be indexed",
                 limit="index_bytes_max",
             )
-        return _first(self._rows.irange(wanted.low, wanted.high, (True, False), wanted.reverse), wanted.limit)
+        return iter(self._rows.irange(low, high, (True, False), reverse))
 
 
 class MergedPage:
@@ -344,7 +383,7 @@ class MergedPage:
         rows.
         """
         rows, more = part
-        self._rows, behind = _first(sorted(self._rows + rows, reverse=self._wanted.reverse), self._wanted.limit)
+        self._rows, behind = first_rows(sorted(self._rows + rows, reverse=self._wanted.reverse), self._wanted.limit)
         self._more |= behind is not None or more
 
     def result(self) -> dict[str, Any]:
@@ -374,16 +413,11 @@ class MergedPage:
         return patch
 
 
-def _size_of(rows: list[Row]) -> int:
-    """Return the memory that one document's rows use. They share its exported value."""
-    return ROW_BYTES * len(rows) + len(rows[0][-1]) if rows else 0
-
-
 def _found(row: Row) -> dict[str, Any]:
     return {"document": row[-2], "value": Raw(row[-1])}
 
 
-def _first(rows: Iterable[Row], limit: int) -> tuple[list[Row], Row | None]:
+def first_rows(rows: Iterable[Row], limit: int) -> tuple[list[Row], Row | None]:
     """Return the rows that fit in one page, and the first row after them."""
     page: list[Row] = []
     size = 0

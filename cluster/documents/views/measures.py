@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple
 from cluster.documents import canonical_json
 from cluster.documents.state import StateType
 from cluster.documents.views.indexes import AffectedRange, Index, Row, Show, whole
+from cluster.documents.views.search import SearchIndex
 from cluster.errors import InvalidName
 from cluster.foundation.empty import NO_ENTRIES, NO_ITEMS
 
@@ -379,13 +380,19 @@ class AggregateTotal:
         measures = [measure.partial() for measure in self._measures.values()]
         return canonical_json.encode([self._documents, self._left_out, measures])
 
-    def page(self, index: str, asked: bytes, who: str) -> bytes:
+    def page(self, index: str, asked: bytes, who: str) -> bytes | None:
         """See runtime.Total."""
         return self._indexes[index].page(asked, who)
 
     def reach(self, index: str, asked: bytes, who: str) -> AffectedRange:
         """See runtime.Total."""
         return self._indexes[index].reach(asked, who)
+
+    def housekeep(self) -> None:
+        """See runtime.Total."""
+        for index in self._indexes.values():
+            if isinstance(index, SearchIndex):
+                index.housekeep()
 
     def absorb(self, part: bytes) -> None:
         """See runtime.MergedResult."""

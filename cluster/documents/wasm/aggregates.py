@@ -27,7 +27,7 @@ def aggregate_class(
 def _measure(given: declared.Measure) -> Any:
     match given:
         case declared.Index():
-            return measure.index(*given.by, of=given.of)
+            return measure.index(*given.by, of=given.of, words=given.words, tags=given.tags, disclose=given.disclose)
         case declared.Group():
             return measure.group(given.by, _measure(given.of), disclose=given.disclose)
     return getattr(measure, str(given.__struct_config__.tag))(**asdict(given))

@@ -222,6 +222,9 @@ class Index(Measure, frozen=True):
 
     by: tuple[str, ...] = ()
     of: str = ""
+    words: str = ""
+    tags: str = ""
+    disclose: bool = False
 
 
 class Aggregate(Struct, frozen=True, forbid_unknown_fields=True):

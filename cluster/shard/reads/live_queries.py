@@ -86,7 +86,7 @@ class LiveQueryRegistry:
         met = []
         for length in self._lengths.get(name, ()):
             for stream, question in self._by_place.get((name, row[:length]), {}).items():
-                if question.reach.low <= row < question.reach.high:
+                if question.reach.includes(row):
                     met.append((stream, question.operation))
         for stream, _ in met:
             self.drop(stream)

@@ -96,8 +96,8 @@ class DeferredReads(Struct):
     missing: waiting for their document to be created, each with the reply to send if the document is not created.
     deferred: waiting for the scheduler to let their document's code run.
     confirmed: whether leadership was confirmed after the reads arrived, so that a missing document is known not to exist.
-    met_large: whether a read hit a large document, or a document whose reads run code. Such reads may be slow, so the caller
-    should then check whether its time slice has expired.
+    met_large: whether a read was a query, or hit a document that is large or whose reads run code. Such reads may be slow, so
+    the caller should then check whether its time slice has expired.
     """
 
     outdated: list[Waiting] = []
@@ -221,6 +221,7 @@ class Reader:
                 unanswered.met_large = True
                 reply = self._export_chunk(operation) if operation.channel else self._export(operation)
             elif operation.kind == Kind.QUERY:
+                unanswered.met_large = True
                 counted = self._count(stream, operation, unanswered)
                 if counted is None:
                     return

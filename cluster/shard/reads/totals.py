@@ -68,6 +68,8 @@ SLICE_BYTES = 32 * 1024
 """The amount of checkpoint data scanned in one turn, which takes a few milliseconds."""
 CHANGED_AT_ONCE = 64
 """The number of changed documents processed in one turn."""
+CHANGED_BYTES: Final = 64 * 1024
+"""The size of the old and new exports after which a turn processes no further changed document."""
 CHANGED_MAX = 8192
 """The maximum backlog of changed documents between queries. Processing all of them takes half a second, in slices."""
 OUTDATED_MAX: Final = 65_536
@@ -301,7 +303,7 @@ class Totals:
         self.due: list[Waiting] = []
 
     def answer(self, operation: Operation) -> bytes | None:
-        """Return this shard's part of an aggregate or page, or None if documents must be counted first.
+        """Return this shard's part of an aggregate or page, or None if documents must be counted or searched first.
 
         In the latter case, `count_on` signals when to retry. A query waits only for the changes that precede it, so it
         completes however fast documents change.
@@ -340,10 +342,14 @@ class Totals:
             return None
         self._check_code_known(space, count)
         total = count.totals[name]
+        part: bytes | None
         if follows:
             part = self._next_changes(space, count, feed, cursor_of(operation.page))
         else:
             part = total.page(index, operation.page, operation.principal) if index else total.partial()
+        if part is None:
+            self._awaited = True
+            return None
         return msgspec.json.encode(
             PartialResult(count.complete and (follows or not count.stale), Raw(part), total.left_out if index else 0)
         )
@@ -500,15 +506,16 @@ class Totals:
     def _look_at_changed(self, space: Space, count: _SpaceTotals) -> None:
         """Process a batch of changed documents, and start a full rescan if a total has too few values left."""
         clock = self._clock
-        began_ms, lacked = clock(), count.lacking
+        began_ms, lacked, size = clock(), count.lacking, 0
         for key in list(islice(count.changed, CHANGED_AT_ONCE)):
-            if not self._export(count, (space.name, key)):
+            if size >= CHANGED_BYTES or not self._export(count, (space.name, key)):
                 break
             index, before = count.changed.pop(key)
             was_outdated = count.more or key in count.outdated
             was_withheld = count.withheld.get(key, ())
             stands = self._stands(space, key)
             shown = self._look_at(space, count, key, before, stands)
+            size += len(before or b"") + len(shown or b"")
             withheld = count.withheld.get(key, ())
             # Feed consumers hold the value as older code interpreted it, so after an upgrade it may differ undetectably.
             upgraded = was_outdated and key not in count.outdated
@@ -728,6 +735,8 @@ class Totals:
             self._watched.discard(self)
         for space, count in self._current():
             count.unasked = 0 if len(count.standing) else count.unasked + 1
+            for total in count.totals.values():
+                total.housekeep()
             for name, changes in list(count.followed.items()):
                 changes.unasked += 1
                 if changes.unasked > FORGOTTEN_AFTER:

@@ -1,0 +1,74 @@
+"""Encodes the words and tags of documents and queries as terms.
+
+A term is a word in UTF-8, or a tag as a JSON string, so it has no newline. A document's terms are packed into one byte string,
+with a newline on both sides of each. A query is a tuple of patterns, which are substrings that the packed terms must contain:
+a term between newlines, or a prefix after one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from cluster.documents.words import words
+
+QUERY_TERMS_MAX: Final = 16
+SEPARATOR: Final = b"\n"
+
+Patterns = tuple[bytes, ...]
+
+
+class SearchFields(NamedTuple):
+    """The names of the exported fields by which an index can be searched. An unused one is empty."""
+
+    words: str = ""
+    tags: str = ""
+
+    @property
+    def names(self) -> list[str]:
+        return [name for name in self if name]
+
+    def pack(self, value: Any) -> bytes:
+        """Return the distinct terms of an exported value in JSON form."""
+        text = " ".join(_strings(value[self.words])) if self.words else ""
+        tags = _strings(value[self.tags]) if self.tags else []
+        terms = dict.fromkeys([*map(str.encode, words(text)), *map(msgspec.json.encode, tags)])
+        return SEPARATOR.join([b"", *terms, b""])
+
+    def patterns(self, where: Mapping[str, Any]) -> Patterns:
+        """Return the patterns of a query. Raises ValueError."""
+        text, tags = (where.get(name, []) if name else [] for name in self)
+        if isinstance(tags, str):
+            with suppress(msgspec.DecodeError):  # a URL has a list as JSON
+                tags = msgspec.json.decode(tags, type=list[str])
+        for name, given in zip(self, (text, tags), strict=True):
+            if not isinstance(given, str | list) or not all(isinstance(each, str) for each in _strings(given)):
+                raise ValueError(f"{name} must be a string or a list of strings")
+        text = " ".join(_strings(text))
+        found = [SEPARATOR + word.encode() + SEPARATOR for word in words(text)]
+        if found and text.endswith("*"):
+            found[-1] = found[-1].removesuffix(SEPARATOR)
+        distinct = {*found, *(SEPARATOR + msgspec.json.encode(tag) + SEPARATOR for tag in _strings(tags))}
+        if len(distinct) > QUERY_TERMS_MAX:
+            raise ValueError(f"a search may have at most {QUERY_TERMS_MAX} words and tags, not {len(distinct)}")
+        return tuple(sorted(distinct))
+
+
+NO_SEARCH: Final = SearchFields()
+
+
+def unpack(packed: bytes) -> set[bytes]:
+    """Return the terms in a result of `SearchFields.pack`."""
+    return set(packed.split(SEPARATOR)[1:-1])
+
+
+def matches(packed: bytes, patterns: Patterns) -> bool:
+    """Return whether a document's terms satisfy a query."""
+    return all(map(packed.__contains__, patterns))
+
+
+def _strings(value: str | list[str] | None) -> list[str]:
+    return [value] if isinstance(value, str) else value or []
