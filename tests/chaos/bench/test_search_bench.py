@@ -7,7 +7,7 @@ import pytest
 from cluster.cli.bench.search import FIGURES
 from tests.cli.terminal import called
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 
 def test_searches_are_correct_across_edits_a_revocation_and_a_failover(tmp_path: Path) -> None:
