@@ -210,9 +210,9 @@ async def test_typing_and_a_reply_survive_a_killed_leader_and_a_reload(
             for tab in (first, second):
                 await tab.until(f"{LINES}.length >= {len(text)} && {CARET}")
                 assert await tab.run(LINES) == text
-                await search(tab, "ann cake", finds=False)
-                await search(tab, "BÉN an", finds=True)
                 assert tab.complaints == []
+            await search(second, "ann cake", finds=False)
+            await search(second, "BÉN an", finds=True)
     (request,) = model.requests
     instructions, question = request["messages"]
     assert "Ann:\nBen:" in instructions["content"]

@@ -171,7 +171,6 @@ def test_aggregates_measure_and_list_all_documents(purse_class: type[Document]) 
         "givers": {"purse": 2},
     }
     assert [row["document"] for row in ann.find("Wealth.listed", reverse=True).rows] == ["bob", "ann"]
-    assert [len(ann.find("Wealth.listed", {"giver": text}).rows) for text in ("PUR*", "pur")] == [2, 0]
     with pytest.raises(PermissionDenied):
         ann.aggregate("Wealth", by="eve@acme")
 

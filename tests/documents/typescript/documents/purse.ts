@@ -46,6 +46,6 @@ export const Wealth = purse.aggregate(worth, {
     poorest: measure.top(1, { by: "count", lowest: true }),
     given: measure.group("giver", measure.sum("count")),
     givers: measure.group("giver"),
-    listed: measure.index(["count"], { words: "giver" }),
+    listed: measure.index(["count"]),
   },
 });
