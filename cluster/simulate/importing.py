@@ -35,7 +35,7 @@ from cluster.documents.deploy.bundle import (
 )
 from cluster.documents.deploy.edition_choice import Choice, Loaded, choose
 from cluster.documents.deploy.loader import BundleLoader
-from cluster.documents.deploy.project import PYPROJECT, read_description, split_class
+from cluster.documents.deploy.project import PYPROJECT, is_project, read_description, split_class
 from cluster.documents.deploy.vendoring import BASES
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Settings
@@ -128,7 +128,7 @@ def has_importable_document(project: Path) -> bool:
     """Whether a project's tests need a `BundleFinder`. Its description may only configure code below it."""
     members = read_description(project / PYPROJECT).members
     is_code = any((project / name).is_file() for name in (MANIFEST, "__init__.py"))
-    return bool(members) and (is_code or not members.keys() <= {"edition", "settings"})
+    return is_project(project) and (is_code or not members.keys() <= {"edition", "settings"})
 
 
 class _Alias(Loader):

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Generic
-
-import msgspec
 
 from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.edition_choice import Choice, Loaded, choose
@@ -42,7 +41,7 @@ def declared_settings(code: Path) -> DeclaredSettings:
 
     def validated(values: Mapping[str, Any]) -> dict[str, Any]:
         try:
-            return {name: parse(name, msgspec.json.encode(value).decode()) for name, value in values.items()}
+            return {name: parse(name, json.dumps(value, default=str)) for name, value in values.items()}
         except InvalidSetting as error:
             raise InvalidBundle(f"{file}: {error.message}") from None
 

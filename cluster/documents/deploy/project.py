@@ -51,9 +51,9 @@ def nearest_with(member: str, code: Path) -> Description | None:
 
 
 def is_project(folder: Path) -> bool:
-    """Whether a directory has a readable description."""
+    """Whether a directory has a readable description, even an empty one."""
     with suppress(InvalidBundle):
-        return bool(description_of(folder).members)
+        return source_in_typescript(folder) is not None or "moot" in _table(folder / PYPROJECT, "tool")
     return False
 
 
