@@ -42,7 +42,7 @@ def test_the_packages_have_no_upper_bound(path: str) -> None:
     assert tomllib.loads((ROOT / path).read_text())["project"]["requires-python"] == f">={OLDEST}"
 
 
-@pytest.mark.parametrize("path", ["pyproject.toml", "requirements.lock", "deploy/requirements.lock"])
+@pytest.mark.parametrize("path", ["pyproject.toml", "requirements.lock", "deploy/requirements.lock", "deploy/demo.lock"])
 @pytest.mark.parametrize("package", ["rocksdict", "zstandard"])
 def test_node_only_packages_are_installed_exactly_where_nodes_run(path: str, package: str) -> None:
     (line,) = re.findall(rf'^ *"?({package}[>=]=[^"\\]+)', (ROOT / path).read_text(), re.MULTILINE)
@@ -60,9 +60,17 @@ FAKE_PYTHON = """\
 case "$1 $2" in
     -c*) echo {version} ;;
     --version*) echo Python {version}.0 ;;
-    "-m venv") rm -rf .venv && mkdir -p .venv/bin && cp "$0" .venv/bin/python ;;
-    "-m pip") echo {version} > .venv/installed-with ;;
+    "-m venv") rm -rf "$4" && mkdir -p "$4/bin" && cp "$0" "$4/bin/python" ;;
+    "-m pip") case "$*" in
+        *uv==*) cp downloads/uv "${{0%/*}}" ;;
+        *) echo {version} > .venv/installed-with && cp "$0" .venv/bin/moot ;;
+    esac ;;
 esac
+"""
+FAKE_UV = """\
+#!/bin/sh
+for directory; do :; done
+mkdir -p "$directory/bin" && cp downloads/python "$directory/bin"
 """
 
 
@@ -73,19 +81,28 @@ class Checkout:
         self.root = root
         self._path = root / "bin"
         self._path.mkdir()
-        for name in ("Makefile", "pyproject.toml", "requirements.lock"):
-            shutil.copy(ROOT / name, root)
+        for name in ("Makefile", "pyproject.toml", "requirements.lock", "deploy/demo.lock"):
+            self.write(name, (ROOT / name).read_text())
         for tool in ("make", "cp", "echo", "mkdir", "rm", "test", "touch"):
             found = shutil.which(tool)
             assert found, f"{tool} is not installed"
             (self._path / tool).symlink_to(found)
         for name, version in pythons.items():
-            (self._path / name).write_text(FAKE_PYTHON.format(version=version))
-            (self._path / name).chmod(0o755)
+            self.write(f"bin/{name}", FAKE_PYTHON.format(version=version))
+
+    def write(self, name: str, text: str) -> None:
+        """Create an executable file. The fakes of pip and uv can fetch only what is in `downloads`."""
+        path = self.root / name
+        path.parent.mkdir(exist_ok=True)
+        path.write_text(text)
+        path.chmod(0o755)
 
     def setup(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Run `make setup`."""
-        command, environment = ["make", "setup", *arguments], {"PATH": os.fspath(self._path)}
+        return self.make("setup", *arguments)
+
+    def make(self, *arguments: str) -> subprocess.CompletedProcess[str]:
+        command, environment = ["make", *arguments], {"PATH": os.fspath(self._path)}
         return subprocess.run(command, cwd=self.root, env=environment, capture_output=True, text=True, timeout=60, check=False)
 
     @property
@@ -101,11 +118,39 @@ def test_make_uses_a_supported_python3(version: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("version", [TOO_OLD, TOO_NEW])
-def test_make_explains_an_unsupported_python3(version: str, tmp_path: Path) -> None:
-    done = Checkout(tmp_path, {"python3": version}).setup()
+@pytest.mark.parametrize("has_uv", [False, True])
+def test_make_explains_an_unsupported_python3_if_downloads_fail(version: str, has_uv: bool, tmp_path: Path) -> None:
+    checkout = Checkout(tmp_path, {"python3": version})
+    if has_uv:
+        checkout.write("bin/uv", FAKE_UV)
+    done = checkout.setup()
     assert done.returncode != 0
+    assert "make PYTHON=" in done.stderr
     assert f"requires CPython {OLDEST} to {NEWEST}, but python3 is Python {version}.0" in done.stderr
     assert not (tmp_path / ".venv").exists()
+
+
+@pytest.mark.parametrize("target", ["demo", "test"])
+@pytest.mark.parametrize("uv", ["bin/uv", "downloads/uv"])
+def test_make_obtains_a_supported_python_through_uv_once(target: str, uv: str, tmp_path: Path) -> None:
+    checkout = Checkout(tmp_path, {"python3": TOO_NEW})
+    checkout.write(uv, FAKE_UV)
+    checkout.write("downloads/python", FAKE_PYTHON.format(version=NEWEST))
+    assert (checkout.make(target).returncode, checkout.installed_with) == (0, NEWEST)
+    shutil.rmtree(tmp_path / "downloads")
+    assert checkout.make(target).returncode == 0
+
+
+@pytest.mark.parametrize(
+    ("targets", "steps"),
+    [
+        (["demo", "demo", "test", "demo"], ["-m venv", "-r deploy/demo.lock", "-r requirements.lock"]),
+        (["test", "demo"], ["-m venv", "-r requirements.lock"]),
+    ],
+)
+def test_make_installs_only_what_a_target_lacks(targets: list[str], steps: list[str], tmp_path: Path) -> None:
+    checkout = Checkout(tmp_path, {"python3": NEWEST})
+    assert re.findall(r"-m venv|-r \S+", "".join(checkout.make(target).stdout for target in targets)) == steps
 
 
 def test_make_falls_back_to_the_newest_supported_python(tmp_path: Path) -> None:

@@ -191,7 +191,8 @@ def project() -> dict[str, dict[str, list[str]]]:
     return document
 
 
-LOCKS = (ROOT / "requirements.lock", ROOT / "deploy" / "requirements.lock", ROOT / "docs" / "site" / "requirements.lock")
+LOCKS = [ROOT / name for name in ("requirements.lock", "deploy/requirements.lock", "docs/site/requirements.lock")]
+DEMO_LOCK = ROOT / "deploy" / "demo.lock"
 
 
 def lock(path: Path = LOCKS[0]) -> dict[str, Version]:
@@ -208,7 +209,7 @@ def lock(path: Path = LOCKS[0]) -> dict[str, Version]:
     return versions
 
 
-@pytest.mark.parametrize("path", LOCKS, ids=lambda path: path.parent.name)
+@pytest.mark.parametrize("path", [*LOCKS, DEMO_LOCK], ids=lambda path: str(path.relative_to(ROOT)))
 def test_the_lock_file_has_versions_and_no_index_urls(path: Path) -> None:
     assert not re.search(r"://|--(?!hash)|@|\.(com|org|net)\b", path.read_text())
     assert len(lock(path)) > 20
@@ -216,6 +217,12 @@ def test_the_lock_file_has_versions_and_no_index_urls(path: Path) -> None:
 
 def test_a_node_has_the_versions_that_were_tested() -> None:
     assert lock(LOCKS[1]).items() <= lock().items()
+
+
+def test_the_demo_installs_every_runtime_dependency_at_the_tested_version() -> None:
+    versions = lock(DEMO_LOCK)
+    assert versions.items() < lock(LOCKS[1]).items()
+    assert {Requirement(line).name for line in project()["project"]["dependencies"]} <= versions.keys()
 
 
 def test_lock_satisfies_every_declared_dependency() -> None:
