@@ -156,6 +156,15 @@ spec:
   ports:
     - {name: clients, port: 7400}
 ---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: moot-router
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app: moot-router}
+---
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -177,6 +186,14 @@ spec:
         runAsUser: 10001
         fsGroup: 10001
         seccompProfile: {type: RuntimeDefault}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {app: moot-router}
       containers:
         - name: moot
           image: moot

@@ -55,7 +55,9 @@ HEAD_BYTES_MAX: Final = 32 * 1024
 """The size limit of a request line and its headers."""
 HEAD_TIMEOUT_MS: Final = 10_000
 """A connection is closed if it does not deliver complete request headers within this time."""
-KEEP_ALIVE_S: Final = 60
+KEEP_ALIVE_S: Final = 620
+"""How long an idle connection stays open. A load balancer must close it first, or it may send a request just as the node closes
+it. Google Cloud's balancers wait 600 s, which cannot be changed."""
 GRACE_S: Final = 2
 
 # it warns about every malformed request, so clients could flood the log

@@ -17,6 +17,7 @@ from cluster import health
 from cluster.foundation import config
 from cluster.foundation.command_errors import Exit
 from cluster.router.http.health import LIVE, READY
+from cluster.router.http_server import KEEP_ALIVE_S
 from cluster.tools.supervisor.supervisor import STOP_S
 from tests.deploy.files import DEPLOY, ROOT, command_exists, instructions, unit
 
@@ -125,6 +126,19 @@ def test_stateful_sets_have_pods_of_their_own_and_share_services_and_the_disrupt
     assert manifest("PodDisruptionBudget")["spec"]["selector"]["matchLabels"] == labels
     for service in ("moot", "moot-clients"):
         assert manifest("Service", service)["spec"]["selector"] == labels
+
+
+@pytest.mark.parametrize(("kind", "name"), [("StatefulSet", "moot"), ("Deployment", "moot-router")])
+def test_pods_spread_over_machines_and_are_evicted_one_at_a_time(kind: str, name: str) -> None:
+    template = manifest(kind, name)["spec"]["template"]
+    selector = {"matchLabels": {"app": template["metadata"]["labels"]["app"]}}
+    assert manifest("PodDisruptionBudget", name)["spec"] == {"maxUnavailable": 1, "selector": selector}
+    (rule,) = template["spec"]["affinity"]["podAntiAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"]
+    assert rule["podAffinityTerm"] == {"topologyKey": "kubernetes.io/hostname", "labelSelector": selector}
+
+
+def test_the_guide_states_when_nodes_close_idle_connections() -> None:
+    assert f"before the nodes do, after {KEEP_ALIVE_S} s" in (DEPLOY / "README.md").read_text()
 
 
 def test_only_nodes_reach_the_ports_between_nodes() -> None:
