@@ -105,7 +105,7 @@ async def test_a_page_exposes_its_code_hash_in_server_timing(stranger: SecureBro
 @pytest.mark.parametrize(
     ("source", "said"),
     [
-        (SOURCE.replace("index.html", "none.html"), "has no file static/none.html"),
+        (SOURCE.replace("index.html", "none.html"), "has no file static/none.html.*build the page first"),
         (SOURCE.replace('"/feed"', '"/"'), "page= conflicts with"),
     ],
 )
