@@ -39,6 +39,7 @@ async def test_an_image_is_served_to_its_viewers_and_not_found_for_others() -> N
         part = await got(browser, PICTURE.hash, range="bytes=256-")
         assert (part.status, part.headers["content-range"]) == (206, "bytes 256-255999/256000")
         assert part.body == PICTURE.data[256:]
+        assert [(await got(browser, PICTURE.hash, if_match=tag)).status for tag in (seen.headers["etag"], '"a"')] == [200, 412]
         assert (await browser.request("HEAD", f"/album/wall/-blob/{PICTURE.hash}")).headers["content-length"] == "256000"
 
 

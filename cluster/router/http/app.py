@@ -80,7 +80,7 @@ from cluster.router.http.replies import Steps, answer_of, redirect, shown_header
 from cluster.router.http.responses.compression import Compress, Compressor
 from cluster.router.http.responses.errors import HIDDEN, NOT_FOUND, Headers, HttpResponse, answer_to, error_answer
 from cluster.router.http.responses.page_policy import SECURITY_HEADERS
-from cluster.router.http.responses.ranges import extent_of, in_part
+from cluster.router.http.responses.ranges import extent_of, failed_precondition, in_part
 from cluster.router.http.static_files import STATIC_PATH, hosted_file, may_be_public, public_read, static_answer
 from cluster.router.http.upload_body import UploadBody
 from cluster.router.http.virtual_hosts import HOSTED_FILE
@@ -192,7 +192,7 @@ class HttpEdge:
             return
         except Exception as error:
             status, headers, body = answer_to_error(scope, error)
-        await send_whole(send, status, headers, b"" if scope["method"] == "HEAD" else body)
+        await send_whole(send, status, headers, body)
 
     def _serves(self, space: str, key: str, name: str) -> bool:
         """Whether the gateway serves a reserved name for a document. It does while the document's code is unknown."""
@@ -342,12 +342,7 @@ class HttpEdge:
             blob: Outcome = yield Operation(0, _READ, space, key, principal, hash)
             if isinstance(blob, Failure):
                 return error_answer(NOT_FOUND if blob.reason in HIDDEN else blob, accept)
-            asked, shown = headers if method == "GET" else {}, shown_blob(blob.payload)
-            if has_content(headers.get("if-none-match", ""), f'"{hash}"'):
-                return 304, _blob_headers(hash, "", 0)[:2], b""
-            if isinstance(shown, LargeBlobReply):
-                raise _LargeFile(DocumentId(space, key), hash, shown, asked)
-            return in_part((200, _blob_headers(hash, shown.media_type, len(shown.data)), shown.data), asked)
+            return _blob_answer(DocumentId(space, key), hash, blob, method, headers)
         if method == "POST" and path.startswith(ADD_PATH) and self._serves(space, key, ADD):
             if _idempotency_key(headers):
                 raise InvalidRequest("tally increments are not deduplicated: omit the Idempotency-Key")
@@ -367,7 +362,11 @@ class HttpEdge:
             return answer_of(outcome, headers, reads=False)
         if path.startswith(STATIC_PATH):
             return (yield from static_answer(outcome, method, headers))
-        return in_part(answer_of(outcome, headers, reads=True), headers if method == "GET" else {})
+        status, lines, content = answer_of(outcome, headers, reads=True)
+        # A handler interprets If-Match itself, but it cannot see that the request is for a range.
+        if "range" in headers and (failed := failed_precondition(status, lines, headers.get("if-match"))):
+            return failed
+        return in_part((status, lines, content), headers if method == "GET" else {})
 
     def _webhook(self, scope: Scope, document: DocumentId, name: str, headers: Mapping[str, str], body: bytes) -> Steps:
         """Verify and deliver a webhook."""
@@ -603,6 +602,19 @@ def _blob_hash(path: str) -> str:
     """The hash of the blob that a path names, or empty for other paths."""
     first, _, hash = path[1:].partition("/")
     return hash if first == BLOB and is_blob_hash(hash) else ""
+
+
+def _blob_answer(document: DocumentId, hash: str, blob: Reply, method: str, headers: Mapping[str, str]) -> HttpResponse:
+    """Respond with a blob, or the requested range of it. Raises _LargeFile if it must be streamed."""
+    validators = _blob_headers(hash, "", 0)[:2]
+    if failed := failed_precondition(200, validators, headers.get("if-match")):
+        return failed
+    if has_content(headers.get("if-none-match", ""), f'"{hash}"'):
+        return 304, validators, b""
+    asked, shown = headers if method == "GET" else {}, shown_blob(blob.payload)
+    if isinstance(shown, LargeBlobReply):
+        raise _LargeFile(document, hash, shown, asked)
+    return in_part((200, _blob_headers(hash, shown.media_type, len(shown.data)), shown.data), asked)
 
 
 def _blob_headers(hash: str, media_type: str, size: int) -> Headers:

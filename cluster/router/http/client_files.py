@@ -22,7 +22,9 @@ from typing import Final
 from cluster.documents.http.conditions import has_content
 from cluster.foundation.http2.server.asgi import send_whole
 from cluster.router.http.guard import App, Receive, Scope, Send, Site
+from cluster.router.http.responses.compression import accepts_gzip
 from cluster.router.http.responses.errors import Headers
+from cluster.router.http.responses.ranges import failed_precondition
 
 PREFIX: Final = "/-/"
 ICON: Final = "/favicon.ico"
@@ -54,12 +56,11 @@ class ClientFiles:
         if shared is None:
             await self._app(scope, receive, send)
             return
-        packed = b"gzip" in given.get(b"accept-encoding", b"")
+        packed = accepts_gzip(_header(scope, b"accept-encoding"))
         body, version = _sent(path, packed)
         tag = f'"{version}-gzip"' if packed else f'"{version}"'
         forever = scope.get("query_string", b"").removesuffix(b"-gzip") == b"v=" + version.encode()
-        asked = b", ".join(value for name, value in scope["headers"] if name == b"if-none-match").decode("latin-1")
-        status = 304 if has_content(asked, tag) else 200
+        status = 304 if has_content(_header(scope, b"if-none-match"), tag) else 200
         headers = [
             (b"content-type", b"text/javascript; charset=utf-8"),
             (b"etag", tag.encode()),
@@ -68,12 +69,18 @@ class ClientFiles:
         headers += [(b"x-content-type-options", b"nosniff"), (b"vary", b"accept-encoding, origin")]
         if packed:
             headers.append((b"content-encoding", b"gzip"))
-        headers += shared
         if path == WORKER:
             headers.append((b"service-worker-allowed", b"/"))
         if status == 200:
             headers.append((b"content-length", b"%d" % len(body)))
-        await send_whole(send, status, headers, body if status == 200 and scope["method"] == "GET" else b"")
+        if failed := failed_precondition(status, headers, _header(scope, b"if-match") or None):
+            status, headers, body = failed
+        await send_whole(send, status, [*headers, *shared], b"" if status == 304 else body)
+
+
+def _header(scope: Scope, wanted: bytes) -> str:
+    """The value of a list-valued request header, which may span several lines."""
+    return b", ".join(value for name, value in scope["headers"] if name == wanted).decode("latin-1")
 
 
 def shared_with(given: Mapping[bytes, bytes], site: Site, others: Container[str]) -> Headers | None:

@@ -40,4 +40,4 @@ class HealthPaths:
             (b"content-length", b"%d" % len(body)),
             (b"cache-control", b"no-store"),
         ]
-        await send_whole(send, 200 if serves else 503, headers, b"" if scope["method"] == "HEAD" else body)
+        await send_whole(send, 200 if serves else 503, headers, body)

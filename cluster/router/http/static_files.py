@@ -17,7 +17,7 @@ from cluster.router.http.guard import BY_ENCODING, Scope
 from cluster.router.http.replies import Steps, answer_of, redirect
 from cluster.router.http.responses.compression import Compress, accepts_gzip, is_compressible
 from cluster.router.http.responses.errors import NOT_FOUND, Headers, error_answer
-from cluster.router.http.responses.ranges import in_part
+from cluster.router.http.responses.ranges import failed_precondition, in_part
 from cluster.router.http.virtual_hosts import HOSTED_FILE, OriginalUrl
 from cluster.shard.model.entries import NOBODY
 
@@ -71,6 +71,8 @@ def static_answer(file: Reply, method: str, headers: Mapping[str, str]) -> Steps
     client cannot join a part of one encoding to a part of the other.
     """
     status, lines, body = answer_of(file, headers, reads=True)
+    if failed := failed_precondition(status, lines, headers.get("if-match")):
+        return failed
     lines.append(BY_ENCODING)
     named, ranged = dict(lines), headers if method == "GET" else {}
     weak_tag = b"W/" + named.get(b"etag", b"").removeprefix(b"W/")

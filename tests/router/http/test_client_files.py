@@ -40,6 +40,7 @@ async def test_the_client_script_is_sent_compressed_and_only_if_modified() -> No
         assert (await browser.get("/-/moot.js", {**asked, "if-none-match": sent.headers["etag"]})).status == 304
         plain = await browser.get("/-/moot.js")
         assert (plain.body, plain.headers["cache-control"]) == (SERVED.read_bytes(), "no-cache")
+        assert (await browser.get("/-/moot.js", {"accept-encoding": "gzip;q=0"})).body == plain.body
         version = plain.headers["etag"].strip('"')
         for wanted, kept in ((version, True), (sent.headers["etag"].strip('"'), True), ("older", False)):
             named = await browser.get(f"/-/moot.js?v={wanted}", asked)

@@ -154,6 +154,14 @@ async def over_http2(browser: Browser, asked: Asked) -> bytes:
             writer.write(client.data_to_send())
 
 
+@pytest.mark.parametrize("ask", [over_http1, over_http2])
+async def test_no_response_to_head_has_a_body(ask: Callable[[Browser, Asked], Any]) -> None:
+    async with serving() as browser:
+        for path in ("/notes/one/", "/notes/one/missing", "/-/moot.js", "/-/live"):
+            for headers in ({}, {"host": "other.example"}):
+                assert (await ask(browser, ("HEAD", path, b"", headers))).endswith(b"\r\n"), (path, headers)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("ask", [over_http1, over_http2])
 async def test_a_direct_response_equals_that_of_the_application(

@@ -234,6 +234,30 @@ async def test_range_requests_honor_if_range_and_if_none_match() -> None:
         assert (head.status, head.headers["accept-ranges"], head.headers["content-length"]) == (200, "bytes", "16")
 
 
+@pytest.mark.parametrize(
+    ("path", "asked", "served"),
+    [
+        ("/notes/one/static/page.css", {}, 200),
+        ("/notes/one/static/page.css", {"range": "bytes=1-"}, 206),
+        ("/notes/one/static/page.css", {"if-none-match": "*"}, 304),
+        ("/notes/one/", {"range": "bytes=1-"}, 206),
+        ("/-/moot.js", {}, 200),
+    ],
+)
+async def test_if_match_requires_the_current_strong_etag(path: str, asked: dict[str, str], served: int) -> None:
+    async with browsing() as browser:
+        await notes(browser)
+        tag = (await browser.get(path)).headers["etag"]
+        for condition, status in ((tag, served), (f'W/"a", {tag}', served), ("*", served), ('"old"', 412), (f"W/{tag}", 412)):
+            assert (await browser.get(path, {**asked, "if-match": condition})).status == status, condition
+
+
+async def test_a_handler_interprets_if_match_itself() -> None:
+    async with browsing() as browser:
+        await notes(browser)
+        assert (await browser.get("/notes/one/", {"if-match": '"7"'})).status == 200
+
+
 async def test_a_key_is_one_path_segment_whatever_it_contains() -> None:
     async with browsing() as browser:
         browser.backend.deploy("notes", Bundle("notes", FILES))

@@ -142,7 +142,7 @@ class Request:
         """Send the complete response."""
         connection, stream = self._protocol.connection, self._stream
         connection.send_headers(stream, _header_block(status, headers))
-        connection.send_data(stream, body)
+        self._send_body(body)
         connection.finish(stream, None)
         self._made()
 
@@ -229,7 +229,7 @@ class Request:
             connection.send_headers(stream, _header_block(message["status"], message.get("headers", ())))
             self._protocol.wants_to_write()
         else:
-            connection.send_data(stream, message.get("body", b""))
+            self._send_body(message.get("body", b""))
             if message.get("more_body", False):
                 self._step_aside()
             else:
@@ -242,6 +242,11 @@ class Request:
             await self._room.wait()
             self._kept_bytes = 0
             self._made()
+
+    def _send_body(self, body: bytes) -> None:
+        """Send a part of the body. A response to HEAD has none (RFC 9110, section 9.3.2), whatever the handler supplies."""
+        if self._stream.head.method != b"HEAD":
+            self._protocol.connection.send_data(self._stream, body)
 
     def _made(self) -> None:
         if self._line is not None:

@@ -9,9 +9,20 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
+from cluster.documents.http.conditions import satisfies_if_match
 from cluster.router.http.responses.errors import Headers, HttpResponse
 
 _ONE_RANGE: Final = re.compile(r"bytes=[ \t]*([0-9]{0,18})-([0-9]{0,18})[ \t]*", re.ASCII | re.IGNORECASE)
+
+
+def failed_precondition(status: int, headers: Headers, if_match: str | None) -> HttpResponse | None:
+    """Return the 412 response that replaces a successful one whose ETag fails If-Match, or else None.
+
+    A client that resumes a download sends this header, so that it never joins parts of different versions.
+    """
+    if status not in (200, 304) or satisfies_if_match(if_match, dict(headers).get(b"etag", b"").decode("latin-1")):
+        return None
+    return 412, [(b"content-length", b"0"), (b"cache-control", b"no-store")], b""
 
 
 def in_part(answer: HttpResponse, asked: Mapping[str, str]) -> HttpResponse:
