@@ -81,6 +81,15 @@ async def test_failures_lead_to_documents_with_any_key_and_a_broken_address_stop
             assert (await text(tab, ".failure summary")).endswith("and 1 earlier occurrence"), "the same failure is shown once"
 
 
+async def test_routers_are_listed_below_the_nodes(tmp_path: Path) -> None:
+    async with scripted("n1") as nodes:
+        well(nodes)
+        nodes[0].answers["ListNodes"][0]["routers"] = [{"name": "r1", "gateway_address": "127.0.0.1:7500", "version": "0.5.0"}]
+        async with dashboard(lambda: places_of(nodes)) as page, browsing(page.url, tmp_path, ready="document.body") as tab:
+            await tab.until("document.querySelector('#routers tbody')")
+            assert (await text(tab, "#routers tbody")).split() == ["r1", "127.0.0.1:7500", "0.5.0"]
+
+
 async def test_a_page_shows_that_it_is_stale_until_the_next_status_arrives(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

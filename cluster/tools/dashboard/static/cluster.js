@@ -118,6 +118,11 @@ function showNodes() {
     table("Nodes", columns, status.nodes),
     ...[...new Set(silent.map(([, why]) => why))].map((why) => make("p", { className: "quiet" }, `no metrics from ${silent.filter(([, each]) => each === why).map(([node]) => node).join(", ")}: ${why}`)),
   ]);
+  put(byId("routers"), status.routers, () => (status.routers.length === 0 ? [] : table("Routers", [
+    ["router", (row) => row.name],
+    ["gateway", (row) => row.gateway_address],
+    ["release", (row) => row.version],
+  ], status.routers)));
   put(byId("domains"), status.failure_domains, () => (status.failure_domains.length === 0 ? [] : table("Failure domains", [
     ["failure domain", (row) => `${row.label} ${row.name}`],
     ["nodes", (row) => row.nodes.join(" ")],
