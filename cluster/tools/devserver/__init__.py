@@ -2,6 +2,7 @@
 
 development_node.py  an in-memory node that runs the author's code
 saved_code.py        turns each save of the author's files into a deployment
+inherited.py         finds the members that a class inherits, which the UI collapses
 live_backend.py      the gateway backend through which the browser client uses the node
 viewer.py            one principal's subscription, for the JSON API
 workers.py           runs the project's worker functions

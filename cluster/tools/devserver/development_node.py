@@ -40,6 +40,7 @@ from cluster.simulate.connection import Arguments, Connection
 from cluster.simulate.document import space_of
 from cluster.simulate.node import SimulatedNode, to_stdout
 from cluster.simulate.project import Project
+from cluster.tools.devserver.inherited import inherited_members
 from cluster.tools.devserver.saved_code import SavedProgram, SavingLoader, as_save
 from cluster.tools.devserver.viewer import Viewer, error_body, shown_asks
 
@@ -203,6 +204,7 @@ class DevelopmentNode:
             "saves": self.saves,
             "schema": next(iter(schemas.values()), None),
             "spaces": schemas,
+            "inherited": {space: inherited_members(self._programs[space].declaration) for space in self._spaces},
             "findings": self.findings,
             "needs_fresh_start": self.needs_fresh_start,
         }

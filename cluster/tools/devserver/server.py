@@ -90,7 +90,10 @@ API: Final = "/api/"
 FILES: Final = {
     "/": ("index.html", "text/html"),
     "/page.css": ("page.css", "text/css"),
-    **{f"/{name}.js": (f"{name}.js", "text/javascript") for name in ("page", "viewer", "forms", "values", "log", "parts")},
+    **{
+        f"/{name}.js": (f"{name}.js", "text/javascript")
+        for name in ("page", "viewer", "panels", "forms", "values", "log", "parts")
+    },
 }
 STATUSES: Final = {InvalidRequest.reason: 400, PermissionDenied.reason: 403, TooLarge.reason: 413, Unavailable.reason: 503}
 """The HTTP status for each error reason. All other errors map to 409."""

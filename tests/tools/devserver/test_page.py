@@ -34,6 +34,27 @@ class Stock(Document):
     def remove(self, ctx: Command, row: str) -> None:
         self.items.remove(self.items[row])
 """
+NOTE = """from cluster import Command, Principal, anyone, field, on, read
+from cluster.ai.chat_document import ChatDocument
+from cluster.yjs.ydocument import YDocument
+
+
+class Note(YDocument, ChatDocument, on_missing="create"):
+    gate = anyone
+    title: str = field.public("")
+
+    @read.policy
+    def may_chat(self, who: Principal) -> bool:
+        return True
+
+    @on.message
+    def rename(self, ctx: Command, title: str) -> None:
+        self.title = title
+
+    @on.message(allow=may_chat)
+    def stop_reply(self, ctx: Command) -> None:
+        self.title = "stopped"
+"""
 
 pytestmark = [
     pytest.mark.slow,
@@ -173,3 +194,17 @@ async def test_a_narrow_page_shows_ids_of_rows_and_breaks_no_words(tmp_path: Pat
         shown = await tab.until("viewer(0).querySelector('.view tbody td').innerText")
         await tab.press(0, "remove", row=shown)
         await tab.until("!viewer(1).querySelector('.view').innerText.includes('gooseberry')")
+
+
+async def test_inherited_members_are_collapsed_until_their_base_is_opened(tmp_path: Path) -> None:
+    path = tmp_path / "note.py"
+    path.write_text(NOTE)
+    shown = "[...viewer(0).querySelectorAll('dt, button, code')].filter((e) => e.checkVisibility()).map((e) => e.textContent)"
+    async with serving(path) as page, browsing(f"http://127.0.0.1:{page.port}/", tmp_path) as tab:
+        await tab.until("formOf(0, 'rename') !== null")
+        assert await tab.run(shown) == ["title", "rename", "stop_reply", "YDocument", "ChatDocument"]
+        await tab.run("viewer(0).querySelector('summary').click()")
+        await tab.press(1, "rename", title="Plans")
+        await tab.until("viewer(0).querySelector('.view').innerText.includes('Plans')")
+        assert {"updates", "compact", "append_reply"}.intersection(await tab.run(shown)) == {"updates", "compact"}
+        assert tab.complaints == []

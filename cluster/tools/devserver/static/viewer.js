@@ -2,6 +2,7 @@
 
 import { connect } from "/-/moot.js";
 import { answering, asking, form } from "/forms.js";
+import { Panels } from "/panels.js";
 import { byId, declared, formComesFirst, make, page, query } from "/parts.js";
 import { show } from "/values.js";
 
@@ -14,12 +15,10 @@ export class Viewer {
     this.changed = changed;
     this.element = byId("viewer").content.firstElementChild.cloneNode(true);
     const find = (name) => this.element.querySelector(`.${name}`);
-    this.view = find("view");
-    this.looking = find("looking");
+    this.panels = new Panels(this.element);
     this.events = find("events");
     this.outcome = find("outcome");
     this.asks = find("asks");
-    this.forms = find("forms");
     this.position = find("position");
     this.own = find("own");
     this.live = find("live");
@@ -63,7 +62,7 @@ export class Viewer {
     this.follow();
     if (!this.document) {
       this.showNow();
-      this.forms.replaceChildren();
+      this.panels.own.forms.replaceChildren();
       this.shape = "";
     }
   }
@@ -98,6 +97,7 @@ export class Viewer {
     if (error?.reason === "INVALID_ARGUMENTS") this.document.show((this.wanted = {})); // the new code does not have these views
     this.own.hidden = !this.state.view || !declared().http.some(({ method, path }) => method === "GET" && path === "/");
     this.own.href = `/${page.space}/${encodeURIComponent(page.key)}/?${query({ as: this.who })}`;
+    if (this.panels.update()) this.shape = this.askingShape = "";
     if (page.step === null) this.showNow();
     this.showForms();
     this.showArguments();
@@ -128,10 +128,10 @@ export class Viewer {
     if (shape !== this.askingShape) {
       this.askingShape = shape;
       this.asking = parts.map(([name, one]) => asking(this, name, one.arguments));
-      this.looking.replaceChildren(...this.asking.map((one) => one.element));
+      for (const [{ looking }, made] of this.panels.group(this.asking.map((one) => [one.name, one.element]))) looking.replaceChildren(...made);
     }
-    this.looking.hidden = parts.length === 0 || !this.state.view;
-    const typing = this.looking.contains(document.activeElement);
+    for (const { looking } of this.panels.all) looking.hidden = !looking.hasChildNodes() || !this.state.view;
+    const typing = this.asking.some((one) => one.element.contains(document.activeElement));
     if (!typing) this.asking.forEach((one) => one.set(this.wanted[one.name]));
   }
 
@@ -152,35 +152,35 @@ export class Viewer {
     const { epoch, index } = this.document?.position ?? {};
     this.position.textContent = view ? `at ${epoch}.${index}` : "";
     this.show(view, ended, true);
-    this.view.classList.remove("past");
     this.mark();
   }
 
   showThen(then, position) {
     this.position.textContent = `at ${position}`;
     this.show(then.view, then.ended, false);
-    this.view.classList.add("past");
     this.mark();
   }
 
-  show(view, ended, flash) {
+  show(view, ended, isLive) {
     page.shown = this;
+    this.panels.container.hidden = !view;
+    for (const panel of this.panels.all) panel.view.classList.toggle("past", !isLive);
     if (!view) {
       const absent = ended?.reason === "UNKNOWN_DOCUMENT" || ended?.reason === "DOCUMENT_DELETED";
-      this.view.replaceChildren(make("p", { className: "quiet" }, absent ? `The document ${page.key} does not exist yet: create it below.` : ended ? `${ended.reason}: ${ended.message}` : "…"));
+      this.panels.own.view.replaceChildren(make("p", { className: "quiet" }, absent ? `The document ${page.key} does not exist yet: create it below.` : ended ? `${ended.reason}: ${ended.message}` : "…"));
       this.before = {};
       return;
     }
     const first = Object.keys(this.before).length === 0;
-    const list = make("dl", {});
+    const rows = [];
     const now = {};
     for (const [name, value] of Object.entries(view)) {
       now[name] = JSON.stringify(value);
-      const changed = flash && !first && now[name] !== this.before[name];
-      list.append(make("dt", {}, name), make("dd", { className: changed ? "changed" : "" }, show(value)));
+      const changed = isLive && !first && now[name] !== this.before[name];
+      rows.push([name, [make("dt", {}, name), make("dd", { className: changed ? "changed" : "" }, show(value))]]);
     }
     this.before = now;
-    this.view.replaceChildren(list);
+    for (const [panel, made] of this.panels.group(rows)) panel.view.replaceChildren(make("dl", {}, ...made.flat()));
   }
 
   showForms() {
@@ -190,14 +190,16 @@ export class Viewer {
     this.shape = shape;
     const { construct, channels, deletable } = declared();
     if (!view) {
-      this.forms.replaceChildren(form(this, "Create the document", construct, (parameters) => this.document.create(parameters), true));
+      this.panels.own.forms.replaceChildren(form(this, "Create the document", construct, (parameters) => this.document.create(parameters), true));
       return;
     }
-    const made = Object.entries(channels).map(([name, one]) => form(this, name, one, (parameters) => this.document.send(name, parameters)));
-    if (deletable) made.push(form(this, "delete", {}, () => this.document.delete()));
-    const plain = made.filter((each) => each.className === "none-needed");
-    const rest = made.filter((each) => each.className !== "none-needed");
-    this.forms.replaceChildren(...rest, ...(plain.length ? [make("div", { className: "plain" }, ...plain)] : []));
+    const named = Object.entries(channels).map(([name, one]) => [name, form(this, name, one, (parameters) => this.document.send(name, parameters))]);
+    if (deletable) named.push(["delete", form(this, "delete", {}, () => this.document.delete())]);
+    for (const [{ forms }, made] of this.panels.group(named)) {
+      const plain = made.filter((each) => each.className === "none-needed");
+      const rest = made.filter((each) => each.className !== "none-needed");
+      forms.replaceChildren(...rest, ...(plain.length ? [make("div", { className: "plain" }, ...plain)] : []));
+    }
   }
 
   tell(title, answer) {
