@@ -121,7 +121,7 @@ _LINE: Final = "@read.export\ndef line(self) -> Line:\n    return Line(self.secr
 _INDEX: Final = """class Lines(Aggregate, source=Subject.line):
     gate = anyone
     mine = measure.index("text", of="readers")
-    searched = measure.index(of="readers", words="text")
+    searched = measure.index("text", of="readers", words="text")
 """
 _READER: Final = """class Reader(Document, space="readers"):
     subject: str = field.private("")

@@ -140,7 +140,7 @@ class _Measures:
         of: the name of a field that holds a Principal, or a list or set of principals. If it is given, a client finds only the
         documents that have the client's principal in that field.
         words, tags: the names of fields that hold a string, or a list or set of strings. A query can require words of the first
-        field and exact elements of the second. A field that is not public needs `disclose=True`, and stays out of the rows.
+        field and exact elements of the second. A field that is not public needs `disclose=True`.
         """
         named = all(type(name) is str and name != "" for name in by)
         check_option("by", by, named, 'names of fields of the exported record: "closed", "cents"')

@@ -487,12 +487,12 @@ export declare const measure: {
   ): Measure<"group", NoInfer<B | A>, Measure<"sum", NoInfer<A>>>;
   /**
    * A paginated index of the documents, sorted by the given fields. `of` names a field that holds principals, and restricts each
-   * caller to their own documents. `words` and `tags` name fields of strings that queries can search, and need `disclose` if
-   * those fields are not public.
+   * caller to their own documents. `words` and `tags` name fields of strings that queries can search. Rows omit the
+   * `words` field, unless it is a sort field.
    */
   index<const B extends string = never, const O extends string = never, const S extends string = never>(
     by: readonly B[],
-    options?: { of?: O; words?: S; tags?: S; disclose?: boolean },
+    options?: { of?: O; words?: S; tags?: S },
   ): Measure<"index", NoInfer<B | O | S>>;
 };
 /** @hidden */

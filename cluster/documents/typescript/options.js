@@ -34,7 +34,7 @@ export const OPTIONS = {
   upgrade: ["record", "before", "run"],
   aggregate: ["gate", "measures"],
   "measure.top": ["by", "lowest"],
-  "measure.index": ["of", "words", "tags", "disclose"],
+  "measure.index": ["of", "words", "tags"],
   "space().message": ["args", "returns"],
   "ctx.after": ALARM,
   "ctx.every": ALARM,

@@ -85,9 +85,12 @@ class SearchIndex(Index):
         """The unfinished searches, by `_owner` and query."""
 
     def rows(self, key: str, value: Any, fields: Mapping[str, Any], shown: bytes) -> list[Row]:
-        """See Index.rows."""
-        packed = self._order.search.pack(value)
-        return [(*row, packed) for row in self._order.rows(key, value, fields, shown)]
+        """See Index.rows. They omit the searched text, which may be long, unless it is also a sort field."""
+        order = self._order
+        if order.search.words and order.search.words not in order.fields:
+            shown = order.shown({name: each for name, each in value.items() if name != order.search.words})
+        packed = order.search.pack(value)
+        return [(*row, packed) for row in order.rows(key, value, fields, shown)]
 
     def _owner(self, row: Row) -> Row:
         """Return the start of a row that names who may find it."""

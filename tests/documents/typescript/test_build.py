@@ -175,6 +175,25 @@ def test_aggregates_measure_and_list_all_documents(purse_class: type[Document]) 
         ann.aggregate("Wealth", by="eve@acme")
 
 
+SEARCHED = """import { anyone, document, list, measure, record, str } from "moot-client/document";
+export const note = document({ gate: anyone, state: { text: str.default("Green tea") } });
+const Entry = record("Entry", { text: str, tags: list(str) });
+export const entry = note.export({ returns: Entry, run: (doc) => ({ text: doc.text, tags: ["drink"] }) });
+export const Notes = note.aggregate(entry, {
+  gate: anyone,
+  measures: { all: measure.index([], { words: "text", tags: "tags" }) },
+});
+"""
+
+
+def test_an_index_can_be_searched_and_its_rows_omit_the_text(installed: Path) -> None:
+    made = project(installed, "searched", SEARCHED)
+    (made / "package.json").write_text(json.dumps({"type": "module", "moot": {"document": "searched.ts", "edition": "0.6"}}))
+    note = load(made).simulate()
+    assert [row["value"] for row in note.find("Notes.all", {"text": "TEA gr*", "tags": "drink"}).rows] == [{"tags": ["drink"]}]
+    assert note.find("Notes.all", {"text": "gr"}).rows == []
+
+
 PEOPLE = """from moot import Command, Document, anyone, field, on, read
 
 class Person(Document, space="people"):
