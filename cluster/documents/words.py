@@ -18,7 +18,9 @@ _BASE_LETTERS: Final = {"æ": "ae", "đ": "d", "ħ": "h", "\u0131": "i", "ł": "
 """Letters that Unicode does not decompose."""
 _ACCENT_CLASSES: Final = frozenset([*range(1, 8), *range(10, 37), *range(200, 256)])
 """The combining classes of accents and optional vowel points. Other marks, such as Thai vowels, distinguish words."""
-_INVISIBLE: Final = re.compile("[\0\xad\u200c\u200d\u2060\ufe00-\ufe0f]")
+_SEPARATORS: Final = re.compile("[\0\ufdfa\ufdfb]")
+"""NUL, and two ligatures that would expand to whole phrases."""
+_INVISIBLE: Final = re.compile("[\xad\u200c\u200d\u2060\ufe00-\ufe0f]")
 _IDEOGRAPH: Final = re.compile("([\u3400-\u9fff\U00020000-\U0003ffff])")
 
 
@@ -30,8 +32,8 @@ def words(text: str) -> list[str]:
     if text.isascii():
         return text.translate(_ASCII).split()
     # Normalization sorts adjacent marks in quadratic time, so a NUL keeps the characters apart.
-    separated = "\0".join(without_newer(text).replace("\0", " "))
-    folded = _INVISIBLE.sub("", normalize("NFKD", normalize("NFKD", separated).casefold()))
+    separated = "\0".join(_SEPARATORS.sub(" ", without_newer(text)))
+    folded = _INVISIBLE.sub("", normalize("NFKD", normalize("NFKD", separated).casefold()).replace("\0", ""))
     plain = folded.translate({ord(each): _plain(each) for each in set(folded)})
     return " ".join(_IDEOGRAPH.split(plain)).split()
 

@@ -18,6 +18,15 @@ STEM_BYTES: Final = 2
 """Terms are grouped by this many leading bytes, so that a prefix needs only one group."""
 READ_MAX = 8192
 """The maximum number of terms, and of entries, that a lookup reads for one pattern."""
+POSTED_MAX = 4096
+"""A document with more terms is a candidate for every query instead, which bounds the time and memory that it takes here."""
+_ANY: Final = b""
+"""The term under which such documents are listed."""
+
+
+def _posted(packed: bytes) -> set[bytes]:
+    terms = packed.split(SEPARATOR)[1:-1]
+    return set(terms) if len(terms) <= POSTED_MAX else {_ANY}
 
 
 class Postings:
@@ -32,7 +41,14 @@ class Postings:
         self._groups: dict[bytes, dict[bytes, array[int]]] = {}
         self.size = 0
 
-    def add(self, number: int, terms: set[bytes]) -> None:
+    def replace(self, number: int, old: bytes, new: bytes) -> None:
+        """Replace a document's packed terms."""
+        if old != new:
+            before, after = _posted(old), _posted(new)
+            self._remove(number, before - after)
+            self._add(number, after - before)
+
+    def _add(self, number: int, terms: set[bytes]) -> None:
         """Add terms that the document does not have yet."""
         self.size += ENTRY_BYTES * len(terms)
         for term in terms:
@@ -46,7 +62,7 @@ class Postings:
             else:
                 insort(numbers, number)
 
-    def remove(self, number: int, terms: set[bytes]) -> None:
+    def _remove(self, number: int, terms: set[bytes]) -> None:
         """Remove terms that the document has."""
         self.size -= ENTRY_BYTES * len(terms)
         for term in terms:
@@ -63,7 +79,8 @@ class Postings:
     def candidates(self, patterns: Patterns) -> set[int] | None:
         """Return a superset of the documents that match, or None if every pattern is too common to narrow them down."""
         found = [numbers for numbers in map(self._lookup, patterns) if numbers is not None]
-        return set(found[0]).intersection(*found[1:]) if found else None
+        unposted = self._lookup(SEPARATOR + _ANY + SEPARATOR)
+        return set(found[0]).intersection(*found[1:]).union(unposted) if found and unposted is not None else None
 
     def _lookup(self, pattern: bytes) -> Iterable[int] | None:
         text = pattern.strip(SEPARATOR)

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from cluster.documents.views.indexes import LAST, AffectedRange, Index, Order, Range, Row, first_rows
 from cluster.documents.views.postings import Postings
-from cluster.documents.views.terms import matches, unpack
+from cluster.documents.views.terms import matches
 
 STEP_BYTES = 2 * 1024 * 1024
 """The amount of packed terms that one step compares, which takes about two milliseconds."""
@@ -127,10 +127,7 @@ class SearchIndex(Index):
         if not old:
             self._numbers[key] = self._free.pop() if self._free else len(self._numbers)
         number = self._numbers[key]
-        if old[-1:] != new[-1:]:
-            before, after = (unpack(row[-1] if row else b"") for row in (old, new))
-            self._postings.remove(number, before - after)
-            self._postings.add(number, after - before)
+        self._postings.replace(number, old[-1] if old else b"", new[-1] if new else b"")
         if new:
             self._documents[number] = new
         else:

@@ -60,11 +60,6 @@ class SearchFields(NamedTuple):
 NO_SEARCH: Final = SearchFields()
 
 
-def unpack(packed: bytes) -> set[bytes]:
-    """Return the terms in a result of `SearchFields.pack`."""
-    return set(packed.split(SEPARATOR)[1:-1])
-
-
 def matches(packed: bytes, patterns: Patterns) -> bool:
     """Return whether a document's terms satisfy a query."""
     return all(map(packed.__contains__, patterns))

@@ -100,6 +100,7 @@ def test_every_page_equals_the_model_while_documents_change(rows_per_step, read_
     """The model ignores the documents of other users, so neither a page's length nor a live update can depend on them."""
     monkeypatch.setattr(search, "STEP_BYTES", rows_per_step * search.VISIT_BYTES)
     monkeypatch.setattr(postings, "READ_MAX", read_max)
+    monkeypatch.setattr(postings, "POSTED_MAX", 5)
     source, shard = random.Random(rows_per_step + read_max), Shard()
 
     def change(key=None):
