@@ -15,6 +15,7 @@ import pytest
 
 from cluster.client.credentials import Credentials
 from cluster.errors import InvalidRequest, LeaderOutOfReach, Unauthenticated
+from cluster.foundation.http2.link import taken_since
 from cluster.foundation.session.identity import new_identity
 from cluster.foundation.session.operations import Delta
 from cluster.foundation.session.steering import Steering
@@ -326,7 +327,8 @@ async def test_a_slowly_reading_page_stays_connected_although_its_backlog_does_n
             connection._ping()
             assert len(caller.backend.streams) == 2
             connection._unsent = 0  # whether more takes the place of what is read depends on the moment
-            await asyncio.wait_for(page.reader.readexactly(256 * 1024), 10)
+            while taken_since(connection._transport, 0)[0] == connection._taken:  # the page may read from its own buffers
+                await asyncio.wait_for(page.reader.readexactly(64 * 1024), 10)
 
 
 async def test_a_paused_page_is_resumed_when_it_reads_again() -> None:
