@@ -41,6 +41,7 @@ REFUSED = {
 
 
 @pytest.mark.parametrize(("version", "name"), RESULTS)
+@pytest.mark.slow
 async def test_a_file_keeps_the_documents_that_a_release_stored(version, name):
     then, notes = RESULTS[version, name], []
     now = await result_of(then, notes)

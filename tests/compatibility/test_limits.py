@@ -183,6 +183,7 @@ LIMITS = {
     ("name", "release"),
     [(name, release) for name, (first, *_) in LIMITS.items() for release in FORMATS if FORMATS[release] >= FORMATS[first]],
 )
+@pytest.mark.slow
 def test_code_can_go_up_to_a_documented_limit(name, release):
     _, limit, check = LIMITS[name]
     check(FORMATS[release], limit)

@@ -56,6 +56,7 @@ def test_the_errors_page_matches_the_code() -> None:
     assert PAGE.read_text() == errors_page.page(), "write it anew: python -m cluster.cli.errors_page > docs/errors.md"
 
 
+@pytest.mark.slow
 def test_every_detail_that_an_error_carries_is_described_in_its_class() -> None:
     attached = attached_details()
     assert attached["SequenceGap"] == {"expected"}

@@ -93,6 +93,7 @@ def sources(*suffixes: str) -> dict[str, str]:
     return {path.relative_to(TESTS).as_posix(): path.read_text(encoding="utf-8") for path in kept}
 
 
+@pytest.mark.slow
 def test_no_test_asserts_on_a_measured_duration() -> None:
     found = sources(".py")
     assert "documents/sandbox/test_budget.py" in found

@@ -114,6 +114,7 @@ async def ask_over_http(caller: Caller) -> None:
         ask_over_http,
     ],
 )
+@pytest.mark.slow
 async def test_a_disconnected_client_leaves_no_garbage(visit: Callable[[Caller], Awaitable[None]]) -> None:
     async with serving(limits=Limits(grace_ms=10)) as caller:
         await caller.unary("Create", wire.CreateRequest(document=A), wire.CreateResponse)

@@ -97,6 +97,7 @@ PLACES = {
     ("bug", "error"), [("1 // 0", "ZeroDivisionError"), ("sum(range(10**9))", "BudgetExceeded")], ids=["raises", "overruns"]
 )
 @pytest.mark.parametrize("place", PLACES)
+@pytest.mark.slow
 def test_a_failure_is_recorded_with_its_line(place, bug, error, tmp_path):
     (tmp_path / "room.py").write_text(SOURCE.replace("PLACE", repr(place)).replace("BUG", bug))
     room = simulate(load(tmp_path / "room.py"), by="bob@acme")

@@ -17,6 +17,7 @@ from cluster.yjs.ydocument import YDocument
 from tests.documents.declaration.released_bases import with_released_bases
 from tests.documents.typescript.project import needs_node, project, with_packages
 from tests.node.membership.founding import a_cluster
+from tests.seeds import tiered
 from tests.upgrade.release import files, packed
 
 TESTS = Path(__file__).parents[2]
@@ -64,7 +65,7 @@ def policies_of(base):
 @pytest.mark.parametrize(
     "member",
     [
-        *(POLICY.format(name, "False") for name in (*policies_of(YDocument), *policies_of(ChatDocument))),
+        *tiered(POLICY.format(name, "False") for name in (*policies_of(YDocument), *policies_of(ChatDocument))),
         "last: int = field.private(0)",
         POLICY.format("nobody", "False") + "\n    @on.message(allow=nobody)\n    def push(self, ctx: Command) -> None: ...",
     ],

@@ -63,6 +63,7 @@ def test_invalid_expressions_are_rejected(expression, cause):
         *[("Pacific/Apia", "2011-12-30"), ("Pacific/Kwajalein", "1969-09-30")],
     ],
 )
+@pytest.mark.slow
 def test_firings_agree_with_watching_the_clock(name, day):
     """An hourly alarm fires whenever the clock shows its time. Any other fires when the clock first reaches or passes it."""
     zone, middle, tick = native(name), int(utc(day).timestamp()), timedelta(minutes=15)
