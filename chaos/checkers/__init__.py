@@ -16,7 +16,7 @@ Raft and apply:
     commands.py              each committed command runs once, and is the same on all replicas
     archive.py               the archive holds the committed log, and nodes retain entries until it does
     log_bytes.py             the logs of a node stay within their budget in bytes
-    shelving.py              offloaded documents are in the archive, and get no commands
+    offloading.py            offloaded documents are in the archive, and get no commands
     replicas.py              replicas have identical checkpoints at the same position
     erasures.py              erased data leaves no trace
     guests.py                guests are admitted only where allowed, and adopted exactly once

@@ -79,7 +79,7 @@ class Archive(Checker):
         elif name.startswith(CODE):
             self._codes.add(bytes.fromhex(name.removeprefix(CODE)))
         elif name.startswith(PACKS):
-            self.world.shelving.stored(name, body)
+            self.world.offloading.stored(name, body)
         elif name.startswith(BASES) and not name.endswith("/end"):
             base = parse_base_name(name)
             assert base is not None, name

@@ -40,7 +40,7 @@ class Completion(Checker):
                 f"a partial snapshot of shard {shard}": replica.stored.partial,
                 f"a copy for a split of shard {shard}": replica.split_staging,
                 f"documents that have left shard {shard}": replica.stored.leaving,
-                f"documents of shard {shard} to offload": replica.cache.shelving,
+                f"documents of shard {shard} to offload": replica.cache.offloading,
                 f"history of shard {shard} to fetch": replica.stored.lacking and self._has_source(replica),
             }
         return (what for what, pending in work.items() if pending)

@@ -46,8 +46,8 @@ class HistoryDurabilityChecker(Checker):
         super().__init__(world)
         scenario = world.scenario
         self.needed = not any(isinstance(fault, COSTLY) and not isinstance(fault, Wipe) for fault in scenario.faults)
-        shelves = scenario.archive is not None and scenario.archive.config.cold_after_ms > 0
-        self._whole = scenario.history_ms == math.inf and not shelves
+        offloads = scenario.archive is not None and scenario.archive.config.cold_after_ms > 0
+        self._whole = scenario.history_ms == math.inf and not offloads
         """Whether the complete history is required."""
         self._calm_ms = scenario.lasts_ms + CALM_AFTER_MS if scenario.faults or scenario.aimed else 0.0
         self._deleted: set[NodeId] = set()

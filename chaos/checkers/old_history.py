@@ -43,12 +43,12 @@ class OldHistory(Checker):
 
     def finished(self) -> None:
         archive = self.world.scenario.archive
-        shelves = archive is not None and archive.config.cold_after_ms > 0
-        if self.world.scenario.history_ms == math.inf and not shelves:
+        offloads = archive is not None and archive.config.cold_after_ms > 0
+        if self.world.scenario.history_ms == math.inf and not offloads:
             return
         for node in self.world.running():
             for replica in node.core.replicas.values():
-                cuts = shelves or replica.stored.old_history is not None
+                cuts = offloads or replica.stored.old_history is not None
                 if cuts and replica.stored.lacking is None and not replica.health.damaged:
                     for name in self.world.documents_of(replica.id):
                         self._look_at(node, replica, name)

@@ -138,8 +138,8 @@ class Replicas(Checker):
 
     def _compare_record(self, who: NodeId, shard: ShardId, name: Name, body: bytes) -> None:
         head, archive = decode_head(body), self.world.scenario.archive
-        shelves = archive is not None and archive.config.cold_after_ms > 0
-        place = (name, (head.epoch, head.index), head.applied_through if shelves else 0)
+        offloads = archive is not None and archive.config.cold_after_ms > 0
+        place = (name, (head.epoch, head.index), head.applied_through if offloads else 0)
         self._compare(self._records, "record", who, shard, place, body)
 
     def _compare(self, known: Known[Key], what: str, who: NodeId, shard: ShardId, key: Key, value: bytes) -> None:

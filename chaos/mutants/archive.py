@@ -60,9 +60,9 @@ def restored_alarms_ring(patch: Patch) -> None:
 @mutant(
     "documents are deleted from the disks before the archive has them",
     only("ledger", "archive", where=_has_cold_documents),
-    checker="shelving",
+    checker="offloading",
 )
-def shelved_before_the_pack_arrives(patch: Patch) -> None:
+def offloaded_before_the_pack_arrives(patch: Patch) -> None:
     def add(uploads: Uploads, upload: Upload, stored: Callable[[float], None]) -> None:
         if not upload.name.startswith(PACKS):
             return original(uploads, upload, stored)  # type: ignore[no-any-return]
@@ -70,7 +70,7 @@ def shelved_before_the_pack_arrives(patch: Patch) -> None:
         return stored(uploads._now_ms)
 
     def read_back(packer: Packer, search: _Search, name: str, pack: Pack) -> None:
-        packer._shelve(search, name, pack, pack, search.packed_ms)
+        packer._offload(search, name, pack, pack, search.packed_ms)
 
     original = patch.set(Uploads, "add", add)
     patch.set(Packer, "_read_back", read_back)

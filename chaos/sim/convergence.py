@@ -41,7 +41,7 @@ def _unfinished(world: World) -> list[str]:
     found += world.operator.unfinished()
     for observer in world.observers[Observer.unfinished]:
         found += observer.unfinished()
-    found += world.archiving.shelved()
+    found += world.archiving.cold()
     if found:
         return found
     for shard in [each.shard for each in world.splits.shard_map.shards]:

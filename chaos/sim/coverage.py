@@ -16,7 +16,7 @@ from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.node.core.peers import frames
 from cluster.raft.effects import LEADER
 from cluster.raft.messages import Configuration
-from cluster.shard.apply.cold_storage import SHELVES
+from cluster.shard.apply.cold_storage import COLD_STORAGE_KINDS
 from cluster.shard.messages.ready import BundleReply, RaftLaneItem, SnapshotClose, SnapshotPull, SnapshotRequest
 from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.replica import ShardReplica
@@ -125,8 +125,8 @@ MARKS: dict[str, str] = {
     "sums_run": "a document received coalesced increments of a tally",
     "shards_divided": "a shard was split",
     "documents_rolled_back": "a document was rolled back to its previous code",
-    "documents_shelved": "idle documents were offloaded to the archive",
-    "documents_unshelved": "a cold document was loaded from the archive",
+    "documents_offloaded": "idle documents were offloaded to the archive",
+    "documents_reloaded": "a cold document was loaded from the archive",
     "moments_compared": "a document restored to an earlier point in time matched its observed state",
     "moves_done": "an operator moved a replica to another node",
     "nodes_joined": "a new node joined the cluster",
@@ -330,9 +330,9 @@ class Coverage(Checker):
 
     def entry_committed(self, commands: list[LogCommand]) -> None:
         for command in commands:
-            if command.kind in SHELVES:
-                shelved = command.kind == CommandKind.SHELVE
-                self.world.marks["documents_shelved" if shelved else "documents_unshelved"] += 1
+            if command.kind in COLD_STORAGE_KINDS:
+                offloaded = command.kind == CommandKind.SHELVE
+                self.world.marks["documents_offloaded" if offloaded else "documents_reloaded"] += 1
             if command.session:
                 name = (command.space, command.key, command.session, command.sequence)
                 if name in self._numbered:

@@ -208,7 +208,7 @@ class SimulatedArchiveIo:
         for download in node.core.archiver.take_downloads():
             self._world.after(self._takes_ms(), "call", self._read, node, node.lives, store, download)
         if self.bucket.healed:
-            _shelve_nothing(node.core.archiver)
+            _offload_nothing(node.core.archiver)
 
     def store_of(self, node: SimulatedNode) -> ObjectStore:
         """The store to which a node's process archives."""
@@ -218,17 +218,17 @@ class SimulatedArchiveIo:
         assert self._plan is not None
         return 1.0 if self.bucket.healed else self._source.expovariate(1.0 / self._plan.request_ms)
 
-    def shelved(self) -> list[str]:
+    def cold(self) -> list[str]:
         """The documents that are still offloaded after healing. Also requests them, so that the checkers can inspect them."""
         found = []
         for node in self._world.running() if self._plan is not None else ():
             for shard, replica in node.core.replicas.items():
-                names = [name for name in self._world.documents_of(shard) if replica.serves and _is_shelved(replica, name)]
+                names = [name for name in self._world.documents_of(shard) if replica.serves and _is_cold(replica, name)]
                 for name in names:
                     replica.cache.want(name)
                 if names:
                     node.ask(lambda core, now_ms, replica=replica: core.replica_changed(replica, now_ms))  # type: ignore[misc]
-                found += [f"{'/'.join(name)} is shelved" for name in names]
+                found += [f"{'/'.join(name)} is cold" for name in names]
         return found
 
     def store_at_once(self, archiver: Archiver, now_ms: float, *, takes: bool) -> None:
@@ -237,7 +237,7 @@ class SimulatedArchiveIo:
             _answer(archiver.uploads, upload.name, self.store.create(upload.name, upload.encode()), now_ms)
         for download in archiver.take_downloads():
             archiver.downloads.answered(download, _content(download, self.store.of("" if takes else "new")), now_ms)
-        _shelve_nothing(archiver)
+        _offload_nothing(archiver)
 
     def _create(self, node: SimulatedNode, life: int, store: ObjectStore, name: str, body: bytes) -> None:
         """Perform an upload, even if the node has crashed since. The response to a dead process is lost."""
@@ -264,14 +264,14 @@ def _content(download: Download, store: ObjectStore) -> object:
         return error
 
 
-def _is_shelved(replica: ShardReplica, name: tuple[str, str]) -> bool:
+def _is_cold(replica: ShardReplica, name: tuple[str, str]) -> bool:
     try:
-        return replica.cache.is_shelved(*name)
+        return replica.cache.is_cold(*name)
     except StorageDamaged:
         return False  # latent corruption that the node has not read yet
 
 
-def _shelve_nothing(archiver: Archiver) -> None:
+def _offload_nothing(archiver: Archiver) -> None:
     """Disable offloading by raising the minimum checkpoint size."""
     archiver._packer._bytes_min = 1 << 60
 

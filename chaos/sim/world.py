@@ -55,6 +55,7 @@ from chaos.checkers.log_bytes import LogBytes
 from chaos.checkers.newcomers import NewSessionChecker
 from chaos.checkers.newest_code import NewestCode
 from chaos.checkers.observer import Observer, by_event
+from chaos.checkers.offloading import OffloadChecker
 from chaos.checkers.old_history import OldHistory
 from chaos.checkers.orphans import Orphans
 from chaos.checkers.own_writes import ReadYourWritesChecker
@@ -64,7 +65,6 @@ from chaos.checkers.routers import Routers
 from chaos.checkers.secrets import Secrets
 from chaos.checkers.sends import Sends
 from chaos.checkers.shard_growth import ShardGrowth
-from chaos.checkers.shelving import OffloadChecker
 from chaos.checkers.tallies import Tallies
 from chaos.checkers.traces import Traces
 from chaos.checkers.trust import SecretRotationChecker
@@ -256,7 +256,7 @@ class World:
         self.trust = SecretRotationChecker(self)
         self.old_disks: dict[NodeId, tuple[Disk, int]] = {}
         """Each node's disk and shard count when the faults ended, if one node will later be recovered from that state."""
-        self.shelving = OffloadChecker(self)
+        self.offloading = OffloadChecker(self)
         self.erased = Erased(self)
         self.tombstones_kept_ms: float = TOMBSTONES_KEPT_MS
         self.known_clocks = ClockOffsetChecker(self)
@@ -378,7 +378,7 @@ class World:
             self.balances,
             self.files,
             self.archive,
-            self.shelving,
+            self.offloading,
             self.erased,
             self.known_clocks,
             self.flows,

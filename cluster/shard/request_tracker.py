@@ -570,12 +570,12 @@ class RequestTracker:
     ) -> None:
         permits = self._get_permits() if jobs or arrived else None  # an idle leader allocates none
         grant = None if permits is None else permits.begin(now_ms)
-        shelving = self.cold_storage.take() if self.cold_storage is not None else NO_ITEMS
+        offloading = self.cold_storage.take() if self.cold_storage is not None else NO_ITEMS
         made = self._batcher.make_entries(arrived, time_ms, turn, jobs, permits)
         entries = made.entries
-        if shelving:  # last, so that a command for one of its documents cancels the offload instead of meeting the stub
-            entries.append(self._batcher.entry_of(shelving, time_ms))
-        self._await_records(made.shelved, turn)
+        if offloading:  # last, so that a command for one of its documents cancels the offload instead of meeting the stub
+            entries.append(self._batcher.entry_of(offloading, time_ms))
+        self._await_records(made.cold, turn)
         self._await_links(made.unconfirmed, turn)
         admission = self._get_admission() if made.waiting or made.jobs_left else self._admission
         if admission is not None and (made.left or made.waiting or made.jobs_left or jobs):
@@ -606,7 +606,7 @@ class RequestTracker:
         for index, (payload, origins, commands) in enumerate(entries, ticket.first):
             returned = grant if index == ticket.last else None
             self._get_proposals().add(InflightEntry(LogIndex(index), ticket.term, origins, commands, returned, len(payload)))
-        if shelving:
+        if offloading:
             self._moved_at = ticket.last
         if self._admission is not None:
             self._admission.proposed(ticket.last)
@@ -847,7 +847,7 @@ class RequestTracker:
         permits = self._proposals.permits
         return name in cache.held or self._fanout.shows(name) or (permits is not None and name in permits.jobs)
 
-    def refuse_shelved(self, names: list[tuple[str, str]], error: ClusterError, turn: ReadyBuilder) -> None:
+    def refuse_cold(self, names: list[tuple[str, str]], error: ClusterError, turn: ReadyBuilder) -> None:
         """Fail the operations that are waiting for these cold documents, which cannot be loaded now."""
         if self.cold_storage is not None:
             refuse_all([(stream, [operation]) for stream, operation in self.cold_storage.release(names)], error, turn)
@@ -857,9 +857,9 @@ class RequestTracker:
         if self.cold_storage is not None:
             self._try_again(self.cold_storage.release([name]))
 
-    def _await_records(self, shelved: list[Waiting], turn: ReadyBuilder) -> None:
+    def _await_records(self, cold: list[Waiting], turn: ReadyBuilder) -> None:
         """Queue operations on cold documents until the documents are loaded from the archive."""
-        for stream, operation in shelved:
+        for stream, operation in cold:
             try:
                 if not self._replica.serves:
                     raise self._not_leader()
@@ -1143,7 +1143,7 @@ class RequestTracker:
         self._defer_reads(unanswered.deferred, turn)
         if unanswered.outdated:
             self._get_reads().hold(unanswered.outdated)
-        self._await_records(unanswered.shelved, turn)
+        self._await_records(unanswered.cold, turn)
         self._await_links(unanswered.unconfirmed, turn)
         if unanswered.missing:
             self._create_missing(unanswered.missing, turn)

@@ -124,12 +124,12 @@ async def heal_of_cold_document(stage: EpisodeContext) -> None:
         await _diverge(stage, N3, informed=False)
         stage.ignore_verdicts(N2)
         leader = world.nodes[N1]
-        await _idle_until(stage, lambda: leader.core.replicas[FIRST].cache.is_shelved(*name))
+        await _idle_until(stage, lambda: leader.core.replicas[FIRST].cache.is_cold(*name))
         stage.stall_uploads(*world.names, prefix=BASES)  # the restore must replay what follows
         await stage.elect(FIRST, N1)
         leader.ask(examine)
         await until(lambda: any(each.right for each in leader.core.replica_set.divergences.reports.all()))
-        await until(lambda: not leader.core.replicas[FIRST].cache.is_shelved(*name))
+        await until(lambda: not leader.core.replicas[FIRST].cache.is_cold(*name))
         await stage.elect(FIRST, N2)
         read = Operation(0, Kind.READ, *name, CLIENT)
         epoch = world.nodes[N2].core.replicas[FIRST].cache.get(*name).epoch

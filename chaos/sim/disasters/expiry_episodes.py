@@ -76,7 +76,7 @@ async def withdrawn_expiry(stage: EpisodeContext) -> None:
         """Read the document and wait. Return its code, or None if it has expired."""
         await traffic.insist(Operation(0, Kind.READ, SPACE, key, CLIENT, "", b""))
         await asyncio.sleep(wait_s)
-        live = survivor.core.replicas[FIRST].cache.find_shelved(SPACE, key)
+        live = survivor.core.replicas[FIRST].cache.find_even_if_cold(SPACE, key)
         return live.code_hash if live is not None and live.alive else None
 
     lost = code_hash(_room(2, expires=True))

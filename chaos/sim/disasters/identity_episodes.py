@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))
 FIRST = ShardId(1)
 LOST_COMMANDS = 40
-SHELVING_ROUNDS = 5
+OFFLOAD_ROUNDS = 5
 REMEDY = "set a different `archive`"
 
 
@@ -74,7 +74,7 @@ async def leader_with_own_archive(stage: EpisodeContext) -> None:
     await until(lambda: stage.world.nodes[N1].up)
     stores.bucket, stores.store = shared
     stage.resume_uploads(N1)
-    for _ in range(SHELVING_ROUNDS):
+    for _ in range(OFFLOAD_ROUNDS):
         await stage.elect(FIRST, N1)
         await stage.write(KEYS[:1])  # a document is cold once a later base is old enough
         await stage.housekeep()

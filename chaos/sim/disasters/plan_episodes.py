@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 N1, N2, N3, N4, N5, N6 = (NodeId(f"n{number}") for number in range(1, 7))
 FIRST, SECOND = ShardId(1), ShardId(2)
 BURST_ENTRIES = 8
-SHELVING_ROUNDS = 5
+OFFLOAD_ROUNDS = 5
 """Bounds the wait for a pack, because busy clients may keep every document from becoming cold."""
 
 
@@ -170,7 +170,7 @@ async def damaged_pack(stage: EpisodeContext) -> None:
     await stage.elect(FIRST, N2)
     stage.partition(N1)
     await stage.move(FIRST, N1, N4)  # a leader offloads nothing while a replica of its shard is unreachable
-    intact = await _shelve(stage)
+    intact = await _offload(stage)
     stage.destroy(N2, N3, N4)
     objects |= {path: body[:-5] for path, body in intact.items()}
     await stage.try_recovery(N2, N3, N4)
@@ -201,8 +201,8 @@ async def damaged_pack_of_base(stage: EpisodeContext) -> None:
     world, objects = stage.world, stage.world.stores.bucket.objects
     await stage.complete_archive()
     await stage.write()
-    await _shelve(stage)
-    for _ in range(SHELVING_ROUNDS):
+    await _offload(stage)
+    for _ in range(OFFLOAD_ROUNDS):
         await stage.write(KEYS[:1])
         await stage.housekeep()
         newest = max(read_catalog(world.stores.archive_of(world.machines.cluster)).lines[FIRST, 0].bases)
@@ -220,7 +220,7 @@ async def reloaded_only_in_parent(stage: EpisodeContext) -> None:
     world, objects = stage.world, stage.world.stores.bucket.objects
     await stage.elect(FIRST, N3)
     await stage.complete_archive()
-    await _shelve(stage)
+    await _offload(stage)
     stage.stall_uploads(N2, N3, N4, N5, N6, prefix=BASES)
     stage.partition(N1)
     await stage.write()
@@ -464,11 +464,11 @@ def propose_burst(core: NodeCore, now_ms: float) -> None:
     core.replica_changed(replica, now_ms)
 
 
-async def _shelve(stage: EpisodeContext) -> dict[str, bytes]:
+async def _offload(stage: EpisodeContext) -> dict[str, bytes]:
     """Wait until idle documents are offloaded and those log entries are archived. Return the new packs, keyed by path."""
     objects, packs = stage.world.stores.bucket.objects, {}
     older = set(objects)
-    for _ in range(SHELVING_ROUNDS):
+    for _ in range(OFFLOAD_ROUNDS):
         await stage.write(KEYS[:1])  # a document is cold once a later base is old enough
         await stage.housekeep()
         if packs := {path: body for path, body in objects.items() if f"/{PACKS}" in path and path not in older}:

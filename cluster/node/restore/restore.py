@@ -320,7 +320,7 @@ def checked(
     while True:
         catalog = plan.catalog
         loads = [Load(shard.shard, plan.pasts[shard.shard], partial(plan.restores, shard)) for shard in plan.others]
-        lacks = find_lacks(archive, loads, shelves=False, files=files)
+        lacks = find_lacks(archive, loads, offloads=False, files=files)
         code = lacks.code.keys() | (_deployed(plan.system) - lacks.bundles)
         if not catalog.whole and (lacks.bases or lacks.stubs or code - plan.system.bundles.keys()):
             catalog = read_catalog(archive, whole=True, at_ms=catalog.at_ms)  # older bases need older days

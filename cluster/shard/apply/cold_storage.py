@@ -33,10 +33,10 @@ from cluster.shard.storage.history import StoredCommands
 
 RECORD_BYTES_MAX: Final = 2 * 1024 * 1024
 """The largest checkpoint that one command can carry through the log."""
-SHELVER = str(Principal("archive", "moot"))
+ARCHIVE_PRINCIPAL = str(Principal("archive", "moot"))
 """The principal that sends these commands. Clients cannot impersonate it, because gateways reject the authority `moot`."""
 _SHELVE, _UNSHELVE = int(CommandKind.SHELVE), int(CommandKind.UNSHELVE)
-SHELVES: Final = frozenset((_SHELVE, _UNSHELVE))
+COLD_STORAGE_KINDS: Final = frozenset((_SHELVE, _UNSHELVE))
 
 
 class ShelveOrder(Struct, frozen=True, array_like=True):
@@ -90,31 +90,31 @@ def whole_record(stub: DocumentCheckpoint, body: bytes) -> bytes:
 # -- the leader ------------------------------------------------------------------------------------------------------------
 
 
-def shelve_command(
+def offload_command(
     document: DocumentId, record: DocumentCheckpoint, pack: str, cluster: bytes, last_row: tuple[int, int] | None = None
 ) -> LogCommand:
     """Build the command that offloads a document whose checkpoint is already in the pack."""
     payload = _encode(ShelveOrder(record.chain, pack, cluster, last_row))
-    return LogCommand(_SHELVE, document.space, document.key, "", payload, SHELVER, b"", 0, 0, record.code_hash)
+    return LogCommand(_SHELVE, document.space, document.key, "", payload, ARCHIVE_PRINCIPAL, b"", 0, 0, record.code_hash)
 
 
-def unshelve_command(document: DocumentId, body: bytes, code_hash: bytes, row: StoredCommands | None = None) -> LogCommand:
+def reload_command(document: DocumentId, body: bytes, code_hash: bytes, row: StoredCommands | None = None) -> LogCommand:
     """Build the command that reloads a cold document's checkpoint and last history row."""
     payload = body if row is None else _encode(UnshelveOrder(body, row.epoch, row.first_index, row.count, row.body))
-    return LogCommand(_UNSHELVE, document.space, document.key, "", payload, SHELVER, b"", 0, 0, code_hash)
+    return LogCommand(_UNSHELVE, document.space, document.key, "", payload, ARCHIVE_PRINCIPAL, b"", 0, 0, code_hash)
 
 
 # -- apply -----------------------------------------------------------------------------------------------------------------
 
 
-def shelve_order(command: LogCommand) -> ShelveOrder:
+def offload_order(command: LogCommand) -> ShelveOrder:
     """Decode the payload of a SHELVE. Raises StorageDamaged."""
     return _decode_order(command.payload)
 
 
-def shelve(live: LiveDocument, command: LogCommand, cluster: bytes) -> bool:
+def offload(live: LiveDocument, command: LogCommand, cluster: bytes) -> bool:
     """Reduce the document to a stub if it matches the pack and has no pending work. Return whether it was offloaded."""
-    order = shelve_order(command)
+    order = offload_order(command)
     if live.chain != order.chain or order.cluster != cluster or live.instance is None or live.frozen:
         return False
     if live.waiting != NOT_WAITING:
@@ -135,7 +135,7 @@ def brought_back(command: LogCommand) -> tuple[bytes, StoredCommands | None]:
     return order.record, StoredCommands(order.epoch, order.first_index, order.count, order.row)
 
 
-def unshelve(live: LiveDocument, body: bytes, program: Program) -> bool:
+def reload(live: LiveDocument, body: bytes, program: Program) -> bool:
     """Reload a cold document from its checkpoint, if the chains match. Return whether it was reloaded.
 
     The stub's position takes precedence, because a recovery may have raised the epoch since the document was offloaded.

@@ -36,7 +36,7 @@ class Rules(NamedTuple):
     keeps_keys: documents track evicted idempotency keys (`cluster.foundation.session.forgotten_keys`).
     limits_answers: the total size of the responses that a document stores for deduplication is limited.
     many_sessions: documents retain more sessions than under earlier log versions.
-    shelves: leaders may offload cold documents.
+    offloads: leaders may offload cold documents.
     erases: leaders may log erasures.
     stays_deleted: a deleted document is not created again automatically on its next use.
     ends_chain: after an erasure or thaw, the document's new hash chain excludes the commands of earlier epochs, even if they
@@ -68,7 +68,7 @@ class Rules(NamedTuple):
     keeps_keys: bool = True
     limits_answers: bool = True
     many_sessions: bool = True
-    shelves: bool = True
+    offloads: bool = True
     erases: bool = True
     stays_deleted: bool = True
     ends_chain: bool = True
@@ -111,7 +111,7 @@ _RULES_3 = _RULES_4._replace(
 _RULES_2 = _RULES_3._replace(
     many_sessions=False, stays_deleted=False, ends_chain=False, marks_spelling=False, erases_frozen=False
 )
-_RULES_1 = _RULES_2._replace(keeps_keys=False, limits_answers=False, shelves=False, erases=False)
+_RULES_1 = _RULES_2._replace(keeps_keys=False, limits_answers=False, offloads=False, erases=False)
 RULES = {1: _RULES_1, 2: _RULES_2, 3: _RULES_3, 4: _RULES_4, 5: _RULES_5, 6: Rules()}
 """The rules by log version. A flag that is set in all supported versions can be removed, along with its branches."""
 

@@ -19,7 +19,7 @@ from typing import Final
 from cluster.errors import Overloaded
 from cluster.foundation.session.operations import Operation
 from cluster.ids import Name
-from cluster.shard.apply.cold_storage import SHELVES
+from cluster.shard.apply.cold_storage import COLD_STORAGE_KINDS
 from cluster.shard.messages.ready import StreamKey
 from cluster.shard.model.entries import COMMANDS_MAX, ENTRY_BYTES_MAX, CommandKind, LogCommand
 from cluster.shard.persistence.cache import DocumentCache
@@ -69,7 +69,7 @@ class ColdStorageQueue:
         self.commands += commands
         names = [(command.space, command.key) for command in commands]
         if commands[0].kind == CommandKind.SHELVE:
-            self._cache.shelving = self._cache.shelving | dict.fromkeys(names)
+            self._cache.offloading = self._cache.offloading | dict.fromkeys(names)
         else:
             self._coming.update(names)
 
@@ -86,7 +86,7 @@ class ColdStorageQueue:
 
     def concluded(self, commands: list[LogCommand]) -> list[Waiting]:
         """Handle commands that were applied or that Raft rejected. Returns the waiting operations, which must be retried."""
-        if not commands or commands[0].kind not in SHELVES:  # an entry that only advances the time has no commands
+        if not commands or commands[0].kind not in COLD_STORAGE_KINDS:  # an entry that only advances the time has no commands
             return []
         return self.release(self._forget(commands))
 
@@ -99,7 +99,7 @@ class ColdStorageQueue:
         """Mark the documents of these commands as no longer in flight, and return them."""
         names = [(command.space, command.key) for command in commands]
         for name in names:
-            self._cache.shelving.pop(name, None)
+            self._cache.offloading.pop(name, None)
         self._coming.difference_update(names)
         return names
 
@@ -109,6 +109,6 @@ class ColdStorageQueue:
 
     def end(self) -> list[Waiting]:
         """Remove and return all operations, because this replica is no longer the leader or may not serve."""
-        self._cache.shelving = {}
+        self._cache.offloading = {}
         self._cache.wanted = {}
         return self._waiting.release_all()

@@ -16,7 +16,7 @@ from cluster.foundation.session.operations import Operation
 from cluster.ids import Name
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.model.link_freshness import CHANGES_AT_ONCE, Freshness, has_links, stale_link
-from cluster.shard.persistence.cache import DocumentCache, Shelved
+from cluster.shard.persistence.cache import DocumentCache, DocumentCold
 from cluster.shard.persistence.pending_work import AT_ONCE
 from cluster.shard.proposals.leader_tasks import LeaderTasks
 from cluster.shard.proposals.links import LATER_MS, OPENED_AT_ONCE, Links
@@ -131,7 +131,7 @@ class LinkGuard:
             self._cache.unreadable = error.message
         except CodeMissing as error:
             self._unloaded[name] = None
-            if isinstance(error, Shelved):
+            if isinstance(error, DocumentCold):
                 self._cache.want(name)
 
     def _notify(self, name: Name, turn: ReadyBuilder) -> None:

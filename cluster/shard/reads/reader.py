@@ -52,7 +52,7 @@ from cluster.shard.model.link_freshness import Unconfirmed
 from cluster.shard.model.metadata_cache import MetadataCache, space_deleted
 from cluster.shard.model.outbox_queries import ITEM_CHANNELS
 from cluster.shard.model.read_observer import NO_OBSERVER, ReadObserver
-from cluster.shard.persistence.cache import DocumentCache, Shelved
+from cluster.shard.persistence.cache import DocumentCache, DocumentCold
 from cluster.shard.reads import export_pages, items
 from cluster.shard.reads.connections import Connections
 from cluster.shard.reads.fanout import LARGE_BYTES, Fanout
@@ -91,7 +91,7 @@ class DeferredReads(Struct):
     """The reads, watches and queries of a batch that cannot be served yet, grouped by what they wait for.
 
     outdated: waiting for a document upgrade, or for the scan that computes an aggregate.
-    shelved: waiting for a cold document to be loaded.
+    cold: waiting for a cold document to be loaded.
     unconfirmed: waiting for their document's links to be confirmed.
     missing: waiting for their document to be created, each with the reply to send if the document is not created.
     deferred: waiting for the scheduler to let their document's code run.
@@ -101,7 +101,7 @@ class DeferredReads(Struct):
     """
 
     outdated: list[Waiting] = []
-    shelved: list[Waiting] = []
+    cold: list[Waiting] = []
     unconfirmed: list[Waiting] = []
     missing: list[tuple[StreamKey, Operation, Reply]] = []
     deferred: list[Waiting] = []
@@ -112,7 +112,7 @@ class DeferredReads(Struct):
     def waiting(self) -> list[Waiting]:
         """All waiting operations."""
         missing = [(stream, operation) for stream, operation, _ in self.missing]
-        return [*self.outdated, *self.shelved, *self.unconfirmed, *self.deferred, *missing]
+        return [*self.outdated, *self.cold, *self.unconfirmed, *self.deferred, *missing]
 
 
 @dataclass(frozen=True, slots=True)
@@ -266,8 +266,8 @@ class Reader:
         except Unconfirmed:
             unanswered.unconfirmed.append((stream, operation))
             return
-        except Shelved:
-            unanswered.shelved.append((stream, operation))
+        except DocumentCold:
+            unanswered.cold.append((stream, operation))
             return
         except ClusterError as error:
             reply = Reply(operation.id, 0, 0, b"", failure_of(error))

@@ -23,7 +23,7 @@ from cluster.shard.archive.objects import Download
 from cluster.shard.proposals.links import Links
 from cluster.shard.replica import ShardReplica
 from tests.node.core.alarm_cluster import AnyLoader, authored
-from tests.node.core.archiving.archived_cluster import is_shelved
+from tests.node.core.archiving.archived_cluster import is_cold
 from tests.node.core.archiving.store import Store, ask, started
 from tests.node.core.world import OPERATOR, SimulatedNode
 from tests.node.restore.restored import record, restored
@@ -193,7 +193,7 @@ def test_an_upgrade_that_a_rejected_message_queued_does_not_run_only_in_a_restor
     world, store, client = started(COLD)
     assert ask(store, client, Kind.SEND, "a", "add", {"amount": 1}).failure is None
     store.run(3_000)
-    assert is_shelved(world, "a")
+    assert is_cold(world, "a")
     world.delay_ms = lambda *_: 5.0
     deployment = {"space": "tally", "bundle": base64.b64encode(b"tally 2").decode()}
     client.submit(Kind.SEND, SYSTEM_KEY, "deploy", deployment, space=SYSTEM_SPACE, principal=str(OPERATOR))

@@ -18,7 +18,7 @@ from cluster.node.restore.restore import plan_restore
 from cluster.node.restore.verify import verify, verify_with_plan
 from cluster.shard.archive.logs import decode_log
 from cluster.shard.archive.names import BASES, CODE, LOGS, PACKS, parse_log_name
-from tests.node.core.archiving.archived_cluster import COLD, is_shelved
+from tests.node.core.archiving.archived_cluster import COLD, is_cold
 from tests.node.core.archiving.store import Store, ask
 from tests.node.core.replicas.moved_child import AT, CHILD, KEYS, PARENT
 from tests.node.core.world import World, tallies
@@ -54,8 +54,8 @@ def written() -> Iterator[Store]:
         store.run(2_000)
         add(2, 3_000)
         add(3, 1_200)
-        assert is_shelved(world, COLD_KEY)
-        assert is_shelved(world, WOKEN)
+        assert is_cold(world, COLD_KEY)
+        assert is_cold(world, WOKEN)
         store.refuses = lambda name: name.startswith((BASES, PACKS))
         add(4, 300)
         yield store

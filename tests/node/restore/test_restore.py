@@ -52,7 +52,7 @@ def check_equal(after: World, before: World) -> None:
 
 
 def test_cold_documents_are_restored_too(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Some are shelved in a base, others by the entries behind it. Their last commands had left the disks, too."""
+    """Some are offloaded in a base, others by the entries behind it. Their last commands had left the disks, too."""
     monkeypatch.setattr(history, "EVERY_MS", 300.0)
     monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
     cold = ArchiveConfig(every_ms=100, base_every_ms=300, cold_after_ms=1_000, cold_bytes_min=0)
@@ -62,13 +62,13 @@ def test_cold_documents_are_restored_too(monkeypatch: pytest.MonkeyPatch) -> Non
     store.run(3_000)
     assert client.insist(Kind.CREATE, "z").failure is None  # so there is another base
     store.run(1_000)
-    shelved = [key for key in KEYS if record(world, key).pack]
-    assert len(shelved) > len(KEYS) / 2
+    offloaded = [key for key in KEYS if record(world, key).pack]
+    assert len(offloaded) > len(KEYS) / 2
     again = restored(store, cluster_id=b"another")
     assert {key: record(again, key) for key in KEYS} == before
-    assert not any(last_command(world, key) for key in shelved)
+    assert not any(last_command(world, key) for key in offloaded)
     assert all(last_command(again, key) for key in KEYS)
-    reply = again.client().insist(Kind.SEND, shelved[0], "add", {"amount": 3}, session=session_id(1), sequence=3)
+    reply = again.client().insist(Kind.SEND, offloaded[0], "add", {"amount": 3}, session=session_id(1), sequence=3)
     assert reply.failure is None
     pack = store.names(PACKS)[0]
     del store.objects[pack]

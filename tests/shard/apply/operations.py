@@ -1,4 +1,4 @@
-"""Entries that shelve, erase and heal documents."""
+"""Entries that offload, erase and heal documents."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from cluster.documents.runtime import ERASE_CHANNEL
 from cluster.foundation.session.identity import new_identity
 from cluster.ids import DocumentId
 from cluster.shard.apply import heals
-from cluster.shard.apply.cold_storage import shelve_command, unshelve_command
+from cluster.shard.apply.cold_storage import offload_command, reload_command
 from cluster.shard.apply.erasures import EraseOrder
 from cluster.shard.model.document import LiveDocument, decode_record
 from cluster.shard.model.entries import CommandKind, LogCommand, decode_row
@@ -16,11 +16,11 @@ from cluster.shard.storage.engine import Family
 from tests.shard.parts import TALLY, Parts
 
 
-def shelved(parts: Parts, cluster: bytes = b"") -> tuple[LogCommand, LogCommand]:
-    """The commands that shelve the document as it is now, and bring it back."""
+def offloaded(parts: Parts, cluster: bytes = b"") -> tuple[LogCommand, LogCommand]:
+    """The commands that offload the document as it is now, and bring it back."""
     live = parts.live("a")
     body = live.record()
-    return shelve_command(live.id, decode_record(body), "cold/1", cluster), unshelve_command(live.id, body, TALLY)
+    return offload_command(live.id, decode_record(body), "cold/1", cluster), reload_command(live.id, body, TALLY)
 
 
 SESSION = new_identity(1_000, b"0123456789")

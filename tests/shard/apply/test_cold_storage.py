@@ -5,13 +5,13 @@ from __future__ import annotations
 import msgspec
 
 from cluster.foundation.session.operations import Kind
-from cluster.shard.apply.cold_storage import shelve_command, unshelve_command
+from cluster.shard.apply.cold_storage import offload_command, reload_command
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import decode_record
 from cluster.shard.persistence.last_rows import last_row
 from cluster.shard.reads.totals import Totals
 from tests.node.core.tally import session_id
-from tests.shard.apply.operations import shelved
+from tests.shard.apply.operations import offloaded
 from tests.shard.parts import TALLY, Parts
 
 
@@ -23,7 +23,7 @@ def created() -> Parts:
 
 def test_a_rehydrated_document_is_unchanged_except_for_its_last_entry() -> None:
     parts = created()
-    before, (away, back) = decode_record(parts.live("a").record()), shelved(parts)
+    before, (away, back) = decode_record(parts.live("a").record()), offloaded(parts)
     parts.replay(away)
     stub = decode_record(parts.live("a").record())
     assert (stub.pack, stub.state, stub.index, stub.chain) == ("cold/1", b"", before.index, before.chain)
@@ -41,7 +41,7 @@ def test_a_rehydrated_document_is_unchanged_except_for_its_last_entry() -> None:
 
 def test_a_document_that_changed_since_it_was_packed_is_not_offloaded() -> None:
     parts = created()
-    away, _ = shelved(parts)
+    away, _ = offloaded(parts)
     parts.apply(parts.add("a", 1))
     parts.replay(away)
     assert parts.live("a").alive
@@ -49,7 +49,7 @@ def test_a_document_that_changed_since_it_was_packed_is_not_offloaded() -> None:
 
 def test_a_second_leader_that_rehydrates_a_document_overwrites_nothing_newer() -> None:
     parts = created()
-    away, back = shelved(parts)
+    away, back = offloaded(parts)
     parts.replay(away)
     parts.replay(back)
     parts.apply(parts.add("a", 1))
@@ -64,8 +64,8 @@ def test_a_document_that_is_offloaded_and_rehydrated_in_one_turn_keeps_its_whole
     live = twin.live("a")
     row = last_row(twin.history, live.id, live.chain)
     assert row is not None
-    away = shelve_command(live.id, decode_record(live.record()), "cold/1", b"", row.first)
-    back = unshelve_command(live.id, live.record(), TALLY, row)
+    away = offload_command(live.id, decode_record(live.record()), "cold/1", b"", row.first)
+    back = reload_command(live.id, live.record(), TALLY, row)
 
     parts = created()
     turn = ReadyBuilder()
@@ -80,7 +80,7 @@ def test_a_document_that_is_offloaded_and_rehydrated_in_one_turn_keeps_its_whole
 def test_listings_and_aggregates_see_the_last_change_of_a_document_offloaded_in_this_turn() -> None:
     parts = created()
     parts.apply(parts.add("a", 1))
-    parts.commit([shelved(parts)[0]], ReadyBuilder(), awaited=False)  # the disk has neither the message nor the stub yet
+    parts.commit([offloaded(parts)[0]], ReadyBuilder(), awaited=False)  # the disk has neither the message nor the stub yet
 
     page = msgspec.json.decode(parts.read(parts.operation(Kind.LIST, "", "", b"")).payload)
     assert page["documents"] == [{"key": "a", "epoch": 1, "index": 3}]
@@ -94,14 +94,14 @@ def test_listings_and_aggregates_see_the_last_change_of_a_document_offloaded_in_
 
 def test_the_log_of_another_cluster_offloads_nothing() -> None:
     parts = created()
-    away, _ = shelved(parts, b"the lost one")
+    away, _ = offloaded(parts, b"the lost one")
     parts.replay(away)
     assert parts.live("a").alive
 
 
 def test_a_command_for_a_cold_document_changes_nothing_and_triggers_rehydration() -> None:
     parts = created()
-    away, _ = shelved(parts)
+    away, _ = offloaded(parts)
     parts.replay(away)
     stub = parts.live("a").record()
     replies = parts.apply(parts.create("a"), parts.add("a", 1))

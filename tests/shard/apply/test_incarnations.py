@@ -14,7 +14,7 @@ from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import CommandKind
 from cluster.v1 import documents_pb2 as wire
 from tests.node.core.tally import session_id
-from tests.shard.apply.operations import heal_of, shelved
+from tests.shard.apply.operations import heal_of, offloaded
 from tests.shard.parts import STREAM, Parts, with_tally
 
 DELETE = Operation(1, Kind.DELETE, "tally", "a", "alice@acme")
@@ -63,7 +63,7 @@ def test_an_incarnation_outlasts_a_heal_cold_storage_and_a_restart() -> None:
     parts = with_tally()
     run(parts, DELETE, CREATE)
     parts.apply(heal_of(parts.live("a"), 3))
-    for command in shelved(parts):
+    for command in offloaded(parts):
         parts.replay(command)
         parts.save_all()
         index, parts = parts.index, Parts(parts.engine)

@@ -44,7 +44,7 @@ def test_a_document_without_the_feature_rejects_its_reads(channel: str, reason: 
 
 
 def test_every_kind_of_command_has_a_row() -> None:
-    """Documents are shelved and brought back by whole entries."""
+    """Documents are offloaded and brought back by whole entries."""
     assert KINDS.keys() == set(CommandKind) - {CommandKind.SHELVE, CommandKind.UNSHELVE, CommandKind.PURGE}
 
 

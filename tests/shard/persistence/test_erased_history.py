@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cluster.ids import LogIndex, ShardId
 from cluster.raft.lineage import Lineage
-from cluster.shard.apply.cold_storage import shelve_command, unshelve_command
+from cluster.shard.apply.cold_storage import offload_command, reload_command
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, decode_record
@@ -72,15 +72,15 @@ def drop(parts: Parts) -> None:
     parts.engine.write(batch)
 
 
-def erased_and_shelved() -> tuple[Parts, LogCommand]:
+def erased_and_offloaded() -> tuple[Parts, LogCommand]:
     """A replica that was away until only the archive had the erasure, and the command that brings the document back."""
     away, parts = told(), told()
     parts.apply(erase(parts, history=True))
     live = parts.live("a")
     row = last_row(parts.history, live.id, live.chain)
     assert row is not None
-    back = unshelve_command(live.id, live.record(), TALLY, row)
-    parts.replay(shelve_command(live.id, decode_record(live.record()), "cold/1", b"", row.first))
+    back = reload_command(live.id, live.record(), TALLY, row)
+    parts.replay(offload_command(live.id, decode_record(live.record()), "cold/1", b"", row.first))
     drop(parts)
     assert history_of(parts) == []
     stub = parts.cache.stored(live.id)
@@ -94,13 +94,13 @@ def erased_and_shelved() -> tuple[Parts, LogCommand]:
 
 
 def test_erased_data_leaves_a_replica_that_was_down_while_only_the_archive_has_the_erasure() -> None:
-    away, _ = erased_and_shelved()
+    away, _ = erased_and_offloaded()
     drop(away)
     assert history_of(away) == []
 
 
 def test_erased_data_leaves_a_replica_if_the_document_is_rehydrated_during_a_history_fetch() -> None:
-    away, back = erased_and_shelved()
+    away, back = erased_and_offloaded()
     away.cache.awaits_history = True
     away.replay(back)
     assert kept(away) == [CommandKind.ERASE]

@@ -15,7 +15,7 @@ from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.persistence.split_data import SplitChild, SplitCleanup
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.log import ShardLog
-from tests.shard.apply.operations import SECRET, A, erase, holds_secret, kept, shelved, told
+from tests.shard.apply.operations import SECRET, A, erase, holds_secret, kept, offloaded, told
 from tests.shard.parts import SHARD, Parts, with_tally
 
 HEIR = ShardId(2)
@@ -54,7 +54,7 @@ def test_a_document_that_is_used_again_keeps_its_earlier_state_viewable() -> Non
 def test_the_earlier_state_is_viewable_if_the_history_was_deleted_while_the_document_was_cold() -> None:
     parts = told()
     parts.save_all()
-    away, back = shelved(parts)
+    away, back = offloaded(parts)
     old = HistoryTruncator(parts.cache, parts.history)
     parts.replay(away)
     old.cut(A, LATER_MS, batch := Batch())
@@ -70,7 +70,7 @@ def test_the_earlier_state_is_viewable_if_the_document_is_rehydrated_and_used_in
     """After a restart, a turn has many entries, and the disk has nothing of them yet."""
     parts = told()
     parts.save_all()
-    away, back = shelved(parts)
+    away, back = offloaded(parts)
     before = msgspec.msgpack.decode(decode_record(back.payload).state)
     parts.replay(away)
     HistoryTruncator(parts.cache, parts.history).cut(A, LATER_MS, batch := Batch())

@@ -119,7 +119,7 @@ async def read_history(context: AdminContext, request: Row) -> Row:
     )
     record = older.record
     if request["with_record"] and epoch == epochs[0] and not older.rows:
-        if not packed and replica.cache.is_shelved(document.space, document.key):
+        if not packed and replica.cache.is_cold(document.space, document.key):
             await _bring_back(context, replica, document)
         record = first_record(replica.cache, store, document)
     return {
@@ -212,7 +212,7 @@ async def inspect_document(context: AdminContext, request: Row) -> Row:
     """AdminService.InspectDocument: describe this node's copy, for comparison with other replicas."""
     document = named_document(request)
     replica = _replica_of(context, document)
-    if request["with_record"] and replica.cache.is_shelved(document.space, document.key):
+    if request["with_record"] and replica.cache.is_cold(document.space, document.key):
         await _bring_back(context, replica, document)
     live, record = await context.code.run_long(lambda: _with_record(replica, document))
     return {
@@ -238,7 +238,7 @@ async def _bring_back(context: AdminContext, replica: ShardReplica, document: Do
     operation = Operation(1, Kind.READ, document.space, document.key, str(OPERATOR))
     with suppress(RejectedError):  # even a rejected read loads the document
         await send_until_answered(context.ask, operation, keyed=False)
-    await wait_until(lambda: not replica.cache.is_shelved(document.space, document.key))
+    await wait_until(lambda: not replica.cache.is_cold(document.space, document.key))
 
 
 async def checkpoint(context: AdminContext, request: Row) -> Row:

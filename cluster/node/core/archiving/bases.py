@@ -264,7 +264,7 @@ class BaseWriter:
             raft, point = replica.raft, replica.applied
             if replica.request_tracker.led_term != raft.term:
                 continue  # it is catching up, and is examined again afterwards
-            if replica.cache.doubted or replica.cache.parked or _may_shelve_into_lost_pack(replica):
+            if replica.cache.doubted or replica.cache.parked or _may_offload_into_lost_pack(replica):
                 self._queue.postpone(replica, now_ms, DOUBT_PAUSE_MS)
                 continue
             self._number += 1
@@ -440,12 +440,12 @@ class BaseWriter:
         self._uploads.drop(base.name.folder)
 
 
-def _may_shelve_into_lost_pack(replica: ShardReplica) -> bool:
+def _may_offload_into_lost_pack(replica: ShardReplica) -> bool:
     """Whether documents are being offloaded into a pack that was verified before the leader started over.
 
     The first base waits for the offload, so that it references the pack and verifies it again.
     """
-    return bool(replica.cache.shelving) and replica.archive is not None and not replica.archive.archived.base
+    return bool(replica.cache.offloading) and replica.archive is not None and not replica.archive.archived.base
 
 
 def _last_purge(replica: ShardReplica) -> LogIndex:

@@ -18,7 +18,7 @@ from cluster.errors import ArchiveDamaged, ClusterError, StorageDamaged, Unavail
 from cluster.ids import DocumentId, Name, ShardId
 from cluster.node.core.archiving.downloads import Downloads
 from cluster.node.core.context import CoreContext
-from cluster.shard.apply.cold_storage import unshelve_command
+from cluster.shard.apply.cold_storage import reload_command
 from cluster.shard.archive.objects import Download
 from cluster.shard.archive.packs import Pack, decode_pack
 from cluster.shard.model.document import decode_record
@@ -63,25 +63,25 @@ class PackFetcher:
         """Reject the waiting operations of a replica that cannot propose. That can last long, for example on a full disk."""
         cold_storage = replica.request_tracker.cold_storage
         if cold_storage is not None and cold_storage.commands:
-            replica.request_tracker.refuse_shelved(cold_storage.withdraw(), _not_served(), self._context.turn)
+            replica.request_tracker.refuse_cold(cold_storage.withdraw(), _not_served(), self._context.turn)
 
     def look_at(self, replica: ShardReplica, now_ms: float) -> None:
         """Start loading the cold documents that operations on this shard are waiting for."""
         names, replica.cache.wanted, cold_storage = replica.cache.wanted, {}, replica.request_tracker.cold_storage
         if not replica.serves or not replica.health.may_propose:
-            replica.request_tracker.refuse_shelved(list(names), _not_served(), self._context.turn)
+            replica.request_tracker.refuse_cold(list(names), _not_served(), self._context.turn)
             return
         for name in names:
             if cold_storage is not None and cold_storage.brings(name):
                 continue
             try:
-                live = replica.cache.find_shelved(*name)
+                live = replica.cache.find_even_if_cold(*name)
             except ClusterError as error:
-                replica.request_tracker.refuse_shelved([name], error, self._context.turn)
+                replica.request_tracker.refuse_cold([name], error, self._context.turn)
                 continue
             if live is not None and live.pack:
                 self._want(replica, name, live.pack, now_ms)
-            elif name not in replica.cache.shelving:
+            elif name not in replica.cache.offloading:
                 replica.request_tracker.use_again(name)
 
     def _want(self, replica: ShardReplica, name: Name, pack: str, now_ms: float) -> None:
@@ -89,7 +89,7 @@ class PackFetcher:
         if asked is None:
             if len(self._packs) >= PACKS_MAX:
                 error = Unavailable("too many cold documents are being loaded from the archive", retry_after_ms=100)
-                replica.request_tracker.refuse_shelved([name], error, self._context.turn)
+                replica.request_tracker.refuse_cold([name], error, self._context.turn)
                 return
             asked = self._packs[pack] = _Pack(now_ms + PATIENCE_MS, {})
             download = Download(pack, lambda body: decode_pack(pack, body, self._cluster))
@@ -120,12 +120,12 @@ class PackFetcher:
             if replica is None:
                 continue
             if not replica.serves:
-                replica.request_tracker.refuse_shelved([name], _not_served(), self._context.turn)
+                replica.request_tracker.refuse_cold([name], _not_served(), self._context.turn)
                 continue
             try:
                 command = _command(replica, DocumentId(*name), pack, bodies, rows)
             except ClusterError as error:
-                replica.request_tracker.refuse_shelved([name], error, self._context.turn)
+                replica.request_tracker.refuse_cold([name], error, self._context.turn)
             else:
                 if command is not None:
                     replica.request_tracker.get_cold_storage().propose([command])
@@ -138,7 +138,7 @@ class PackFetcher:
         for shard, name in asked.wanted if asked is not None else ():
             replica = self._context.replicas.get(shard)
             if replica is not None:
-                replica.request_tracker.refuse_shelved([name], error, self._context.turn)
+                replica.request_tracker.refuse_cold([name], error, self._context.turn)
 
 
 def _not_served() -> Unavailable:
@@ -153,7 +153,7 @@ def _command(
 
     Every replica will load the logged checkpoint, so it is test-loaded here first. Raises Unavailable or CodeMissing.
     """
-    live = replica.cache.find_shelved(document.space, document.key)
+    live = replica.cache.find_even_if_cold(document.space, document.key)
     if live is None or live.pack != pack:
         return None
     name = record_name(document)
@@ -167,4 +167,4 @@ def _command(
         raise Unavailable(
             f"{pack} does not contain the expected state of {document}: {error.message}", retry_after_ms=1_000
         ) from error
-    return unshelve_command(document, body, record.code_hash, rows.get(name))
+    return reload_command(document, body, record.code_hash, rows.get(name))

@@ -26,7 +26,7 @@ from cluster.node.core.archiving.downloads import Downloads
 from cluster.node.core.archiving.uploads import Uploads
 from cluster.node.core.context import CoreContext
 from cluster.node.core.snapshot.rate_limit import TokenBucket
-from cluster.shard.apply.cold_storage import RECORD_BYTES_MAX, shelve_command
+from cluster.shard.apply.cold_storage import RECORD_BYTES_MAX, offload_command
 from cluster.shard.archive.bases import LastRow, Records
 from cluster.shard.archive.identity import decode_identity, located
 from cluster.shard.archive.names import IDENTITY, pack_name
@@ -161,7 +161,7 @@ class Packer:
         """Return a scan of the next shard that may have newly idle documents."""
         if now_ms >= self._again_ms:
             self._again_ms = now_ms + min(PAUSE_MS_MAX, self._cold_ms / LOOKS)
-            self._queue = list(self._context.replicas) if RULES[self._context.metadata.semantics].shelves else []
+            self._queue = list(self._context.replicas) if RULES[self._context.metadata.semantics].offloads else []
         while self._queue:
             replica = self._context.replicas.get(self._queue.pop())
             search = None if replica is None else self._search_in(replica, now_ms)
@@ -232,7 +232,7 @@ class Packer:
     def _read_back(self, search: _Search, name: str, pack: Pack) -> None:
         assert search.replica.archive is not None, "archiving is on"
         read = partial(self._read_pack, name, search.replica.archive.archived.archive)
-        self._downloads.add(Download.query(name, read), partial(self._shelve, search, name, pack))
+        self._downloads.add(Download.query(name, read), partial(self._offload, search, name, pack))
 
     def _read_pack(self, name: str, archive: bytes, store: Store) -> Pack:
         """Read a pack from the archive with the id `archive`. This may run in a thread. Raises ArchiveDamaged or Unavailable.
@@ -249,7 +249,7 @@ class Packer:
         if located(decode_identity(self._cluster, store.read(IDENTITY)), self._address) != archive:
             raise Unavailable("the store holds a different archive")
 
-    def _shelve(self, search: _Search, name: str, pack: Pack, there: Pack | Exception, now_ms: float) -> None:
+    def _offload(self, search: _Search, name: str, pack: Pack, there: Pack | Exception, now_ms: float) -> None:
         """If the pack was read back intact, propose to offload those of its documents that are still idle."""
         if self._search is not search:
             return  # it timed out
@@ -261,7 +261,7 @@ class Packer:
         rows = {stored: (epoch, first_index) for stored, epoch, first_index, _, _ in pack.rows}
         for stored, body in pack.records:
             if self._is_cold(search, stored, body, now_ms):
-                commands.append(shelve_command(document_of(stored), decode_record(body), name, cluster, rows.get(stored)))
+                commands.append(offload_command(document_of(stored), decode_record(body), name, cluster, rows.get(stored)))
         if commands:
             search.replica.request_tracker.get_cold_storage().propose(commands)
             self._context.schedule.ready[search.replica.id] = None

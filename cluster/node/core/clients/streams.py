@@ -285,7 +285,7 @@ class Streams:
             if operation.consistency == Consistency.AT_LEAST:
                 position = Position(operation.epoch, operation.index)  # followers lag slightly behind the leader
                 return replica.cache.has_living(operation.space, operation.key, position)
-            return not replica.cache.is_shelved(operation.space, operation.key)
+            return not replica.cache.is_cold(operation.space, operation.key)
         except StorageDamaged:
             return True  # the read will report the corruption
 

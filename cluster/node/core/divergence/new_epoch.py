@@ -36,7 +36,7 @@ def is_cold(replica: ShardReplica, name: Name, answers: Iterable[EvidenceReply],
     """
     live = replica.cache.get(*name)
     if live.chain == right:
-        return bool(live.pack) or name in replica.cache.shelving
+        return bool(live.pack) or name in replica.cache.offloading
     return any(answer.chain == right and decode_head(answer.record).format == STUB_FORMAT for answer in answers)
 
 

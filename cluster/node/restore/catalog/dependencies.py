@@ -25,7 +25,7 @@ from cluster.node.restore.catalog.replayed import files_in
 from cluster.node.restore.catalog.source import Base, LogSegment, RestoreSource
 from cluster.node.restore.catalog.stubs import Stub, check_packs, needs_comparison
 from cluster.raft.messages import Run
-from cluster.shard.apply.cold_storage import brought_back, shelve_order
+from cluster.shard.apply.cold_storage import brought_back, offload_order
 from cluster.shard.apply.kinds import NEED_CODE
 from cluster.shard.archive.files import parse_file_name
 from cluster.shard.archive.names import FILES, code_name
@@ -75,7 +75,7 @@ class MissingObjects:
     files_unarchived: the number of files that commands uploaded and that are not archived. Such a file may not be needed,
     because the document may have refused the command.
     bases: the unreadable bases. If there are any, the other fields are incomplete.
-    shelves: whether the data is loaded into the cluster that wrote the archive. Only that cluster replays the commands that
+    offloads: whether the data is loaded into the cluster that wrote the archive. Only that cluster replays the commands that
     offload documents.
     """
 
@@ -85,22 +85,22 @@ class MissingObjects:
     stubs: list[Stub]
     files_unarchived: int
     bases: list[Base]
-    shelves: bool
+    offloads: bool
 
 
 def find_lacks(
-    archive: Archive, loads: Sequence[Load], *, shelves: bool, files: Container[str] | None = None
+    archive: Archive, loads: Sequence[Load], *, offloads: bool, files: Container[str] | None = None
 ) -> MissingObjects:
     """Read every object that these loads depend on, and return the missing or corrupt ones.
 
-    shelves: whether the data is loaded into the archive's own cluster, which replays SHELVE commands.
+    offloads: whether the data is loaded into the archive's own cluster, which replays SHELVE commands.
     files: the hashes of the large files to treat as complete, or None to read the files that the loads reference.
 
     Raises Unavailable, and ArchiveDamaged if a log object or the `end` object of a base is unreadable.
     """
     problems: dict[str, str] = {}
     bundles = frozenset(_readable_bundles(archive, problems))
-    needs = _ReferenceCollector(archive.cluster if shelves else None, bundles | {SYSTEM_CODE}, problems)
+    needs = _ReferenceCollector(archive.cluster if offloads else None, bundles | {SYSTEM_CODE}, problems)
     for load, run in _entries(archive, loads):
         needs.note_entries(load, run)
     bases: dict[Base, list[Load]] = {}
@@ -128,7 +128,7 @@ def find_lacks(
         files = complete_files(archive, pieces, lambda name, error: problems.update({name: error.message}))
     note_missing_files([hash for hash in named if hash not in files], problems)
     return MissingObjects(
-        problems, bundles, needs.code, stubs, sum(hash not in files for hash in needs.files), damaged, shelves
+        problems, bundles, needs.code, stubs, sum(hash not in files for hash in needs.files), damaged, offloads
     )
 
 
@@ -212,7 +212,7 @@ class _ReferenceCollector:
         self._cluster = cluster
         self._bundles = bundles
         self._problems = problems
-        self._shelved: list[tuple[Stub, int]] = []
+        self._offloaded: list[tuple[Stub, int]] = []
         """Each stub with the index that offloads it or, for a stub in a base, the last index that it contains."""
         self._returned: dict[tuple[ShardId, DocumentId, bytes], int] = {}
         """By shard, document and chain hash, the last index that loads the checkpoint again."""
@@ -222,13 +222,13 @@ class _ReferenceCollector:
     @property
     def all_stubs(self) -> list[Stub]:
         """All collected stubs."""
-        return [stub for stub, _ in self._shelved]
+        return [stub for stub, _ in self._offloaded]
 
     @property
     def stubs(self) -> list[Stub]:
         """The stubs that no later entry of their own shard replaces with a full checkpoint."""
         return [
-            stub for stub, index in self._shelved if self._returned.get((stub.shard, stub.document, stub.chain), 0) <= index
+            stub for stub, index in self._offloaded if self._returned.get((stub.shard, stub.document, stub.chain), 0) <= index
         ]
 
     def note_entries(self, load: Load, run: Run) -> None:
@@ -244,9 +244,9 @@ class _ReferenceCollector:
                     if known is None or entry.now_ms < known.since_ms:
                         self.code[command.code_hash] = MissingBundle(self._problem(command.code_hash), since_ms=entry.now_ms)
                 if command.kind == CommandKind.SHELVE:
-                    order, document = shelve_order(command), DocumentId(command.space, command.key)
+                    order, document = offload_order(command), DocumentId(command.space, command.key)
                     if order.cluster.hex() == self._cluster and load.keeps(document):
-                        self._shelved.append((Stub(load.shard, document, order.chain, order.pack), index))
+                        self._offloaded.append((Stub(load.shard, document, order.chain, order.pack), index))
                 elif command.kind == CommandKind.UNSHELVE:
                     state = load.shard, DocumentId(command.space, command.key), decode_record(brought_back(command)[0]).chain
                     self._returned[state] = max(index, self._returned.get(state, 0))
@@ -258,7 +258,7 @@ class _ReferenceCollector:
             self.code[head.code_hash] = MissingBundle(self._problem(head.code_hash), document)
         if head.format == STUB_FORMAT and ((stub := decode_record(body)).pack in unreadable or needs_comparison(stub.pack)):
             shards = [load.shard for load in loads if load.keeps(document)]
-            self._shelved += [(Stub(shard, document, stub.chain, stub.pack), stub.applied_through) for shard in shards]
+            self._offloaded += [(Stub(shard, document, stub.chain, stub.pack), stub.applied_through) for shard in shards]
 
     def _problem(self, code_hash: bytes) -> str:
         name = code_name(code_hash)

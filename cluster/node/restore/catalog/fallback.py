@@ -48,7 +48,7 @@ def _worse_bases(archive: Archive, catalog: Catalog, load: Load, lacks: MissingO
         return []
     newer = [load.source.base]
     for past in older_pasts(catalog.lines, catalog.divisions, load.source):
-        other = find_lacks(archive, [load._replace(source=past)], shelves=lacks.shelves, files=())
+        other = find_lacks(archive, [load._replace(source=past)], offloads=lacks.offloads, files=())
         if not other.bases and other.code.keys() <= lacks.code.keys() and {stub.document for stub in other.stubs} < lost:
             return newer
         newer += [] if past.base is None else [past.base]

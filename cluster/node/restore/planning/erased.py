@@ -22,7 +22,7 @@ from cluster.node.restore.catalog.replayed import Erasure
 from cluster.node.restore.catalog.source import ArchivedSplits, LogLineages, LogSegment, RestoreSource
 from cluster.node.restore.planning.layout import Layout
 from cluster.raft.messages import Run
-from cluster.shard.apply.cold_storage import SHELVES
+from cluster.shard.apply.cold_storage import COLD_STORAGE_KINDS
 from cluster.shard.apply.purges import is_purge
 from cluster.shard.archive.erasure_markers import ErasureMarkerName, decode_erased, hash_of, parse_erased_name
 from cluster.shard.archive.names import ERASED
@@ -88,7 +88,9 @@ def _without(payload: bytes, omitted: Callable[[DocumentId], bool]) -> bytes:
     kept = [_NOTHING if omitted(DocumentId(each.space, each.key)) else each for each in entry.commands]
     if _NOTHING not in kept:
         return payload
-    if entry.commands[0].kind in SHELVES or is_purge(entry):  # such entries have no other commands and use no random numbers
+    if entry.commands[0].kind in COLD_STORAGE_KINDS or is_purge(
+        entry
+    ):  # such entries have no other commands or random numbers
         kept = [each for each in kept if each is not _NOTHING]
     return encode_entry(replace(entry, commands=kept))
 

@@ -16,7 +16,7 @@ COLD_MS = 1_000.0
 COLD = ArchiveConfig(every_ms=100, base_every_ms=300, cold_after_ms=COLD_MS, cold_bytes_min=0)
 
 
-def is_shelved(world: World, key: str) -> bool:
+def is_cold(world: World, key: str) -> bool:
     """Whether no node has the state of a document."""
     return {decode_head(record).format for record in world.records(key)} == {STUB_FORMAT}
 
@@ -27,9 +27,9 @@ def with_cold(key: str = "a", **more: object) -> tuple[World, Store, Client]:
     assert client.insist(Kind.SEND, key, "add", {"amount": 5}, session=session_id(1), sequence=1).failure is None
     for _ in range(100):
         store.run(100)
-        if is_shelved(world, key):
+        if is_cold(world, key):
             return world, store, client
-    raise AssertionError("it was never shelved")
+    raise AssertionError("it was never offloaded")
 
 
 async def at_once(work: Callable[[], Any]) -> Any:

@@ -26,7 +26,7 @@ from cluster.shard.model.document import decode_record
 from cluster.shard.persistence.last_rows import drop_packed
 from cluster.shard.replica import ShardReplica
 from cluster.v1 import admin_pb2
-from tests.node.core.archiving.archived_cluster import COLD, COLD_MS, at_once, is_shelved, with_cold
+from tests.node.core.archiving.archived_cluster import COLD, COLD_MS, at_once, is_cold, with_cold
 from tests.node.core.archiving.store import Store, ask, leader_of, shard_of, started, with_wrong_leader
 from tests.node.core.tally import session_id
 from tests.node.core.world import World, failure_of
@@ -50,7 +50,7 @@ def test_an_idle_document_is_offloaded_from_all_disks_and_reloads_unchanged() ->
     added = ask(store, client, Kind.SEND, "a", "add", {"amount": 1}, session=session_id(1), sequence=2)
     assert (added.failure, added.index) == (None, 3)
     store.run(100)
-    assert not is_shelved(world, "a")
+    assert not is_cold(world, "a")
     assert len(set(world.records("a"))) == 1
 
 
@@ -71,7 +71,7 @@ async def test_the_last_command_is_offloaded_and_reloaded_with_the_record(monkey
     assert ask(store, client, Kind.CREATE, "b").failure is None
     for _ in range(100):
         store.run(100)
-        if is_shelved(world, "a") and is_shelved(world, "b") and not any(kept(world, "a") + kept(world, "b")):
+        if is_cold(world, "a") and is_cold(world, "b") and not any(kept(world, "a") + kept(world, "b")):
             break
     assert kept(world, "a") == kept(world, "b") == [[], [], []]
 
@@ -82,7 +82,7 @@ async def test_the_last_command_is_offloaded_and_reloaded_with_the_record(monkey
     with pytest.raises(Unavailable, match="the last command of tally/a is in the archive, which cannot be read now: away"):
         await read(world, store, "a")
     store.away = False
-    assert is_shelved(world, "a")
+    assert is_cold(world, "a")
 
     for key in ("a", "b"):
         assert ask(store, client, Kind.SEND, key, "add", {"amount": 1}).failure is None
@@ -135,12 +135,12 @@ def test_a_node_that_missed_an_erasure_and_a_reload_also_erases(kind: Kind, left
         assert away.core.replicas[shard_of(world)].cache.generation > before, "it got a snapshot"
 
     store.run(300)
-    world.cut_off(away.name)  # it hangs. While it is gone, nothing is shelved
+    world.cut_off(away.name)  # it hangs. While it is gone, nothing is offloaded
     order = {"reason": "she asked for it", "history": True}
     assert ask(store, client, Kind.ERASE, "a", "", order, principal="root@acme").failure is None
     for _ in range(100):
         store.run(100)
-        if is_shelved(world, "a"):
+        if is_cold(world, "a"):
             break
     for node in world.others(away):
         replica = node.core.replicas[shard_of(world)]
@@ -200,7 +200,7 @@ def test_during_an_archive_outage_waiting_clients_get_an_error_and_nothing_chang
     failure = failure_of(ask(store, client, Kind.SEND, "a", "add", {"amount": 1}))
     assert (failure.reason, failure.applied, failure.retryable) == ("UNAVAILABLE", "no", True)
     assert "away" in failure.message
-    assert is_shelved(world, "a")
+    assert is_cold(world, "a")
     store.away = False
     assert ask(store, client, Kind.SEND, "a", "add", {"amount": 1}).index == 3
 
@@ -227,7 +227,7 @@ def test_a_document_stays_on_the_disks_until_its_pack_can_be_read() -> None:
     store.unreadable = lambda name: name.startswith(PACKS)
     store.run(3 * COLD_MS)
     assert store.names(PACKS)
-    assert not is_shelved(world, "a")
+    assert not is_cold(world, "a")
     assert client.call(Kind.SEND, "a", "add", {"amount": 1}).failure is None
 
 
@@ -259,10 +259,10 @@ def test_a_document_stays_on_the_disks_if_the_store_changes_while_its_pack_is_re
     monkeypatch.setattr(store, "_content", from_changing_store)
     store.run(3 * COLD_MS)
     assert store.names(PACKS)
-    assert not is_shelved(world, "a")
+    assert not is_cold(world, "a")
     monkeypatch.setattr(store, "_content", content)
     store.run(2 * COLD_MS)
-    assert is_shelved(world, "a")
+    assert is_cold(world, "a")
 
 
 def test_nothing_is_offloaded_while_a_node_without_an_archive_could_lead() -> None:
@@ -273,7 +273,7 @@ def test_nothing_is_offloaded_while_a_node_without_an_archive_could_lead() -> No
     other.boot()
     store.run(4 * COLD_MS)
     assert store.bases()
-    assert not is_shelved(world, "a")
+    assert not is_cold(world, "a")
 
 
 def test_a_node_without_an_archive_reports_what_is_missing() -> None:
@@ -293,13 +293,13 @@ def test_restarted_nodes_and_all_followers_know_where_a_record_is() -> None:
     assert (stale.failure, stale.index) == (None, 2)
     for _ in range(100):
         store.run(100)
-        if is_shelved(world, "a"):
+        if is_cold(world, "a"):
             break
     listed = client.call(Kind.LIST, "", payload=b"").payload
     assert msgspec.json.decode(listed)["documents"] == [{"key": "a", "epoch": 1, "index": 2}]
     world.restart_all()
     world.run_until(world.settled)
-    world.run_until(lambda: is_shelved(world, "a"))
+    world.run_until(lambda: is_cold(world, "a"))
     failures = [ask(store, world.client(), Kind.CREATE, "a").failure]
     store.run(100)
     failures.append(ask(store, world.client(), Kind.CREATE, "a").failure)
@@ -311,7 +311,7 @@ def test_a_leader_with_a_wrong_clock_names_packs_by_the_day_of_its_shard() -> No
     world, store, client = with_wrong_leader(COLD, -365 * DAY_MS)
     store.run(3 * COLD_MS)
     assert world.leader("a") is client.node
-    assert is_shelved(world, "a")
+    assert is_cold(world, "a")
     assert {name.split("/")[1] for name in store.names(PACKS)} == {day_of(world.wall_ms)}
 
 
@@ -380,11 +380,11 @@ def test_a_cold_document_can_be_read_at_a_leader_whose_disk_is_too_full_to_offlo
         store.run(10)
         if core.replicas[shard_of(world)].archive.archived.marks and (store.names(PACKS) or not packed_before):
             break
-    assert not is_shelved(world, "a")
+    assert not is_cold(world, "a")
     core.disk.set_room("full", world.now_ms)
     store.run(2 * COLD_MS)
     assert ask(store, client, Kind.READ, "a").failure is None
     core.disk.set_room("", world.now_ms)
     assert ask(store, client, Kind.SEND, "a", "add", {"amount": 1}).failure is None
     store.run(3 * COLD_MS)
-    assert is_shelved(world, "a")
+    assert is_cold(world, "a")

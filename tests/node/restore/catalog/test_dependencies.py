@@ -27,7 +27,7 @@ from cluster.shard.storage.bundles import bundle_hash
 from cluster.shard.storage.engine import Batch, Family
 from cluster.tools.admin.recovery import Recovery, RecoveryInterrupted
 from tests.node.core.archiving import large_files
-from tests.node.core.archiving.archived_cluster import COLD, is_shelved
+from tests.node.core.archiving.archived_cluster import COLD, is_cold
 from tests.node.core.archiving.store import Store, add, ask, shard_of, started
 from tests.node.core.files import album
 from tests.node.core.recoveries import command, recover
@@ -65,8 +65,8 @@ def planned(store: Store, **options: bool) -> tuple[Recovery, RecoveryPlan]:
 
 
 @pytest.fixture
-def shelved(monkeypatch: pytest.MonkeyPatch) -> Store:
-    """The majority has shelved tally/a while n1 was cut off."""
+def offloaded(monkeypatch: pytest.MonkeyPatch) -> Store:
+    """The majority has offloaded tally/a while n1 was cut off."""
     monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
     world, store, client = started(COLD)
     assert client.insist(Kind.SEND, "a", "add", {"amount": 5}).failure is None
@@ -77,24 +77,24 @@ def shelved(monkeypatch: pytest.MonkeyPatch) -> Store:
         if {decode_head(each).format for each in world.records("a")[1:]} == {STUB_FORMAT}:
             store.run(300)
             return store
-    raise AssertionError("it was never shelved")
+    raise AssertionError("it was never offloaded")
 
 
-def test_a_recovery_does_not_trade_the_last_copy_of_a_document_for_an_unreadable_pack(shelved: Store) -> None:
-    lose_majority(shelved)
-    assert not any(each.caution for each in planned(shelved)[1].shards)
-    (pack,) = damage(shelved, PACKS)
+def test_a_recovery_does_not_trade_the_last_copy_of_a_document_for_an_unreadable_pack(offloaded: Store) -> None:
+    lose_majority(offloaded)
+    assert not any(each.caution for each in planned(offloaded)[1].shards)
+    (pack,) = damage(offloaded, PACKS)
     with pytest.raises(ArchiveDamaged, match=r"tally/a.*without --archive") as refused:
-        planned(shelved)
+        planned(offloaded)
     assert refused.value.details["object"] == pack
-    del shelved.objects[pack]
+    del offloaded.objects[pack]
     with pytest.raises(ArchiveDamaged, match="tally/a"):
-        planned(shelved)
-    work, plan = planned(shelved, skip_unreadable=True)
+        planned(offloaded)
+    work, plan = planned(offloaded, skip_unreadable=True)
     assert list(work.problems) == [pack]
     assert ["tally/a" in each.caution for each in plan.shards].count(True) == 1
-    recover(shelved.world, *LOST)
-    assert b"5" in shelved.world.client("n1").insist(Kind.READ, "a").payload
+    recover(offloaded.world, *LOST)
+    assert b"5" in offloaded.world.client("n1").insist(Kind.READ, "a").payload
 
 
 def test_a_pack_without_a_digest_counts_only_if_it_has_the_records_of_its_stubs(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -104,7 +104,7 @@ def test_a_pack_without_a_digest_counts_only_if_it_has_the_records_of_its_stubs(
     earlier = world.records("a")[0]
     assert client.insist(Kind.SEND, "a", "add", {"amount": 5}).failure is None
     store.run(5_000)
-    assert is_shelved(world, "a")
+    assert is_cold(world, "a")
     archive = Archive(store, "")
     base = plan_restore(archive).pasts[shard_of(world)].base
     assert base is not None
@@ -118,17 +118,17 @@ def test_a_pack_without_a_digest_counts_only_if_it_has_the_records_of_its_stubs(
     assert plan.pasts[shard_of(world)].base != base
 
 
-def test_a_later_round_of_a_recovery_checks_what_the_agreed_plan_did_not_load(shelved: Store) -> None:
+def test_a_later_round_of_a_recovery_checks_what_the_agreed_plan_did_not_load(offloaded: Store) -> None:
     """The first plan is made without the archive's histories, so only a later one loads the SHELVE."""
-    lose_majority(shelved)
-    damage(shelved, PACKS)
-    work = command(shelved.world, *LOST, store=shelved)
+    lose_majority(offloaded)
+    damage(offloaded, PACKS)
+    work = command(offloaded.world, *LOST, store=offloaded)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Recovery, "_planned", lambda work, surveys, line: plan_recovery(surveys, work._lost))
-        agreed = run_command(work.plan(), shelved.world.run)
+        agreed = run_command(work.plan(), offloaded.world.run)
     with pytest.raises(RecoveryInterrupted, match="tally/a"):
-        run_command(work.carry_out(agreed, "a test", lambda step: None), shelved.world.run)
-    assert decode_head(shelved.world.records("a")[0]).format != STUB_FORMAT
+        run_command(work.carry_out(agreed, "a test", lambda step: None), offloaded.world.run)
+    assert decode_head(offloaded.world.records("a")[0]).format != STUB_FORMAT
 
 
 def test_a_recovery_falls_back_from_a_damaged_base() -> None:
@@ -150,22 +150,22 @@ def test_a_recovery_falls_back_from_a_damaged_base() -> None:
     assert record(world, "a") == before
 
 
-def test_a_recovery_needs_no_pack_of_a_document_that_was_rehydrated(shelved: Store) -> None:
-    assert ask(shelved, shelved.world.client("n2"), Kind.SEND, "a", "add", {"amount": 1}).failure is None
-    shelved.run(300)
-    before = record(shelved.world, "a")
-    lose_majority(shelved)
-    damage(shelved, PACKS)
-    recover(shelved.world, *LOST, store=shelved)
-    assert record(shelved.world, "a") == before
+def test_a_recovery_needs_no_pack_of_a_document_that_was_rehydrated(offloaded: Store) -> None:
+    assert ask(offloaded, offloaded.world.client("n2"), Kind.SEND, "a", "add", {"amount": 1}).failure is None
+    offloaded.run(300)
+    before = record(offloaded.world, "a")
+    lose_majority(offloaded)
+    damage(offloaded, PACKS)
+    recover(offloaded.world, *LOST, store=offloaded)
+    assert record(offloaded.world, "a") == before
 
 
-def test_a_lost_pack_is_only_reported_if_no_replica_survives(shelved: Store) -> None:
-    shelved.run(1_000)
-    lose_majority(shelved)
-    (pack,) = damage(shelved, PACKS)
-    drop_replica(shelved)
-    work, plan = planned(shelved)
+def test_a_lost_pack_is_only_reported_if_no_replica_survives(offloaded: Store) -> None:
+    offloaded.run(1_000)
+    lose_majority(offloaded)
+    (pack,) = damage(offloaded, PACKS)
+    drop_replica(offloaded)
+    work, plan = planned(offloaded)
     assert [each.origin for each in plan.shards if "tally/a" in each.caution] == [Origin.ARCHIVE]
     assert list(work.problems) == [pack]
 

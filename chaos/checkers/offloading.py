@@ -18,7 +18,7 @@ from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
 from chaos.plans.faults import Divergence
 from cluster.ids import Name, NodeId, ShardId
-from cluster.shard.apply.cold_storage import shelve_order
+from cluster.shard.apply.cold_storage import offload_order
 from cluster.shard.apply.kinds import Trait, kinds_with
 from cluster.shard.archive.packs import decode_pack
 from cluster.shard.model.document import STUB_FORMAT, decode_head, decode_record
@@ -69,7 +69,7 @@ class OffloadChecker(Checker):
         for command in commands:
             document = (command.space, command.key)
             if command.kind == CommandKind.SHELVE:
-                self._leaving.setdefault(document, []).append(shelve_order(command).pack)
+                self._leaving.setdefault(document, []).append(offload_order(command).pack)
             elif command.kind in (CommandKind.UNSHELVE, CommandKind.PURGE):
                 self._leaving.pop(document, None)
             elif command.kind not in _CREATES:
@@ -81,7 +81,7 @@ class OffloadChecker(Checker):
         """Check that no command follows a SHELVE that took effect. The stub may be written before or after that commit."""
         if (document, pack) in self._stubs and (command := self._followers.get((document, pack))) is not None:
             kind = CommandKind(command.kind).name
-            raise Violation("shelving", f"the stub of {'/'.join(document)} rejects a {kind} that a restore would run")
+            raise Violation("offloading", f"the stub of {'/'.join(document)} rejects a {kind} that a restore would run")
 
     def wrote(self, node: NodeId, batch: Batch) -> None:
         for family, key, value, _ in batch.operations:
@@ -95,10 +95,10 @@ class OffloadChecker(Checker):
         if stub.pack in self._packs and name in self._packs[stub.pack]:
             packed = decode_record(self._packs[stub.pack][name])
         if packed is None or (packed.chain, packed.index) != (stub.chain, stub.index):
-            raise Violation("shelving", f"{node} offloaded {name!r} at index {stub.index} to {stub.pack}, which has {packed}")
+            raise Violation("offloading", f"{node} offloaded {name!r} at index {stub.index} to {stub.pack}, which has {packed}")
         if stub.last_row is not None and self._rows[stub.pack].get(name) != stub.last_row:
             raise Violation(
-                "shelving", f"{node} offloaded row {stub.last_row} of {name!r} to {stub.pack}, which does not contain it"
+                "offloading", f"{node} offloaded row {stub.last_row} of {name!r} to {stub.pack}, which does not contain it"
             )
         document = document_of(name)
         self._stubs.add((document, stub.pack))
