@@ -6,8 +6,8 @@ from cluster import Aggregate, Command, Document, Principal, Record, anyone, fie
 class Given(Record):
     name: str
     number: int
-    text: str = field.private()
     owner: Principal
+    text: str = field.private()
 
 
 class Score(Document, version=1):
@@ -34,7 +34,7 @@ class Score(Document, version=1):
     @read.export
     def given(self) -> Given | None:
         text = "Odd score" if self.number % 2 else "Even score"
-        return Given(self.name, self.number, text, self.owner) if self.number else None
+        return Given(self.name, self.number, self.owner, text) if self.number else None
 
 
 class Scores(Aggregate, source=Score.given):

@@ -69,9 +69,7 @@ def edited(bundle: bytes, edit: Callable[[bytes], bytes]) -> bytes:
 
 def newer(bundle: bytes) -> bytes:
     """The same bundle with one more exported field, so that all rows change without a write."""
-    return edited(
-        bundle, lambda source: source.replace(b"    owner: Principal\n\n", b"    owner: Principal\n    grade: int = 2\n\n", 1)
-    )
+    return edited(bundle, lambda source: source.replace(b"field.private()\n\n", b"field.private()\n    grade: int = 2\n\n", 1))
 
 
 class Watcher(SessionClient):
